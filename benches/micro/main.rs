@@ -119,7 +119,7 @@ fn process(criterion: &mut Criterion) {
     let template = Template::parse("events.${aggregate_type}.${event_type}").expect("a template");
     let (template, mut out) = (processors::bench::BenchTemplate::new(&template), String::new());
     criterion.bench_function("template", |bench| {
-        bench.iter(|| assert!(template.render(black_box("Order"), &mut out)));
+        bench.iter(|| assert!(template.try_render(black_box("Order"), &mut out)));
     });
 }
 

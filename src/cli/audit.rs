@@ -17,7 +17,9 @@ use crate::config::environment::OptionalSecrets;
 use crate::config::lookup::list_files_with_pipeline_names;
 use crate::config::{self, ProcessEnvironment};
 use crate::model::report::error_text::error_chain;
-use crate::stores::audit::{AuditVerifier, LineFault, LineHash, is_in_use, list_rotated_files, rotation_number};
+use crate::stores::audit::{
+    AuditVerifier, LineFault, LineHash, is_audit_log_locked, list_rotated_files, rotation_number,
+};
 
 /// Twice the default size limit of an event, because `audit.fields` can copy a payload into a line.
 const MAX_LINE_BYTES: u64 = 128 << 20;
@@ -211,7 +213,7 @@ impl AuditVerification {
                 )));
             }
             // An incomplete last line is not a fault while a running pipeline is still writing the file.
-            if !line.ends_with(b"\n") && path == self.path && is_in_use(path) {
+            if !line.ends_with(b"\n") && path == self.path && is_audit_log_locked(path) {
                 return Ok(());
             }
             let place = LineLocation {

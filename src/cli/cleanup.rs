@@ -65,7 +65,7 @@ enum CleanupError {
 
 pub(super) fn run(arguments: &CleanupArguments) -> ExitCode {
     logs::start(LogFormat::Text);
-    arguments.pipeline.run(async |pipeline| {
+    arguments.pipeline.run_with_pipeline(async |pipeline| {
         let ended = Box::pin(arguments.run_cleanup(&pipeline)).await;
         ended.unwrap_or_else(|error| {
             complain!("error: {}", error_chain(&error));
@@ -100,7 +100,7 @@ impl CleanupArguments {
         .map_err(CleanupError::Log)?;
         let counts = sweep.count_rows_not_marked_delivered().await?;
         for (table, rows) in &counts {
-            self.print_text(format!("{table}: {rows} old rows have no note of their delivery\n"));
+            self.print_unless_json(format!("{table}: {rows} old rows have no note of their delivery\n"));
         }
         let (rows, mut code): (u64, _) = (counts.iter().map(|(_, rows)| rows).sum(), super::SUCCESS);
         let mut deleted = 0;
@@ -110,12 +110,12 @@ impl CleanupArguments {
             } else {
                 ""
             };
-            self.print_text(format!("would delete {rows} rows{advice}\n"));
+            self.print_unless_json(format!("would delete {rows} rows{advice}\n"));
         } else {
             let mut bar = ProgressBar::new("rows deleted");
             let show_progress = move |count| bar.update(count, Some(count as f64 / rows as f64));
             deleted = sweep.delete_scanned_old_rows(show_progress).await?;
-            self.print_text(format!("deleted {deleted} rows\n"));
+            self.print_unless_json(format!("deleted {deleted} rows\n"));
             if deleted < rows {
                 complain!(
                     "error: {} rows were locked, changed or already gone: run the command again",
@@ -132,7 +132,7 @@ impl CleanupArguments {
         Ok(code)
     }
 
-    fn print_text(&self, text: String) {
+    fn print_unless_json(&self, text: String) {
         if !self.json {
             print_or_report_error(text);
         }
@@ -141,7 +141,7 @@ impl CleanupArguments {
     async fn read_checkpoint(&self, pipeline: &Pipeline) -> Result<Position, CleanupError> {
         match peek_checkpoint(pipeline, self.pipeline.state_dir()).await? {
             None => Err(CleanupError::NoCheckpoint),
-            Some(saved) if saved.backfill().is_some() => Err(CleanupError::InBackfill),
+            Some(saved) if saved.backfill_position().is_some() => Err(CleanupError::InBackfill),
             Some(saved) => Ok(saved),
         }
     }

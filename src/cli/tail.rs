@@ -79,7 +79,7 @@ async fn read_log_checkpoint(pipeline: &Pipeline, state_dir: &Path) -> Result<Po
     let saved = super::position::peek_checkpoint(pipeline, state_dir).await;
     match saved.map_err(|error| error_chain(&error))? {
         None => Err("the pipeline has no checkpoint: check --state-dir".to_owned()),
-        Some(saved) if saved.backfill().is_some() => Err(format!(
+        Some(saved) if saved.backfill_position().is_some() => Err(format!(
             "the pipeline is in its backfill, so its next events are rows of a table: {saved}"
         )),
         Some(saved) => Ok(saved),

@@ -37,9 +37,11 @@ pub(super) fn run(arguments: &ValidateArguments) -> ExitCode {
         print_json(&to_json(&result));
         return result.map_or(ExitCode::from(super::BAD_CONFIG), |_| super::SUCCESS);
     }
-    let lacks_values = result
-        .as_ref()
-        .is_err_and(|errors| errors.violations().any(|found| found.problem.is_missing_value()));
+    let lacks_values = result.as_ref().is_err_and(|errors| {
+        errors
+            .violations()
+            .any(|found| found.problem.is_missing_variable_or_file())
+    });
     match super::print_load_warnings_or_errors(result) {
         Ok(loaded) => {
             for file in loaded {

@@ -19,7 +19,7 @@ pub enum DatabaseHosting {
 
 impl DatabaseHosting {
     /// The service's name, and where it keeps the server's settings.
-    fn name_and_settings_location(self) -> Option<(&'static str, &'static str)> {
+    fn service_name_and_settings_hint(self) -> Option<(&'static str, &'static str)> {
         Some(match self {
             Self::SelfManaged => return None,
             Self::Rds => ("Amazon RDS", "in the instance's DB parameter group"),
@@ -35,7 +35,7 @@ impl DatabaseHosting {
     /// Tells the operator how to make a `change`, such as `set binlog_format = ROW`. `self_managed` is the text for a
     /// server outside a managed service.
     pub(crate) fn describe_how_to_change_setting(self, change: &str, self_managed: &str) -> String {
-        match self.name_and_settings_location() {
+        match self.service_name_and_settings_hint() {
             Some((name, location)) => format!("on {name}, {change} {location}"),
             None => self_managed.to_owned(),
         }
@@ -43,7 +43,7 @@ impl DatabaseHosting {
 
     /// The line of `tailpost check` that says where the managed service keeps the server's settings.
     pub(crate) fn managed_service_finding(self) -> Option<Finding> {
-        let (name, location) = self.name_and_settings_location()?;
+        let (name, location) = self.service_name_and_settings_hint()?;
         Some(Finding::good(
             "managed service",
             format!("{name}: change server settings {location}"),

@@ -26,7 +26,7 @@ pub struct PasswordError(String);
 
 impl PasswordError {
     /// `answer` is the server's message.
-    pub(crate) fn handle_rejected_password(source: &PasswordSource, answer: &str) -> Self {
+    pub(crate) fn force_renewal_after_rejection(source: &PasswordSource, answer: &str) -> Self {
         if let PasswordSource::AwsIam(identity) = source {
             aws::force_credential_renewal(identity);
         }

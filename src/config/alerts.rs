@@ -39,7 +39,7 @@ impl fmt::Debug for AlertFile {
 pub fn load_alerts(path: &Path, environment: &impl Environment) -> Result<AlertFile, ConfigError> {
     let text = super::read_text(path)?;
     let text = super::strip_byte_order_mark(&text);
-    let root = super::parse(path, text)?;
+    let root = super::parse_yaml(path, text)?;
     let mut reader = ConfigReader::new(environment);
     let file = read_alert_file(&mut reader, &root);
     match file {

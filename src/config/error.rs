@@ -139,7 +139,7 @@ pub enum FileProblem {
 
 impl FileProblem {
     /// Whether a placeholder is well-formed, and its variable or file is not available.
-    pub fn is_missing_value(&self) -> bool {
+    pub fn is_missing_variable_or_file(&self) -> bool {
         matches!(self, Self::MissingVariable { .. } | Self::SecretFile { .. })
     }
 }

@@ -133,7 +133,7 @@ fn strip_byte_order_mark(text: &str) -> &str {
     text.strip_prefix('\u{feff}').unwrap_or(text)
 }
 
-fn parse(path: &Path, text: &str) -> Result<document::DocumentNode, ConfigError> {
+fn parse_yaml(path: &Path, text: &str) -> Result<document::DocumentNode, ConfigError> {
     document::parse(text).map_err(|unreadable| {
         let mut error = ConfigError::without_line_number(path, unreadable.problem);
         error
@@ -158,7 +158,7 @@ pub fn load_all(paths: &[PathBuf], environment: &impl Environment) -> Result<Vec
         match list_pipeline_files(path) {
             Ok(files) => {
                 for file in files {
-                    match reload::load_with_input_file_list(&file, environment, &memory).0 {
+                    match reload::load_and_track_input_files(&file, environment, &memory).0 {
                         Ok(pipeline) => loaded.push(pipeline),
                         Err(err) => errors.push(err),
                     }
@@ -181,7 +181,7 @@ fn find_conflicts(loaded: &[LoadedPipeline]) -> Vec<ConfigError> {
         find_name_conflicts,
         find_slot_conflicts,
         find_server_id_conflicts,
-        transactional_id_conflicts,
+        find_transactional_id_conflicts,
         find_audit_log_conflicts,
     ];
     checks.into_iter().flat_map(|check| check(loaded)).collect()
@@ -266,7 +266,7 @@ fn find_server_id_conflicts(loaded: &[LoadedPipeline]) -> Vec<ConfigError> {
 
 /// Finds pipelines that use the same transactional id on one Kafka cluster. Kafka fences the older producer, so the
 /// pipelines would fence each other forever.
-fn transactional_id_conflicts(loaded: &[LoadedPipeline]) -> Vec<ConfigError> {
+fn find_transactional_id_conflicts(loaded: &[LoadedPipeline]) -> Vec<ConfigError> {
     let mut first: HashMap<_, &Path> = HashMap::new();
     let mut errors = Vec::new();
     for file in loaded {
@@ -356,7 +356,7 @@ pub(crate) fn load_text(
     environment: &impl Environment,
 ) -> Result<LoadedPipeline, ConfigError> {
     let text = strip_byte_order_mark(text);
-    let root = parse(path, text)?;
+    let root = parse_yaml(path, text)?;
     let mut reader = ConfigReader::new(environment);
     reader.folder = path.parent().unwrap_or(Path::new(""));
     let pipeline = pipeline::read_pipeline(&mut reader, &root);

@@ -40,7 +40,7 @@ impl PipelineFiles {
     }
 
     /// Returns the present state of the files if it differs from the state that was read last.
-    pub fn current_files_if_changed(&self) -> Option<InputFiles> {
+    pub fn file_hashes_if_changed(&self) -> Option<InputFiles> {
         let mut now = InputFiles::default();
         let listed = self
             .paths
@@ -118,7 +118,7 @@ impl PipelineFiles {
         files.dedup();
         self.seen = InputFiles::default();
         for file in files {
-            let (result, inputs) = load_with_input_file_list(&file, environment, &self.memory);
+            let (result, inputs) = load_and_track_input_files(&file, environment, &self.memory);
             self.seen.merge(&inputs);
             match result {
                 Ok(file) => loaded.push(file),
@@ -130,7 +130,7 @@ impl PipelineFiles {
 }
 
 /// Reads one pipeline file, and also returns the files that were read for it.
-pub(super) fn load_with_input_file_list(
+pub(super) fn load_and_track_input_files(
     path: &Path,
     variables: &dyn Environment,
     memory: &ClientCache,
@@ -187,9 +187,9 @@ mod tests {
 
         /// Returns each accepted file with its pipeline, and then each refused file.
         fn reload(&mut self) -> String {
-            assert!(self.1.current_files_if_changed().is_some(), "the change is seen");
+            assert!(self.1.file_hashes_if_changed().is_some(), "the change is seen");
             let errors = self.1.reload(&BTreeMap::new());
-            assert_eq!(self.1.current_files_if_changed(), None);
+            assert_eq!(self.1.file_hashes_if_changed(), None);
             let stem = |path: &Path| path.file_stem().unwrap().to_string_lossy().into_owned();
             let accepted = self.1.accepted_pipelines().iter();
             let accepted = accepted.map(|file| format!("{}={}", stem(&file.path), file.pipeline.name));
@@ -202,7 +202,7 @@ mod tests {
     fn an_invalid_file_keeps_its_old_pipeline_while_other_files_reload() {
         let mut folder = Folder::new();
         folder.write("b.yaml", &text("b", "b"));
-        assert_eq!(folder.1.current_files_if_changed(), None, "the content is the same");
+        assert_eq!(folder.1.file_hashes_if_changed(), None, "the content is the same");
         folder.write("b.yaml", "spec: [");
         folder.write("a.yaml", &text("a", "a"));
         assert_eq!(folder.reload(), "a=a b=b c=c !b");

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_yaml::Value;
 
-use crate::config::dsn::unexpanded_settings;
+use crate::config::dsn::parse_unexpanded_settings;
 
 /// Keys whose values can hold secrets.
 const SECRET: [&str; 3] = ["dsn", "client_conf", "schema_registry"];
@@ -137,7 +137,7 @@ fn is_placeholder(text: &str) -> bool {
 
 /// Returns the settings of a DSN without its passwords. A URL and key=value pairs give the same result.
 fn dsn_settings_without_passwords(dsn: &str) -> Option<BTreeMap<String, String>> {
-    let settings = unexpanded_settings(dsn)?.into_iter();
+    let settings = parse_unexpanded_settings(dsn)?.into_iter();
     let settings = settings.filter(|(name, _)| name != "scheme" && !name.to_ascii_lowercase().contains("password"));
     Some(settings.collect())
 }

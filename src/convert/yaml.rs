@@ -63,7 +63,7 @@ impl YamlMapping {
     }
 
     /// The string under this key, if it is one.
-    pub(crate) fn string_under_key(&self, key: &str) -> Option<&str> {
+    pub(crate) fn string_for_key(&self, key: &str) -> Option<&str> {
         match &self.entries.iter().find(|entry| entry.key == key)?.node {
             YamlNode::Text(text) => Some(text),
             _ => None,

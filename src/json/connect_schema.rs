@@ -26,7 +26,7 @@ impl ConnectSchema {
     /// A type with a further meaning, such as a number that is a date.
     pub(crate) fn logical_type(type_name: &str, name: impl Into<String>) -> Self {
         Self::of_type(type_name)
-            .named(Some(name.into()))
+            .with_name(Some(name.into()))
             .with_member("version", "1")
     }
 
@@ -50,7 +50,7 @@ impl ConnectSchema {
         structure
     }
 
-    pub(crate) fn named(self, name: Option<String>) -> Self {
+    pub(crate) fn with_name(self, name: Option<String>) -> Self {
         Self { name, ..self }
     }
 

@@ -22,7 +22,7 @@ pub(crate) enum JsonToken<'a> {
 
 impl JsonToken<'_> {
     /// Names the kind of value for a message, without quoting the value.
-    pub(crate) fn description(&self) -> &'static str {
+    pub(crate) fn describe_kind(&self) -> &'static str {
         match self {
             Self::Null => "null",
             Self::Boolean(_) => "a boolean",

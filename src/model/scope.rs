@@ -63,7 +63,7 @@ impl Scope {
         self.difference(other).table_patterns().next().is_some()
     }
 
-    pub fn has_table(&self, case: NameCase, schema: &str, name: &str) -> bool {
+    pub fn selects_table(&self, case: NameCase, schema: &str, name: &str) -> bool {
         let matches = |pattern: &str, text: &str| match case {
             NameCase::Sensitive => is_superset_pattern(pattern, text),
             NameCase::Insensitive => is_superset_pattern(&pattern.to_lowercase(), &text.to_lowercase()),

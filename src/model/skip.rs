@@ -36,12 +36,12 @@ impl SkipCounts {
     }
 
     /// The number of changes that the source skipped. They never became events, so they were never in flight.
-    pub fn skipped_by_source(&self) -> u64 {
+    pub fn skipped_by_source_count(&self) -> u64 {
         self.by_source
     }
 
     /// The number of events that could not be delivered, and that an error policy skipped.
-    pub fn skipped_by_policy(&self) -> u64 {
+    pub fn skipped_by_policy_count(&self) -> u64 {
         let reasons = [SkipReason::Invalid, SkipReason::Unroutable, SkipReason::Rejected];
         reasons.iter().filter_map(|reason| self.by_reason.get(reason)).sum()
     }

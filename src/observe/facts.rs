@@ -26,7 +26,7 @@ pub(super) fn describe_state_and_age(pipeline: &PipelineReport, now: u64) -> Str
 }
 
 /// The status lines below the headline, the most important first.
-pub(super) fn lines_below_status_headline(pipeline: &PipelineReport) -> Vec<StatusLine> {
+pub(super) fn status_detail_lines(pipeline: &PipelineReport) -> Vec<StatusLine> {
     let p = pipeline;
     let mut facts = Vec::new();
     let mut say = |about, text: Option<String>| facts.extend(text.map(|text| StatusLine { about, text }));

@@ -66,7 +66,7 @@ impl EndpointState {
         self.roster.borrow().clone()
     }
 
-    fn report(&self, roster: &PipelineRegistry) -> Report {
+    fn build_status_report(&self, roster: &PipelineRegistry) -> Report {
         Report {
             invalid_files: roster.invalid_files.clone(),
             abandoned_slots: roster.abandoned_slots.clone(),
@@ -92,8 +92,16 @@ async fn serve_status_page(
     ];
     let query = PageQuery::parse(query.as_deref().unwrap_or_default());
     let roster = endpoints.pipeline_registry();
-    let (report, trends) = (endpoints.report(&roster), history.trends(&roster.pipelines));
-    let events = Vec::from_iter(roster.pipelines.iter().map(|status| status.events_of_all_sinks()));
+    let (report, trends) = (
+        endpoints.build_status_report(&roster),
+        history.trends(&roster.pipelines),
+    );
+    let events = Vec::from_iter(
+        roster
+            .pipelines
+            .iter()
+            .map(|status| status.recent_events_of_all_sinks()),
+    );
     let rights = endpoints.access.reader_rights(&request_headers);
     let needs_login = query.wants_keys && rights == ReaderRights::LacksToken;
     let challenge = needs_login.then_some([(header::WWW_AUTHENTICATE, r#"Basic realm="the token is the password""#)]);
@@ -120,7 +128,7 @@ async fn serve_metrics(Shared(endpoints): SharedEndpoints) -> impl IntoResponse 
 /// Answers 200 if every pipeline is ready. Otherwise answers 503, with one line for each pipeline that is not ready,
 /// and for a group that does not work.
 async fn serve_readiness(Shared(endpoints): SharedEndpoints) -> impl IntoResponse {
-    let report = endpoints.report(&endpoints.pipeline_registry());
+    let report = endpoints.build_status_report(&endpoints.pipeline_registry());
     let group = report.group.iter();
     let group =
         group.filter_map(|group| Some(format!("group {}: {}\n", group.name, group.not_ready_because.as_ref()?)));
@@ -138,7 +146,7 @@ async fn serve_readiness(Shared(endpoints): SharedEndpoints) -> impl IntoRespons
 }
 
 async fn serve_status_json(Shared(endpoints): SharedEndpoints, headers: HeaderMap) -> Json<Report> {
-    let mut report = endpoints.report(&endpoints.pipeline_registry());
+    let mut report = endpoints.build_status_report(&endpoints.pipeline_registry());
     if endpoints.access.reader_rights(&headers) != ReaderRights::HasToken {
         report.pipelines.iter_mut().for_each(PipelineReport::hide_event_keys);
     }

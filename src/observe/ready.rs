@@ -20,7 +20,7 @@ pub struct ReadinessLimits {
 
 impl ReadinessLimits {
     /// Returns a reason for each limit that the pipeline has exceeded.
-    pub(super) fn violations(&self, snapshot: &StatusSnapshot) -> Vec<NotReady> {
+    pub(super) fn not_ready_reasons(&self, snapshot: &StatusSnapshot) -> Vec<NotReady> {
         let of_pipeline = |reason| NotReady::new(PipelinePart::Pipeline, reason);
         let of_sinks = self
             .max_attempts

@@ -326,7 +326,7 @@ impl PipelineReport {
     }
 
     /// Number of events that an error policy skipped, summed over all sinks.
-    pub(super) fn skipped_by_policy(&self) -> u64 {
+    pub(super) fn skipped_by_policy_count(&self) -> u64 {
         self.sinks.iter().map(|sink| sink.skipped_by_policy).sum()
     }
 
@@ -356,7 +356,7 @@ impl PipelineReport {
 
     fn from_status(status: &PipelineStatus, bounds: &ReadinessLimits) -> Self {
         let s = status.snapshot_tolerating_retries(bounds.max_attempts);
-        let exceeded = bounds.violations(&s);
+        let exceeded = bounds.not_ready_reasons(&s);
         let reasons: Vec<String> = s.ready.clone().err().into_iter().collect();
         let reasons = [reasons, exceeded.iter().map(|found| found.reason.clone()).collect()].concat();
         let not_ready_because = (!reasons.is_empty()).then(|| reasons.join("; "));
@@ -385,7 +385,7 @@ impl PipelineReport {
                     bytes: s.pending_bytes,
                     events_read: s.pending_events,
                 },
-                claimed: s.totals.in_flight(),
+                claimed: s.totals.in_flight_count(),
                 published: s.totals.published,
                 dead: s.dead_lettered.values().sum(),
             },
@@ -402,7 +402,7 @@ impl PipelineReport {
                 dead_lettered: dead_lettered
                     .map(|(reason, count)| ((*reason).to_owned(), *count))
                     .collect(),
-                in_flight: s.totals.in_flight(),
+                in_flight: s.totals.in_flight_count(),
                 failed_deliveries: s.totals.failed,
             },
             in_flight_records: s.in_flight_records,
@@ -421,7 +421,7 @@ impl PipelineReport {
             backfill: s
                 .saved
                 .as_ref()
-                .and_then(Position::backfill)
+                .and_then(Position::backfill_position)
                 .map(|backfill| BackfillReport {
                     rows: backfill.rows,
                     total: backfill.total,

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::facts::{describe_state_and_age, lines_below_status_headline};
+use super::facts::{describe_state_and_age, status_detail_lines};
 use super::report::Report;
 use crate::status::group_view::GroupView;
 
@@ -16,7 +16,7 @@ pub fn render(report: &Report) -> String {
     }
     let pipelines = report.pipelines.iter().map(|pipeline| {
         let mut text = format!("{}: {}\n", pipeline.name, describe_state_and_age(pipeline, report.now));
-        for fact in lines_below_status_headline(pipeline) {
+        for fact in status_detail_lines(pipeline) {
             // Writing to a string cannot fail.
             let _ = writeln!(text, "  {:WIDTH$}  {}", fact.about, fact.text);
         }

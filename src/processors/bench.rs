@@ -21,7 +21,7 @@ impl BenchTemplate {
     }
 
     /// Renders the template with the same text for each field. Returns false if a field has no value.
-    pub fn render(&self, text: &str, out: &mut String) -> bool {
+    pub fn try_render(&self, text: &str, out: &mut String) -> bool {
         out.clear();
         let rendering = self.0.render(out, |(), _| Ok(Some(FieldText::Plain(text))));
         rendering == Ok(RenderOutcome::Whole)

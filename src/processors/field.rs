@@ -114,7 +114,7 @@ impl<'a> FieldValue<'a> {
     }
 
     /// The field's raw text, and the buffer that contains it. Returns `None` if the field is missing or null.
-    pub(super) fn raw_text(self) -> Result<Option<(&'a str, &'a Bytes)>, TextFault> {
+    pub(super) fn raw_text_and_buffer(self) -> Result<Option<(&'a str, &'a Bytes)>, TextFault> {
         match self {
             Self::Missing | Self::Null => Ok(None),
             Self::Json { text, event } => Ok(Some((text, event))),
@@ -129,7 +129,7 @@ impl<'a> FieldValue<'a> {
     /// JSON.
     pub(super) fn follow_path(self, path: &[String]) -> Self {
         path.iter().fold(self, |field, name| {
-            let Ok(Some((text, event))) = field.raw_text() else {
+            let Ok(Some((text, event))) = field.raw_text_and_buffer() else {
                 return Self::Missing;
             };
             json::find_member(text, name).map_or(Self::Missing, |value| Self::from_json(value, event))
@@ -244,7 +244,7 @@ impl FieldRegistry {
         self.aliases.push((alias, slot));
     }
 
-    pub(super) fn all(&self) -> &[String] {
+    pub(super) fn names(&self) -> &[String] {
         &self.names
     }
 
@@ -295,7 +295,7 @@ impl FieldRegistry {
 
     /// Looks up the field names among a table's columns, for [`Self::row_fields`]. Returns true if the table differs from
     /// that of the previous call.
-    pub(super) fn resolve_columns(&mut self, table: &Arc<Table>) -> bool {
+    pub(super) fn resolve_columns_if_new_table(&mut self, table: &Arc<Table>) -> bool {
         let is_known = self.has_resolved_columns_of(table);
         if !is_known {
             self.columns.clear();

@@ -29,7 +29,7 @@ impl RowField {
     }
 
     /// The column that this field name refers to, if any.
-    pub(super) fn column(&self) -> Option<FieldSlot> {
+    pub(super) fn column_slot(&self) -> Option<FieldSlot> {
         match self {
             Self::Fact(_) => None,
             Self::Before(path) | Self::After(path) | Self::Current(path) => Some(path.slot()),

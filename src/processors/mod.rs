@@ -120,11 +120,11 @@ enum AnyProcessor {
 }
 
 impl AnyProcessor {
-    fn take_event_count(&mut self) -> (Arc<str>, u64) {
+    fn take_id_and_event_count(&mut self) -> (Arc<str>, u64) {
         match self {
-            Self::Outbox(outbox) => outbox.take_event_count(),
-            Self::Filter(filter) => filter.take_dropped_count(),
-            Self::Mask(mask) => mask.take_masked_count(),
+            Self::Outbox(outbox) => outbox.take_id_and_event_count(),
+            Self::Filter(filter) => filter.take_id_and_dropped_count(),
+            Self::Mask(mask) => mask.take_id_and_masked_count(),
             Self::Validate(validate) => validate.take_id_and_invalid_event_count(),
         }
     }
@@ -133,7 +133,7 @@ impl AnyProcessor {
     /// chain. `None` if this processor would not have taken the event.
     fn partial_record(&mut self, event: &ChangeEvent) -> Option<PartialRecord> {
         match self {
-            Self::Outbox(outbox) => outbox.partial_record_if_own_outbox(event),
+            Self::Outbox(outbox) => outbox.partial_record_if_matching(event),
             Self::Filter(_) | Self::Mask(_) | Self::Validate(_) => None,
         }
     }
@@ -230,7 +230,7 @@ impl<'a> SinkRecordSettings<'a> {
             has_tables: false,
             target,
             naming: sink.queue_target().map_or(TopicNaming::KAFKA, TopicNaming::for_queue),
-            payload: sink.payload(),
+            payload: sink.payload_source(),
             encoding: sink.encoding(),
             retries: sink.ordering().is_some(),
             key: sink.key(),
@@ -260,17 +260,17 @@ impl<'a> SinkRecordSettings<'a> {
 
 impl ProcessorChain {
     pub fn new(pipeline: &Pipeline) -> Self {
-        Self::with_bare_id_outbox(pipeline, Arc::default())
+        Self::with_unprefixed_id_outbox(pipeline, Arc::default())
     }
 
     /// Like [`Self::new`], for a pipeline whose checkpoint says whose ids stay bare. `bare_ids` is set before the first
     /// event, or never.
-    pub(crate) fn with_bare_id_outbox(pipeline: &Pipeline, bare_ids: Arc<OnceLock<UnprefixedIdOutbox>>) -> Self {
+    pub(crate) fn with_unprefixed_id_outbox(pipeline: &Pipeline, bare_ids: Arc<OnceLock<UnprefixedIdOutbox>>) -> Self {
         let wishes = SinkRecordSettings::for_pipeline(pipeline, bare_ids);
         Self::from_pipeline(pipeline, &wishes)
     }
 
-    /// Like [`Self::with_bare_id_outbox`], but each record has metadata, so that its event's id is known.
+    /// Like [`Self::with_unprefixed_id_outbox`], but each record has metadata, so that its event's id is known.
     pub(crate) fn with_event_metadata(pipeline: &Pipeline, bare_ids: Arc<OnceLock<UnprefixedIdOutbox>>) -> Self {
         let mut wishes = SinkRecordSettings::for_pipeline(pipeline, bare_ids);
         wishes.about.get_or_insert(&pipeline::OrderingConfig::Unordered);
@@ -383,16 +383,16 @@ impl ProcessorChain {
     ) -> impl Iterator<Item = (Arc<str>, &'static str, Vec<UnknownColumn>)> {
         let of_links = self.links.iter_mut().filter_map(|link| match link {
             AnyProcessor::Mask(mask) => {
-                let (id, columns) = mask.take_unknown_columns();
+                let (id, columns) = mask.take_id_and_unknown_columns();
                 Some((id, "a mask rule has no effect: the table has no such column", columns))
             }
             AnyProcessor::Filter(filter) => {
-                let (id, columns) = filter.take_unknown_columns();
+                let (id, columns) = filter.take_id_and_unknown_columns();
                 let text = "a filter condition never finds a value: the table has no column of that name";
                 Some((id, text, columns))
             }
             AnyProcessor::Outbox(outbox) => {
-                let (id, columns) = outbox.take_missing_key_fields();
+                let (id, columns) = outbox.take_id_and_missing_key_fields();
                 let text = "an event lacks the field for its key, so its record has no key and is not ordered per \
                      aggregate. Remedy: name the field in `columns.aggregate_id` or `key` of the outbox processor";
                 Some((id, text, columns))
@@ -413,8 +413,8 @@ impl ProcessorChain {
     }
 
     /// Each processor's id, with the number of events that the processor acted on since the last call.
-    pub fn take_event_counts(&mut self) -> impl Iterator<Item = (Arc<str>, u64)> {
-        self.links.iter_mut().map(AnyProcessor::take_event_count)
+    pub fn take_event_counts_by_processor(&mut self) -> impl Iterator<Item = (Arc<str>, u64)> {
+        self.links.iter_mut().map(AnyProcessor::take_id_and_event_count)
     }
 
     /// Processes one event as the pipeline file specifies.
@@ -449,7 +449,7 @@ impl ProcessorChain {
             .iter_mut()
             .filter(|link| matches!(link, AnyProcessor::Filter(_)));
         filters
-            .map(AnyProcessor::take_event_count)
+            .map(AnyProcessor::take_id_and_event_count)
             .find_map(|(id, count)| (count > 0).then_some(id))
     }
 
@@ -524,7 +524,7 @@ impl ProcessorChain {
     /// The schema registries that the processors and the encoding use.
     pub(crate) fn schema_registries(&self) -> Vec<RegistryAndFormat> {
         let registries = self.links.iter().filter_map(|link| match link {
-            AnyProcessor::Validate(validate) => validate.registry(),
+            AnyProcessor::Validate(validate) => validate.schema_registry(),
             AnyProcessor::Outbox(_) | AnyProcessor::Filter(_) | AnyProcessor::Mask(_) => None,
         });
         registries
@@ -543,7 +543,7 @@ impl ProcessorChain {
                 Ok(StepOutcome::Done(outcome)) => return Ok(outcome),
                 Ok(StepOutcome::Pass(passed)) => {
                     event = passed;
-                    self.pass_to_replay_filter(&event);
+                    self.mark_replay_conditions_met(&event);
                 }
                 Ok(StepOutcome::Wait(event)) => {
                     self.waiting = Some((index, WaitingForSchema::Validation(Box::new(event))));
@@ -556,24 +556,24 @@ impl ProcessorChain {
         // No processor takes an unreadable change.
         if let Change::Unreadable(unreadable) = event.change {
             event.change = unreadable.change;
-            self.pass_to_replay_filter(&event);
+            self.mark_replay_conditions_met(&event);
             return self.process_unreadable(event, &unreadable.flaws);
         }
-        self.process_event_without_processor(&event).map_err(|problem| {
+        self.process_unclaimed_event(&event).map_err(|problem| {
             let outline = self.default_partial_record(&event);
             ProcessError::new(event, problem, outline)
         })
     }
 
     /// Whether a filter has dropped the last event without a column that it needs. The row itself may meet the filter.
-    pub(crate) fn take_dropped_for_missing_column(&mut self) -> bool {
+    pub(crate) fn take_missing_column_drop_flag(&mut self) -> bool {
         self.links.iter_mut().any(|link| match link {
             AnyProcessor::Filter(filter) => std::mem::take(&mut filter.has_dropped_unseen),
             _ => false,
         })
     }
 
-    fn pass_to_replay_filter(&mut self, event: &ChangeEvent) {
+    fn mark_replay_conditions_met(&mut self, event: &ChangeEvent) {
         if let Some(sieve) = &mut self.sieve {
             sieve.mark_conditions_met_by_event(event);
         }
@@ -598,7 +598,7 @@ impl ProcessorChain {
         error.progress.processor = Some(index);
         if error.problem.may_be_caused_by_mask() {
             error.progress.suspected_mask = self.links[..index].iter().find_map(|link| match link {
-                AnyProcessor::Mask(mask) => mask.id_if_last_event_changed(),
+                AnyProcessor::Mask(mask) => mask.id_if_masked_last_event(),
                 AnyProcessor::Outbox(_) | AnyProcessor::Filter(_) | AnyProcessor::Validate(_) => None,
             });
         }
@@ -612,7 +612,7 @@ impl ProcessorChain {
         }
     }
 
-    fn process_event_without_processor(&mut self, event: &ChangeEvent) -> Result<ProcessOutcome, EventProblem> {
+    fn process_unclaimed_event(&mut self, event: &ChangeEvent) -> Result<ProcessOutcome, EventProblem> {
         match (&event.change, event.selection) {
             (Change::Oversized(oversized), _) => Err(EventProblem::Oversized {
                 name: oversized.origin.name().to_owned(),

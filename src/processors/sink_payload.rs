@@ -12,14 +12,14 @@ use super::template::CompiledTemplate;
 use crate::json;
 
 /// `find` looks a placeholder up in the event.
-pub(super) fn render<'a, F>(
+pub(super) fn render_payload_template<'a, F>(
     template: &CompiledTemplate<F>,
     find: impl Fn(&F) -> FoundField<'a>,
 ) -> Result<Bytes, EventProblem> {
     let mut out = Vec::new();
-    template.write(&mut out, |out, place, name| {
+    template.render_bytes_with(&mut out, |out, place, name| {
         match find(place) {
-            FoundField::Constant(text) => write_text(out, text),
+            FoundField::Constant(text) => write_json_escaped(out, text),
             FoundField::NotLogged | FoundField::Field(FieldValue::Missing) => {
                 return Err(EventProblem::NoSinkPayload {
                     key: "payload_template",
@@ -27,7 +27,7 @@ pub(super) fn render<'a, F>(
                 });
             }
             FoundField::Field(field) => match field_text_or_error(field, name)? {
-                Some(text) => write_text(out, text.as_str()),
+                Some(text) => write_json_escaped(out, text.as_str()),
                 // An object, an array or null.
                 None => out.extend_from_slice(field.bytes().as_deref().unwrap_or(b"null")),
             },
@@ -37,7 +37,7 @@ pub(super) fn render<'a, F>(
     Ok(Bytes::from(out))
 }
 
-fn write_text(out: &mut Vec<u8>, text: &str) {
+fn write_json_escaped(out: &mut Vec<u8>, text: &str) {
     let mut quoted = Vec::with_capacity(text.len() + 2);
     json::write_string(&mut quoted, text);
     out.extend_from_slice(&quoted[1..quoted.len() - 1]);

@@ -57,7 +57,7 @@ impl<F> CompiledTemplate<F> {
     }
 
     /// Appends the template to `out`, and lets `field` write each placeholder.
-    pub(super) fn write(
+    pub(super) fn render_bytes_with(
         &self,
         out: &mut Vec<u8>,
         mut field: impl FnMut(&mut Vec<u8>, &F, &str) -> Result<(), EventProblem>,

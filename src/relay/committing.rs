@@ -70,7 +70,7 @@ impl<S: Sink> Relay<S> {
 
     fn begin_commit(&mut self, (position, skipped): ResumePoint) {
         failpoint::hit("before_commit");
-        if let Some(sink) = self.sink.exactly_once() {
+        if let Some(sink) = self.sink.as_exactly_once() {
             sink.commit(self.window.next_seq(), &position);
         }
         self.window

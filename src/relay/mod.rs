@@ -162,7 +162,7 @@ impl<S: Sink> Relay<S> {
             is_only_sink: parts.is_only_sink,
             acks_in_any_order: parts.acks_in_any_order,
         };
-        let longest_open = sink.exactly_once().map(|sink| sink.max_commit_delay());
+        let longest_open = sink.as_exactly_once().map(|sink| sink.max_commit_delay());
         Self {
             intake: BatchCursor::default(),
             gates: Gates::new(parts.port, parts.chain.sequences(), parts.notes, &window),
@@ -188,7 +188,7 @@ impl<S: Sink> Relay<S> {
     }
 
     fn notify_listeners(&mut self, news: &RelayUpdate<'_>) {
-        self.gates.handle_update(news);
+        self.gates.notify_gates(news);
         self.listeners.notify_listeners(news);
     }
 }

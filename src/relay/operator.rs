@@ -78,7 +78,7 @@ impl<S: Sink> Relay<S> {
         }
         // Batches without events still advance the position: an idle outbox must not make the server retain its log
         // during a pause.
-        self.finish_batch()
+        self.finish_batch_if_open()
     }
 
     /// Updates the oldest waiting event in the status.
@@ -126,7 +126,7 @@ impl<S: Sink> Relay<S> {
     /// Answers an operator's requests to give up events. Returns `Some` if the session must end to get a record back
     /// from the sink.
     pub(super) fn answer_dead_letter_requests(&mut self) -> Option<RelayEnd> {
-        while let Some(request) = self.operator.status.take_dead_letter_request() {
+        while let Some(request) = self.operator.status.take_give_up_request() {
             let found = self.find_waiting_event(&request.event);
             let done = found.and_then(|(at, event)| Ok((self.dead_letter_waiting_event(at, event.seq)?, event)));
             let (end, answer) = match done {
@@ -147,7 +147,7 @@ impl<S: Sink> Relay<S> {
         if self
             .intake
             .current_position()
-            .is_some_and(|at| self.operator.status.is_dead_letter_scheduled_for(at))
+            .is_some_and(|at| self.operator.status.is_give_up_planned_for(at))
             && let Some(unsent) = self
                 .unsent
                 .take_if(|unsent| unsent.outgoing.outcome_when_acked() == RecordOutcome::Published)

@@ -138,8 +138,8 @@ impl RelayErrorPolicies {
 
 impl<S: Sink> Relay<S> {
     /// Applies the error policy to an event that the processors could not turn into a record.
-    pub(super) fn handle_process_error(&mut self, error: ProcessError, commit_time_us: i64) {
-        let policy = match self.policy.status.is_dead_letter_scheduled_for(&error.position) {
+    pub(super) fn apply_policy_to_process_error(&mut self, error: ProcessError, commit_time_us: i64) {
+        let policy = match self.policy.status.is_give_up_planned_for(&error.position) {
             true => ErrorPolicy::DeadLetter,
             false => error.policy(&self.policy.errors),
         };
@@ -156,7 +156,7 @@ impl<S: Sink> Relay<S> {
                 }
             }
             (ErrorPolicy::Skip, _) => {
-                let is_row_kept = error.may_be_setup_fault() && self.gates.keep_row_of_current_event();
+                let is_row_kept = error.may_be_schema_or_mask_fault() && self.gates.exempt_current_row_from_cleanup();
                 self.policy.log_skipped_event(&error, is_row_kept);
                 self.skip_failed_event(SkippedEvent {
                     next: self.window.next_seq(),

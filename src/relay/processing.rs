@@ -48,7 +48,10 @@ impl ProcessorRunner {
 
     /// Adds the number of events that each processor has acted on to the metrics.
     pub(super) fn report_processor_counts(&mut self) {
-        let counts = self.chain.take_event_counts().filter(|(_, count)| *count > 0);
+        let counts = self
+            .chain
+            .take_event_counts_by_processor()
+            .filter(|(_, count)| *count > 0);
         self.status.update_totals(|totals| {
             for (processor, count) in counts {
                 *totals.processed.entry(processor).or_default() += count;

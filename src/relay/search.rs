@@ -155,7 +155,7 @@ impl RefusalSearch {
 
     /// Notes a new batch that ends at `end`, and forgets the stored positions if the batch comes from a different log.
     pub(super) fn begin_batch(&mut self, end: &Position) {
-        let history = end.history();
+        let history = end.log_history();
         if self.history.as_ref().is_some_and(|known| *known != history) {
             // In a different log, the same positions can hold different events.
             self.after = None;

@@ -67,7 +67,7 @@ impl<S: Sink> Relay<S> {
                 _ => {
                     let Some(mut event) = self.intake.next_event() else {
                         // The batch is used up. For a batch without events, this call alone advances the position.
-                        return self.finish_batch();
+                        return self.finish_batch_if_open();
                     };
                     let commit_time_us = event.commit_time_us;
                     self.search
@@ -88,11 +88,11 @@ impl<S: Sink> Relay<S> {
                         self.listeners
                             .notify_listeners(&RelayUpdate::Filtered { at, commit_time_us });
                     }
-                    if !self.processing.chain.take_dropped_for_missing_column() {
+                    if !self.processing.chain.take_missing_column_drop_flag() {
                         self.gates.confirm_filtered_event_receipt();
                     }
                 }
-                Err(error) => self.handle_process_error(error, commit_time_us),
+                Err(error) => self.apply_policy_to_process_error(error, commit_time_us),
             }
             self.reject_event_if_refused_earlier();
             if self.policy.halted.is_some() {
@@ -125,7 +125,7 @@ impl<S: Sink> Relay<S> {
                 commit_time_us,
                 refusals,
             };
-            return self.handle_record_returned_by_sink(unsent, reason);
+            return self.hold_or_reject_returned_record(unsent, reason);
         }
         self.window
             .add_sent_record(bytes, commit_time_us, self.last_turn.into_std(), fate);
@@ -162,12 +162,12 @@ impl<S: Sink> Relay<S> {
             at,
             commit_time_us: unsent.commit_time_us,
         });
-        self.gates.handle_update(&news);
+        self.gates.notify_gates(&news);
         self.listeners.notify_listeners(&news);
     }
 
     /// Handles a record that the sink did not take. Returns false if the record must wait.
-    fn handle_record_returned_by_sink(&mut self, unsent: UnsentRecord, reason: ReturnReason) -> bool {
+    fn hold_or_reject_returned_record(&mut self, unsent: UnsentRecord, reason: ReturnReason) -> bool {
         let seq = self.window.next_seq();
         self.sent.forget_if_last(seq);
         self.notify_listeners(&RelayUpdate::GivenBack(seq));
@@ -219,7 +219,7 @@ impl<S: Sink> Relay<S> {
     }
 
     /// Marks the end of the current batch as a position to resume from. Returns false if there is no current batch.
-    pub(super) fn finish_batch(&mut self) -> bool {
+    pub(super) fn finish_batch_if_open(&mut self) -> bool {
         let Some(end) = self.intake.close_batch() else {
             return false;
         };

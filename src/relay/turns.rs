@@ -133,7 +133,7 @@ impl<S: Sink> Relay<S> {
     /// Whether everything that was sent is settled, and nothing more will be sent.
     fn is_drained(&self, around: &RelayChannels<'_>, paused: bool) -> bool {
         let is_committed = self.transaction.as_ref().is_none_or(SinkTransaction::is_empty);
-        let is_settled = self.window.is_empty() && is_committed && self.gates.is_empty();
+        let is_settled = self.window.is_empty() && is_committed && self.gates.holds_no_progress();
         // A paused pipeline may stop with unsent events: the next start reads them again.
         let stops_in_pause = paused && around.stop.is_cancelled();
         let has_no_more = !self.intake.has_batch() && (around.source_ended || self.policy.halted.is_some());
@@ -173,7 +173,7 @@ impl<S: Sink> Relay<S> {
             },
             ready = wait_for_sink_ready_or_report(&mut self.sink, self.sink_busy, self.window.should_batch_delivery_reports()) => {
                 self.sink_busy = false;
-                return ready.err().and_then(|error| self.handle_sink_error(error));
+                return ready.err().and_then(|error| self.report_sink_error_or_end(error));
             }
             fetched = self.processing.fetch_schema(), if needs_schema => {
                 if let Err(error) = fetched {
@@ -204,7 +204,7 @@ impl<S: Sink> Relay<S> {
     }
 
     /// Handles an error of [`Sink::ready`]. Returns `Some` if the relay must end at once.
-    fn handle_sink_error(&mut self, error: SinkError) -> Option<RelayEnd> {
+    fn report_sink_error_or_end(&mut self, error: SinkError) -> Option<RelayEnd> {
         match error {
             // The error is caused by the record that is waiting to be sent.
             SinkError::Delivery(error) if error.kind.is_record_fault() => {

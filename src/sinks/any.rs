@@ -187,8 +187,8 @@ impl Sink for AnySink {
         with_target!(&mut self.target, sink => sink.try_cancel_record(seq))
     }
 
-    fn exactly_once(&mut self) -> Option<&mut dyn ExactlyOnce> {
-        with_target!(&mut self.target, sink => sink.exactly_once())
+    fn as_exactly_once(&mut self) -> Option<&mut dyn ExactlyOnce> {
+        with_target!(&mut self.target, sink => sink.as_exactly_once())
     }
 
     async fn close(self, deadline: Instant) -> Result<(), SinkError> {

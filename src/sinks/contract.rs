@@ -60,7 +60,7 @@ pub trait Sink: Send + 'static {
     }
 
     /// The second contract; `None` if the sink delivers at least once.
-    fn exactly_once(&mut self) -> Option<&mut dyn ExactlyOnce> {
+    fn as_exactly_once(&mut self) -> Option<&mut dyn ExactlyOnce> {
         None
     }
 

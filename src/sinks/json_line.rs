@@ -51,14 +51,14 @@ pub(crate) fn write_record(out: &mut Vec<u8>, record: &Record, topic: bool) {
     out.push(b'{');
     if topic {
         out.extend_from_slice(b"\"topic\":");
-        write_text(out, &record.topic);
+        write_json_string(out, &record.topic);
         out.push(b',');
     }
     match record.key.as_deref().map(std::str::from_utf8) {
         None => out.extend_from_slice(b"\"key\":null"),
         Some(Ok(key)) if record.encoded_part(RecordPart::Key).is_none() => {
             out.extend_from_slice(b"\"key\":");
-            write_text(out, key);
+            write_json_string(out, key);
         }
         Some(_) => {
             out.extend_from_slice(b"\"key_base64\":");
@@ -82,7 +82,7 @@ pub(crate) fn write_record(out: &mut Vec<u8>, record: &Record, topic: bool) {
         Some(value) => match std::str::from_utf8(value) {
             Ok(text) if record.encoded_part(RecordPart::Value).is_none() => {
                 out.extend_from_slice(b"\"value_text\":");
-                write_text(out, text);
+                write_json_string(out, text);
             }
             _ => {
                 out.extend_from_slice(b"\"value_base64\":");
@@ -102,29 +102,29 @@ fn write_headers(out: &mut Vec<u8>, headers: &[Header]) {
         if index > 0 {
             out.push(b',');
         }
-        write_text(out, &header.name);
+        write_json_string(out, &header.name);
         out.push(b':');
         let mut same = headers[index..].iter().filter(|other| other.name == header.name);
         if headers[index + 1..].iter().any(|other| other.name == header.name) {
             out.push(b'[');
             if let Some(first) = same.next() {
-                write_header(out, first.value.as_ref());
+                write_header_value(out, first.value.as_ref());
             }
             for value in same {
                 out.push(b',');
-                write_header(out, value.value.as_ref());
+                write_header_value(out, value.value.as_ref());
             }
             out.push(b']');
         } else {
-            write_header(out, header.value.as_ref());
+            write_header_value(out, header.value.as_ref());
         }
     }
 }
 
-fn write_header(out: &mut Vec<u8>, value: Option<&Bytes>) {
+fn write_header_value(out: &mut Vec<u8>, value: Option<&Bytes>) {
     match value.map(|value| (value, std::str::from_utf8(value))) {
         None => out.extend_from_slice(b"null"),
-        Some((_, Ok(text))) => write_text(out, text),
+        Some((_, Ok(text))) => write_json_string(out, text),
         Some((bytes, Err(_))) => {
             out.extend_from_slice(b"{\"base64\":");
             write_base64(out, bytes);
@@ -133,7 +133,7 @@ fn write_header(out: &mut Vec<u8>, value: Option<&Bytes>) {
     }
 }
 
-fn write_text(out: &mut Vec<u8>, text: &str) {
+fn write_json_string(out: &mut Vec<u8>, text: &str) {
     // Any text is valid as a JSON string, and writing to a vector cannot fail.
     let _ = serde_json::to_writer(out, text);
 }

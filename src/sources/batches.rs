@@ -131,7 +131,7 @@ impl BatchSender {
     }
 
     fn prepare_batch(&mut self, batch: &mut LogBatch) {
-        self.share.observe_batch(batch);
+        self.share.mark_busy_if_batch_is_large(batch);
         self.chronicle.observe_batch(batch);
         self.chronicle.add_run_history_to_position(
             batch,
@@ -143,7 +143,7 @@ impl BatchSender {
             receipts.attach_row_fingerprints(batch);
         }
         if let Some(filter) = &mut self.replayed {
-            batch.events.retain(|event| filter.select_for_replay(event));
+            batch.events.retain(|event| filter.should_replay(event));
         }
         if let Some(unpacker) = &mut self.unpacker {
             unpacker.unpack(batch);
@@ -171,7 +171,7 @@ fn flag_excluded_events_in_position(has_left_out: &mut bool, batch: &mut LogBatc
     if batch.skipped.count_for(SkipReason::LeftOut) > 0 && !std::mem::replace(has_left_out, true) {
         tracing::warn!("an event was skipped, because the pipeline file no longer selects it");
     }
-    if *has_left_out && let Some(read_by) = batch.end.read_by_mut() {
+    if *has_left_out && let Some(read_by) = batch.end.reader_identity_mut() {
         Arc::make_mut(read_by).has_left_out = true;
     }
 }

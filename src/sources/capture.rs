@@ -88,7 +88,7 @@ impl TableCoverageReport {
         !self.lock().faults.is_empty()
     }
 
-    pub(super) fn update_table_problems(&self, view: &SourceStatus, now: TableCoverageResult) {
+    pub(super) fn report_coverage_changes(&self, view: &SourceStatus, now: TableCoverageResult) {
         let mut reported = self.lock();
         let patterns = now.unmatched.iter().map(|(pattern, _)| pattern);
         let awaited = patterns.filter(|pattern| match reported.last {

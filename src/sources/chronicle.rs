@@ -62,7 +62,7 @@ impl RunHistoryRecorder {
     }
 
     pub(super) fn observe_batch(&mut self, batch: &LogBatch) {
-        let known = || batch.end.read_by()?.first_run.clone();
+        let known = || batch.end.reader_identity()?.first_run.clone();
         let Some(mut first_run) = self.first_run.take().or_else(known) else {
             return;
         };
@@ -94,10 +94,10 @@ impl RunHistoryRecorder {
                 .filter_map(move |event| outbox_row(event)?.1.values.get(at?)?.bytes())
         };
         cells(watched.time_column).for_each(|text| watched.earliest.update_if_earlier(text));
-        keep_minimum(&mut first_run.oldest_row_us, watched.earliest.micros());
+        keep_minimum(&mut first_run.oldest_row_us, watched.earliest.epoch_micros());
 
         let history = first_run.find_or_add_outbox_history(&watched.name, last.commit_time_us)?;
-        keep_minimum(&mut history.oldest_row_us, watched.earliest.micros());
+        keep_minimum(&mut history.oldest_row_us, watched.earliest.epoch_micros());
         let keys = cells(watched.integer_key).filter_map(|text| str::from_utf8(text).ok()?.parse().ok());
         keep_minimum(&mut history.lowest_key, keys.min());
         if history.until_us <= last.commit_time_us {
@@ -134,7 +134,9 @@ impl RunHistoryRecorder {
 
     /// `slot_made_us` is when this process made the slot for replays, or 0.
     pub(super) fn add_run_history_to_position(&mut self, batch: &mut LogBatch, slot_made_us: i64) {
-        let Some(read_by) = batch.end.read_by_mut() else { return };
+        let Some(read_by) = batch.end.reader_identity_mut() else {
+            return;
+        };
         self.last.take_if(|(of_source, _)| !Arc::ptr_eq(of_source, read_by));
         let (_, stamped) = self
             .last

@@ -67,7 +67,7 @@ impl ReadShare {
     }
 
     /// Takes note of a batch that this source hands over.
-    pub(super) fn observe_batch(&mut self, batch: &LogBatch) {
+    pub(super) fn mark_busy_if_batch_is_large(&mut self, batch: &LogBatch) {
         let bytes = || batch.events.iter().map(ChangeEvent::byte_len).sum::<usize>();
         if !batch.events.is_empty() && (batch.more_follows || bytes() >= SMALL_READ / 4) {
             self.mark_busy_and_adapt_read_size();

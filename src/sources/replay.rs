@@ -68,7 +68,7 @@ pub(crate) struct PublishHistory {
 
 impl PublishHistory {
     pub(crate) fn from_checkpoint(checkpoint: &Position, wants_earlier: bool) -> Self {
-        let read_by = checkpoint.read_by();
+        let read_by = checkpoint.reader_identity();
         Self {
             run: read_by
                 .and_then(|read_by| read_by.first_run.clone())
@@ -86,12 +86,12 @@ impl PublishHistory {
 
     /// When the pipeline began to select the table; `None` if it did from its first start.
     pub(super) fn table_added_at_us(&self, table: &Table) -> Option<i64> {
-        self.first_selected_at_us(|scope| scope.has_table(table.name_case, &table.schema, &table.name))
+        self.first_selected_at_us(|scope| scope.selects_table(table.name_case, &table.schema, &table.name))
     }
 
     fn first_selected_at_us(&self, selects: impl Fn(&Scope) -> bool) -> Option<i64> {
         self.selections
-            .first_matching_scope_time_us(selects, jiff::Timestamp::now().as_microsecond())
+            .first_selected_at_us(selects, jiff::Timestamp::now().as_microsecond())
     }
 }
 
@@ -123,9 +123,9 @@ pub(crate) struct PublishedRange {
 
 impl ReplayFilter {
     /// Must be called for each event, in the order of the log.
-    pub(super) fn select_for_replay(&mut self, event: &ChangeEvent) -> bool {
+    pub(super) fn should_replay(&mut self, event: &ChangeEvent) -> bool {
         match self {
-            Self::Log(span) => span.select_for_replay(event),
+            Self::Log(span) => span.should_replay(event),
             Self::Kept(rows) => event.receipt.as_ref().is_some_and(|receipt| rows.contains(receipt)),
         }
     }
@@ -151,7 +151,7 @@ impl PublishedRange {
         }
     }
 
-    fn select_for_replay(&mut self, event: &ChangeEvent) -> bool {
+    fn should_replay(&mut self, event: &ChangeEvent) -> bool {
         // MariaDB's times are whole seconds, so the position must tell the first event from its neighbours.
         let (run, is_first) = (&self.past.run, |(_, position): &(i64, String)| {
             *position == event.position.to_string()

@@ -172,7 +172,7 @@ impl ChangeSelector {
     }
 
     /// Whether a DeltaForge file's `outbox.tables` matches this table, which is not selected.
-    pub(super) fn is_unlisted_outbox(&self, schema: &str, table: &str) -> bool {
+    pub(super) fn is_unselected_outbox(&self, schema: &str, table: &str) -> bool {
         let mut patterns = self.narrowed_outbox.iter();
         patterns.any(|pattern| pattern.matches_with_case(self.name_case, schema, table))
     }
@@ -194,11 +194,11 @@ impl ChangeSelector {
         !self.prefixes.is_empty()
     }
 
-    pub(super) fn has_tables(&self) -> bool {
+    pub(super) fn selects_any_table(&self) -> bool {
         !self.outbox_tables.is_empty() || !self.tables.is_empty()
     }
 
-    pub(super) fn has_ordinary_tables(&self) -> bool {
+    pub(super) fn selects_any_ordinary_table(&self) -> bool {
         !self.tables.is_empty()
     }
 

@@ -98,7 +98,7 @@ impl PipelineStatus {
     }
 
     /// Returns true if the pipeline waits for this refusal to end. The status then shows it until the access works.
-    pub(crate) fn record_access_denial(&self, access: RequiredAccess, reason: &str) -> bool {
+    pub(crate) fn record_denial_if_waiting(&self, access: RequiredAccess, reason: &str) -> bool {
         let waits = self.would_wait_for_access(access);
         if waits {
             self.lock_fields().access.denied.insert(access, reason.to_owned());
@@ -132,7 +132,7 @@ impl PipelineStatus {
             .is_some_and(|(retry, _)| retry.is_denied)
     }
 
-    pub(crate) fn is_denied(&self, access: RequiredAccess) -> bool {
+    pub(crate) fn is_access_denied(&self, access: RequiredAccess) -> bool {
         self.lock_fields().access.denied.contains_key(&access)
     }
 }

@@ -68,7 +68,7 @@ impl PipelineStatus {
         self.lock_fields().recent_events = Arc::new(events);
     }
 
-    pub(crate) fn events_of_all_sinks(&self) -> PipelineEvents {
+    pub(crate) fn recent_events_of_all_sinks(&self) -> PipelineEvents {
         let sinks = self.sink_statuses().map(|status| {
             let fields = status.lock_fields();
             SinkEvents {

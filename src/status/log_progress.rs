@@ -101,7 +101,7 @@ impl LogProgress {
     }
 
     /// Commit time of the oldest event that the relay has not taken yet, in microseconds since 1970.
-    pub(crate) fn oldest_pending_us(&self) -> Option<i64> {
+    pub(crate) fn oldest_pending_time_us(&self) -> Option<i64> {
         self.waiting.iter().find_map(|batch| batch.oldest_us)
     }
 

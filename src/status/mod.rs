@@ -329,7 +329,7 @@ impl PipelineStatus {
         self.set_in_flight(0, 0, None);
         let mut lost = 0;
         self.update_totals(|totals| {
-            lost = totals.in_flight();
+            lost = totals.in_flight_count();
             totals.lost += lost;
             (totals.published_early, totals.early_in_session) = (0, 0);
         });
@@ -385,7 +385,7 @@ impl PipelineStatus {
         self.streams.fetch_add(1, Ordering::Relaxed);
         self.record_access_success(RequiredAccess::Source);
         self.sink_statuses()
-            .for_each(|status| status.lock_fields().overlap.end_now());
+            .for_each(|status| status.lock_fields().overlap.end_now_if_open());
         let mut inner = self.lock_fields();
         if inner
             .retry
@@ -596,8 +596,10 @@ impl PipelineStatus {
         }
         // A binlog position does not count the changes that the source skips, so the source may read such a change more
         // or less often than the events around it. Counted as received any earlier, it could stay in flight for ever.
-        inner.totals.received += settled.skipped.skipped_by_source();
-        let published = inner.totals.add_published(progress.arrived, settled.published);
+        inner.totals.received += settled.skipped.skipped_by_source_count();
+        let published = inner
+            .totals
+            .add_published_and_count_new(progress.arrived, settled.published);
         inner.published.add(Instant::now(), published);
         for (reason, count) in &settled.dead_lettered {
             *inner.totals.dead_lettered.entry(reason.label()).or_default() += count;
@@ -610,7 +612,7 @@ impl PipelineStatus {
         inner.end_to_end.merge(&progress.end_to_end);
         if settled.published > 0 {
             inner.access.record_success(RequiredAccess::SinkWrite);
-        } else if inner.totals.in_flight() == 0 {
+        } else if inner.totals.in_flight_count() == 0 {
             inner.access.denied.remove(&RequiredAccess::SinkWrite);
         }
         if published > 0 {

@@ -31,13 +31,13 @@ impl ResendOverlap {
         match (checkpoint, last_run) {
             (None, LastRun::Unknown) => Self::None,
             (Some(position), LastRun::DrainedAt(end)) if position.to_string() == *end => Self::None,
-            (Some(position), _) if position.backfill().is_some() => Self::Any,
+            (Some(position), _) if position.backfill_position().is_some() => Self::Any,
             _ => Self::Open,
         }
     }
 
     /// Notes that the source streams, so that no other instance reads further events.
-    pub(super) fn end_now(&mut self) {
+    pub(super) fn end_now_if_open(&mut self) {
         if *self == Self::Open {
             *self = Self::Until(Timestamp::now().as_millisecond());
         }

@@ -150,7 +150,7 @@ impl PipelineStatus {
             .map(|loss| self.describe_data_lost_by_target(loss));
         let trouble = loss.as_ref().or(other_trouble).or(retry.map(|(_, reason)| reason));
         SinkSnapshot {
-            oldest_event: self.oldest_event(inner, other_trouble.map(String::as_str)),
+            oldest_event: self.oldest_waiting_event(inner, other_trouble.map(String::as_str)),
             id: self.sink.clone(),
             required: self.required,
             only_retries: other_trouble.is_none() && inner.target_loss.is_none(),
@@ -161,7 +161,7 @@ impl PipelineStatus {
             retry: retry.map(|(retry, _)| *retry),
             published: totals.published,
             dead_lettered: totals.dead_lettered.values().sum(),
-            skipped_by_policy: totals.skipped.skipped_by_policy(),
+            skipped_by_policy: totals.skipped.skipped_by_policy_count(),
             dropped_repeats: totals.dropped_repeats,
             lost: totals.lost,
             failed: totals.failed,
@@ -235,7 +235,7 @@ impl PipelineStatus {
             self.values_of_required_or_quorum_sinks(|status| status.in_flight_records.load(Ordering::Relaxed));
         let in_flight_records = in_flight_records.into_iter().sum();
         let log = self.lock_log_progress();
-        let pending_us = log.oldest_pending_us().unwrap_or(i64::MAX);
+        let pending_us = log.oldest_pending_time_us().unwrap_or(i64::MAX);
         let (read, acked) = (log.read.clone(), log.acked.clone());
         let (lag_bytes, pending_bytes) = (log.lag_bytes(), log.pending_bytes());
         let (pending_events, mut stalled) = (log.pending_events(), log.stall_duration(Instant::now()));

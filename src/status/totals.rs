@@ -52,7 +52,7 @@ impl Totals {
 
     /// Counts events that have `arrived` in any order, and published events that the position has `passed`. Returns how
     /// many of them are new.
-    pub(super) fn add_published(&mut self, arrived: u64, passed: u64) -> u64 {
+    pub(super) fn add_published_and_count_new(&mut self, arrived: u64, passed: u64) -> u64 {
         let all_passed = self.published - self.published_early + passed;
         self.early_in_session = (self.early_in_session + arrived).saturating_sub(passed);
         let new = (all_passed + self.early_in_session).saturating_sub(self.published);
@@ -67,7 +67,7 @@ impl Totals {
     }
 
     /// Number of received events that are neither settled nor lost.
-    pub fn in_flight(&self) -> u64 {
+    pub fn in_flight_count(&self) -> u64 {
         self.received.saturating_sub(self.finished_event_count() + self.lost)
     }
 }
@@ -82,11 +82,14 @@ mod tests {
             received: 101,
             ..Totals::default()
         };
-        assert_eq!(totals.add_published(100, 0), 100);
-        assert_eq!((totals.in_flight(), totals.events_to_reread_on_restart()), (1, 101));
+        assert_eq!(totals.add_published_and_count_new(100, 0), 100);
+        assert_eq!(
+            (totals.in_flight_count(), totals.events_to_reread_on_restart()),
+            (1, 101)
+        );
         totals.early_in_session = 0;
-        assert_eq!(totals.add_published(60, 0), 0);
-        assert_eq!(totals.add_published(41, 101), 1);
+        assert_eq!(totals.add_published_and_count_new(60, 0), 0);
+        assert_eq!(totals.add_published_and_count_new(41, 101), 1);
         assert_eq!((totals.published, totals.events_to_reread_on_restart()), (101, 0));
     }
 }

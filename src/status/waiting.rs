@@ -151,7 +151,7 @@ impl PipelineStatus {
 
     /// Describes the sink's oldest waiting event. The sink's current problem, `trouble`, is shown if the event has no
     /// error of its own.
-    pub(super) fn oldest_event(&self, inner: &StatusFields, trouble: Option<&str>) -> Option<OldestEvent> {
+    pub(super) fn oldest_waiting_event(&self, inner: &StatusFields, trouble: Option<&str>) -> Option<OldestEvent> {
         let event = inner.oldest.as_ref().filter(|_| !inner.state.is_stopped_or_failed())?;
         let failed = inner.retried_events.first();
         let failed = failed.filter(|failed| Some(failed.seq) == event.seq);
@@ -167,10 +167,7 @@ impl PipelineStatus {
     }
 
     /// Asks the relay of this sink to give an event up. Dropping the receiver withdraws the request.
-    pub fn ask_relay_to_dead_letter_event(
-        &self,
-        event: &str,
-    ) -> oneshot::Receiver<Result<WaitingEvent, GiveUpRefusal>> {
+    pub fn request_give_up(&self, event: &str) -> oneshot::Receiver<Result<WaitingEvent, GiveUpRefusal>> {
         let (answer, answered) = oneshot::channel();
         let mut requests = self.give_ups.lock();
         requests.retain(|request| !request.answer.is_closed());
@@ -183,24 +180,24 @@ impl PipelineStatus {
     }
 
     /// Call this before the pipeline starts.
-    pub fn schedule_manual_dead_letter(&self, plan: &Arc<PlannedGiveUp>) {
+    pub fn set_planned_give_up(&self, plan: &Arc<PlannedGiveUp>) {
         for status in self.sink_statuses() {
             status.give_ups.planned.get_or_init(|| Arc::clone(plan));
         }
     }
 
-    pub fn scheduled_manual_dead_letter(&self) -> Option<&Arc<PlannedGiveUp>> {
+    pub fn planned_give_up(&self) -> Option<&Arc<PlannedGiveUp>> {
         self.give_ups.planned.get()
     }
 
     /// Whether this sink must make a dead letter of the event.
-    pub fn is_dead_letter_scheduled_for(&self, at: &EventPosition) -> bool {
-        self.scheduled_manual_dead_letter()
+    pub fn is_give_up_planned_for(&self, at: &EventPosition) -> bool {
+        self.planned_give_up()
             .is_some_and(|plan| plan.sink.as_ref().is_none_or(|id| *id == self.sink) && plan.is_for_event(at))
     }
 
     /// Takes the next request whose sender still waits for the answer.
-    pub fn take_dead_letter_request(&self) -> Option<GiveUpRequest> {
+    pub fn take_give_up_request(&self) -> Option<GiveUpRequest> {
         if !self.give_ups.any.load(Ordering::Acquire) {
             return None;
         }

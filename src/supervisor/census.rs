@@ -81,7 +81,7 @@ async fn count_until_no_dead_letter_is_open(
         let Ok((counted, same)) = counting.await else { return };
         stores = same;
         if let Some(open) = counter.ok_or_log_once("dead letters", counted) {
-            counter.status.set_open_after_give_up(open);
+            counter.status.set_open_given_up_event_count(open);
             if open == 0 {
                 // If the note stays, the next start only counts once more.
                 let _ = std::fs::remove_file(&note.path);

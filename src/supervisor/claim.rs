@@ -24,7 +24,7 @@ pub(super) enum ClaimOutcome {
 }
 
 impl<P: PartsFactory> Supervisor<P> {
-    pub(super) fn log_checkpoint(&self, from: Option<&Position>, store: &mut P::Store) {
+    pub(super) fn report_loaded_checkpoint(&self, from: Option<&Position>, store: &mut P::Store) {
         if !P::Store::IS_DURABLE {
             return;
         }
@@ -52,7 +52,7 @@ impl<P: PartsFactory> Supervisor<P> {
             return ClaimOutcome::NotMade(None);
         }
         let claiming = async {
-            if let Some(sink) = leading.and_then(Sink::exactly_once) {
+            if let Some(sink) = leading.and_then(Sink::as_exactly_once) {
                 sink.fence().await.map_err(|error| {
                     self.sinks[0].make_denial_retryable_if_allowed(error, RequiredAccess::SinkTransactions)
                 })?;
@@ -82,7 +82,7 @@ impl<P: PartsFactory> Supervisor<P> {
             }
         };
         self.status.clear_access_denied(RequiredAccess::Checkpoint);
-        self.log_checkpoint(from.as_ref(), store);
+        self.report_loaded_checkpoint(from.as_ref(), store);
         if let Some(unsettled) = unsettled.filter(|unsettled| Some(&unsettled.position) == from.as_ref()) {
             tracing::info!("the last commit of the previous session succeeded, although its outcome was unknown");
             self.status.record_finished_events(&unsettled.progress_if_committed());

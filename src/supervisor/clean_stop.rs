@@ -22,7 +22,7 @@ impl CleanStop {
             Some(line) if line == RUNNING => LastRun::Interrupted,
             Some(position) => LastRun::DrainedAt(position),
         });
-        note.write(RUNNING);
+        note.write_best_effort(RUNNING);
         Some(Self(note))
     }
 
@@ -30,7 +30,7 @@ impl CleanStop {
     pub(super) fn record_clean_stop_if_drained(self, status: &PipelineStatus) {
         let status = status.snapshot();
         if let (0, Some(saved)) = (status.totals.events_to_reread_on_restart(), &status.saved) {
-            self.0.write(&saved.to_string());
+            self.0.write_best_effort(&saved.to_string());
         }
     }
 }

@@ -50,11 +50,11 @@ impl ProgressCombiner {
 
     /// Whether any batch has not yet reached the sinks that the commit policy requires.
     pub(super) fn has_pending_batches(&self) -> bool {
-        !self.lock_state().progress.is_empty()
+        !self.lock_state().progress.has_no_pending_batches()
     }
 
     /// Updates the sinks' progress, and publishes the pipeline's position if it has advanced.
-    pub(super) fn update_progress(&self, change: impl FnOnce(&mut SinkProgress)) {
+    pub(super) fn update_and_publish_progress(&self, change: impl FnOnce(&mut SinkProgress)) {
         let mut meeting = self.lock_state();
         change(&mut meeting.progress);
         if let Some(position) = meeting.progress.advance_position() {
@@ -145,7 +145,7 @@ impl FanOut {
             }
             let mut number = 0;
             self.junction
-                .update_progress(|progress| number = progress.register_batch(batch.end.clone()));
+                .update_and_publish_progress(|progress| number = progress.register_batch(batch.end.clone()));
             for (sink_index, inlet) in self.inlets.iter().enumerate() {
                 let batch = batch.clone();
                 if inlet.is_waited_for {
@@ -166,7 +166,7 @@ impl FanOut {
             let events = batch.events.len() as u64;
             inlet.status.record_lost_events(events);
             self.junction
-                .update_progress(|progress| progress.mark_batch_lost(sink_index, number));
+                .update_and_publish_progress(|progress| progress.mark_batch_lost(sink_index, number));
         }
     }
 
@@ -212,7 +212,7 @@ async fn forward_acked_positions(
     while positions.changed().await.is_ok() {
         let position = positions.borrow_and_update().clone();
         if let Some(position) = position {
-            junction.update_progress(|progress| progress.mark_acked_up_to(sink_index, &position));
+            junction.update_and_publish_progress(|progress| progress.mark_acked_up_to(sink_index, &position));
         }
     }
 }

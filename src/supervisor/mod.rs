@@ -161,7 +161,7 @@ pub(crate) struct Supervisor<P> {
 impl<P: PartsFactory> Supervisor<P> {
     /// Runs sessions until the pipeline is stopped or cannot continue.
     pub(crate) async fn run(self) -> Result<(), PipelineError> {
-        let mut carry_over = self.open_store().await?;
+        let mut carry_over = self.open_checkpoint_store().await?;
         let mut backoff = Backoff::new(self.pipeline.restart);
         let mut fenced_before = false;
         let mut searches = RefusalSearchProgress::new(self.sinks.len());
@@ -229,13 +229,13 @@ impl<P: PartsFactory> Supervisor<P> {
         match error {
             SessionError::Checkpoint(error) if error.is_auth_or_certificate_error() => self
                 .status
-                .record_access_denial(RequiredAccess::Checkpoint, &error_chain(error)),
+                .record_denial_if_waiting(RequiredAccess::Checkpoint, &error_chain(error)),
             error => error.is_transient(),
         }
     }
 
     /// Opens the checkpoint store. A shared checkpoint is read later, by the claim of each session.
-    async fn open_store(&self) -> Result<SessionCarryOver<P::Store>, PipelineError> {
+    async fn open_checkpoint_store(&self) -> Result<SessionCarryOver<P::Store>, PipelineError> {
         let mut store = self.parts.open_checkpoint_store()?;
         if !self.pipeline.labels.is_empty() || !self.pipeline.annotations.is_empty() {
             let (labels, annotations) = (&self.pipeline.labels, &self.pipeline.annotations);
@@ -246,7 +246,7 @@ impl<P: PartsFactory> Supervisor<P> {
             false => store.load().await?,
         };
         if !store.is_shared() {
-            self.log_checkpoint(from.as_ref(), &mut store);
+            self.report_loaded_checkpoint(from.as_ref(), &mut store);
         }
         Ok(SessionCarryOver {
             store,

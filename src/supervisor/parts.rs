@@ -147,7 +147,7 @@ impl PartsFactory for PipelineParts {
 
     fn create_processor_chain(&self, pipeline: &Pipeline) -> ProcessorChain {
         let mut chain =
-            ProcessorChain::with_bare_id_outbox(pipeline, self.source.identity().outbox_with_unprefixed_ids());
+            ProcessorChain::with_unprefixed_id_outbox(pipeline, self.source.identity().outbox_with_unprefixed_ids());
         if let Some(sequences) = &self.sequences {
             chain.load_sequence_numbers(Arc::clone(sequences), pipeline.sink.id());
         }

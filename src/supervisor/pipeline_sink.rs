@@ -12,7 +12,7 @@ use crate::sinks::{SinkError, acks_in_any_order};
 use crate::status::events::PipelineOutline;
 use crate::status::{PipelineStatus, RequiredAccess, StatusConfig};
 use crate::stores::audit::AuditHandle;
-use crate::stores::dead_letters::notifier::create_notices;
+use crate::stores::dead_letters::notifier::create_notices_for_webhook;
 
 /// The settings and status of one sink.
 #[derive(Debug, Clone)]
@@ -46,7 +46,7 @@ impl PipelineSink {
     /// Makes a refusal of this access a passing failure, if the pipeline waits for it.
     pub(super) fn make_denial_retryable_if_allowed(&self, error: SinkError, access: RequiredAccess) -> SinkError {
         let reason = error_chain(&error);
-        match error.is_access_denied() && self.status.record_access_denial(access, &reason) {
+        match error.is_access_denied() && self.status.record_denial_if_waiting(access, &reason) {
             true => SinkError::Denied { reason },
             false => error,
         }
@@ -54,8 +54,8 @@ impl PipelineSink {
 
     /// Like [`Self::make_denial_retryable_if_allowed`], for a sink that was running.
     pub(super) fn make_runtime_denial_retryable_if_allowed(&self, error: SinkError) -> SinkError {
-        let is_of_login =
-            self.status.is_denied(RequiredAccess::SinkLogin) || self.status.snapshot().totals.in_flight() == 0;
+        let is_of_login = self.status.is_access_denied(RequiredAccess::SinkLogin)
+            || self.status.snapshot().totals.in_flight_count() == 0;
         self.make_denial_retryable_if_allowed(
             error,
             if is_of_login {
@@ -121,6 +121,6 @@ pub fn new_pipeline_status(pipeline: &Pipeline) -> Arc<PipelineStatus> {
             CommitPolicy::Required => None,
             CommitPolicy::Quorum(size) => Some(size),
         },
-        notices: create_notices(pipeline),
+        notices: create_notices_for_webhook(pipeline),
     })
 }

@@ -102,7 +102,7 @@ impl<P: PartsFactory> Supervisor<P> {
             }
         }
         self.parts.begin_session(carry_over.from.as_ref());
-        let _ending_stream = self.status.scheduled_manual_dead_letter().map(|plan| {
+        let _ending_stream = self.status.planned_give_up().map(|plan| {
             super::give_up::end_stream_after_event(
                 plan,
                 &mut source.batches,

@@ -104,7 +104,7 @@ impl SinkProgress {
     }
 
     /// Whether no batch is pending.
-    pub(super) fn is_empty(&self) -> bool {
+    pub(super) fn has_no_pending_batches(&self) -> bool {
         self.batches.is_empty()
     }
 

@@ -154,7 +154,7 @@ pub(crate) async fn print_pending_events(
     );
     if pipeline.source.server_keeps_position() {
         // The visit reads a copy of the checkpoint's slot, under another name.
-        *checkpoint.read_by_mut() = None;
+        *checkpoint.reader_identity_mut() = None;
     }
     let parts = TailParts {
         from: Some(checkpoint),

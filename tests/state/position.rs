@@ -597,7 +597,8 @@ mod without_servers {
         let offline = Offline::new();
         for has_given_up in [true, false] {
             let mut position: Position = serde_json::from_value(json!(at(0x10))).unwrap();
-            *position.read_by_mut() = serde_json::from_value(json!({"has_given_up_rows": has_given_up})).unwrap();
+            *position.reader_identity_mut() =
+                serde_json::from_value(json!({"has_given_up_rows": has_given_up})).unwrap();
             let document = json!({"version": 1, "pipeline": "orders", "source": "pg1", "position": position});
             assert_eq!(
                 offline

@@ -153,7 +153,7 @@ async fn collect_findings(
     database::insert_db_user_into_advice(&pipeline.source, &mut findings).await;
     findings.extend(delivered::check_delivered_row_store(pipeline).await);
     findings.extend(sinks::check_sink_setup(pipeline, &trial.records).await);
-    findings.extend(Box::pin(schemas::check_schemas(pipeline)).await);
+    findings.extend(Box::pin(schemas::check_registries_and_subjects(pipeline)).await);
     findings.extend(checkpoints::check_checkpoint_store(pipeline, state_dir));
     findings.extend(of_checkpoint);
     findings.extend(sequences::check_sequence_store(pipeline, state_dir));

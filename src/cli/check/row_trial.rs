@@ -86,7 +86,7 @@ impl SampleRowDryRun {
         let subject = format!("{SUBJECT} of {table}");
         if sample.selection == SelectedAs::Table {
             self.findings
-                .extend(check_non_outbox_columns(pipeline, sample, &format!("table {table}")));
+                .extend(check_ordinary_table_config(pipeline, sample, &format!("table {table}")));
         }
         let rows = match &sample.rows {
             Ok(rows) if rows.count > 0 => rows,
@@ -151,7 +151,7 @@ async fn dry_run_processors(
         let mut chain = ProcessorChain::new(pipeline);
         let mut outcome = chain.process(event.clone());
         while let Some(request) = chain.pending_schema_request() {
-            let answer = schemas.fetch_or_fake_registration(request).await?;
+            let answer = schemas.fetch_or_simulate_registration(request).await?;
             chain.accept_registry_answer(answer);
             outcome = chain
                 .resume_waiting_event()
@@ -253,7 +253,7 @@ fn looks_like_large_object_oid(value: &[u8]) -> bool {
 }
 
 /// Compares the file with the columns of a table that is no outbox. The sources do that for the outboxes.
-fn check_non_outbox_columns(pipeline: &Pipeline, sample: &TableSample, subject: &str) -> Vec<Finding> {
+fn check_ordinary_table_config(pipeline: &Pipeline, sample: &TableSample, subject: &str) -> Vec<Finding> {
     let (table, mut findings) = (&sample.table, Vec::new());
     let mut taken = pipeline
         .processors

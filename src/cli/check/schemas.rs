@@ -19,7 +19,7 @@ struct FixedSubjectSchema {
     is_required: bool,
 }
 
-pub(super) async fn check_schemas(pipeline: &Pipeline) -> Vec<Finding> {
+pub(super) async fn check_registries_and_subjects(pipeline: &Pipeline) -> Vec<Finding> {
     let (mut findings, mut fetcher) = (Vec::new(), ReadOnlySchemaFetcher::default());
     for single in pipeline.single_sink_pipelines() {
         let mut found = check_schema_registries(&single).await;
@@ -68,7 +68,7 @@ pub(super) struct ReadOnlySchemaFetcher {
 
 impl ReadOnlySchemaFetcher {
     /// A schema that `tailpost run` would register gets a made-up id.
-    pub(super) async fn fetch_or_fake_registration(
+    pub(super) async fn fetch_or_simulate_registration(
         &mut self,
         request: &SchemaRequest,
     ) -> Result<RegistryAnswer, RegistryError> {
@@ -101,8 +101,8 @@ fn list_fixed_subject_schemas(pipeline: &Pipeline) -> Vec<FixedSubjectSchema> {
         ProcessorConfig::Validate(validate) => FixedSubjectSchema::from_validation_config(validate.schemas.as_ref()?),
         ProcessorConfig::Outbox(_) | ProcessorConfig::Filter(_) | ProcessorConfig::Mask(_) => None,
     });
-    let (mut named, main_topics) = (Vec::from_iter(validated), first_choice_topics(pipeline));
-    for (_, encoding) in pipeline.sink.encoding().parts() {
+    let (mut named, main_topics) = (Vec::from_iter(validated), primary_topic_templates(pipeline));
+    for (_, encoding) in pipeline.sink.encoding().encodings_by_part() {
         if let Some(schema) = FixedSubjectSchema::from_encoding_config(encoding, None, true) {
             named.push(schema);
             continue;
@@ -129,7 +129,7 @@ fn list_fixed_subject_schemas(pipeline: &Pipeline) -> Vec<FixedSubjectSchema> {
 }
 
 /// The first choice of each outbox processor for a topic, as the file writes it.
-fn first_choice_topics(pipeline: &Pipeline) -> BTreeSet<String> {
+fn primary_topic_templates(pipeline: &Pipeline) -> BTreeSet<String> {
     let outboxes = pipeline.processors.iter().filter_map(ProcessorConfig::as_outbox);
     let topics = outboxes.filter_map(|outbox| match &outbox.topic {
         Some(rule) => rule.template().map(ToString::to_string),

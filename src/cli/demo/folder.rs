@@ -32,7 +32,7 @@ impl DemoFolder {
     pub(super) fn new() -> Result<Self, DemoError> {
         let mut refused = None;
         for parent in [env::temp_dir(), PathBuf::from("/tmp"), PathBuf::from("/var/tmp")] {
-            match Self::create_in(&parent) {
+            match Self::create_in_if_usable(&parent) {
                 Ok(Some(folder)) => return Ok(folder),
                 Ok(None) => {}
                 Err(error @ DemoError::NoServerUser) => return Err(error),
@@ -44,7 +44,7 @@ impl DemoFolder {
 
     /// Creates the demo's folder in `parent`. Returns `None` if the path is too long for a socket, or the server's user
     /// cannot reach it.
-    fn create_in(parent: &Path) -> Result<Option<Self>, DemoError> {
+    fn create_in_if_usable(parent: &Path) -> Result<Option<Self>, DemoError> {
         let failed = |source| DemoError::Folder {
             parent: parent.to_owned(),
             source,

@@ -118,7 +118,7 @@ impl RelayProcess {
 
     /// If the relay has exited, returns an error that says so. Otherwise returns `error`, with the relay's last log
     /// lines if it is a timeout.
-    pub(super) fn add_error_context(&mut self, error: DemoError) -> DemoError {
+    pub(super) fn add_exit_or_log_to_error(&mut self, error: DemoError) -> DemoError {
         match self.process.require_still_running() {
             Err(ended) => ended,
             Ok(()) => self.process.add_log_tail_to_timeout_error(error),

@@ -171,20 +171,20 @@ impl DemoResources {
                 .filter(|position| position.log_coordinates() >= end))
         })
         .await;
-        saved.map_err(|error| self.add_error_context(error))?;
+        saved.map_err(|error| self.add_relay_state_to_error(error))?;
         let confirmed = wait::poll_until_some(
             "the relay to confirm its position to the database",
             CONFIRMED,
-            async || application.describe_if_log_confirmed(end).await,
+            async || application.poll_log_confirmation(end).await,
         )
         .await;
-        confirmed.map_err(|error| self.add_error_context(error))
+        confirmed.map_err(|error| self.add_relay_state_to_error(error))
     }
 
     /// Adds the relay's exit status or last log lines to an error, if the relay was started.
-    fn add_error_context(&mut self, error: DemoError) -> DemoError {
+    fn add_relay_state_to_error(&mut self, error: DemoError) -> DemoError {
         match &mut self.running {
-            Some(running) => running.add_error_context(error),
+            Some(running) => running.add_exit_or_log_to_error(error),
             None => error,
         }
     }
@@ -202,7 +202,7 @@ impl DemoResources {
         match self.broker.wait_for_record(what, ARRIVES).await {
             Ok(arrival) if arrival.key == ROLLED_BACK_KEY => Err(DemoError::RolledBackArrived),
             Ok(arrival) => Ok(arrival),
-            Err(error) => Err(self.add_error_context(error)),
+            Err(error) => Err(self.add_relay_state_to_error(error)),
         }
     }
 

@@ -41,7 +41,7 @@ impl ReplayEncoder {
             match step.encode(&mut record, original_topic) {
                 Ok(()) => break,
                 Err(EncodingFailure::Refused(problem)) => {
-                    let (reason, _) = problem.dead_letter_reason();
+                    let (reason, _) = problem.dead_letter_reason_and_detail();
                     return Ok(RebuildOutcome::Invalid(format!("{}: {problem}", reason.label())));
                 }
                 Err(EncodingFailure::Waits) => {

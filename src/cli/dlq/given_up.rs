@@ -92,7 +92,7 @@ pub(in crate::cli) async fn run_pipeline_to_give_up_event(
     }
     let plan = Arc::new(PlannedGiveUp::new(event, sink));
     let (status, stop) = (supervisor::new_pipeline_status(&pipeline), CancellationToken::new());
-    status.schedule_manual_dead_letter(&plan);
+    status.set_planned_give_up(&plan);
     let _signals = AbortOnDropHandle::new(stop_on_signals(stop.clone()).map_err(StoppedGiveUpError::Signals)?);
     let options = RunOptions {
         state_dir: state_dir.to_owned(),
@@ -125,7 +125,7 @@ pub(in crate::cli) async fn run_pipeline_to_give_up_event(
     if given_up.is_empty() {
         Err(StoppedGiveUpError::Skipped)
     } else {
-        StateNote::new(state_dir, &status.name, StateNoteKind::GivenUp).write(&plan.event);
+        StateNote::new(state_dir, &status.name, StateNoteKind::GivenUp).write_best_effort(&plan.event);
         Ok(given_up)
     }
 }

@@ -153,7 +153,7 @@ impl DlqCommand {
 pub(super) fn run(arguments: DlqArguments) -> ExitCode {
     logs::start(LogFormat::Text);
     let target = arguments.command.target();
-    target.chosen.run(async |pipeline| {
+    target.chosen.run_with_pipeline(async |pipeline| {
         match Box::pin(run_subcommand(
             &target.with_chosen_dead_letter_store(pipeline),
             &arguments.command,

@@ -1,7 +1,7 @@
 //! Tells where tailpost's records may differ from those that the application's own relay makes of a table.
 
 use super::dialogue::{UserDialogue, quoted_list};
-use super::field::{EventField, matches_any_name, name_contains_any_part};
+use super::field::{EventField, matches_any_ignoring_affixes, name_contains_any_part};
 use super::file::PipelineFileDraft;
 use super::mapping::{ColumnMapping, has_structured_content};
 use crate::sources::discovery::{FirstStart, FoundColumn, ServerSetup, StoredType};
@@ -15,7 +15,11 @@ const DELAYS: &str = "schedul availableat delay notbefore visibleat deliverat de
 const ENCODINGS: &str = "compress encrypt encod base64 gzip";
 
 /// Adds the doubts about the target and the first start.
-pub(super) fn add_pipeline_warnings(draft: &PipelineFileDraft, setup: &ServerSetup, dialogue: &mut UserDialogue) {
+pub(super) fn add_target_and_start_warnings(
+    draft: &PipelineFileDraft,
+    setup: &ServerSetup,
+    dialogue: &mut UserDialogue,
+) {
     const LATE_BACKFILL: &str = "--backfill sends nothing if this pipeline has run before. Then send the old rows with \
         `tailpost replay --from rows --before-start`.";
     if let Some(doubt) = draft.target.doubt {
@@ -72,7 +76,9 @@ pub(super) fn add_column_mapping_warnings(
     warn_of_unreadable_data(mapping, dialogue);
     add_record_key_warnings(mapping, dialogue);
     let payload = mapping.column(EventField::Payload);
-    if let Some(column) = payload.filter(|column| !has_structured_content(column) && column.values().next().is_some()) {
+    if let Some(column) =
+        payload.filter(|column| !has_structured_content(column) && column.non_null_samples().next().is_some())
+    {
         let found = match column.all_samples_match(|value| value.iter().all(u8::is_ascii_digit)) {
             true => "only numbers, as Hibernate's @Lob writes for large objects",
             false => "text that is no JSON or XML document",
@@ -82,7 +88,9 @@ pub(super) fn add_column_mapping_warnings(
             column.name
         ));
     }
-    if let Some(column) = payload.filter(|column| !column.samples.is_empty() && column.values().next().is_none()) {
+    if let Some(column) =
+        payload.filter(|column| !column.samples.is_empty() && column.non_null_samples().next().is_none())
+    {
         dialogue.add_warning(format!(
             "`{}` is NULL in the rows that were read, so their records have no value. See --column.",
             column.name
@@ -148,7 +156,7 @@ pub(super) fn add_column_mapping_warnings(
     }
     let may_route = |column: &FoundColumn| {
         EventField::Topic.name_match_rank(&column.name).is_some()
-            || matches_any_name(
+            || matches_any_ignoring_affixes(
                 &column.name,
                 "topics topicid stream streamname target route url endpoint partition",
             )
@@ -179,11 +187,11 @@ fn warn_of_unreadable_data(mapping: &ColumnMapping<'_>, dialogue: &mut UserDialo
 
 fn add_record_key_warnings(mapping: &ColumnMapping<'_>, dialogue: &mut UserDialogue) {
     if mapping
-        .path(EventField::Key)
-        .or(mapping.path(EventField::AggregateId))
+        .column_path(EventField::Key)
+        .or(mapping.column_path(EventField::AggregateId))
         .is_none()
     {
-        let payload = mapping.path(EventField::Payload).unwrap_or_default();
+        let payload = mapping.column_path(EventField::Payload).unwrap_or_default();
         dialogue.add_warning(format!(
             "Records have no key, so they may arrive in any order. --column aggregate_id=COLUMN sets one, also \
              from JSON, as in `{payload}.order_id`."

@@ -36,7 +36,7 @@ impl UserDialogue {
     }
 
     /// Like [`Self::ask_user_to_choose`], but takes the first flag with a doubt if nobody answers.
-    pub(super) fn ask_choice_or_take_first(&mut self, problem: &str, first_name: &str, flags: &[String]) -> usize {
+    pub(super) fn ask_user_or_choose_first(&mut self, problem: &str, first_name: &str, flags: &[String]) -> usize {
         self.ask_user_to_choose(problem, flags).unwrap_or_else(|_| {
             self.add_warning(format!(
                 "The file uses `{first_name}`, but {problem}. Add {}.",

@@ -120,7 +120,7 @@ impl EventField {
         let listed = self
             .usual_column_names()
             .iter()
-            .position(|names| matches_any_name(name, names));
+            .position(|names| matches_any_ignoring_affixes(name, names));
         listed.or_else(|| {
             // These endings are clear after any word, as in `order_event_type`.
             let (ending, rank) = match self {
@@ -166,17 +166,19 @@ impl EventField {
     /// What else the chosen column may mean; `None` if its name, its constraints or its rows leave no doubt.
     pub(super) fn describe_column_ambiguity(self, column: &FoundColumn, table: &FoundTable) -> Option<&'static str> {
         match self {
-            Self::Topic if matches_any_name(&column.name, "subject channel stream route") => {
+            Self::Topic if matches_any_ignoring_affixes(&column.name, "subject channel stream route") => {
                 Some("it may not name a destination")
             }
-            Self::AggregateType if matches_any_name(&column.name, "aggregate entity") => Self::AggregateId
+            Self::AggregateType if matches_any_ignoring_affixes(&column.name, "aggregate entity") => Self::AggregateId
                 .columns_with_matching_names(table)
                 .next()
                 .is_none()
                 .then_some("it may have the aggregate's id"),
             Self::AggregateId | Self::Key if self.name_match_rank(&column.name) == Some(2) => Some("its name is vague"),
             Self::EventType if column.stored_as == StoredType::Integer => Some("it has numbers instead of names"),
-            Self::EventType if matches_any_name(&column.name, "action operation") => Some("its name is vague"),
+            Self::EventType if matches_any_ignoring_affixes(&column.name, "action operation") => {
+                Some("its name is vague")
+            }
             Self::EventId if !column.is_unique && !column.is_counter => {
                 Some("no index keeps it unique, and a target may drop an event whose id repeats")
             }
@@ -186,20 +188,22 @@ impl EventField {
 
     /// Why a column with a fitting name and type is not used; `None` if nothing speaks against it.
     pub(super) fn reason_to_reject_column(self, column: &FoundColumn) -> Option<&'static str> {
-        let is_unseen = column.values().next().is_none();
+        let is_unseen = column.non_null_samples().next().is_none();
         let is_map = |value: &[u8]| value.starts_with(b"{") || value == b"null" || value.is_empty();
         match self {
             Self::Topic | Self::EventId if is_unseen && !column.samples.is_empty() => {
                 Some("it is NULL in the rows that were read")
             }
             Self::EventId if column.is_unique => None,
-            Self::EventId if column.values().collect::<HashSet<_>>().len() < column.values().count() => {
+            Self::EventId
+                if column.non_null_samples().collect::<HashSet<_>>().len() < column.non_null_samples().count() =>
+            {
                 Some("its values repeat")
             }
             Self::EventId if column.stored_as == StoredType::Integer && !column.is_counter => {
                 Some("nothing keeps its numbers unique")
             }
-            Self::EventId if !column.is_counter && column.values().count() < 2 => {
+            Self::EventId if !column.is_counter && column.non_null_samples().count() < 2 => {
                 Some("neither an index nor the rows show that it is unique")
             }
             Self::EventType
@@ -208,7 +212,7 @@ impl EventField {
                 Some("it has numbers instead of names")
             }
             Self::Headers if column.stored_as == StoredType::Map => None,
-            Self::Headers if !column.values().map(<[u8]>::trim_ascii).all(is_map) => {
+            Self::Headers if !column.non_null_samples().map(<[u8]>::trim_ascii).all(is_map) => {
                 Some("its values are not JSON objects")
             }
             Self::Headers if is_unseen && column.stored_as != StoredType::Json => {
@@ -231,7 +235,7 @@ fn common_column_prefix(table: &FoundTable) -> Option<&str> {
 }
 
 /// Whether a name is one of `names`, also with a usual prefix or suffix.
-pub(super) fn matches_any_name(name: &str, names: &str) -> bool {
+pub(super) fn matches_any_ignoring_affixes(name: &str, names: &str) -> bool {
     let name = lowercase_alphanumerics(name);
     let mut stems = vec![name.as_str()];
     stems.extend(SUFFIXES.split(' ').filter_map(|suffix| name.strip_suffix(suffix)));

@@ -98,7 +98,7 @@ impl PipelineFileDraft {
     }
 
     fn source_config_yaml(&self) -> YamlMapping {
-        let mut config = single_key_mapping("dsn", YamlNode::text(env_var_placeholder(&self.dsn.name)));
+        let mut config = single_key_mapping("dsn", YamlNode::text(format_placeholder(&self.dsn.name)));
         if let Some(node) = &self.source.galera_node {
             config.set(
                 "galera_node",
@@ -162,7 +162,7 @@ pub(super) fn escaped_text_node(text: &str) -> YamlNode {
     YamlNode::text(text.replace('$', "$$"))
 }
 
-pub(super) fn env_var_placeholder(name: &str) -> String {
+pub(super) fn format_placeholder(name: &str) -> String {
     format!("${{{name}}}")
 }
 
@@ -186,13 +186,13 @@ pub(super) fn default_pipeline_name(database: &str, outbox: &OutboxPlan, argumen
     let identity = [database, schema, table, &target].join("\0");
     format!(
         "{}-{:08x}",
-        outbox_name(database, outbox),
+        outbox_slug(database, outbox),
         crc32fast::hash(identity.as_bytes())
     )
 }
 
 /// `DATABASE-TABLE`, in characters that every target allows in a topic.
-pub(super) fn outbox_name(database: &str, outbox: &OutboxPlan) -> String {
+pub(super) fn outbox_slug(database: &str, outbox: &OutboxPlan) -> String {
     let table = match outbox {
         OutboxPlan::Table(table) if table.schema == database || table.schema == "public" => table.name.clone(),
         OutboxPlan::Table(table) => table.full_name(),

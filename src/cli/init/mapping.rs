@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 use super::NONE;
 use super::dialogue::{UserDialogue, quoted_list};
 use super::error::InitError;
-use super::field::{ColumnChoice, EventField, matches_any_name, name_contains_any_part};
+use super::field::{ColumnChoice, EventField, matches_any_ignoring_affixes, name_contains_any_part};
 use crate::config::lowercase_alphanumerics;
 use crate::sources::discovery::{FoundColumn, FoundTable, StoredType};
 
@@ -64,13 +64,13 @@ impl<'t> ColumnMapping<'t> {
         Ok(mapping)
     }
 
-    pub(super) fn path(&self, field: EventField) -> Option<&str> {
+    pub(super) fn column_path(&self, field: EventField) -> Option<&str> {
         self.decided.get(&field)?.as_deref()
     }
 
     /// `None` also if the field is a member of a JSON column.
     pub(super) fn column(&self, field: EventField) -> Option<&'t FoundColumn> {
-        let name = self.path(field)?;
+        let name = self.column_path(field)?;
         self.table.columns.iter().find(|column| column.name == name)
     }
 
@@ -117,7 +117,9 @@ impl<'t> ColumnMapping<'t> {
             ([only], _) if FIELD.name_match_rank(&only.name) == Some(0) || has_structured_content(only) => {
                 return Ok(only);
             }
-            ([only], []) if only.stored_as != StoredType::ShortText || !matches_any_name(&only.name, "event") => {
+            ([only], [])
+                if only.stored_as != StoredType::ShortText || !matches_any_ignoring_affixes(&only.name, "event") =>
+            {
                 return Ok(only);
             }
             ([], [only]) => {
@@ -144,7 +146,7 @@ impl<'t> ColumnMapping<'t> {
             Reverse((
                 has_no_other_meaning(column),
                 has_structured_content(column),
-                column.values().count(),
+                column.non_null_samples().count(),
                 FIELD.name_match_rank(&column.name).is_some() || name_contains_any_part(&column.name, "after new"),
                 column.stored_as != StoredType::ShortText,
             ))
@@ -157,7 +159,7 @@ impl<'t> ColumnMapping<'t> {
         };
         let problem = format!("it is unclear which column of `{table}` has the payload");
         Ok(candidates
-            [dialogue.ask_choice_or_take_first(&problem, &likeliest.name, &format_column_options(FIELD, &candidates))])
+            [dialogue.ask_user_or_choose_first(&problem, &likeliest.name, &format_column_options(FIELD, &candidates))])
     }
 
     fn map_field_with_warning(&mut self, field: EventField, path: &str, risk: &str, dialogue: &mut UserDialogue) {
@@ -174,7 +176,7 @@ impl<'t> ColumnMapping<'t> {
     fn map_trace_context(&mut self) {
         let is_object = |column: &FoundColumn| {
             column.all_samples_match(|value| value.starts_with(b"{"))
-                || (column.stored_as == StoredType::Json && column.values().next().is_none())
+                || (column.stored_as == StoredType::Json && column.non_null_samples().next().is_none())
         };
         let has_context = |column: &&FoundColumn| {
             let has_name = name_contains_any_part(&column.name, "trace tracing otel telemetry carrier propagat span");
@@ -224,7 +226,7 @@ impl<'t> ColumnMapping<'t> {
     fn map_cloudevents_subject(&mut self) {
         let find = |names| {
             self.unused_columns()
-                .find(|column| matches_any_name(&column.name, names))
+                .find(|column| matches_any_ignoring_affixes(&column.name, names))
         };
         if let (Some(subject), Some(_), Some(_)) = (find("subject"), find("source specversion"), find("type")) {
             let lacks = |field: EventField| field.columns_with_matching_names(self.table).next().is_none();
@@ -285,7 +287,7 @@ impl<'t> ColumnMapping<'t> {
         // A NULL in the key's own column would leave a record without a key, though it has an aggregate id.
         let may_lose_key = |column: &FoundColumn| {
             field == EventField::Key
-                && self.path(EventField::AggregateId).is_some()
+                && self.column_path(EventField::AggregateId).is_some()
                 && (column.is_unique
                     || column.samples.contains(&None)
                     || (column.is_nullable && column.samples.is_empty()))
@@ -336,7 +338,7 @@ impl<'t> ColumnMapping<'t> {
                 .column(holder)
                 .filter(|column| column.stored_as != StoredType::Binary)?;
             let objects: Vec<Map<String, Value>> = column
-                .values()
+                .non_null_samples()
                 .filter_map(|value| serde_json::from_slice(value).ok())
                 .collect();
             let is_in_all = |name: &str| {
@@ -376,7 +378,7 @@ impl<'t> ColumnMapping<'t> {
         let references: Vec<_> = self
             .unused_columns()
             .filter(|column| subject_of(column).is_some())
-            .filter(|column| column.samples.is_empty() || column.values().next().is_some())
+            .filter(|column| column.samples.is_empty() || column.non_null_samples().next().is_some())
             .collect();
         // `order_outbox` is about its `order_id`.
         let is_in_table_name = |column: &&&FoundColumn| {

@@ -115,10 +115,10 @@ async fn generate_pipeline_file_and_sql(arguments: &InitArguments) -> Result<Exi
         }),
     };
     let database_name = match &outbox {
-        OutboxPlan::Table(table) => database.name().unwrap_or(&table.schema),
-        OutboxPlan::New(_) => database.name().ok_or(InitError::NoDatabase)?,
+        OutboxPlan::Table(table) => database.database_name().unwrap_or(&table.schema),
+        OutboxPlan::New(_) => database.database_name().ok_or(InitError::NoDatabase)?,
     };
-    let outbox_name = file::outbox_name(database_name, &outbox);
+    let outbox_name = file::outbox_slug(database_name, &outbox);
     let name = arguments
         .name
         .clone()
@@ -147,7 +147,7 @@ async fn generate_pipeline_file_and_sql(arguments: &InitArguments) -> Result<Exi
     let setup = database
         .plan_setup(&pipeline.source, &outbox, draft.backfill.is_some())
         .await?;
-    cautions::add_pipeline_warnings(&draft, &setup, &mut dialogue);
+    cautions::add_target_and_start_warnings(&draft, &setup, &mut dialogue);
     database.close().await;
     report::save_setup_sql(&setup, arguments.sql.as_deref())?;
     let text = dialogue.warnings_as_yaml_comments() + &text;

@@ -2,8 +2,8 @@
 
 use super::dialogue::{UserDialogue, quoted_list};
 use super::error::InitError;
-use super::field::{ColumnChoice, EventField, matches_any_name};
-use super::file::{env_var_placeholder, escaped_text_node};
+use super::field::{ColumnChoice, EventField, matches_any_ignoring_affixes};
+use super::file::{escaped_text_node, format_placeholder};
 use super::mapping::ColumnMapping;
 use super::table_choice::{has_columns, recognize_library_layout};
 use super::target::{SinkTarget, SinkType};
@@ -95,7 +95,7 @@ impl ProcessorPlan {
     pub(super) fn describe_topics(&self) -> Option<String> {
         let templates = ["topic", "default_topic"]
             .into_iter()
-            .filter_map(|key| self.keys.string_under_key(key));
+            .filter_map(|key| self.keys.string_for_key(key));
         Some(quoted_list(templates.chain(self.routed_topics.as_deref()))).filter(|list| !list.is_empty())
     }
 
@@ -126,7 +126,7 @@ impl ProcessorPlan {
                 "MassTransit's consumers expect it",
             );
             if sink == SinkType::Rabbitmq {
-                self.exchange.get_or_insert_with(|| env_var_placeholder("exchange"));
+                self.exchange.get_or_insert_with(|| format_placeholder("exchange"));
             }
         }
         dialogue.add_note(format!(
@@ -142,12 +142,12 @@ impl ProcessorPlan {
             table
                 .columns
                 .iter()
-                .find(|column| sink == SinkType::Rabbitmq && matches_any_name(&column.name, names))
+                .find(|column| sink == SinkType::Rabbitmq && matches_any_ignoring_affixes(&column.name, names))
         };
         // An empty name means the default exchange.
         if let Some(column) = find("exchange exchangename").filter(|column| !column.all_samples_match(<[u8]>::is_empty))
         {
-            self.exchange.get_or_insert_with(|| env_var_placeholder(&column.name));
+            self.exchange.get_or_insert_with(|| format_placeholder(&column.name));
         }
         Vec::from_iter(find("routingkey").map(|column| ColumnChoice {
             field: EventField::Topic,
@@ -159,7 +159,7 @@ impl ProcessorPlan {
         let mut columns = YamlMapping::default();
         let has_id = mapping.table.columns.iter().any(|column| column.name == Table::ID);
         for field in EventField::ALL {
-            match (field, mapping.path(field)) {
+            match (field, mapping.column_path(field)) {
                 (EventField::EventId, None) if has_id => {
                     columns.set(
                         field.name(),
@@ -170,10 +170,10 @@ impl ProcessorPlan {
                 (EventField::Topic, _) | (_, None) => {}
                 (EventField::Key, Some(path)) => self.keys.set(
                     "key",
-                    YamlNode::text(env_var_placeholder(path)),
+                    YamlNode::text(format_placeholder(path)),
                     "records with one key keep their order",
                 ),
-                (EventField::AggregateId, Some(path)) if mapping.path(EventField::Key).is_none() => {
+                (EventField::AggregateId, Some(path)) if mapping.column_path(EventField::Key).is_none() => {
                     columns.set(
                         field.name(),
                         escaped_text_node(path),
@@ -196,12 +196,13 @@ impl ProcessorPlan {
         let mut unsent: Vec<_> = mapping.unused_columns().collect();
         for header in CONTEXT_HEADERS {
             if let Some(at) = unsent.iter().position(|column| {
-                column.stored_as != StoredType::Binary && matches_any_name(&column.name, &header.replace('-', ""))
+                column.stored_as != StoredType::Binary
+                    && matches_any_ignoring_affixes(&column.name, &header.replace('-', ""))
             }) {
                 headers.set(header, escaped_text_node(&unsent.remove(at).name), "");
             }
         }
-        if let Some(path) = mapping.path(EventField::Topic).filter(|_| !target.needs_topic()) {
+        if let Some(path) = mapping.column_path(EventField::Topic).filter(|_| !target.needs_topic()) {
             headers.set(
                 "topic",
                 escaped_text_node(path),
@@ -212,7 +213,7 @@ impl ProcessorPlan {
             self.keys.set("additional_headers", YamlNode::Mapping(headers), "");
         }
         let templates = || self.exchange.iter().chain(&target.topic);
-        unsent.retain(|column| !templates().any(|template| template.contains(&env_var_placeholder(&column.name))));
+        unsent.retain(|column| !templates().any(|template| template.contains(&format_placeholder(&column.name))));
         unsent
     }
 

@@ -55,7 +55,7 @@ impl SinkTarget {
             ("amqp" | "amqps", Some(_)) => Some(Self::from_url(SinkType::Rabbitmq, text)),
             ("redis" | "rediss", Some(_)) => Some(Self::from_url(SinkType::Redis, text)),
             ("http" | "https", Some(address)) => {
-                Self::from_queue_url(address).or_else(|| Some(Self::from_url(SinkType::Http, text)))
+                Self::from_sqs_queue_url(address).or_else(|| Some(Self::from_url(SinkType::Http, text)))
             }
             ("sqs", Some(queue)) => Some(Self::new(SinkType::Sqs).with_topic(queue)),
             ("arn", None) => match rest.split(':').collect::<Vec<_>>()[..] {
@@ -109,7 +109,7 @@ impl SinkTarget {
     }
 
     /// `None` unless the address is `sqs.REGION.amazonaws.com/ACCOUNT/QUEUE`.
-    fn from_queue_url(address: &str) -> Option<Self> {
+    fn from_sqs_queue_url(address: &str) -> Option<Self> {
         let (region, path) = address.strip_prefix("sqs.")?.split_once(".amazonaws.com/")?;
         let (account, name) = path.split_once('/')?;
         Some(Self::aws(SinkType::Sqs, region, account, name))

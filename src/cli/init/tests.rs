@@ -50,7 +50,7 @@ fn mapped(description: &str, dialogue: &mut UserDialogue) -> String {
         Ok(mapping) => {
             let pairs = EventField::ALL
                 .into_iter()
-                .filter_map(|field| Some(format!("{}={}", field.name(), mapping.path(field)?)));
+                .filter_map(|field| Some(format!("{}={}", field.name(), mapping.column_path(field)?)));
             pairs.collect::<Vec<_>>().join(" ")
         }
         Err(error) => error.to_string(),

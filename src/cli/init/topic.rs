@@ -6,7 +6,7 @@ use std::collections::HashSet;
 
 use super::dialogue::UserDialogue;
 use super::field::EventField;
-use super::file::{env_var_placeholder, escaped_text_node};
+use super::file::{escaped_text_node, format_placeholder};
 use super::mapping::ColumnMapping;
 use super::target::SinkType;
 use crate::config::syntax::route::compile_anchored;
@@ -37,14 +37,14 @@ pub(super) fn add_topic_rule(
     fallback: &str,
     dialogue: &mut UserDialogue,
 ) -> Option<String> {
-    let (field, prefix) = match mapping.path(EventField::Topic) {
+    let (field, prefix) = match mapping.column_path(EventField::Topic) {
         Some(_) => (EventField::Topic, ""),
         None => {
             warn_of_guessed_topic(mapping, fallback, dialogue);
             (EventField::AggregateType, AGGREGATE_PREFIX)
         }
     };
-    let Some(path) = mapping.path(field) else {
+    let Some(path) = mapping.column_path(field) else {
         keys.set("topic", escaped_text_node(fallback), "");
         return None;
     };
@@ -60,10 +60,10 @@ pub(super) fn add_topic_rule(
     if takes_any_name || (!may_name_classes && names.iter().all(|name| name.chars().all(is_valid_topic_char))) {
         keys.set(
             "topic",
-            YamlNode::text(format!("{prefix}{}", env_var_placeholder(path))),
+            YamlNode::text(format!("{prefix}{}", format_placeholder(path))),
             "",
         );
-        if column.is_none_or(|column| column.is_nullable || column.values().any(<[u8]>::is_empty)) {
+        if column.is_none_or(|column| column.is_nullable || column.non_null_samples().any(<[u8]>::is_empty)) {
             keys.set(
                 "default_topic",
                 escaped_text_node(fallback),
@@ -110,13 +110,13 @@ pub(super) fn add_topic_rule(
 }
 
 fn warn_of_guessed_topic(mapping: &ColumnMapping<'_>, fallback: &str, dialogue: &mut UserDialogue) {
-    let rule = match mapping.path(EventField::AggregateType) {
+    let rule = match mapping.column_path(EventField::AggregateType) {
         // This is Debezium's column, and it gets Debezium's rule.
         Some("aggregatetype") => return,
         Some(path) => format!("each `{path}` gets its own"),
         None => format!("all events go to `{fallback}`"),
     };
-    let column = mapping.path(EventField::EventType).unwrap_or("COLUMN");
+    let column = mapping.column_path(EventField::EventType).unwrap_or("COLUMN");
     dialogue.add_warning(format!("No column names a topic, so {rule}. If your consumers expect other topics, add --topic or --column topic={column}."));
 }
 
@@ -124,7 +124,7 @@ impl TopicRenameRule {
     fn keeping_last_segment() -> Self {
         Self {
             regex: LAST_NAME.to_owned(),
-            replacement: env_var_placeholder("1"),
+            replacement: format_placeholder("1"),
             effect: "only its last part counts: `Shop::Order` and `Billing::Order` would share a topic",
         }
     }
@@ -136,7 +136,7 @@ impl TopicRenameRule {
         for run in characters.chunk_by(|left, right| is_valid_topic_char(*left) == is_valid_topic_char(*right)) {
             if run.iter().copied().all(is_valid_topic_char) {
                 regex.push_str(&format!("({LEGAL_NAME})"));
-                groups.push(env_var_placeholder(&(groups.len() + 1).to_string()));
+                groups.push(format_placeholder(&(groups.len() + 1).to_string()));
             } else if run.iter().all(|character| r":/\".contains(*character)) {
                 regex.push_str(&regex::escape(&String::from_iter(run)));
             } else {
@@ -167,7 +167,7 @@ fn is_valid_topic_char(character: char) -> bool {
 }
 
 fn distinct_sampled_values(column: &FoundColumn) -> HashSet<String> {
-    let values = column.values().filter(|value| !value.is_empty());
+    let values = column.non_null_samples().filter(|value| !value.is_empty());
     values
         .map(|value| String::from_utf8_lossy(value).into_owned())
         .collect()

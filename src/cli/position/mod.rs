@@ -128,8 +128,8 @@ pub(super) fn run(arguments: PositionArguments) -> ExitCode {
         PositionCommand::Import(arguments) => &arguments.target,
         PositionCommand::Set(arguments) => &arguments.target,
     };
-    target.pipeline.run(
-        async |pipeline| match run_subcommand(&pipeline, target, &arguments.command).await {
+    target.pipeline.run_with_pipeline(async |pipeline| {
+        match run_subcommand(&pipeline, target, &arguments.command).await {
             Ok(()) => super::SUCCESS,
             Err(error) => {
                 complain!("{}", error_chain(&error));
@@ -139,8 +139,8 @@ pub(super) fn run(arguments: PositionArguments) -> ExitCode {
                     super::FAILURE
                 })
             }
-        },
-    )
+        }
+    })
 }
 
 async fn run_subcommand(

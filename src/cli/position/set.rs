@@ -71,14 +71,14 @@ async fn reset_checkpoint_table_selection(stored: &PipelineCheckpoint<'_>, as_js
             return Err(stored.nothing_saved_error());
         };
         let mut position = Position::clone(saved);
-        if let Some(read_by) = position.read_by_mut() {
+        if let Some(read_by) = position.reader_identity_mut() {
             Arc::make_mut(read_by).set_operator_confirmed_patterns(scope.clone());
         }
         Ok(position)
     };
     let (saved, _) = stored.replace_position(chosen, CheckpointChange::Selection).await?;
     let before = match &saved {
-        SavedCheckpoint::Position(saved) => saved.read_by().map(|read_by| read_by.selected.to_string()),
+        SavedCheckpoint::Position(saved) => saved.reader_identity().map(|read_by| read_by.selected.to_string()),
         SavedCheckpoint::Nothing | SavedCheckpoint::Unreadable(_) => None,
     };
     print_checkpoint_change(stored, &before.as_deref().unwrap_or("not recorded"), &scope, as_json)
@@ -103,12 +103,12 @@ fn carry_over_backfill_and_metadata(position: Position, saved: &SavedCheckpoint)
         return position;
     };
     let mut position = database::inherit_last_event_end_lsn(position, Some(saved));
-    *position.read_by_mut() = saved.read_by().cloned();
-    if let Some(read_by) = position.read_by_mut().as_mut().map(Arc::make_mut) {
+    *position.reader_identity_mut() = saved.reader_identity().cloned();
+    if let Some(read_by) = position.reader_identity_mut().as_mut().map(Arc::make_mut) {
         read_by.is_set_by_hand = true;
         read_by.set_publication_revision(None);
     }
-    match saved.backfill() {
+    match saved.backfill_position() {
         Some(backfill) => Position::Backfill(Box::new(BackfillPosition {
             log: position,
             ..backfill.clone()

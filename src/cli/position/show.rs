@@ -43,14 +43,14 @@ fn format_text(stored: &PipelineCheckpoint<'_>, position: Option<&Position>) -> 
             format!("{} of the messages in {} are done", inside.parts, inside.row),
         ));
     }
-    if let Some(backfill) = position.and_then(Position::backfill) {
+    if let Some(backfill) = position.and_then(Position::backfill_position) {
         lines.push(("backfill", format!("{} rows are done; the log follows", backfill.rows)));
     }
     match position {
         None => lines.push(("position", "none is saved".to_owned())),
         Some(position) => lines.extend(database::position_display_fields(position)),
     }
-    if let Some(read_by) = position.and_then(Position::read_by) {
+    if let Some(read_by) = position.and_then(Position::reader_identity) {
         lines.extend(read_by.slot.as_ref().map(|slot| ("read from", slot.to_string())));
         lines.push(("selected", read_by.selected.to_string()));
     }

@@ -217,7 +217,7 @@ fn with_bearer_token(request: RequestBuilder, token: Option<&SecretString>) -> R
 
 /// Returns a builder for an HTTP client whose requests time out after `PATIENCE`.
 pub(crate) fn http_client_builder() -> reqwest::ClientBuilder {
-    http::builder().timeout(PATIENCE)
+    http::client_builder_with_system_roots().timeout(PATIENCE)
 }
 
 async fn read_json_response<T: DeserializeOwned>(

@@ -69,7 +69,7 @@ impl GiveUpArguments {
 
     fn run_pipeline_up_to_event(&self, request: GiveUp) -> ExitCode {
         logs::start(LogFormat::Text);
-        self.pipeline.run_with_file(async |file| {
+        self.pipeline.run_with_pipeline_file(async |file| {
             if let Err(text) = narrow_pipeline_to_sink(file.pipeline.clone(), self.sink.as_deref()) {
                 complain!("error: {text}");
                 return ExitCode::from(crate::cli::BAD_CONFIG);

@@ -144,8 +144,8 @@ impl<'a> RemovalPlan<'a> {
         let copy = leftovers::read_checkpoint_copies(state_dir).find(|copy| copy.pipeline == pipeline.name);
         let saved = checkpoint.as_ref().or(copy.as_ref().map(|copy| &copy.position));
         Box::pin(plan.plan_database_object_removal(saved)).await?;
-        if let Some(read_by) = saved.and_then(Position::read_by) {
-            plan.add_earlier_losses(read_by);
+        if let Some(read_by) = saved.and_then(Position::reader_identity) {
+            plan.warn_of_possibly_missed_events(read_by);
         }
         plan.plan_removal_of_control_topics();
         // Only a position shows that the data under this name comes from this database.
@@ -186,7 +186,8 @@ impl<'a> RemovalPlan<'a> {
                 Err(kept),
             ));
         }
-        plan.obstacles.extend(plan.check_state_ownership(saved.is_some()));
+        plan.obstacles
+            .extend(plan.find_state_ownership_obstacle(saved.is_some()));
         plan.obstacles
             .retain(|obstacle| !(arguments.force && obstacle.can_be_forced()));
         if !plan.obstacles.is_empty() {
@@ -203,7 +204,7 @@ impl<'a> RemovalPlan<'a> {
     }
 
     /// `None` if the state is this file's, or if nothing is at stake.
-    fn check_state_ownership(&self, has_position: bool) -> Option<RemovalObstacle> {
+    fn find_state_ownership_obstacle(&self, has_position: bool) -> Option<RemovalObstacle> {
         let (name, state_dir) = (&self.file.pipeline.name, self.arguments.pipeline.state_dir());
         if let Some(last) = pipeline_file_of_last_run(name, state_dir)
             && last.canonicalize().ok() != self.file.path.canonicalize().ok()
@@ -230,7 +231,7 @@ impl<'a> RemovalPlan<'a> {
             state_dir: state_dir.to_owned(),
             neighbours: [].into(),
         };
-        let marks = Box::pin(search.find_earlier_run_signs()).await;
+        let marks = Box::pin(search.find_marks()).await;
         let evidence = RemovalEvidence {
             identity: &PipelineIdentity::for_check(search, self.file.path.clone()),
             saved,
@@ -278,7 +279,7 @@ impl<'a> RemovalPlan<'a> {
     }
 
     async fn find_undelivered_events(&self, saved: &Position) -> Option<RemovalObstacle> {
-        if saved.backfill().is_some() {
+        if saved.backfill_position().is_some() {
             return Some(RemovalObstacle::InBackfill);
         }
         let (mut count, enough) = (0, CancellationToken::new());
@@ -306,7 +307,7 @@ impl<'a> RemovalPlan<'a> {
     }
 
     /// The checkpoint knows that events may have been missed, but not whether an operator has sent them since.
-    fn add_earlier_losses(&mut self, read_by: &ReaderIdentity) {
+    fn warn_of_possibly_missed_events(&mut self, read_by: &ReaderIdentity) {
         let time = |micros| Timestamp::from_microsecond(micros).unwrap_or_default();
         if let Some(changed) = read_by.publication_changed_us.map(time) {
             let verify = self.arguments.pipeline.format_tailpost_command("verify");

@@ -40,7 +40,7 @@ impl RangeCoverageGaps {
         }
     }
 
-    pub(super) fn since_us(&self) -> i64 {
+    pub(super) fn range_start_us(&self) -> i64 {
         self.times.since.map_or(0, Timestamp::as_microsecond)
     }
 
@@ -50,7 +50,7 @@ impl RangeCoverageGaps {
 
     /// Whether a part of the time between these two is wanted.
     pub(super) fn overlaps_requested_range(&self, since_us: i64, until_us: i64) -> bool {
-        self.since_us().max(since_us) < until_us.min(self.times.until.as_microsecond())
+        self.range_start_us().max(since_us) < until_us.min(self.times.until.as_microsecond())
     }
 
     /// Fails if events before `begins_us` are wanted. The pipeline has published none before `first_us`.
@@ -73,7 +73,7 @@ impl RangeCoverageGaps {
     }
 
     /// Prints the notes, and returns one line for each reason why wanted events were not reached.
-    pub(in crate::cli) fn finish(mut self) -> Vec<String> {
+    pub(in crate::cli) fn finish_and_list_failures(mut self) -> Vec<String> {
         self.report_source_read_problems();
         let unmet = self.ids_not_found();
         let has_met_all_ids = self.ids.is_some() && unmet.is_empty();

@@ -92,7 +92,7 @@ enum ReplayError {
 
 pub(super) fn run(arguments: &ReplayArguments) -> ExitCode {
     logs::start(LogFormat::Text);
-    arguments.pipeline.run(async |pipeline| {
+    arguments.pipeline.run_with_pipeline(async |pipeline| {
         let ended = Box::pin(arguments.run_replay(pipeline)).await;
         ended.unwrap_or_else(|error| {
             complain!("error: {}", error_chain(&error));
@@ -129,7 +129,7 @@ impl ReplayArguments {
             .resolve_range_and_await_its_end()
             .await
             .map_err(ReplayError::Usage)?;
-        let published = self.wait_for_checkpoint(&whole).await?;
+        let published = self.wait_for_checkpoint_to_catch_up(&whole).await?;
         let refused = match self.kept {
             // No dead letter is known to restore a kept row, and `tailpost cleanup` is about to delete it.
             true => DeadLetteredEvents::default(),
@@ -176,13 +176,15 @@ impl ReplayArguments {
         };
         match totals.map_err(failed)? {
             _ if stop.is_cancelled() && self.dry_run => Err(ReplayError::DryRunStopped),
-            totals if stop.is_cancelled() || totals.in_flight() > 0 => Err(ReplayError::Stopped(totals.published)),
+            totals if stop.is_cancelled() || totals.in_flight_count() > 0 => {
+                Err(ReplayError::Stopped(totals.published))
+            }
             totals => Ok(summary.print(&totals, self.json)),
         }
     }
 
     /// Reads the checkpoint. It follows the delivery by a moment, so this waits a little for it to reach the present.
-    async fn wait_for_checkpoint(&self, pipeline: &Pipeline) -> Result<Position, ReplayError> {
+    async fn wait_for_checkpoint_to_catch_up(&self, pipeline: &Pipeline) -> Result<Position, ReplayError> {
         let (end, deadline) = (
             LogEnd::query_current(&pipeline.source).await?,
             Instant::now() + CHECKPOINT_PATIENCE,
@@ -191,7 +193,7 @@ impl ReplayArguments {
             let saved = super::position::peek_checkpoint(pipeline, self.pipeline.state_dir()).await?;
             let saved = saved.ok_or(ReplayError::NoCheckpoint)?;
             if end.is_reached_at(&saved) == Some(true) || Instant::now() >= deadline {
-                return match saved.backfill() {
+                return match saved.backfill_position() {
                     Some(_) => Err(ReplayError::InBackfill),
                     None => Ok(saved),
                 };

@@ -207,9 +207,9 @@ impl EventSelection {
         if let (Some(cleanup), None) = (&pipeline.cleanup, &kept) {
             let (now_us, earlier) = (
                 Timestamp::now().as_microsecond(),
-                published.read_by().and_then(|read_by| read_by.uncleaned),
+                published.reader_identity().and_then(|read_by| read_by.uncleaned),
             );
-            let begins_us = RetentionWindow::with_retention(earlier, cleanup.after, now_us).retention_start_us(now_us);
+            let begins_us = RetentionWindow::from_previous(earlier, cleanup.after, now_us).retention_start_us(now_us);
             let cause = format!(
                 "the clean-up deletes older rows (`cleanup.after` is {}). `replay --kept` sends the rows that were never delivered",
                 format_duration(cleanup.after)
@@ -267,7 +267,7 @@ impl EventSelection {
                 .map(FirstRun::commit_time_lower_bound_us),
             &(cause + remedy),
         );
-        let dropped = past.selections.patterns_dropped_after(gaps.since_us());
+        let dropped = past.selections.patterns_dropped_after(gaps.range_start_us());
         self.report_events_no_longer_selected(&dropped.difference(&pipeline.source.selection_patterns()), gaps);
         let run = Some(&past.run).filter(|run| run.started_us > 0 || run.backfilled_us.is_some());
         let has_backfilled =

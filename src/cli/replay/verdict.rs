@@ -24,7 +24,7 @@ impl ReplaySummary {
         self.report_undelivered_events(totals);
         let TimeRange { since, until } = self.gaps.times;
         let unpublished = self.gaps.tally.lock_findings().unpublished;
-        let failures = self.gaps.finish();
+        let failures = self.gaps.finish_and_list_failures();
         let stored = totals.published.saturating_sub(totals.dropped_repeats);
         if as_json {
             let report = json!({
@@ -70,7 +70,7 @@ impl ReplaySummary {
                  deduplication window is over, or replay with a copy of the file that has another `id_prefix`"
             ));
         }
-        if let failed @ 1.. = totals.skipped.skipped_by_policy() {
+        if let failed @ 1.. = totals.skipped.skipped_by_policy_count() {
             self.gaps.add_failure(format!(
                 "{failed} more events cannot be delivered; the warnings above say why"
             ));

@@ -67,13 +67,13 @@ impl AbandonedSlotSearch {
         self.known_sources.extend(current.clone());
         let mut found = Vec::new();
         for copy in copies.iter().filter(|copy| !current.contains_key(&copy.pipeline)) {
-            found.extend(self.check_if_slot_abandoned(copy, current).await);
+            found.extend(self.detect_abandoned_slot(copy, current).await);
         }
         found
     }
 
-    async fn check_if_slot_abandoned(&self, copy: &Document, current: &SourcesByPipeline) -> Option<AbandonedSlot> {
-        let (pipeline, slot) = (&copy.pipeline, copy.position.read_by()?.slot.as_ref()?);
+    async fn detect_abandoned_slot(&self, copy: &Document, current: &SourcesByPipeline) -> Option<AbandonedSlot> {
+        let (pipeline, slot) = (&copy.pipeline, copy.position.reader_identity()?.slot.as_ref()?);
         let note = StateNote::new(&self.state_dir, pipeline, StateNoteKind::PipelineFile);
         let file = note.read()?;
         let is_renamed = current.values().any(|source| slot_name(source) == Some(&slot.name));

@@ -78,7 +78,7 @@ impl FileWatcher {
             }
             // A change counts when two looks agree, so that a file is not read while it is being written.
             let change = self
-                .with_files_on_blocking_thread(|files| files.current_files_if_changed())
+                .with_files_on_blocking_thread(|files| files.file_hashes_if_changed())
                 .await?;
             if change.is_some() && change == earlier {
                 break (false, None);

@@ -250,7 +250,7 @@ async fn run_pipelines(
             }
         }
     }
-    tokio::spawn(systemd::report_service_state(stop));
+    tokio::spawn(systemd::send_systemd_notifications(stop));
     let failed = pipelines.run(reloads, arguments.watch).await;
     if let Some(membership) = membership {
         membership.wait_until_left().await;

@@ -35,7 +35,7 @@ pub(super) struct MonitoringSettings {
 }
 
 impl MonitoringSettings {
-    fn attach_limit_and_exporters(&mut self, file: &LoadedPipeline, status: &PipelineStatus) -> Result<(), OtlpError> {
+    fn enable_monitoring(&mut self, file: &LoadedPipeline, status: &PipelineStatus) -> Result<(), OtlpError> {
         if let Some(max) = self.max_dead_letters {
             status.start_counting_recent_dead_letters(max.within);
         }
@@ -80,7 +80,7 @@ struct RunningPipeline {
 
 impl RunningPipeline {
     /// Shows a failure that the pipeline's own task cannot show.
-    fn report_failure(&mut self, reason: String) {
+    fn mark_failed(&mut self, reason: String) {
         tracing::error!(
             name = self.status.name,
             error = reason,
@@ -150,8 +150,7 @@ impl RunningPipelines {
         let own = if all.group.is_none() { files } else { Vec::new() };
         for file in own {
             let pipeline = all.build_pipeline(file);
-            all.settings
-                .attach_limit_and_exporters(&pipeline.file, &pipeline.status)?;
+            all.settings.enable_monitoring(&pipeline.file, &pipeline.status)?;
             all.pipelines.push(pipeline);
         }
         all.publish_pipeline_statuses();
@@ -181,7 +180,7 @@ impl RunningPipelines {
         while !self.tasks.is_empty() || (self.stays && !self.stop.is_cancelled()) {
             let restart = self.pipelines.iter().filter_map(|pipeline| pipeline.restart.due).min();
             tokio::select! {
-                Some(ended) = self.tasks.join_next_with_id() => self.handle_task_end(ended),
+                Some(ended) = self.tasks.join_next_with_id() => self.record_exit_and_plan_restart(ended),
                 () = sleep_until_or_forever(restart) => self.mark_due_pipelines_for_restart(),
                 Some(reloaded) = reloads.recv(), if !self.options.once => self.stop_outdated_pipelines(reloaded),
                 Some(()) = wait_for_group_reassignment(&mut self.group) => self.stop_reassigned_pipelines(),
@@ -235,7 +234,7 @@ impl RunningPipelines {
         pipeline.task = Some(self.tasks.spawn(running).id());
     }
 
-    fn handle_task_end(&mut self, ended: Result<(task::Id, Result<(), PipelineError>), JoinError>) {
+    fn record_exit_and_plan_restart(&mut self, ended: Result<(task::Id, Result<(), PipelineError>), JoinError>) {
         let task = ended.as_ref().map_or_else(JoinError::id, |(task, _)| *task);
         let Some(pipeline) = self.pipelines.iter_mut().find(|pipeline| pipeline.task == Some(task)) else {
             return;
@@ -244,7 +243,7 @@ impl RunningPipelines {
             Ok((_, result)) => result.err(),
             Err(error) => {
                 let error = PipelineError::Task(error);
-                pipeline.report_failure(error_chain(&error));
+                pipeline.mark_failed(error_chain(&error));
                 Some(error)
             }
         };
@@ -274,7 +273,7 @@ impl RunningPipelines {
         if self.group.is_some() {
             wanted = wanted
                 .into_iter()
-                .filter_map(|file| self.group_safe_file_or_previous(file, &mut invalid))
+                .filter_map(|file| self.keep_old_file_if_unfit_for_group(file, &mut invalid))
                 .collect();
         }
         tracing::info!(
@@ -316,7 +315,7 @@ impl RunningPipelines {
     }
 
     /// Returns the file, or its last accepted content if the new content cannot run in a group.
-    fn group_safe_file_or_previous(
+    fn keep_old_file_if_unfit_for_group(
         &self,
         file: LoadedPipeline,
         invalid: &mut Vec<InvalidFile>,
@@ -393,12 +392,9 @@ impl RunningPipelines {
         if let Some(earlier) = earlier {
             pipeline.inherit_earlier_run_state(earlier);
         }
-        match self
-            .settings
-            .attach_limit_and_exporters(&pipeline.file, &pipeline.status)
-        {
+        match self.settings.enable_monitoring(&pipeline.file, &pipeline.status) {
             Ok(()) => self.spawn_pipeline(&mut pipeline),
-            Err(error) => pipeline.report_failure(error_chain(&error)),
+            Err(error) => pipeline.mark_failed(error_chain(&error)),
         }
         pipeline
     }

@@ -6,7 +6,7 @@ use tokio_util::sync::CancellationToken;
 
 /// Never ends while there is a watchdog. "Ready" does not wait for the pipelines, because a database that is away must
 /// not make the unit's start fail.
-pub(super) async fn report_service_state(stop: CancellationToken) {
+pub(super) async fn send_systemd_notifications(stop: CancellationToken) {
     notify_systemd(NotifyState::Ready);
     let stopping = async {
         stop.cancelled().await;

@@ -105,7 +105,11 @@ fn report_unusable_file(error: &TestFileError, path: &Path, counts: &mut TestSum
         return complain!("error: {}", error_chain(error));
     };
     complain!("{error}");
-    if error.violations.iter().any(|found| found.problem.is_missing_value()) {
+    if error
+        .violations
+        .iter()
+        .any(|found| found.problem.is_missing_variable_or_file())
+    {
         complain!(
             "note: the results depend on these values: set them in `environment` of {}",
             path.display()

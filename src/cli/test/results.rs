@@ -84,7 +84,8 @@ pub(super) fn run_processors_on_batches(
         results.extend(batch.skipped.iter().map(|(reason, _)| EventResult::skipped(reason)));
         for event in batch.events {
             results.push(
-                process_event(&mut chain, schemas, event).unwrap_or_else(|error| apply_error_policy(pipeline, &error)),
+                process_event(&mut chain, schemas, event)
+                    .unwrap_or_else(|error| result_under_error_policy(pipeline, &error)),
             );
             if let Some(EventResult::Unpublished {
                 fate: UnpublishedFate::Halt { .. },
@@ -118,7 +119,7 @@ fn process_event(
                 let request = chain
                     .pending_schema_request()
                     .expect("an event waits only for a schema");
-                let answer = schemas.answer(&request.query);
+                let answer = schemas.answer_query(&request.query);
                 chain.accept_registry_answer(answer);
                 outcome = chain
                     .resume_waiting_event()
@@ -128,7 +129,7 @@ fn process_event(
     }
 }
 
-fn apply_error_policy(pipeline: &Pipeline, error: &ProcessError) -> EventResult {
+fn result_under_error_policy(pipeline: &Pipeline, error: &ProcessError) -> EventResult {
     let fate = match (error.policy(&pipeline.errors), DeadLetterBuilder::new(pipeline)) {
         (ErrorPolicy::Skip, _) => UnpublishedFate::Skipped(error.skip_reason()),
         (ErrorPolicy::DeadLetter, Some(mut dead_letters)) => match dead_letters.build_for_event(error, UNIX_EPOCH) {

@@ -103,7 +103,7 @@ pub(super) fn run(arguments: &VerifyArguments) -> ExitCode {
     logs::start(LogFormat::Text);
     arguments
         .pipeline
-        .run_with_file(async |file| match verify(arguments, &file).await {
+        .run_with_pipeline_file(async |file| match verify(arguments, &file).await {
             Ok(verdict) => ExitCode::from(verdict as u8),
             Err(error) => {
                 complain!("error: {}", error_chain(&error));

@@ -20,7 +20,7 @@ const PARTITIONS: [(&str, &str, &str); 7] = [
 ];
 
 /// The second part of an ARN in this region, and the domain of the region's services.
-pub(super) fn partition_and_domain(region: &str) -> (&'static str, &'static str) {
+pub(super) fn arn_partition_and_domain(region: &str) -> (&'static str, &'static str) {
     let known = PARTITIONS.iter().find(|(start, ..)| region.starts_with(start));
     known.map_or(("aws", "amazonaws.com"), |(_, name, domain)| (name, domain))
 }
@@ -47,7 +47,7 @@ pub(super) fn resolve_service_url(
             .filter(Url::has_host)
             .ok_or_else(|| DeliveryError::refused(text.to_owned()));
     }
-    let (partition, domain) = partition_and_domain(region);
+    let (partition, domain) = arn_partition_and_domain(region);
     // In GovCloud, the ordinary endpoints are those for FIPS.
     let fips = if is_on("use_fips_endpoint") && partition != "aws-us-gov" {
         "-fips"
@@ -103,6 +103,6 @@ mod tests {
                 Some(host)
             );
         }
-        assert_eq!(partition_and_domain("eusc-de-east-1").0, "aws-eusc");
+        assert_eq!(arn_partition_and_domain("eusc-de-east-1").0, "aws-eusc");
     }
 }

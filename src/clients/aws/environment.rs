@@ -15,7 +15,7 @@ const LOCAL_CONNECT: Duration = Duration::from_secs(1);
 const REQUEST: Duration = Duration::from_secs(10);
 
 /// A context with the variables, files and commands of this machine, and no network.
-pub(super) fn context_without_network() -> Context {
+pub(super) fn offline_credential_context() -> Context {
     Context::new()
         .with_env(OsEnv)
         .with_file_read(LocalSystemAccess)
@@ -78,7 +78,7 @@ impl CredentialHttpClient {
     pub(super) fn new(remote: Client) -> Result<Self, reqwest::Error> {
         Ok(Self {
             remote,
-            local: http_client::builder()
+            local: http_client::client_builder_with_system_roots()
                 .no_proxy()
                 .connect_timeout(LOCAL_CONNECT)
                 .build()?,

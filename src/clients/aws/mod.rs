@@ -63,7 +63,7 @@ impl AwsClient {
 
     /// The second part of an ARN in this region.
     pub(crate) fn arn_partition(&self) -> &'static str {
-        endpoint::partition_and_domain(&self.region).0
+        endpoint::arn_partition_and_domain(&self.region).0
     }
 
     /// Sends a signed POST to the endpoint, and returns the answer's status and body.

@@ -43,13 +43,13 @@ impl CredentialSearch {
         mut tls: TlsSettings,
         connect_timeout: Duration,
     ) -> Result<Self, DeliveryError> {
-        let local = environment::context_without_network();
+        let local = environment::offline_credential_context();
         let profile = load_profile(identity, &local).await?;
         tls.root_cert = tls
             .root_cert
             .or(env_or_profile_setting(&profile, "ca_bundle").map(Into::into));
         let clients = || {
-            let http = http_client::builder_with_tls(&tls)?.retry(reqwest::retry::never());
+            let http = http_client::client_builder_with_tls(&tls)?.retry(reqwest::retry::never());
             let http = http.connect_timeout(connect_timeout).build()?;
             Ok::<_, HttpClientError>((CredentialHttpClient::new(http.clone())?, http))
         };

@@ -67,7 +67,7 @@ pub(crate) async fn read_body_up_to(
 }
 
 /// A builder for an HTTP client that trusts the system's root certificates.
-pub(crate) fn builder() -> ClientBuilder {
+pub(crate) fn client_builder_with_system_roots() -> ClientBuilder {
     tls::install_crypto_provider();
     client_builder_without_tls()
 }
@@ -76,7 +76,7 @@ pub(crate) fn builder() -> ClientBuilder {
 ///
 /// # Errors
 /// When a certificate or key cannot be used.
-pub(crate) fn builder_with_tls(ssl: &TlsSettings) -> Result<ClientBuilder, HttpClientError> {
+pub(crate) fn client_builder_with_tls(ssl: &TlsSettings) -> Result<ClientBuilder, HttpClientError> {
     let tls = tls::client_config(ssl, tls::HTTP)?;
     Ok(client_builder_without_tls().tls_backend_preconfigured(Arc::unwrap_or_clone(tls)))
 }

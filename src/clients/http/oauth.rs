@@ -60,7 +60,7 @@ fn jwt_seconds_left(token: &str) -> Option<u64> {
 async fn request_token(client: &OauthClient, encodes: bool) -> Result<(String, Duration), DeliveryError> {
     let [id, secret] = client_id_and_secret(client, encodes);
     let unusable = |error: http_client::HttpClientError| DeliveryError::refused(error_chain(&error));
-    let http = http_client::builder_with_tls(&client.tls).map_err(unusable)?;
+    let http = http_client::client_builder_with_tls(&client.tls).map_err(unusable)?;
     let http = http.timeout(REQUEST).build().map_err(|error| unusable(error.into()))?;
     let own = [
         ("grant_type", Some("client_credentials")),

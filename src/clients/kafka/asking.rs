@@ -76,7 +76,7 @@ impl BootstrapState {
         // Add the brokers less and less often: the client keeps a copy of each addition, and an outage can last for
         // days.
         if failures.is_power_of_two() {
-            self.add_brokers(client);
+            self.restore_bootstrap_brokers(client);
         }
     }
 
@@ -85,7 +85,7 @@ impl BootstrapState {
         self.failures.store(0, Ordering::Relaxed);
     }
 
-    fn add_brokers<C: ClientContext>(&self, client: &Client<C>) {
+    fn restore_bootstrap_brokers<C: ClientContext>(&self, client: &Client<C>) {
         let added = super::native::calls::add_brokers(client, &self.brokers);
         tracing::debug!(
             brokers = &*self.brokers,

@@ -54,7 +54,7 @@ pub(crate) fn ensure_checkpoint_topic(admin: &KafkaAdmin, topic: &CheckpointTopi
 }
 
 /// Finds the errors of [`ensure_checkpoint_topic`] without creating anything. Blocks: not for a task.
-pub(crate) fn validate_checkpoint_topic(admin: &KafkaAdmin, topic: &CheckpointTopic) -> Result<(), DeliveryError> {
+pub(crate) fn dry_run_checkpoint_topic_setup(admin: &KafkaAdmin, topic: &CheckpointTopic) -> Result<(), DeliveryError> {
     match fetch_settings_if_exists(admin, &topic.name)? {
         Some(settings) => require_unlimited_retention(&topic.name, &settings).map_err(refused_error),
         None if topic.create => create_checkpoint_topic(admin, topic, TopicCreationMode::Trial),

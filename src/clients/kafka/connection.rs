@@ -85,7 +85,7 @@ impl ConnectionProblem {
             RDKafkaErrorCode::AllBrokersDown => return Some(Self::Unreachable),
             _ => return None,
         };
-        let reason = strip_prefix_and_timing(reason);
+        let reason = normalize_error_reason(reason);
         Some(Self::Refused(format!(
             "Kafka at {brokers} refuses the connection: {reason}. Remedy: {remedy}"
         )))
@@ -105,7 +105,7 @@ pub(crate) fn no_answer_message(brokers: &BootstrapBrokers) -> String {
 }
 
 /// librdkafka's reason without its own prefixes and timings, which make each repetition look new.
-pub(crate) fn strip_prefix_and_timing(reason: &str) -> &str {
+pub(crate) fn normalize_error_reason(reason: &str) -> &str {
     let reason = reason.rsplit_once("/bootstrap: ").map_or(reason, |(_, rest)| rest);
     reason.split(" (after ").next().unwrap_or(reason)
 }

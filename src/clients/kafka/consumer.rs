@@ -10,7 +10,7 @@ use rdkafka::message::{BorrowedMessage, Message};
 
 use super::connection::client_config;
 use super::login::TokenRenewingClient;
-use super::native::headers::copy_headers;
+use super::native::headers::read_message_headers;
 use super::remedies::explain_client_error;
 use crate::config::KafkaConfig;
 use crate::model::record::Record;
@@ -68,7 +68,7 @@ pub(crate) fn record_from_message(message: &BorrowedMessage<'_>) -> Record {
         partition: Some(message.partition()),
         key: message.key().map(Bytes::copy_from_slice),
         value: message.payload().map(Bytes::copy_from_slice),
-        headers: copy_headers(message),
+        headers: read_message_headers(message),
         timestamp_ms: message.timestamp().to_millis().unwrap_or_default(),
         about: None,
         encoded_from: None,

@@ -81,7 +81,7 @@ impl NatsConnection {
     }
 
     /// Notes the servers that have joined the cluster since the login.
-    pub(crate) fn update_known_servers(&self, config: &NatsConfig) {
+    pub(crate) fn remember_announced_servers(&self, config: &NatsConfig) {
         store_announced_servers(config, &self.client.server_info());
     }
 
@@ -204,7 +204,7 @@ fn classify_connect_error(name: &str, error: &ConnectError) -> DeliveryError {
 }
 
 /// The error for a missing permission; `None` if the server's error is another one.
-pub(crate) fn permission_error(name: &str, error: &str) -> Option<DeliveryError> {
+pub(crate) fn parse_permission_error(name: &str, error: &str) -> Option<DeliveryError> {
     let lower = error.to_lowercase();
     let (error, right) = match lower.contains("violation for subscription") {
         // The inbox has another name in each connection.
@@ -220,8 +220,8 @@ pub(crate) fn permission_error(name: &str, error: &str) -> Option<DeliveryError>
 fn error_from_event(name: &str, event: Event) -> Option<DeliveryError> {
     match event {
         // The server drops such a message and answers nothing else.
-        Event::ServerError(ServerError::Other(text)) if permission_error(name, &text).is_some() => {
-            permission_error(name, &text)
+        Event::ServerError(ServerError::Other(text)) if parse_permission_error(name, &text).is_some() => {
+            parse_permission_error(name, &text)
         }
         Event::ServerError(error) => Some(DeliveryError::unavailable(format!("{name} reports an error: {error}"))),
         Event::Disconnected | Event::Closed => Some(DeliveryError::unavailable(format!(

@@ -121,7 +121,7 @@ impl CoreNatsPublisher {
     }
 
     /// Adds a message for the next [`Self::flush_messages`]. Returns false if the message is too large.
-    pub(crate) fn buffer_message(&mut self, subject: &str, headers: &HeaderMap, payload: &[u8]) -> bool {
+    pub(crate) fn buffer_message_if_fits(&mut self, subject: &str, headers: &HeaderMap, payload: &[u8]) -> bool {
         let headers = encode_headers(headers);
         let size = headers.len() + payload.len();
         if size > self.max_payload() {

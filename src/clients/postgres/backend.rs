@@ -55,7 +55,7 @@ impl BackendConnection {
             };
             match message {
                 Message::DataRow(body) => rows.push(parse_text_row(&body)?),
-                Message::ErrorResponse(body) => failed = Some(server_error(&body)?),
+                Message::ErrorResponse(body) => failed = Some(parse_error_response(&body)?),
                 // PostgreSQL 18 only warns of a missing publication, and skips the rows.
                 Message::NoticeResponse(body) => match parse_error_fields(body.fields())? {
                     notice if notice.is_missing_publication() => failed = Some(notice),
@@ -87,7 +87,7 @@ impl BackendConnection {
     }
 
     /// Returns the next message that is not a notice. Notices are logged.
-    pub(crate) async fn read_message(&mut self) -> Result<Message, PostgresClientError> {
+    pub(crate) async fn read_message_skipping_notices(&mut self) -> Result<Message, PostgresClientError> {
         loop {
             // Skip NegotiateProtocolVersion: tailpost does not depend on any protocol option.
             if self.peek_tag().await? == b'v' {
@@ -105,7 +105,7 @@ impl BackendConnection {
         let header = self.peek_header().await?;
         self.fill_buffer(frame_len(&header)?).await?;
         Message::parse(&mut self.buffer)
-            .map_err(malformed_error)?
+            .map_err(malformed_message_error)?
             .ok_or(PostgresClientError::Closed)
     }
 
@@ -123,7 +123,7 @@ impl BackendConnection {
     async fn peek_header(&mut self) -> Result<backend::Header, PostgresClientError> {
         self.fill_buffer(5).await?;
         let header = backend::Header::parse(&self.buffer)
-            .map_err(malformed_error)?
+            .map_err(malformed_message_error)?
             .ok_or(PostgresClientError::Closed)?;
         let length = frame_len(&header)? as u64;
         if length > MAX_SETUP_FRAME {
@@ -168,13 +168,15 @@ fn frame_len(header: &backend::Header) -> Result<usize, PostgresClientError> {
         })
 }
 
-pub(crate) fn server_error(body: &backend::ErrorResponseBody) -> Result<PostgresServerError, PostgresClientError> {
+pub(crate) fn parse_error_response(
+    body: &backend::ErrorResponseBody,
+) -> Result<PostgresServerError, PostgresClientError> {
     parse_error_fields(body.fields())
 }
 
 /// Parses an error or notice from the server. `frame` holds the whole message, with tag and length.
 pub(crate) fn parse_error_or_notice(frame: Bytes) -> Result<PostgresServerError, PostgresClientError> {
-    match Message::parse(&mut BytesMut::from(frame)).map_err(malformed_error)? {
+    match Message::parse(&mut BytesMut::from(frame)).map_err(malformed_message_error)? {
         Some(Message::ErrorResponse(body)) => parse_error_fields(body.fields()),
         Some(Message::NoticeResponse(body)) => parse_error_fields(body.fields()),
         _ => Err(PostgresClientError::Unexpected {
@@ -188,7 +190,7 @@ pub(crate) fn parse_error_fields(
     mut fields: backend::ErrorFields<'_>,
 ) -> Result<PostgresServerError, PostgresClientError> {
     let mut error = PostgresServerError::default();
-    while let Some(field) = fallible_iterator::FallibleIterator::next(&mut fields).map_err(malformed_error)? {
+    while let Some(field) = fallible_iterator::FallibleIterator::next(&mut fields).map_err(malformed_message_error)? {
         let text = String::from_utf8_lossy(field.value_bytes()).into_owned();
         match field.type_() {
             // Prefer the severity in field V, which is never translated, to field S.
@@ -219,7 +221,7 @@ pub(crate) fn log_notice(notice: &PostgresServerError) {
 fn parse_text_row(body: &DataRowBody) -> Result<PostgresTextRow, PostgresClientError> {
     let mut ranges = body.ranges();
     let mut row = PostgresTextRow::new();
-    while let Some(range) = fallible_iterator::FallibleIterator::next(&mut ranges).map_err(malformed_error)? {
+    while let Some(range) = fallible_iterator::FallibleIterator::next(&mut ranges).map_err(malformed_message_error)? {
         let cell = range.and_then(|range| body.buffer().get(range));
         row.push(cell.map(|bytes| String::from_utf8_lossy(bytes).into_owned()));
     }
@@ -229,7 +231,7 @@ fn parse_text_row(body: &DataRowBody) -> Result<PostgresTextRow, PostgresClientE
 /// Classifies a read error. Invalid data means that the peer violated TLS; any other error is a broken connection.
 pub(crate) fn read_failed_error(source: io::Error) -> PostgresClientError {
     match source.kind() {
-        io::ErrorKind::InvalidData => malformed_error(source),
+        io::ErrorKind::InvalidData => malformed_message_error(source),
         _ => PostgresClientError::Io {
             action: "read from PostgreSQL",
             source,
@@ -238,7 +240,7 @@ pub(crate) fn read_failed_error(source: io::Error) -> PostgresClientError {
 }
 
 /// The error for bytes that violate the protocol. It is not retried, because a new connection would get the same bytes.
-pub(crate) fn malformed_error(source: io::Error) -> PostgresClientError {
+pub(crate) fn malformed_message_error(source: io::Error) -> PostgresClientError {
     PostgresClientError::Malformed { source }
 }
 

@@ -115,7 +115,7 @@ impl PostgresClientError {
             Self::Tls { source, .. } => is_tls_protocol_error(source),
             Self::Server { source, .. } => match (&*source.code, &*source.routine) {
                 ("28000" | "28P01" | "42501", _) | ("55000", "CheckMyDatabase") => true,
-                ("08P01", _) => pooler::remedy(source).is_some(),
+                ("08P01", _) => pooler::remedy_for_refusal(source).is_some(),
                 _ => false,
             },
             _ => false,
@@ -193,7 +193,7 @@ impl PostgresServerError {
             }
             "42501" => Some("grant the missing privilege to the role, or let an administrator run the statement"),
             "53400" | "53300" => Some("raise max_replication_slots, max_wal_senders or max_connections"),
-            _ => pooler::remedy(self),
+            _ => pooler::remedy_for_refusal(self),
         }
     }
 
@@ -207,7 +207,7 @@ impl PostgresServerError {
             // The standby's slot is still being synchronised: it can be used after a promotion.
             // The other refusals of this function are found by the next attempt, before it starts a stream.
             "55000" if self.routine == "CreateDecodingContext" => true,
-            code if code.starts_with("08") && pooler::remedy(self).is_none() => true,
+            code if code.starts_with("08") && pooler::remedy_for_refusal(self).is_none() => true,
             _ => false,
         }
     }

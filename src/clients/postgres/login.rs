@@ -13,7 +13,9 @@ use rustls::ClientConfig;
 use tokio::time::timeout;
 use tokio_postgres::config::ChannelBinding;
 
-use super::backend::{BackendConnection, malformed_error, server_error, unexpected_message_error, write_failed_error};
+use super::backend::{
+    BackendConnection, malformed_message_error, parse_error_response, unexpected_message_error, write_failed_error,
+};
 use super::endpoint::{PostgresEndpoint, connect_with_tls_fallback, open_transport};
 use super::error::PostgresClientError;
 use super::pooler;
@@ -75,7 +77,7 @@ pub(crate) async fn connect(
             (Err(PostgresClientError::Server { source, .. }), Some(auth))
                 if source.code == "28P01" || source.message.contains("PAM") =>
             {
-                Err(PasswordError::handle_rejected_password(auth, &source.message).into())
+                Err(PasswordError::force_renewal_after_rejection(auth, &source.message).into())
             }
             (Err(error), _) => Err(add_address_to_error(error, endpoint.address(), kind)),
         }
@@ -135,14 +137,14 @@ async fn log_in(
     backend.send(&mut out).await?;
     authenticate(backend, dsn, user).await?;
     loop {
-        match backend.read_message().await? {
+        match backend.read_message_skipping_notices().await? {
             Message::BackendKeyData(body) => backend.pid = body.process_id(),
             Message::ParameterStatus(_) => {}
-            Message::ReadyForQuery(_) => return fetch_backend_pid(backend).await,
+            Message::ReadyForQuery(_) => return fetch_pid_and_detect_pooler(backend).await,
             Message::ErrorResponse(body) => {
                 return Err(PostgresClientError::from_server_error(
                     "open a replication connection",
-                    server_error(&body)?,
+                    parse_error_response(&body)?,
                 ));
             }
             other => return Err(unexpected_message_error(&other, "the server's parameters")),
@@ -151,7 +153,7 @@ async fn log_in(
 }
 
 /// A pooler makes up the process id that it sends with the log-in, so the server is asked for the real one.
-async fn fetch_backend_pid(backend: &mut BackendConnection) -> Result<(), PostgresClientError> {
+async fn fetch_pid_and_detect_pooler(backend: &mut BackendConnection) -> Result<(), PostgresClientError> {
     let rows = backend.query("SELECT pg_backend_pid()").await?;
     let pid = rows.first().and_then(|row| row.first()?.as_deref()?.parse().ok());
     let pid = pid.ok_or_else(|| PostgresClientError::Unexpected {
@@ -173,7 +175,7 @@ async fn authenticate(
     let bound_only = config.get_channel_binding() == ChannelBinding::Require;
     let mut out = BytesMut::new();
     loop {
-        match backend.read_message().await? {
+        match backend.read_message_skipping_notices().await? {
             Message::AuthenticationOk if bound_only => {
                 return Err(PostgresClientError::ChannelBinding {
                     reason: "the server did not ask for SCRAM authentication",
@@ -205,7 +207,7 @@ async fn authenticate(
             Message::ErrorResponse(body) => {
                 return Err(PostgresClientError::from_server_error(
                     "log in to PostgreSQL",
-                    server_error(&body)?,
+                    parse_error_response(&body)?,
                 ));
             }
             other => return Err(unexpected_message_error(&other, "an authentication request")),
@@ -249,10 +251,10 @@ async fn authenticate_scram(
 }
 
 async fn read_scram_message(backend: &mut BackendConnection) -> Result<Message, PostgresClientError> {
-    match backend.read_message().await? {
+    match backend.read_message_skipping_notices().await? {
         Message::ErrorResponse(body) => Err(PostgresClientError::from_server_error(
             "log in to PostgreSQL",
-            server_error(&body)?,
+            parse_error_response(&body)?,
         )),
         message => Ok(message),
     }
@@ -268,7 +270,7 @@ fn choose_channel_binding(
     end_point: Option<Vec<u8>>,
     wanted: ChannelBinding,
 ) -> Result<ScramChannelBinding, PostgresClientError> {
-    let mechanisms: Vec<&str> = offer.mechanisms().collect().map_err(malformed_error)?;
+    let mechanisms: Vec<&str> = offer.mechanisms().collect().map_err(malformed_message_error)?;
     let (plain, plus) = (
         mechanisms.contains(&PLAIN_MECHANISM),
         mechanisms.contains(&PLUS_MECHANISM),

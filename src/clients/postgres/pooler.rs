@@ -13,7 +13,7 @@ pub(super) fn is_replication_refusal(error: &PostgresServerError) -> bool {
 }
 
 /// Advice for a permanent refusal by a pooler; `None` for any other error.
-pub(super) fn remedy(error: &PostgresServerError) -> Option<&'static str> {
+pub(super) fn remedy_for_refusal(error: &PostgresServerError) -> Option<&'static str> {
     const REMEDIES: [(&[&str], &str); 3] = [
         (
             &["unsupported startup parameter", "unsupported options startup parameter"],

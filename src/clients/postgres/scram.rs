@@ -139,7 +139,7 @@ impl ScramExchange {
         let (nonce, salt, iterations) = parse_challenge(challenge, &self.nonce)?;
         let without_proof = format!("c={},r={nonce}", self.binding.to_base64());
         let transcript = format!("{},{challenge},{without_proof}", self.first_message_without_header());
-        let salted = salt_password(self.password, salt, iterations, memory).await?;
+        let salted = cached_salted_password(self.password, salt, iterations, memory).await?;
 
         let client_key = hmac_sha256(&salted, b"Client Key")?.finalize().into_bytes();
         let signature = hmac_sha256(&Sha256::digest(client_key), transcript.as_bytes())?;
@@ -186,7 +186,7 @@ fn parse_challenge<'c>(challenge: &'c str, our_nonce: &str) -> Result<(&'c str, 
     Ok((nonce, salt, iterations.ok_or(ScramError::TooManyIterations { found })?))
 }
 
-async fn salt_password(
+async fn cached_salted_password(
     password: Vec<u8>,
     salt: Vec<u8>,
     iterations: usize,
@@ -199,13 +199,13 @@ async fn salt_password(
         salted.insert(inputs, Arc::clone(&kept));
         kept
     });
-    kept.get_or_try_init(|| derive_key(password, salt, iterations))
+    kept.get_or_try_init(|| derive_salted_password(password, salt, iterations))
         .await
         .copied()
 }
 
 /// Hashes on a thread of its own, so that the streams of other pipelines continue.
-async fn derive_key(password: Vec<u8>, salt: Vec<u8>, iterations: usize) -> Result<[u8; 32], ScramError> {
+async fn derive_salted_password(password: Vec<u8>, salt: Vec<u8>, iterations: usize) -> Result<[u8; 32], ScramError> {
     let hashing = spawn_blocking(move || {
         let mut key = [0; 32];
         pbkdf2_hmac(&password, &salt, iterations, MessageDigest::sha256(), &mut key).map(|()| key)
@@ -315,12 +315,14 @@ mod tests {
             ("a", "s", 2),
         ];
         for (password, salt, iterations) in inputs {
-            let kept = salt_password(password.into(), salt.into(), iterations, &memory)
+            let kept = cached_salted_password(password.into(), salt.into(), iterations, &memory)
                 .await
                 .unwrap();
             assert_eq!(
                 kept,
-                derive_key(password.into(), salt.into(), iterations).await.unwrap()
+                derive_salted_password(password.into(), salt.into(), iterations)
+                    .await
+                    .unwrap()
             );
         }
     }

@@ -100,7 +100,10 @@ impl RedisConnection {
             .await;
         sent.map_err(|error| self.broken_connection_error(error))?;
         let mut answers = Vec::new();
-        let received = self.socket.receive(|answer| answers.push(answer.decode())).await;
+        let received = self
+            .socket
+            .receive_pending_replies(|answer| answers.push(answer.decode()))
+            .await;
         received.map_err(|error| self.broken_connection_error(error))?;
         let answers: Result<Vec<Value>, _> = answers.into_iter().collect();
         let answers = answers.map_err(|error| self.broken_connection_error(error))?;
@@ -166,7 +169,7 @@ impl RedisConnection {
     }
 
     /// Adds commands to a transaction, and does not wait for the server. The first call opens the transaction, and
-    /// only [`Self::execute_transaction`] may end it.
+    /// only [`Self::execute_queued_transaction`] may end it.
     pub(crate) async fn queue_in_transaction(&mut self, commands: &PackedCommands) -> Result<(), RedisFailure> {
         self.send_transaction_chunk(commands, None).await
     }
@@ -181,7 +184,7 @@ impl RedisConnection {
     ///
     /// # Errors
     /// The server refused the transaction, or its outcome is unknown.
-    pub(crate) async fn execute_transaction(
+    pub(crate) async fn execute_queued_transaction(
         &mut self,
         last: &PackedCommands,
     ) -> Result<Option<Vec<(usize, RedisFailure)>>, RedisFailure> {
@@ -190,7 +193,7 @@ impl RedisConnection {
         let commands = self.socket.pending_reply_count() - 2;
         // The first error says why the server refuses the transaction. Without such an error, `EXEC` decides.
         let mut deciding: Option<PackedReply> = None;
-        let receiving = self.socket.receive(|answer| {
+        let receiving = self.socket.receive_pending_replies(|answer| {
             if deciding.as_ref().is_none_or(|earlier| !earlier.has_error) {
                 deciding = Some(answer);
             }

@@ -52,7 +52,10 @@ impl RedisNodes {
     ///
     /// # Errors
     /// No server answers, or the login is refused.
-    pub(crate) async fn connect(&self, key: &str) -> Result<(RedisConnection, Vec<RangeInclusive<u16>>), RedisFailure> {
+    pub(crate) async fn connect_to_primary_of_key(
+        &self,
+        key: &str,
+    ) -> Result<(RedisConnection, Vec<RangeInclusive<u16>>), RedisFailure> {
         let servers = &self.config.servers;
         let tls = tls::tls_config_for_queue_servers(servers)?;
         let login = RedisLogin {

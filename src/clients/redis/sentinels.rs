@@ -15,7 +15,7 @@ use super::failure::RedisFailure;
 use super::info::ServerInfo;
 use super::nodes::parse_node_address;
 use super::uncopied::{
-    report_writes_lost_in_failover, track_replicated_writes, track_unreplicated_writes, warning_if_info_forbidden,
+    report_writes_lost_in_failover, track_replicated_writes, track_unreplicated_writes, warning_if_info_denied,
 };
 use crate::clients::tls;
 use crate::config::{HostPort, QueueServers, RedisSentinel, RedisWait};
@@ -167,7 +167,7 @@ impl Sentinels {
             true => track_replicated_writes(status, server, info),
             false => track_unreplicated_writes(status, server, info, info.own_replication_offset()),
         }
-        status.set_replica_warning(warning_if_info_forbidden(info, wait));
+        status.set_replica_warning(warning_if_info_denied(info, wait));
     }
 
     /// The number of the server's replicas, with the stopped ones; `None` if no sentinel tells.
@@ -206,7 +206,7 @@ impl Sentinels {
         Ok(views)
     }
 
-    fn with_sentinel_connections<T>(&self, address: &HostPort, change: impl FnOnce(&mut SentinelLink) -> T) -> T {
+    fn with_sentinel_link<T>(&self, address: &HostPort, change: impl FnOnce(&mut SentinelLink) -> T) -> T {
         change(
             self.links
                 .lock()
@@ -217,12 +217,12 @@ impl Sentinels {
     }
 
     async fn query_sentinel_with_timeout(&self, address: &HostPort, copies: Option<usize>) -> Option<SentinelView> {
-        if self.with_sentinel_connections(address, |link| link.rests_until > Some(Instant::now())) {
+        if self.with_sentinel_link(address, |link| link.rests_until > Some(Instant::now())) {
             return None;
         }
         let view = timeout(PATIENCE, self.query_sentinel(address, copies)).await;
         if view.is_err() {
-            self.with_sentinel_connections(address, |link| {
+            self.with_sentinel_link(address, |link| {
                 *link = SentinelLink {
                     idle: Vec::new(),
                     rests_until: Some(Instant::now() + REST),
@@ -233,13 +233,13 @@ impl Sentinels {
     }
 
     async fn query_sentinel(&self, address: &HostPort, copies: Option<usize>) -> Option<SentinelView> {
-        let idle = self.with_sentinel_connections(address, |link| {
+        let idle = self.with_sentinel_link(address, |link| {
             link.idle.retain_mut(RedisConnection::is_open);
             link.idle.pop()
         });
         let mut connection = match idle {
             Some(connection) => connection,
-            None => self.connect(address).await?,
+            None => self.connect_to_sentinel(address).await?,
         };
         // In this order, a promotion between the two questions shows in the second answer.
         let state = connection
@@ -255,10 +255,10 @@ impl Sentinels {
             .unwrap_or_default();
         let mut missed_replicas = None;
         if let Some(copies) = copies.filter(|copies| Some(*copies as u64) < numeric_field(&state, "num-slaves")) {
-            let replicas = self.query_sentinel_list(&mut connection, "REPLICAS").await?;
+            let replicas = self.run_sentinel_list_command(&mut connection, "REPLICAS").await?;
             missed_replicas = describe_replica_shortfall(&replicas, copies);
         }
-        self.with_sentinel_connections(address, |link| link.idle.push(connection));
+        self.with_sentinel_link(address, |link| link.idle.push(connection));
         Some(SentinelView {
             missed_replicas,
             replicas: numeric_field(&state, "num-slaves").unwrap_or(0),
@@ -271,7 +271,7 @@ impl Sentinels {
     }
 
     /// Also learns the other sentinels, because `url` may name only one.
-    async fn connect(&self, address: &HostPort) -> Option<RedisConnection> {
+    async fn connect_to_sentinel(&self, address: &HostPort) -> Option<RedisConnection> {
         let tls = tls::tls_config_for_queue_servers(&self.servers).ok()?;
         let login = RedisLogin {
             tls: tls.as_ref(),
@@ -281,7 +281,7 @@ impl Sentinels {
             timeout: 2 * PATIENCE,
         };
         let mut connection = RedisConnection::connect(address, login).await.ok()?;
-        let others = self.query_sentinel_list(&mut connection, "SENTINELS").await?;
+        let others = self.run_sentinel_list_command(&mut connection, "SENTINELS").await?;
         let living = others
             .iter()
             .filter(|other| other.get("flags").is_none_or(|flags| !flags.contains("s_down")));
@@ -297,7 +297,11 @@ impl Sentinels {
     }
 
     /// Empty if the user may not ask this.
-    async fn query_sentinel_list(&self, connection: &mut RedisConnection, name: &str) -> Option<Vec<SentinelFields>> {
+    async fn run_sentinel_list_command(
+        &self,
+        connection: &mut RedisConnection,
+        name: &str,
+    ) -> Option<Vec<SentinelFields>> {
         let list = connection
             .run_command_if_allowed(&self.sentinel_command(name))
             .await

@@ -92,7 +92,7 @@ impl RedisSocket {
     }
 
     /// Reads the answers to all commands that were sent, and passes each answer to `take`.
-    pub(super) async fn receive(&mut self, mut take: impl FnMut(PackedReply)) -> io::Result<()> {
+    pub(super) async fn receive_pending_replies(&mut self, mut take: impl FnMut(PackedReply)) -> io::Result<()> {
         self.mark_busy_or_fail_if_interrupted()?;
         while self.unanswered > 0 {
             match self.inbox.take_complete_reply().map_err(io::Error::other)? {
@@ -144,7 +144,10 @@ mod tests {
         let mut answers = Vec::new();
         let asking = async {
             socket.send(&b"PING\r\n".repeat(100)[..], 100).await.unwrap();
-            socket.receive(|answer| answers.push(answer.decode())).await.unwrap();
+            socket
+                .receive_pending_replies(|answer| answers.push(answer.decode()))
+                .await
+                .unwrap();
         };
         tokio::join!(answering, asking);
         assert_eq!(answers, vec![Ok(Value::Okay); 100]);
@@ -155,7 +158,7 @@ mod tests {
         let (near, mut far) = duplex(64);
         let mut socket = RedisSocket::from_stream(near);
         socket.send(&b"PING\r\n"[..], 1).await.unwrap();
-        assert!(socket.receive(drop).now_or_never().is_none());
+        assert!(socket.receive_pending_replies(drop).now_or_never().is_none());
         far.write_all(b"+OK\r\n").await.unwrap();
         assert!(socket.send(&b"PING\r\n"[..], 1).await.is_err());
     }

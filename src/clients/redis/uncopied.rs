@@ -130,7 +130,7 @@ async fn poll_replica_state(
     };
     let mut primary = match kept.take_if(is_current) {
         Some(kept) => kept,
-        None => Box::pin(nodes.connect("")).await.ok()?.0,
+        None => Box::pin(nodes.connect_to_primary_of_key("")).await.ok()?.0,
     };
     let info = primary.fetch_info("replication").await.ok()?;
     let (sentinels, server) = (primary.sentinels.as_ref()?, &primary.address);
@@ -155,10 +155,10 @@ async fn poll_replica_state(
         false if nodes.config.wait.replicas as usize > info.connected_replicas()? => return None,
         false => track_unreplicated_writes(status, server, &info, slowest),
     }
-    status.set_replica_warning(warning_if_info_forbidden(&info, nodes.config.wait));
+    status.set_replica_warning(warning_if_info_denied(&info, nodes.config.wait));
     Some(primary)
 }
 
-pub(super) fn warning_if_info_forbidden(info: &ServerInfo, wait: RedisWait) -> Option<ReplicaDoubt> {
+pub(super) fn warning_if_info_denied(info: &ServerInfo, wait: RedisWait) -> Option<ReplicaDoubt> {
     (info.was_info_command_denied() && wait.replicas == 0).then_some(ReplicaDoubt::InfoRefused)
 }

@@ -104,7 +104,7 @@ impl PackedReply {
 
     /// The number of values in the list; `None` if the answer is not a list.
     pub(super) fn list_len(&self) -> Option<usize> {
-        let (line, _) = first_line(self.bytes.strip_prefix(b"*")?).ok()??;
+        let (line, _) = first_line_and_length(self.bytes.strip_prefix(b"*")?).ok()??;
         parse_length(line).ok()?
     }
 }
@@ -130,7 +130,7 @@ impl ReplyBuffer {
             if !b"+-:$*".contains(&kind) {
                 return Err(ReplyParseError::Malformed);
             }
-            let Some((line, line_bytes)) = first_line(rest)? else {
+            let Some((line, line_bytes)) = first_line_and_length(rest)? else {
                 return Ok(None);
             };
             let (text_bytes, values) = match kind {
@@ -159,7 +159,7 @@ impl ReplyBuffer {
 }
 
 /// Returns the first line, and its length including the line end; `None` if the line is not complete.
-fn first_line(bytes: &[u8]) -> Result<Option<(&[u8], usize)>, ReplyParseError> {
+fn first_line_and_length(bytes: &[u8]) -> Result<Option<(&[u8], usize)>, ReplyParseError> {
     let searched = bytes.get(..LONGEST_LINE).unwrap_or(bytes);
     match searched.iter().position(|byte| *byte == b'\n') {
         Some(end) => {

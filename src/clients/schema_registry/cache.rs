@@ -32,7 +32,7 @@ impl Default for RegistryAnswerCache {
 }
 
 impl RegistryAnswerCache {
-    pub(crate) fn of_registry(registry: &SchemaRegistry) -> Self {
+    pub(crate) fn shared_for_registry(registry: &SchemaRegistry) -> Self {
         registry.memory.with_private_cache(|answers: &mut Self| answers.clone())
     }
 
@@ -97,7 +97,9 @@ impl RegistryAnswerCache {
 }
 
 fn can_answer_become_stale(query: &SchemaQuery, answer: &RegistryAnswer) -> bool {
-    query.purpose == SchemaPurpose::Encoding || query.follows_latest() || !matches!(answer, RegistryAnswer::Schema(_))
+    query.purpose == SchemaPurpose::Encoding
+        || query.selects_latest_version()
+        || !matches!(answer, RegistryAnswer::Schema(_))
 }
 
 /// Finds the schema of each event for one processor or encoding, and holds the request that an event waits for.
@@ -129,7 +131,7 @@ impl SchemaCache {
                 format,
                 purpose,
             },
-            known: RegistryAnswerCache::of_registry(registry),
+            known: RegistryAnswerCache::shared_for_registry(registry),
             last_query: SchemaQuery {
                 subject: String::new(),
                 selector: SchemaSelector::Version(SchemaVersion::Latest),
@@ -142,7 +144,7 @@ impl SchemaCache {
         }
     }
 
-    pub(crate) fn registry(&self) -> &RegistryAndFormat {
+    pub(crate) fn registry_and_format(&self) -> &RegistryAndFormat {
         &self.registry
     }
 
@@ -189,7 +191,7 @@ impl SchemaCache {
     }
 
     /// The answer holds only for the current event. The client alone adds known answers, so no made-up id is shared.
-    pub(crate) fn accept_registry_answer(&mut self, answer: RegistryAnswer) {
+    pub(crate) fn complete_pending_request(&mut self, answer: RegistryAnswer) {
         self.awaited
             .extend(self.pending.take().map(|request| (request.query, answer)));
     }

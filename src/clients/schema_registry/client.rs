@@ -71,7 +71,7 @@ impl RegistryClient {
             url: config.url.to_string(),
             cause,
         };
-        let builder = http::builder_with_tls(&config.tls).map_err(|error| set_up(error_chain(&error)))?;
+        let builder = http::client_builder_with_tls(&config.tls).map_err(|error| set_up(error_chain(&error)))?;
         let http = builder
             .timeout(config.timing.timeout)
             .connect_timeout(CONNECTING)
@@ -91,7 +91,7 @@ impl RegistryClient {
     }
 
     /// `None` if the registry itself says that it has no such subject, version or schema.
-    pub(super) async fn call<T: DeserializeOwned>(
+    pub(super) async fn request_json<T: DeserializeOwned>(
         &self,
         path: &[&str],
         call: ApiCall<'_>,

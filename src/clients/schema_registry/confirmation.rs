@@ -34,13 +34,15 @@ impl SchemaIdConfirmer {
                 .any(|status| status.required && status.sink == id)
         };
         let encodings = pipeline.sinks().filter(|sink| is_required(sink.id())).flat_map(|sink| {
-            sink.encoding().parts().map(|(_, encoding)| WatchedEncoding {
-                sink_id: sink.id().to_owned(),
-                registry: Arc::clone(&encoding.registry),
-                format: encoding.format,
-                client: None,
-                unconfirmed: HashSet::new(),
-            })
+            sink.encoding()
+                .encodings_by_part()
+                .map(|(_, encoding)| WatchedEncoding {
+                    sink_id: sink.id().to_owned(),
+                    registry: Arc::clone(&encoding.registry),
+                    format: encoding.format,
+                    client: None,
+                    unconfirmed: HashSet::new(),
+                })
         });
         Self {
             encodings: encodings.collect(),
@@ -62,7 +64,7 @@ impl SchemaIdConfirmer {
 impl WatchedEncoding {
     async fn refresh_used_schemas(&mut self) -> Result<(), RegistryError> {
         self.unconfirmed
-            .extend(RegistryAnswerCache::of_registry(&self.registry).take_used_encoding_queries(self.format));
+            .extend(RegistryAnswerCache::shared_for_registry(&self.registry).take_used_encoding_queries(self.format));
         for query in self.unconfirmed.clone() {
             let client = self
                 .client

@@ -40,7 +40,10 @@ struct RegistrationReply {
 impl RegistryClient {
     /// Checks that the registry answers, allows reading, and supports the format.
     pub(crate) async fn check_format_is_supported(&self, format: SchemaFormat) -> Result<(), RegistryError> {
-        match self.call::<Vec<String>>(&["schemas", "types"], ApiCall::Read).await? {
+        match self
+            .request_json::<Vec<String>>(&["schemas", "types"], ApiCall::Read)
+            .await?
+        {
             Some(types) if types.iter().any(|found| found == schema_type_name(format)) => Ok(()),
             Some(types) => Err(RegistryError::UnsupportedFormat {
                 url: self.config.url.to_string(),
@@ -53,22 +56,26 @@ impl RegistryClient {
 
     /// Asks the registry once, and makes the answer known to the whole pipeline.
     pub(crate) async fn fetch_and_cache_answer(&self, query: &SchemaQuery) -> Result<RegistryAnswer, RegistryError> {
-        self.update_answer(query, true).await
+        self.fetch_compile_and_cache(query, true).await
     }
 
     /// Registers nothing and halts for no rule, because no event may need this schema again.
     pub(super) async fn refresh_answer(&self, query: &SchemaQuery) -> Result<(), RegistryError> {
-        match self.update_answer(query, false).await {
+        match self.fetch_compile_and_cache(query, false).await {
             Ok(_) | Err(RegistryError::UnappliedRule { .. }) => Ok(()),
             Err(error) => Err(error),
         }
     }
 
-    async fn update_answer(&self, query: &SchemaQuery, may_register: bool) -> Result<RegistryAnswer, RegistryError> {
+    async fn fetch_compile_and_cache(
+        &self,
+        query: &SchemaQuery,
+        may_register: bool,
+    ) -> Result<RegistryAnswer, RegistryError> {
         if !query.has_valid_subject() {
             return Ok(RegistryAnswer::Missing);
         }
-        let (asked_at, known) = (Instant::now(), RegistryAnswerCache::of_registry(&self.config));
+        let (asked_at, known) = (Instant::now(), RegistryAnswerCache::shared_for_registry(&self.config));
         let is_for_encoding = query.purpose == SchemaPurpose::Encoding;
         let mut found = self.find_version(query, may_register).await?;
         let is_listed = is_for_encoding && found.is_none() && self.is_version_listed(query).await;
@@ -77,7 +84,7 @@ impl RegistryClient {
             found = self.find_version(query, may_register).await?;
         }
         if is_for_encoding {
-            self.track_schema_id(query, found.as_ref(), asked_at).await;
+            self.detect_schema_id_change(query, found.as_ref(), asked_at).await;
             if let Some(found) = &found
                 && let Some(rule) = found
                     .rule_set
@@ -135,7 +142,7 @@ impl RegistryClient {
             return false;
         };
         match (
-            self.call::<Vec<u32>>(&["subjects", &query.subject, "versions"], ApiCall::Read)
+            self.request_json::<Vec<u32>>(&["subjects", &query.subject, "versions"], ApiCall::Read)
                 .await,
             version,
         ) {
@@ -155,7 +162,7 @@ impl RegistryClient {
             return Ok(RegistryAnswer::Missing);
         };
         match self
-            .call::<StoredSchema>(&["schemas", "ids", &number.to_string()], ApiCall::Read)
+            .request_json::<StoredSchema>(&["schemas", "ids", &number.to_string()], ApiCall::Read)
             .await?
         {
             Some(schema) => self.compile_with_references(&schema, format, id, UNKNOWN_VERSION).await,
@@ -185,9 +192,9 @@ impl RegistryClient {
         call: ApiCall<'_>,
     ) -> Result<Option<RegisteredVersion>, RegistryError> {
         let path = ["subjects", subject, "versions", &version.to_string()];
-        let mut found = self.call::<RegisteredVersion>(&path, call).await?;
+        let mut found = self.request_json::<RegisteredVersion>(&path, call).await?;
         if let Some(found) = &mut found {
-            found.schema.add_context_to_references(subject);
+            found.schema.qualify_reference_subjects(subject);
         }
         Ok(found)
     }
@@ -205,13 +212,13 @@ impl RegistryClient {
         let subject = query.subject.as_str();
         let body = json!({"schemaType": schema_type_name(query.format), "schema": text});
         let found = self
-            .call::<RegisteredVersion>(&["subjects", subject], ApiCall::LookUp(&body))
+            .request_json::<RegisteredVersion>(&["subjects", subject], ApiCall::LookUp(&body))
             .await?;
         if found.is_some() || !register {
             return Ok(found);
         }
         let Some(RegistrationReply { id, rule_set }) = self
-            .call(&["subjects", subject, "versions"], ApiCall::Register(&body))
+            .request_json(&["subjects", subject, "versions"], ApiCall::Register(&body))
             .await?
         else {
             return Ok(None);
@@ -219,7 +226,7 @@ impl RegistryClient {
         tracing::info!(subject, id, "registered a schema");
         // Only a look-up tells the version. A replica of the registry may not have the new version yet.
         let found = self
-            .call::<RegisteredVersion>(&["subjects", subject], ApiCall::LookUp(&body))
+            .request_json::<RegisteredVersion>(&["subjects", subject], ApiCall::LookUp(&body))
             .await?;
         let schema = StoredSchema::new(query.format, text);
         Ok(found.or(Some(RegisteredVersion {

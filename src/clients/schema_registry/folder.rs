@@ -66,7 +66,7 @@ impl RegistryFolder {
         Ok(Self { schemas })
     }
 
-    pub(crate) fn answer(&self, query: &SchemaQuery) -> RegistryAnswer {
+    pub(crate) fn answer_query(&self, query: &SchemaQuery) -> RegistryAnswer {
         let mut versions = self.schemas.iter().filter(|(name, _)| name.subject == query.subject);
         let found = match &query.selector {
             SchemaSelector::Text { text, .. } => return RegistryAnswer::compile_with_dummy_id(query.format, text),
@@ -132,7 +132,7 @@ impl SchemaFile {
                     format!("is not a list of objects with `name`, `subject` and `version`: {error}"),
                 )
             })?;
-            schema.add_context_to_references(&self.name.subject);
+            schema.qualify_reference_subjects(&self.name.subject);
         }
         Ok(schema)
     }

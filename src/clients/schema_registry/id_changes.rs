@@ -77,7 +77,7 @@ impl IdHistory {
 
 impl RegistryClient {
     /// Compares an answer with the id that the same query had before.
-    pub(super) async fn track_schema_id(
+    pub(super) async fn detect_schema_id_change(
         &self,
         query: &SchemaQuery,
         found: Option<&RegisteredVersion>,
@@ -88,7 +88,7 @@ impl RegistryClient {
         if let Some(old) = old.filter(|old| old.asked_at <= asked_at)
             && self.has_id_changed(query, &old, found).await
         {
-            RegistryAnswerCache::of_registry(&self.config).forget(query);
+            RegistryAnswerCache::shared_for_registry(&self.config).forget(query);
             memory.with_private_cache(|history: &mut IdHistory| history.record_change(query, &old));
         }
         let Some(found) = found else { return };
@@ -117,7 +117,7 @@ impl RegistryClient {
                 return !is_look_up && !is_same_schema(&new.schema.text, &old.schema_text);
             }
             // Keys move even if the old id stays readable.
-            Some(_) if !query.follows_latest() => return true,
+            Some(_) if !query.selects_latest_version() => return true,
             _ => {}
         }
         // Each context has its own ids, and the subject selects the context.
@@ -126,7 +126,7 @@ impl RegistryClient {
             false => ApiCall::Read,
         };
         match self
-            .call::<StoredSchema>(&["schemas", "ids", &old.id.to_string()], call)
+            .request_json::<StoredSchema>(&["schemas", "ids", &old.id.to_string()], call)
             .await
         {
             Ok(stored) => stored.is_none_or(|stored| !is_same_schema(&stored.text, &old.schema_text)),

@@ -108,7 +108,7 @@ impl SchemaLookups {
                     self.outages.report_success(status);
                     return Ok(answer);
                 }
-                Err(error) => OutageReporter::report_failure(error, status)?,
+                Err(error) => OutageReporter::report_if_retryable(error, status)?,
             }
             self.clients[index].reload_certificates();
             self.retry_at = Some(Instant::now() + self.backoff.next_delay());
@@ -117,7 +117,7 @@ impl SchemaLookups {
 
     /// An answer from an earlier session is not recent: an operator may have registered a schema before the restart.
     fn find_recent_answer(&self, request: &SchemaRequest, committed_us: i64) -> Option<RegistryAnswer> {
-        let known = RegistryAnswerCache::of_registry(&request.registry).find(&request.query)?;
+        let known = RegistryAnswerCache::shared_for_registry(&request.registry).find(&request.query)?;
         let committed = UNIX_EPOCH + Duration::from_micros(u64::try_from(committed_us).unwrap_or(0));
         let is_after_commit = known.asked_at.elapsed() + CLOCK_MARGIN <= committed.elapsed().ok()?;
         (is_after_commit && known.asked_at >= self.started_at).then_some(known.answer)

@@ -166,7 +166,7 @@ pub(crate) struct SchemaQuery {
 }
 
 impl SchemaQuery {
-    fn follows_latest(&self) -> bool {
+    fn selects_latest_version(&self) -> bool {
         self.selector == SchemaSelector::Version(SchemaVersion::Latest)
     }
 

@@ -47,10 +47,10 @@ impl OutageReporter {
     }
 
     /// Returns the error if a retry cannot help.
-    pub(super) fn report_failure(error: RegistryError, status: &PipelineStatus) -> Result<(), RegistryError> {
+    pub(super) fn report_if_retryable(error: RegistryError, status: &PipelineStatus) -> Result<(), RegistryError> {
         let is_denial = matches!(error, RegistryError::Refused { .. } | RegistryError::NoToken { .. });
         let is_retried = error.is_transient()
-            || (is_denial && status.record_access_denial(RequiredAccess::Registry, &error.to_string()));
+            || (is_denial && status.record_denial_if_waiting(RequiredAccess::Registry, &error.to_string()));
         if !is_retried {
             return Err(error);
         }

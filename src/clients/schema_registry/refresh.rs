@@ -38,7 +38,7 @@ async fn run_refresh_loop(
     let pause = intervals.min().unwrap_or(RETRY.max_delay) / ROUNDS_PER_INTERVAL;
     loop {
         for refresher in &mut refreshers {
-            refresher.run_round(status).await?;
+            refresher.send_due_requests(status).await?;
         }
         if refreshers.iter().all(|refresher| refresher.retry_at.is_none()) {
             outages.report_success(status);
@@ -87,19 +87,19 @@ impl RegistryRefresher {
         })
     }
 
-    async fn run_round(&mut self, status: &PipelineStatus) -> Result<(), RegistryError> {
+    async fn send_due_requests(&mut self, status: &PipelineStatus) -> Result<(), RegistryError> {
         if self.retry_at.take_if(|at| *at <= Instant::now()).is_some()
             && let Some(request) = self.failed.pop_front()
         {
             self.client.reload_certificates();
-            if self.try_request(request, status).await? {
+            if self.send_or_queue_for_retry(request, status).await? {
                 self.end_outage();
             }
         }
         let mut due = self.list_due_requests();
         self.failed.retain(|request| due.remove(request));
         for request in due {
-            self.try_request(request, status).await?;
+            self.send_or_queue_for_retry(request, status).await?;
         }
         if self.used.purpose == SchemaPurpose::Encoding {
             report_id_changes(&self.used.registry, self.used.format, status);
@@ -119,7 +119,7 @@ impl RegistryRefresher {
     }
 
     fn list_due_requests(&self) -> HashSet<RefreshRequest> {
-        let known = RegistryAnswerCache::of_registry(&self.used.registry);
+        let known = RegistryAnswerCache::shared_for_registry(&self.used.registry);
         if !self.is_format_confirmed && known.is_empty() {
             return HashSet::from([RefreshRequest::FormatSupport]);
         }
@@ -133,13 +133,17 @@ impl RegistryRefresher {
     }
 
     /// Returns true if the registry has answered.
-    async fn try_request(&mut self, request: RefreshRequest, status: &PipelineStatus) -> Result<bool, RegistryError> {
+    async fn send_or_queue_for_retry(
+        &mut self,
+        request: RefreshRequest,
+        status: &PipelineStatus,
+    ) -> Result<bool, RegistryError> {
         let result = match &request {
             RefreshRequest::FormatSupport => self.client.check_format_is_supported(self.used.format).await,
             RefreshRequest::Answer(query) => self.client.refresh_answer(query).await,
         };
         if let Err(error) = result {
-            OutageReporter::report_failure(error, status)?;
+            OutageReporter::report_if_retryable(error, status)?;
             self.failed.push_back(request);
             return Ok(false);
         }

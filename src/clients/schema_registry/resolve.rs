@@ -76,7 +76,7 @@ impl StoredSchema {
 
     /// Puts references that have no context into the context of `subject`, which is this schema's subject. A subject in
     /// a context is written `:.context:name`.
-    pub(super) fn add_context_to_references(&mut self, subject: &str) {
+    pub(super) fn qualify_reference_subjects(&mut self, subject: &str) {
         let Some((context, _)) = subject.strip_prefix(":.").and_then(|rest| rest.split_once(':')) else {
             return;
         };

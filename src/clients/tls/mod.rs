@@ -119,7 +119,7 @@ pub(crate) fn tls_config_for_queue_servers(servers: &QueueServers) -> Result<Opt
     let config = servers
         .tls
         .as_ref()
-        .map(|ssl| build_client_config(ssl, HTTP, hosts.collect()))
+        .map(|ssl| client_config_with_cluster_names(ssl, HTTP, hosts.collect()))
         .transpose();
     config.map_err(|error| DeliveryError::refused(error_chain(&error)))
 }
@@ -132,10 +132,10 @@ pub(crate) fn client_config(
     ssl: &TlsSettings,
     names: CertificateOptionNames,
 ) -> Result<Arc<ClientConfig>, TlsSetupError> {
-    build_client_config(ssl, names, Vec::new())
+    client_config_with_cluster_names(ssl, names, Vec::new())
 }
 
-fn build_client_config(
+fn client_config_with_cluster_names(
     ssl: &TlsSettings,
     names: CertificateOptionNames,
     cluster_names: Vec<ServerName<'static>>,

@@ -23,7 +23,7 @@ pub(crate) use any::DatabaseDsn;
 pub use mysql::{MysqlDsn, MysqlHost};
 pub use postgres::PostgresDsn;
 pub(crate) use syntax::percent_encode;
-pub(crate) use written::unexpanded_settings;
+pub(crate) use written::parse_unexpanded_settings;
 
 /// A mistake in a DSN.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]

@@ -33,7 +33,7 @@ pub(super) fn error_if_dotnet_syntax(text: &str) -> Option<DsnError> {
     (has_key && rest.split('=').next()?.contains(';')).then_some(DsnError::Dotnet)
 }
 
-pub(super) fn rewrite_postgres_url_options(settings: &mut Vec<DsnSetting>) {
+pub(super) fn translate_foreign_postgres_options(settings: &mut Vec<DsnSetting>) {
     // Prisma needs a host in the URL even for a socket.
     if settings
         .iter()
@@ -67,7 +67,7 @@ pub(super) fn rewrite_postgres_url_options(settings: &mut Vec<DsnSetting>) {
     }
 }
 
-pub(super) fn rewrite_mysql_url_options(settings: &mut Vec<DsnSetting>) {
+pub(super) fn translate_foreign_mysql_options(settings: &mut Vec<DsnSetting>) {
     let has_key = settings.iter().any(|setting| setting.name == "sslkey");
     settings.retain_mut(|setting| {
         let value = String::from_utf8_lossy(&setting.value).into_owned();

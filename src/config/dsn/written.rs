@@ -8,7 +8,7 @@ const MARKS: [char; 2] = ['\u{E000}', '\u{E001}'];
 
 /// Returns the DSN's settings as names and values, with placeholders unchanged. A URL also has the setting `scheme`.
 /// Returns `None` if the DSN cannot be split; any piece of it may then be part of the password.
-pub(crate) fn unexpanded_settings(dsn: &str) -> Option<Vec<(String, String)>> {
+pub(crate) fn parse_unexpanded_settings(dsn: &str) -> Option<Vec<(String, String)>> {
     let segments = split_into_segments(dsn).ok()?;
     let marked: String = segments
         .iter()
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     fn settings(dsn: &str) -> Option<String> {
-        let settings = unexpanded_settings(dsn)?;
+        let settings = parse_unexpanded_settings(dsn)?;
         let settings: Vec<_> = settings.iter().map(|(name, value)| format!("{name}={value}")).collect();
         Some(settings.join(" "))
     }

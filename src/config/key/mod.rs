@@ -57,7 +57,7 @@ impl<T: 'static> ValueType<T> {
     }
 
     /// An absent key has this value, written as in a pipeline file: `8`, `true`, `"30s"`.
-    pub(super) fn default(self, value: impl Into<Value>) -> ConfigKey<T> {
+    pub(super) fn with_default(self, value: impl Into<Value>) -> ConfigKey<T> {
         let value = value.into();
         let stand_in = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         // Two names that come from different variables must stay different.
@@ -74,7 +74,7 @@ impl<T: 'static> ValueType<T> {
     where
         T: Default,
     {
-        self.or_else(|_| T::default())
+        self.with_computed_default(|_| T::default())
     }
 
     /// An absent mapping is read like an empty mapping, so each of its keys has its default.
@@ -83,7 +83,7 @@ impl<T: 'static> ValueType<T> {
     }
 
     /// An absent key gives a computed value. Explain the value with [`ConfigKey::with_documented_default`].
-    pub(super) fn or_else(self, compute: impl Fn(&ConfigReader<'_>) -> T + 'static) -> ConfigKey<T> {
+    pub(super) fn with_computed_default(self, compute: impl Fn(&ConfigReader<'_>) -> T + 'static) -> ConfigKey<T> {
         self.into_key(WhenAbsent::Nothing, KeyDefault::Computed(Box::new(compute)))
     }
 

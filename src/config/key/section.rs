@@ -179,7 +179,7 @@ impl<T: 'static> Section<T> {
     }
 
     /// Converts the result with a function that may report violations. The function also gets the whole mapping.
-    pub(in crate::config) fn then<U: 'static>(
+    pub(in crate::config) fn and_then<U: 'static>(
         self,
         convert: impl Fn(&mut ConfigReader<'_>, &ConfigField<'_>, T) -> ReadResult<U> + 'static,
     ) -> Section<U> {
@@ -191,25 +191,25 @@ impl<T: 'static> Section<T> {
     }
 
     pub(in crate::config) fn map<U: 'static>(self, convert: impl Fn(T) -> U + 'static) -> Section<U> {
-        self.then(move |_, _, value| Ok(convert(value)))
+        self.and_then(move |_, _, value| Ok(convert(value)))
     }
 
     /// Adds a rule across keys. Before [`Self::build`], the rule also runs if some keys are invalid.
-    pub(in crate::config) fn check(
+    pub(in crate::config) fn with_cross_key_check(
         self,
         rule: impl Fn(&mut ConfigReader<'_>, &ConfigField<'_>, &mut T) + 'static,
     ) -> Self {
-        self.then(move |reader, whole, mut keys| {
+        self.and_then(move |reader, whole, mut keys| {
             rule(reader, whole, &mut keys);
             Ok(keys)
         })
     }
 
-    pub(in crate::config) fn build(self) -> Section<T::Settings>
+    pub(in crate::config) fn map_to_settings(self) -> Section<T::Settings>
     where
         T: BuildSettings,
     {
-        self.then(|_, _, keys| keys.build())
+        self.and_then(|_, _, keys| keys.build())
     }
 
     /// Returns the settings that an empty mapping gives.

@@ -31,7 +31,7 @@ impl DummyValuePattern {
     }
 
     /// Returns false if the made-up text does not fit, and then leaves no violation and no note behind.
-    fn try_read_with_dummy(
+    fn read_with_dummy_or_roll_back(
         &self,
         reader: &mut ConfigReader<'_>,
         field: &ConfigField<'_>,
@@ -97,7 +97,7 @@ impl TypeDescription {
         let parts =
             [DummyValuePattern::WORD, DummyValuePattern::NUMBER].map(|pattern| DummyValuePattern(pattern.to_owned()));
         let mut candidates = whole.iter().filter(|_| source.starts_with(&missing)).chain(&parts);
-        if candidates.any(|stand_in| stand_in.try_read_with_dummy(reader, field, read)) {
+        if candidates.any(|stand_in| stand_in.read_with_dummy_or_roll_back(reader, field, read)) {
             return Some(Ok(()));
         }
         if self.takes == AcceptedValue::Template {
@@ -114,7 +114,9 @@ impl TypeDescription {
             value: NodeValue::Text(missing),
         };
         let field = ConfigField::new(field.path.clone(), field.key, &alone);
-        whole?.try_read_with_dummy(reader, &field, read).then_some(Ok(()))
+        whole?
+            .read_with_dummy_or_roll_back(reader, &field, read)
+            .then_some(Ok(()))
     }
 
     /// Returns the placeholder with its `${` and `}`.
@@ -127,7 +129,7 @@ impl TypeDescription {
                     if self.takes != AcceptedValue::Template || is_env_or_file_placeholder(asked) =>
                 {
                     let problem = resolve_placeholder(asked, reader.environment).err()?;
-                    problem.is_missing_value().then(|| format!("${{{asked}}}"))
+                    problem.is_missing_variable_or_file().then(|| format!("${{{asked}}}"))
                 }
                 _ => None,
             })
@@ -143,7 +145,7 @@ impl ConfigReader<'_> {
     ) -> ReadResult<String> {
         match (resolve_placeholder(asked, self.environment), &self.stand_in) {
             (Ok(value), _) => Ok(value),
-            (Err(problem), Some(stand_in)) if problem.is_missing_value() => {
+            (Err(problem), Some(stand_in)) if problem.is_missing_variable_or_file() => {
                 let (text, shown) = (stand_in.dummy_text_for(asked), shorten_to_one_line(asked));
                 self.add_warning(field, format!("not checked: `${{{shown}}}` has no value here"));
                 Ok(text)

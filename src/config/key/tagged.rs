@@ -63,7 +63,7 @@ impl<T: 'static> TypeTagKey<T> {
     pub(in crate::config) fn into_type_name_parser(self) -> ValueType<T> {
         ValueType::new(self.accepted_values(), move |reader, field| {
             let text = reader.read_text(field)?;
-            let Some(choice) = self.find_choice(&text.value) else {
+            let Some(choice) = self.find_variant(&text.value) else {
                 return Err(reader.report_unknown_keyword(field, &text, self.type_names()));
             };
             let empty = super::default_to_node(&serde_json::json!({}), field.value);
@@ -80,7 +80,7 @@ impl<T: 'static> TypeTagKey<T> {
         AcceptedValue::Word(self.type_names().collect())
     }
 
-    fn find_choice(&self, word: &str) -> Option<&TypeTagVariant<T>> {
+    fn find_variant(&self, word: &str) -> Option<&TypeTagVariant<T>> {
         self.choices.iter().find(|choice| choice.words.contains(&word))
     }
 
@@ -94,7 +94,7 @@ impl<T: 'static> TypeTagKey<T> {
         let (reported, similar) = match written {
             Err(reported) => (reported, None),
             Ok((field, text)) => {
-                let remedy = match self.find_choice(&text.value) {
+                let remedy = match self.find_variant(&text.value) {
                     Some(choice) => match choice.not_for_deltaforge.filter(|_| reader.is_deltaforge_file()) {
                         None => return choice.section.read_and_report_unknown_keys(reader, mapping),
                         remedy => remedy.map(str::to_owned),
@@ -111,7 +111,7 @@ impl<T: 'static> TypeTagKey<T> {
         };
         if let Some(likely) = similar
             .or_else(|| (self.guess)(whole))
-            .and_then(|word| self.find_choice(word))
+            .and_then(|word| self.find_variant(word))
         {
             let _ = likely.section.read_and_report_unknown_keys(reader, mapping);
         }

@@ -105,7 +105,7 @@ impl<T: 'static> ValueType<T> {
     }
 
     /// Checks or converts a valid value with a function that may report violations.
-    pub(in crate::config) fn then<U: 'static>(
+    pub(in crate::config) fn and_then<U: 'static>(
         self,
         convert: impl Fn(&mut ConfigReader<'_>, &ConfigField<'_>, T) -> ReadResult<U> + 'static,
     ) -> ValueType<U> {
@@ -116,7 +116,7 @@ impl<T: 'static> ValueType<T> {
     }
 
     pub(in crate::config) fn map<U: 'static>(self, convert: impl Fn(T) -> U + 'static) -> ValueType<U> {
-        self.then(move |_, _, value| Ok(convert(value)))
+        self.and_then(move |_, _, value| Ok(convert(value)))
     }
 
     /// Accepts a second type as well. `is_other` tells from the YAML value whether the second type applies.
@@ -133,7 +133,7 @@ impl<T: 'static> ValueType<Vec<T>> {
     /// Rejects an empty list. `expected` is for the error message, such as "at least one rule".
     pub(in crate::config) fn reject_empty_list(self, expected: &'static str) -> Self {
         self.with_documented_length(1..=usize::MAX)
-            .then(move |reader, field, items| match items.is_empty() {
+            .and_then(move |reader, field, items| match items.is_empty() {
                 true => Err(reader.report_unexpected_value(field, expected, "an empty list".to_owned())),
                 false => Ok(items),
             })
@@ -189,7 +189,7 @@ pub(in crate::config) fn duration(range: RangeInclusive<Duration>) -> ValueType<
 }
 
 /// A size in bytes.
-pub(in crate::config) fn size(range: RangeInclusive<u64>) -> ValueType<u64> {
+pub(in crate::config) fn byte_size(range: RangeInclusive<u64>) -> ValueType<u64> {
     ValueType::new(AcceptedValue::Size(range.clone()), move |reader, field| {
         reader.read_byte_size(field, range.clone())
     })

@@ -143,7 +143,7 @@ impl ProcessorFields {
         let own = self.fields.iter().map(|field| (field, worst_of_own));
         let mut found: Vec<(&str, ColumnProblem)> = Vec::new();
         for (field, worst) in own.chain(further.iter().map(|field| (*field, Severity::FailsCheck))) {
-            let Some(mut problem) = self.describe_if_missing(field, table) else {
+            let Some(mut problem) = self.problem_if_column_missing(field, table) else {
                 continue;
             };
             problem.severity = problem.severity.min(worst);
@@ -156,7 +156,7 @@ impl ProcessorFields {
         found.into_iter().map(|(_, problem)| problem).collect()
     }
 
-    fn describe_if_missing(&self, field: &WantedField, table: OutboxTable<'_>) -> Option<ColumnProblem> {
+    fn problem_if_column_missing(&self, field: &WantedField, table: OutboxTable<'_>) -> Option<ColumnProblem> {
         if table.is_field_in_replication_log(field) {
             return None;
         }

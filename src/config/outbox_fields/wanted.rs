@@ -81,7 +81,11 @@ fn fields_needed_by_template(
         .fields()
         .filter(|path| section == OUTBOX_PROCESSOR || !is_change_metadata(path));
     let fields = paths.filter_map(<[String]>::first).map(|name| {
-        match outbox.columns.renamed_fields().find(|(standard, _)| standard == name) {
+        match outbox
+            .columns
+            .standard_to_custom_names()
+            .find(|(standard, _)| standard == name)
+        {
             Some((_, renamed)) => WantedField {
                 alternatives: vec![name.clone()],
                 ..WantedField::new(section, setting, renamed, purpose)
@@ -100,7 +104,7 @@ fn is_ordered_by_key(sink: &SinkConfig) -> bool {
 pub(super) fn fields_needed_for_record(outbox: &OutboxConfig, sinks: &[&SinkConfig]) -> Vec<WantedField> {
     use FieldPurpose::{Key, Optional, Required};
     let needs_key = sinks.iter().any(|sink| is_ordered_by_key(sink) && sink.key().is_none());
-    let needs_payload = sinks.iter().any(|sink| *sink.payload() == SinkPayload::Usual);
+    let needs_payload = sinks.iter().any(|sink| *sink.payload_source() == SinkPayload::Usual);
     let (columns, defaults) = (&outbox.columns, OutboxColumns::default());
     let additional = Required.optional_unless(outbox.on_missing == OnMissing::Reject);
     let keying = Key.optional_unless(needs_key && outbox.key.is_none());
@@ -200,7 +204,10 @@ pub(super) fn fields_needed_for_record(outbox: &OutboxConfig, sinks: &[&SinkConf
             let of_part = |part| fields_needed_by_template(outbox, OUTBOX_PROCESSOR, "idempotency_key", part, Optional);
             fields.extend(parts.iter().flat_map(of_part));
         }
-        Some(key) => fields.extend(key.fields().map(|name| named("idempotency_key", name, additional))),
+        Some(key) => fields.extend(
+            key.input_fields()
+                .map(|name| named("idempotency_key", name, additional)),
+        ),
         None => {}
     }
     fields
@@ -280,7 +287,7 @@ fn fields_needed_by_sink(outbox: &OutboxConfig, source: &SourceConfig, sink: &Si
     if let Some(OrderingConfig::Template(template)) = sink.ordering() {
         fields.extend(of_template("ordering_key", template, Key));
     }
-    for (part, encoding) in sink.encoding().parts() {
+    for (part, encoding) in sink.encoding().encodings_by_part() {
         for template in encoding.templates() {
             let template = template.with_field_replaced(EncodingConfig::TOPIC, "");
             fields.extend(fields_needed_by_template(
@@ -292,7 +299,7 @@ fn fields_needed_by_sink(outbox: &OutboxConfig, source: &SourceConfig, sink: &Si
             ));
         }
     }
-    match sink.payload() {
+    match sink.payload_source() {
         SinkPayload::Usual => {}
         SinkPayload::Field(name) => fields.push(WantedField::new(&section, "payload_field", name, Required)),
         SinkPayload::Template(template) => fields.extend(of_template("payload_template", template, Required)),

@@ -6,12 +6,12 @@ use std::path::PathBuf;
 use reqwest::Url;
 
 use super::http_client::base_url_parser;
-use super::required_config_section;
+use super::nest_under_required_config_key;
 use super::template::template_with_metadata_parser;
 use crate::config::error::FileProblem;
 use crate::config::key::{
-    Section, TypeTagKey, TypeTagVariant, ValueType, constant_section, file_path, free_form_mapping, integer, keys,
-    mapping, non_empty_text, size,
+    Section, TypeTagKey, TypeTagVariant, ValueType, byte_size, constant_section, file_path, free_form_mapping, integer,
+    keys, mapping, non_empty_text,
 };
 use crate::config::reader::{ConfigField, ConfigReader};
 use crate::config::shown::quote_or_redact;
@@ -30,7 +30,7 @@ keys! {
         /// Renames the standard members of each line.
         names: AuditFieldNames = audit_field_renames_parser().or_empty_mapping(),
         /// The size at which the file is rotated. The full file is renamed to `PATH.000001`, `PATH.000002` and so on.
-        max_size: u64 = size(64 << 10..=1 << 40).default("64MiB"),
+        max_size: u64 = byte_size(64 << 10..=1 << 40).with_default("64MiB"),
         /// The number of rotated files to keep.
         keep: Option<usize> = integer(1..=100_000).optional().with_documented_default("all"),
     }
@@ -62,25 +62,25 @@ keys! {
     #[derive(Debug, Clone, PartialEq, Eq)]
     pub struct AuditFieldNames from AuditNameKeys {
         /// The name of the member with the event's id.
-        outbox_id: String = audit_field_name_parser().default("outbox_id"),
+        outbox_id: String = audit_field_name_parser().with_default("outbox_id"),
         /// The name of the member with the event's type.
-        event_name: String = audit_field_name_parser().default("event_name"),
+        event_name: String = audit_field_name_parser().with_default("event_name"),
         /// The name of the member with the sink's id.
-        sink: String = audit_field_name_parser().default("sink"),
+        sink: String = audit_field_name_parser().with_default("sink"),
         /// The name of the member with the outcome: `published`, `dead_letter` or `skipped`.
-        status: String = audit_field_name_parser().default("status"),
+        status: String = audit_field_name_parser().with_default("status"),
         /// The name of the member that says why the event was dead-lettered or skipped.
-        reason: String = audit_field_name_parser().default("reason"),
+        reason: String = audit_field_name_parser().with_default("reason"),
         /// The name of the member with the number of delivery attempts.
-        attempt: String = audit_field_name_parser().default("attempt"),
+        attempt: String = audit_field_name_parser().with_default("attempt"),
         /// The name of the member with the error of the last failed attempt.
-        last_error: String = audit_field_name_parser().default("last_error"),
+        last_error: String = audit_field_name_parser().with_default("last_error"),
         /// The name of the member with the event's position in the database's log.
-        position: String = audit_field_name_parser().default("position"),
+        position: String = audit_field_name_parser().with_default("position"),
         /// The name of the member that says whether the event already had an outcome before.
-        duplicate: String = audit_field_name_parser().default("duplicate"),
+        duplicate: String = audit_field_name_parser().with_default("duplicate"),
         /// The name of the member with the time of the outcome.
-        time: String = audit_field_name_parser().default("time"),
+        time: String = audit_field_name_parser().with_default("time"),
     }
 }
 
@@ -122,7 +122,11 @@ keys! {
 const CONTINUES: &str = "continues";
 
 pub(super) fn audit_parser() -> ValueType<AuditConfig> {
-    mapping(AuditKeys::section().check(reject_reserved_field_names).build())
+    mapping(
+        AuditKeys::section()
+            .with_cross_key_check(reject_reserved_field_names)
+            .map_to_settings(),
+    )
 }
 
 /// Rejects names in `fields` that each line already has.
@@ -145,7 +149,7 @@ fn is_reserved_for_hash_chain(name: &str) -> bool {
 }
 
 fn audit_field_name_parser() -> ValueType<String> {
-    non_empty_text().then(|reader, field, name| match is_reserved_for_hash_chain(&name) {
+    non_empty_text().and_then(|reader, field, name| match is_reserved_for_hash_chain(&name) {
         true => Err(reader.refuse_value(
             field,
             format!("`{name}` is reserved for the hash chain of the audit log: choose another name"),
@@ -155,7 +159,7 @@ fn audit_field_name_parser() -> ValueType<String> {
 }
 
 fn audit_field_renames_parser() -> ValueType<AuditFieldNames> {
-    mapping(AuditNameKeys::section().build()).then(|reader, field, names| {
+    mapping(AuditNameKeys::section().map_to_settings()).and_then(|reader, field, names| {
         let mut seen = BTreeSet::new();
         if let Some(twice) = names.all_names().into_iter().find(|name| !seen.insert(*name)) {
             let message = format!("two members are called `{twice}`: give each member its own name");
@@ -167,22 +171,22 @@ fn audit_field_renames_parser() -> ValueType<AuditFieldNames> {
 
 impl Default for AuditFieldNames {
     fn default() -> Self {
-        AuditNameKeys::section().build().into_default_settings()
+        AuditNameKeys::section().map_to_settings().into_default_settings()
     }
 }
 
 pub(super) fn dispatch_output_parser() -> ValueType<DispatchConfig> {
-    let file = DispatchFileKeys::section().then(|_, _, keys| keys.path.value.map(DispatchConfig::File));
+    let file = DispatchFileKeys::section().and_then(|_, _, keys| keys.path.value.map(DispatchConfig::File));
     let otlp = Section::from_key(mapping(DispatchOtlpKeys::section()).or_empty_mapping().named("config"))
-        .check(|reader, whole, _| require_otlp_feature(reader, whole))
-        .then(|_, _, keys| keys.endpoint.value.map(|endpoint| DispatchConfig::Otlp { endpoint }));
+        .with_cross_key_check(|reader, whole, _| require_otlp_feature(reader, whole))
+        .and_then(|_, _, keys| keys.endpoint.value.map(|endpoint| DispatchConfig::Otlp { endpoint }));
     let types = TypeTagKey {
         what: "type of dispatch records",
         meaning: "Where dispatch records go: to a file, to standard output, or as [OTLP \
                   logs](../operate/telemetry.md#dispatch-records-as-logs) to an OpenTelemetry collector. `otlp` needs \
                   a build with the cargo feature `otlp`.",
         choices: vec![
-            TypeTagVariant::new(&["file"], required_config_section(file, "a mapping with a path")),
+            TypeTagVariant::new(&["file"], nest_under_required_config_key(file, "a mapping with a path")),
             TypeTagVariant::new(&["stdout"], constant_section(DispatchConfig::Stdout)),
             TypeTagVariant::new(&["otlp"], otlp),
         ],

@@ -14,12 +14,12 @@ keys! {
     #[derive(Debug, Clone, PartialEq, Eq)]
     pub struct CheckpointTopic from CheckpointTopicKeys {
         /// The topic that stores the checkpoint. Any number of pipelines can share it.
-        name: String = topic_name_parser().default("tailpost-checkpoints").named("topic"),
+        name: String = topic_name_parser().with_default("tailpost-checkpoints").named("topic"),
         // The topic's replication factor: at least 1, or -1 for the broker's default.
         replication_factor: i32 = define_replication_factor_key(),
         /// Whether tailpost creates the topic if it is missing. With `false`, the topic must exist and have
         /// `cleanup.policy=compact`.
-        create: bool = boolean().default(true),
+        create: bool = boolean().with_default(true),
     }
 }
 
@@ -41,7 +41,7 @@ pub(super) struct ParsedCheckpointConfig {
 }
 
 pub(super) fn checkpoint_parser() -> ValueType<ParsedCheckpointConfig> {
-    let config = mapping(CheckpointTopicKeys::section().build())
+    let config = mapping(CheckpointTopicKeys::section().map_to_settings())
         .or_empty_mapping()
         .named("config");
     let mut choices = vec![
@@ -70,7 +70,7 @@ pub(super) fn checkpoint_parser() -> ValueType<ParsedCheckpointConfig> {
         unsupported: &[],
         guess: |_| Some("kafka"),
     };
-    types.into_mapping_parser().then(|_, field, checkpoint| {
+    types.into_mapping_parser().and_then(|_, field, checkpoint| {
         let type_at = field.child("type").unwrap_or_else(|| field.clone()).at;
         Ok(ParsedCheckpointConfig { checkpoint, type_at })
     })
@@ -78,6 +78,6 @@ pub(super) fn checkpoint_parser() -> ValueType<ParsedCheckpointConfig> {
 
 impl Default for CheckpointTopic {
     fn default() -> Self {
-        CheckpointTopicKeys::section().build().into_default_settings()
+        CheckpointTopicKeys::section().map_to_settings().into_default_settings()
     }
 }

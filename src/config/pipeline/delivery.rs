@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::config::key::{
-    BuildSettings, DAY, HOUR, MILLISECOND, SECOND, Section, ValueType, duration, integer, keys, list, number, size,
+    BuildSettings, DAY, HOUR, MILLISECOND, SECOND, Section, ValueType, byte_size, duration, integer, keys, list, number,
 };
 use crate::config::syntax::quantity::format_duration;
 
@@ -13,21 +13,21 @@ keys! {
     pub struct DeliveryConfig from DeliveryKeys {
         /// The maximum number of events that were sent and are not acknowledged yet. With `exactly_once`, an
         /// acknowledged event waits for its commit and no longer counts. Up to ten times this number of events can wait.
-        max_in_flight_events: usize = integer(1..=10_000_000).default(20_000),
+        max_in_flight_events: usize = integer(1..=10_000_000).with_default(20_000),
         /// The maximum size of the events that were sent and are not acknowledged yet, including the queue's overhead.
         /// A larger event is sent alone.
-        max_in_flight_bytes: u64 = size(64 << 10..=1 << 40).default("8MiB"),
+        max_in_flight_bytes: u64 = byte_size(64 << 10..=1 << 40).with_default("8MiB"),
         /// How long a shutdown waits for outstanding acknowledgements.
-        drain_timeout: Duration = duration(Duration::ZERO..=DAY).default("30s"),
+        drain_timeout: Duration = duration(Duration::ZERO..=DAY).with_default("30s"),
         /// How long the connection to the database stays open while the sink is stuck.
-        stall_timeout: Duration = duration(SECOND..=DAY).default("1m"),
+        stall_timeout: Duration = duration(SECOND..=DAY).with_default("1m"),
         /// tailpost reconnects if the database's log advances but nothing arrives for this long, without a known
         /// reason.
-        progress_timeout: Duration = duration(5 * SECOND..=DAY).default("1m"),
+        progress_timeout: Duration = duration(5 * SECOND..=DAY).with_default("1m"),
         /// How long a Kafka transaction collects records under load. With a [backlog](../delivery.md#exactly-once), it
         /// collects for up to 1 s. If no more records are pending, it commits at once, or after 10 ms if the events are
         /// older than this interval. Needs `exactly_once`, and must be at most half of `transaction.timeout.ms`.
-        transaction_interval: Duration = duration(MILLISECOND..=60 * SECOND).default("100ms"),
+        transaction_interval: Duration = duration(MILLISECOND..=60 * SECOND).with_default("100ms"),
     }
 }
 
@@ -39,20 +39,22 @@ keys! {
     #[derive(Debug, Clone, Copy, PartialEq)]
     pub struct BackoffConfig from BackoffKeys(base_delay: &str, max_delay: &str, factors: [f64; 2]) {
         /// The first wait. It must not be longer than `max_delay`.
-        base_delay: Duration = duration(MILLISECOND..=HOUR).default(base_delay),
+        base_delay: Duration = duration(MILLISECOND..=HOUR).with_default(base_delay),
         /// The longest wait, before `jitter` is applied.
-        max_delay: Duration = duration(MILLISECOND..=DAY).default(max_delay),
+        max_delay: Duration = duration(MILLISECOND..=DAY).with_default(max_delay),
         /// The factor by which each wait is longer than the previous wait.
-        multiplier: f64 = number(1.0..=100.0).default(2.0),
+        multiplier: f64 = number(1.0..=100.0).with_default(2.0),
         /// Each wait is multiplied by a random factor between these two numbers. Both must be above 0 and at most 10.
-        jitter: (f64, f64) = jitter_parser().default(factors),
+        jitter: (f64, f64) = jitter_parser().with_default(factors),
     }
 }
 
 pub(super) fn delivery_section() -> Section<DeliveryConfig> {
     DeliveryKeys::section()
-        .check(|reader, _, keys| reader.facts.transaction_interval = keys.transaction_interval.location().cloned())
-        .build()
+        .with_cross_key_check(|reader, _, keys| {
+            reader.facts.transaction_interval = keys.transaction_interval.location().cloned()
+        })
+        .map_to_settings()
 }
 
 pub(super) fn restart_section() -> Section<BackoffConfig> {
@@ -61,7 +63,7 @@ pub(super) fn restart_section() -> Section<BackoffConfig> {
 
 /// The keys of an exponential backoff, with these defaults.
 pub(super) fn backoff_section(base_delay: &str, max_delay: &str, jitter: [f64; 2]) -> Section<BackoffConfig> {
-    BackoffKeys::section(base_delay, max_delay, jitter).then(|reader, _, keys| {
+    BackoffKeys::section(base_delay, max_delay, jitter).and_then(|reader, _, keys| {
         let at = keys.base_delay.location().or(keys.max_delay.location()).cloned();
         let backoff = keys.build()?;
         if let Some(at) = at.filter(|_| backoff.base_delay > backoff.max_delay) {
@@ -75,7 +77,7 @@ pub(super) fn backoff_section(base_delay: &str, max_delay: &str, jitter: [f64; 2
 
 fn jitter_parser() -> ValueType<(f64, f64)> {
     let factors = list("two numbers", number(f64::MIN_POSITIVE..=10.0)).with_documented_length(2..=2);
-    factors.then(|reader, field, factors| match factors[..] {
+    factors.and_then(|reader, field, factors| match factors[..] {
         [least, largest] if least <= largest => Ok((least, largest)),
         _ => {
             let found = factors.iter().map(f64::to_string).collect::<Vec<_>>().join(", ");

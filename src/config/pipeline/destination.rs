@@ -75,7 +75,7 @@ impl Pipeline {
                 SchemaChoice::Text { text, .. } => text.to_string(),
             };
             let templates = Vec::from_iter(key.templates().map(ToString::to_string));
-            format!("{} {} {schema}", key.format.label(), templates.join(" "))
+            format!("{} {} {schema}", key.format.config_keyword(), templates.join(" "))
         });
         texts.map(crc32_hex).collect()
     }

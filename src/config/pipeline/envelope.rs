@@ -50,7 +50,7 @@ pub enum ChangeTypes {
 keys! {
     struct DebeziumKeys {
         /// `omit` leaves out the wrapper with `schema` and `payload`, so that the value is only the payload.
-        schema: DebeziumSchema = debezium_schema_parser().default(Value::Null),
+        schema: DebeziumSchema = debezium_schema_parser().with_default(Value::Null),
     }
 }
 
@@ -62,13 +62,13 @@ keys! {
         /// the attributes are headers, and the value is unchanged.
         mode: CloudEventsMode =
             keyword_enum([("structured", CloudEventsMode::Structured), ("binary", CloudEventsMode::Binary)])
-                .default("structured"),
+                .with_default("structured"),
         /// The prefix of the `type` attribute, such as `com.example`.
         type_prefix: Option<String> =
             validated_text(text().accepted_values(), TYPE_PREFIX, is_valid_event_type_prefix).optional().with_documented_default(BY_EVENT),
         /// The `source` attribute of all events, a URI reference.
         source: Option<String> = validated_text(text().accepted_values(), SOURCE, is_uri_reference).optional().with_documented_default(BY_EVENT),
-        change_types: ChangeTypes = change_types_section(),
+        change_types: ChangeTypes = change_type_format_section(),
     }
 }
 
@@ -82,7 +82,7 @@ pub(super) fn envelope_parser() -> ValueType<Envelope> {
 
 fn envelope_type_key() -> TypeTagKey<Envelope> {
     let debezium =
-        DebeziumKeys::section().then(|_, _, keys| keys.schema.value.map(|schema| Envelope::Debezium { schema }));
+        DebeziumKeys::section().and_then(|_, _, keys| keys.schema.value.map(|schema| Envelope::Debezium { schema }));
     TypeTagKey {
         what: "envelope",
         meaning: "The [envelope format](envelopes.md). If you need no other key, write just `envelope: NAME`.",
@@ -91,7 +91,7 @@ fn envelope_type_key() -> TypeTagKey<Envelope> {
             TypeTagVariant::new(&["debezium"], debezium),
             TypeTagVariant::new(
                 &["cloudevents"],
-                CloudEventsKeys::section().build().map(Envelope::CloudEvents),
+                CloudEventsKeys::section().map_to_settings().map(Envelope::CloudEvents),
             ),
         ],
         unsupported: &[],
@@ -99,7 +99,7 @@ fn envelope_type_key() -> TypeTagKey<Envelope> {
     }
 }
 
-fn change_types_section() -> Section<ChangeTypes> {
+fn change_type_format_section() -> Section<ChangeTypes> {
     Section::new(Vec::new(), |reader, _| match reader.is_deltaforge_file() {
         true => Ok(ChangeTypes::Operation),
         false => Ok(ChangeTypes::TableAndOperation),

@@ -91,7 +91,7 @@ keys! {
     struct DeadLetterKeys(config: ConfigKey<DeadLetterConfigKeys>) {
         config: DeadLetterConfigKeys = config,
         /// A webhook that is [notified](../operate/dead-letters.md#notifications) of new dead letters.
-        notify: Option<WebhookConfig> = mapping(NotifyKeys::section().build()).optional(),
+        notify: Option<WebhookConfig> = mapping(NotifyKeys::section().map_to_settings()).optional(),
     }
 }
 
@@ -102,7 +102,7 @@ keys! {
         /// event's content. `halt` stops the pipeline. `stub` stores the dead letter without its value, and adds the
         /// value's size and, if known, its hash.
         oversized: OversizedDeadLetter =
-            keyword_enum([("halt", OversizedDeadLetter::Halt), ("stub", OversizedDeadLetter::Stub)]).default("halt"),
+            keyword_enum([("halt", OversizedDeadLetter::Halt), ("stub", OversizedDeadLetter::Stub)]).with_default("halt"),
     }
 }
 
@@ -145,7 +145,7 @@ keys! {
         /// Headers to send with each notification.
         headers: Vec<(String, SecretString)> = headers_parser().or_empty(),
         /// The minimum time between two notifications.
-        interval: Duration = duration(SECOND..=HOUR).default("1m"),
+        interval: Duration = duration(SECOND..=HOUR).with_default("1m"),
     }
 }
 
@@ -172,7 +172,7 @@ pub(super) fn dead_letter_parser() -> ValueType<DeadLetterConfig> {
             Some(expected) => config.with_missing_key_hint(expected).required(),
             None => config.or_empty_mapping(),
         };
-        DeadLetterKeys::section(config).then(|_, _, keys| {
+        DeadLetterKeys::section(config).and_then(|_, _, keys| {
             let config = keys.config.value?;
             Ok(DeadLetterConfig {
                 place: config.place.value?,
@@ -181,8 +181,10 @@ pub(super) fn dead_letter_parser() -> ValueType<DeadLetterConfig> {
             })
         })
     };
-    let topic = DeadLetterTopicKeys::section().then(|_, _, keys| keys.topic.value.map(DeadLetterStorage::Topic));
-    let file = DeadLetterFileKeys::section().build().map(DeadLetterStorage::File);
+    let topic = DeadLetterTopicKeys::section().and_then(|_, _, keys| keys.topic.value.map(DeadLetterStorage::Topic));
+    let file = DeadLetterFileKeys::section()
+        .map_to_settings()
+        .map(DeadLetterStorage::File);
     let named = Some("a mapping with a topic or a path");
     let mut choices = vec![
         TypeTagVariant::new(&["kafka"], stored_in(topic, named)),
@@ -210,7 +212,7 @@ fn webhook_url_parser() -> ValueType<SecretString> {
     const URL: &str = "an http or https URL";
     secret(URL)
         .with_dummy_value(DummyValuePattern::HTTP_URL)
-        .then(|reader, field, url| match parse_url(&url) {
+        .and_then(|reader, field, url| match parse_url(&url) {
             Some(_) => Ok(SecretString::from(url)),
             // Do not show the invalid URL in the message, because it can contain a secret.
             None => Err(reader.refuse_value(field, format!("the webhook URL is invalid: expected {URL}"))),

@@ -42,11 +42,12 @@ pub(super) fn define_auth_key_with_extra_type<T: 'static>(
     wrap: fn(HttpAuth) -> T,
     further_type: Option<TypeTagVariant<T>>,
 ) -> ConfigKey<Option<T>> {
-    let basic = BasicAuthKeys::section().then(|_, _, keys| {
+    let basic = BasicAuthKeys::section().and_then(|_, _, keys| {
         let (username, password) = (keys.username.value?, keys.password.value?);
         Ok(HttpAuth::Basic { username, password })
     });
-    let bearer = BearerAuthKeys::section().then(|_, _, keys| keys.token.value.map(|token| HttpAuth::Bearer { token }));
+    let bearer =
+        BearerAuthKeys::section().and_then(|_, _, keys| keys.token.value.map(|token| HttpAuth::Bearer { token }));
     let choices = [
         TypeTagVariant::new(&["basic"], basic.map(wrap)),
         TypeTagVariant::new(&["bearer"], bearer.map(wrap)),
@@ -68,7 +69,7 @@ fn username_parser() -> ValueType<String> {
     const USERNAME: &str = "text without a colon";
     non_empty_text()
         .with_missing_key_hint(USERNAME)
-        .then(|reader, field, name| match name.contains(':') {
+        .and_then(|reader, field, name| match name.contains(':') {
             true => Err(reader.report_unexpected_value(field, USERNAME, "text with a colon".to_owned())),
             false => Ok(name),
         })
@@ -77,7 +78,7 @@ fn username_parser() -> ValueType<String> {
 fn bearer_token_parser() -> ValueType<SecretString> {
     secret("text")
         .with_missing_key_hint("the token")
-        .then(|reader, field, token| match HeaderValue::from_str(&token) {
+        .and_then(|reader, field, token| match HeaderValue::from_str(&token) {
             Ok(_) if !token.is_empty() => Ok(SecretString::from(token)),
             _ => Err(reader.refuse_value(
                 field,
@@ -127,7 +128,7 @@ pub(super) fn base_url_parser(expected: &'static str, if_credentials: &'static s
     non_empty_text()
         .with_missing_key_hint(expected)
         .with_dummy_value(DummyValuePattern::HTTP_URL)
-        .then(move |reader, field, text| match parse_url(&text) {
+        .and_then(move |reader, field, text| match parse_url(&text) {
             Some(url) if !url.username().is_empty() || url.password().is_some() => {
                 Err(reader.refuse_value(field, if_credentials))
             }

@@ -69,7 +69,7 @@ pub enum KafkaLogin {
 }
 
 pub(super) fn aws_identity_section() -> Section<AwsIdentity> {
-    AwsIdentityKeys::section().build()
+    AwsIdentityKeys::section().map_to_settings()
 }
 
 pub(super) fn client_cache_section() -> Section<ClientCache> {
@@ -99,13 +99,13 @@ keys! {
         /// The program that prints the password, and its arguments. No shell is used.
         run: Vec<String> = list("list of texts", secret("text")).reject_empty_list("a program and its arguments").required(),
         /// How long the program may take.
-        timeout: Duration = duration(SECOND..=HOUR).default("30s"),
+        timeout: Duration = duration(SECOND..=HOUR).with_default("30s"),
     }
 }
 
 fn define_password_source_key() -> ConfigKey<Option<PasswordSource>> {
-    let file = PasswordFileKeys::section().then(|_, _, keys| keys.path.value.map(PasswordSource::File));
-    let command = PasswordCommandKeys::section().then(|_, _, keys| {
+    let file = PasswordFileKeys::section().and_then(|_, _, keys| keys.path.value.map(PasswordSource::File));
+    let command = PasswordCommandKeys::section().and_then(|_, _, keys| {
         let (run, timeout) = (keys.run.value?, keys.timeout.value?);
         Ok(PasswordSource::Command { run, timeout })
     });
@@ -142,8 +142,8 @@ keys! {
 const TWO_PASSWORDS: &str = "clashes with the password in `dsn`: remove one of the two";
 
 /// Adds the key `auth` to the key `dsn`.
-pub(super) fn with_postgres_auth(dsn: ConfigKey<PostgresDsn>) -> Section<PostgresDsn> {
-    PostgresLoginKeys::section(dsn).then(|reader, _, mut keys| {
+pub(super) fn postgres_dsn_and_auth_section(dsn: ConfigKey<PostgresDsn>) -> Section<PostgresDsn> {
+    PostgresLoginKeys::section(dsn).and_then(|reader, _, mut keys| {
         let dsn = keys.dsn.value?;
         keys.auth
             .reject_if_set_unless(dsn.config.get_password().is_none(), reader, TWO_PASSWORDS);
@@ -154,8 +154,8 @@ pub(super) fn with_postgres_auth(dsn: ConfigKey<PostgresDsn>) -> Section<Postgre
 }
 
 /// Adds the key `auth` to the key `dsn`.
-pub(super) fn with_mysql_auth(dsn: ConfigKey<MysqlDsn>) -> Section<MysqlDsn> {
-    MysqlLoginKeys::section(dsn).then(|reader, _, mut keys| {
+pub(super) fn mysql_dsn_and_auth_section(dsn: ConfigKey<MysqlDsn>) -> Section<MysqlDsn> {
+    MysqlLoginKeys::section(dsn).and_then(|reader, _, mut keys| {
         let dsn = keys.dsn.value?;
         keys.auth
             .reject_if_set_unless(dsn.password.is_none(), reader, TWO_PASSWORDS);
@@ -185,7 +185,7 @@ keys! {
 
 /// The OAuth keys of an HTTP client, which has no SASL extensions.
 pub(super) fn oauth_section() -> Section<OauthClient> {
-    OauthKeys::section(constant_section(Vec::new())).build()
+    OauthKeys::section(constant_section(Vec::new())).map_to_settings()
 }
 
 impl PartialEq for OauthClient {
@@ -220,7 +220,7 @@ pub(super) fn define_kafka_login_key() -> ConfigKey<Option<KafkaLogin>> {
             "SASL extensions for the brokers, such as Confluent Cloud's `logicalCluster` and `identityPoolId`.",
         );
     let oauth = OauthKeys::section(Section::from_key(extensions))
-        .build()
+        .map_to_settings()
         .map(Box::new)
         .map(KafkaLogin::Oauth);
     let types = TypeTagKey {

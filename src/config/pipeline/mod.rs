@@ -29,7 +29,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::config::syntax::template::Template;
-use top_level::{IGNORED, define_ignored_deltaforge_key, required_config_section};
+use top_level::{IGNORED, define_ignored_deltaforge_key, nest_under_required_config_key};
 
 pub use crate::model::time::moment::TimeUnit;
 pub use audit::{AuditConfig, AuditFieldNames, DispatchConfig, WITHOUT_OTLP};
@@ -130,7 +130,7 @@ impl Pipeline {
 
     /// The registries from which `validate` and the encodings take the text of their schemas.
     pub(super) fn registries_supplying_schemas(&self) -> impl Iterator<Item = &Arc<SchemaRegistry>> {
-        let encodings = self.sinks().flat_map(|sink| sink.encoding().parts());
+        let encodings = self.sinks().flat_map(|sink| sink.encoding().encodings_by_part());
         let by_version = encodings.filter(|(_, encoding)| !matches!(encoding.schema, SchemaChoice::Text { .. }));
         let of_processors = self.processors.iter().filter_map(ProcessorConfig::schema_registry);
         of_processors.chain(by_version.map(|(_, encoding)| &encoding.registry))

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use crate::config::key::{
-    DAY, KeyValue, SECOND, ValueType, boolean, duration, integer, is_mapping, keys, keyword_enum, list, mapping,
-    name_pattern_list, non_empty_text, size,
+    DAY, KeyValue, SECOND, ValueType, boolean, byte_size, duration, integer, is_mapping, keys, keyword_enum, list,
+    mapping, name_pattern_list, non_empty_text,
 };
 use crate::config::pipeline::{PostgresSourceConfig, SourceConfig, TimeUnit};
 use crate::config::reader::{ConfigReader, ReadResult};
@@ -55,34 +55,34 @@ keys! {
         /// The unit of that column, if it is an integer that counts from 1970. `drop_partitions` needs it for such a column.
         unit: Option<TimeUnit> = keyword_enum(TimeUnit::NAMED).optional().with_documented_default("guessed from the size of the number"),
         /// The most rows that one statement deletes.
-        batch_size: u32 = integer(1..=10_000).default(500),
+        batch_size: u32 = integer(1..=10_000).with_default(500),
         /// The most rows that are deleted in a second.
         rows_per_second: Option<u32> = integer(1..=1_000_000)
             .optional()
             .with_documented_default("`5000`, unless events come at more than half that rate: then twice their rate, up to `20000`"),
         /// With `true`, a PostgreSQL table that is partitioned by its time column loses
         /// [whole partitions](../operate/cleanup.md#partitions) instead of rows.
-        drop_partitions: bool = boolean().default(false),
+        drop_partitions: bool = boolean().with_default(false),
         /// With `true`, the rows that the tables have at the first start with this key are
         /// [deleted too](../operate/cleanup.md#rows-that-stay), although tailpost did not publish them.
-        delete_unpublished: bool = boolean().default(false),
+        delete_unpublished: bool = boolean().with_default(false),
         /// With `true`, rows are deleted although the server replicates from another server.
-        on_replica: bool = boolean().default(false),
+        on_replica: bool = boolean().with_default(false),
         /// With `true`, rows are deleted although a foreign key then deletes or changes the rows that refer to them.
-        cascade: bool = boolean().default(false),
+        cascade: bool = boolean().with_default(false),
         /// The most space that the [notes of delivered rows](../operate/cleanup.md#the-notes) take.
-        max_notes_bytes: u64 = size(1 << 16..=64 << 30).default("1GiB"),
+        max_notes_bytes: u64 = byte_size(1 << 16..=64 << 30).with_default("1GiB"),
     }
 }
 
 /// The value of `start.backfill`. It is recorded as a fact, because it belongs to the whole pipeline.
 pub(super) fn backfill_parser() -> ValueType<()> {
-    let whole = boolean().then(|reader, field, is_wanted| match is_wanted {
+    let whole = boolean().and_then(|reader, field, is_wanted| match is_wanted {
         true => Ok(BackfillConfig::default()),
         false => Err(reader.refuse_value(field, "expected `true` or a mapping: for no backfill, remove `start`")),
     });
-    let either = whole.or(mapping(BackfillKeys::section().build()), is_mapping);
-    either.then(|reader, field, backfill| {
+    let either = whole.or(mapping(BackfillKeys::section().map_to_settings()), is_mapping);
+    either.and_then(|reader, field, backfill| {
         reader.facts.backfill = Some((field.at.clone(), backfill));
         Ok(())
     })
@@ -93,15 +93,15 @@ pub(super) fn existing_rows_parser() -> ValueType<ExistingRows> {
 }
 
 pub(super) fn replay_retention_parser() -> ValueType<Duration> {
-    mapping(ReplayKeys::section().then(|_, _, keys| keys.keep.value))
+    mapping(ReplayKeys::section().and_then(|_, _, keys| keys.keep.value))
 }
 
 pub(super) fn cleanup_parser() -> ValueType<CleanupConfig> {
-    mapping(CleanupKeys::section().build())
+    mapping(CleanupKeys::section().map_to_settings())
 }
 
 /// Takes the recorded backfill, and checks it against the source.
-pub(super) fn take_and_validate_backfill(
+pub(super) fn resolve_backfill(
     reader: &mut ConfigReader<'_>,
     source: &SourceConfig,
     existing_rows: &KeyValue<Option<ExistingRows>>,
@@ -122,7 +122,7 @@ pub(super) fn take_and_validate_backfill(
 }
 
 /// Passes `replay.keep` to the source.
-pub(super) fn apply_replay_retention(
+pub(super) fn set_source_replay_retention(
     reader: &mut ConfigReader<'_>,
     replay: KeyValue<Option<Duration>>,
     source: &mut SourceConfig,

@@ -28,7 +28,7 @@ keys! {
         tls: TlsSettings = define_tls_key(),
         /// Headers to send with each request, such as Confluent Cloud's `target-sr-cluster`.
         headers: Vec<(String, SecretString)> = headers_parser().or_empty(),
-        timing: RegistryTiming = TimingKeys::section().build(),
+        timing: RegistryTiming = TimingKeys::section().map_to_settings(),
         /// The schemas for `tailpost test`. Only `spec.schema_registry` has this key.
         folder: Option<PathBuf> = constant_section(None),
         key_names: RegistryKeyNames = constant_section(names),
@@ -40,9 +40,9 @@ keys! {
     #[derive(Debug)]
     pub struct RegistryTiming from TimingKeys {
         /// How long one request may take.
-        timeout: Duration = duration(SHORTEST_TIME..=HOUR).default("10s"),
+        timeout: Duration = duration(SHORTEST_TIME..=HOUR).with_default("10s"),
         /// After this time, tailpost asks again for a `latest` version, a missing schema, or the schema of an encoding.
-        refresh_interval: Duration = duration(SHORTEST_TIME..=HOUR).default("1m"),
+        refresh_interval: Duration = duration(SHORTEST_TIME..=HOUR).with_default("1m"),
     }
 }
 
@@ -76,7 +76,7 @@ impl SchemaRegistry {
             auth: auth.map(RegistryLogin::Fixed),
             tls: TlsSettings::SYSTEM,
             headers: Vec::new(),
-            timing: TimingKeys::section().build().into_default_settings(),
+            timing: TimingKeys::section().map_to_settings().into_default_settings(),
             folder: None,
             key_names: RegistryKeyNames {
                 url: "encoding.schema_registry_url",
@@ -92,12 +92,12 @@ pub(super) fn registry_section(url_key: &'static str, auth_key: &'static str) ->
         url: url_key,
         auth: auth_key,
     })
-    .build()
+    .map_to_settings()
 }
 
 /// Records the registry as a fact, so it must be read before the processors and the sinks.
 pub(super) fn pipeline_registry_parser() -> ValueType<()> {
-    mapping(PipelineRegistryKeys::section().then(|reader, _, keys| {
+    mapping(PipelineRegistryKeys::section().and_then(|reader, _, keys| {
         let (registry, folder) = (keys.registry.value?, keys.folder.value?);
         reader.facts.schema_registry = Some(Arc::new(SchemaRegistry { folder, ..registry }));
         Ok(())
@@ -109,7 +109,7 @@ pub(super) fn registry_url_parser() -> ValueType<Url> {
 }
 
 fn schema_folder_parser() -> ValueType<PathBuf> {
-    file_path().then(|reader, _, path| Ok(reader.folder.join(path)))
+    file_path().and_then(|reader, _, path| Ok(reader.folder.join(path)))
 }
 
 fn define_registry_login_key() -> ConfigKey<Option<RegistryLogin>> {

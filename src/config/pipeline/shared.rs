@@ -114,10 +114,10 @@ keys! {
         /// The bucket on the servers of the first sink of type `nats`. tailpost creates it if it is missing. Any number
         /// of pipelines can share it.
         name: String = validated_text(describe_text_format("text", "^[a-zA-Z0-9_-]{1,200}$"), BUCKET, is_valid_bucket_name)
-            .default("tailpost")
+            .with_default("tailpost")
             .named("bucket"),
         /// The number of copies of a bucket that tailpost creates.
-        replicas: usize = integer(1..=5).default(1),
+        replicas: usize = integer(1..=5).with_default(1),
     }
 }
 
@@ -143,11 +143,11 @@ pub(super) struct SharedStoreType {
 }
 
 pub(super) fn shared_storage_types() -> [SharedStoreType; 4] {
-    let postgres = PostgresTableKeys::section().then(|_, _, keys| {
+    let postgres = PostgresTableKeys::section().and_then(|_, _, keys| {
         let (dsn, table) = (keys.dsn.value?, keys.table.value?);
         Ok(SharedStorage::Postgres { dsn, table })
     });
-    let mysql = MysqlTableKeys::section().then(|reader, whole, keys| {
+    let mysql = MysqlTableKeys::section().and_then(|reader, whole, keys| {
         let (dsn, table) = (keys.dsn.value?, keys.table.value?);
         if dsn.database.is_none() && table.schema.is_none() {
             let message = "names no database: end `dsn` with `/database`, or write `table: database.tailpost_state`";
@@ -155,13 +155,15 @@ pub(super) fn shared_storage_types() -> [SharedStoreType; 4] {
         }
         Ok(SharedStorage::Mysql { dsn, table })
     });
-    let redis = constant_section(()).then(|reader, whole, ()| match find_queue_target(reader, whole, "redis")? {
-        QueueTarget::Redis(redis) => Ok(SharedStorage::Redis(redis)),
-        _ => unreachable!("a sink of type redis has the settings of Redis"),
+    let redis = constant_section(()).and_then(|reader, whole, ()| {
+        match require_queue_target_of_type(reader, whole, "redis")? {
+            QueueTarget::Redis(redis) => Ok(SharedStorage::Redis(redis)),
+            _ => unreachable!("a sink of type redis has the settings of Redis"),
+        }
     });
-    let nats = BucketKeys::section().build();
-    let nats = nats.then(
-        |reader, whole, bucket| match find_queue_target(reader, whole, "nats")? {
+    let nats = BucketKeys::section().map_to_settings();
+    let nats = nats.and_then(
+        |reader, whole, bucket| match require_queue_target_of_type(reader, whole, "nats")? {
             QueueTarget::Nats(nats) => Ok(SharedStorage::Nats { nats, bucket }),
             _ => unreachable!("a sink of type nats has the settings of NATS"),
         },
@@ -180,7 +182,11 @@ pub(super) fn shared_storage_types() -> [SharedStoreType; 4] {
 }
 
 /// The target of the first sink of this type. A sink with `exactly_once` comes first, because it writes the checkpoint.
-fn find_queue_target(reader: &mut ConfigReader<'_>, whole: &ConfigField<'_>, kind: &str) -> ReadResult<QueueTarget> {
+fn require_queue_target_of_type(
+    reader: &mut ConfigReader<'_>,
+    whole: &ConfigField<'_>,
+    kind: &str,
+) -> ReadResult<QueueTarget> {
     let sinks = reader.facts.queue_sinks.iter().filter(|(word, _)| *word == kind);
     let first = sinks.min_by_key(|(_, sink)| !sink.as_ref().is_ok_and(SinkConfig::is_exactly_once));
     let sink = first.map(|(_, sink)| sink.clone()).transpose()?;
@@ -214,7 +220,7 @@ fn define_state_table_key() -> ConfigKey<StateTable> {
             })
         },
     );
-    table.default(DEFAULT_TABLE).with_description(
+    table.with_default(DEFAULT_TABLE).with_description(
         "The [table](../connect/shared-stores.md#a-table), which tailpost creates if it is missing. Any number of \
          pipelines can share it.",
     )
@@ -231,6 +237,6 @@ impl Default for StateTable {
 
 impl Default for NatsBucket {
     fn default() -> Self {
-        BucketKeys::section().build().into_default_settings()
+        BucketKeys::section().map_to_settings().into_default_settings()
     }
 }

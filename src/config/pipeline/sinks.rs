@@ -34,7 +34,7 @@ keys! {
         sinks: Vec<ParsedSink> = sink_list_parser().required(),
         /// [Which of several sinks](sinks.md#several-sinks) must acknowledge an event before the checkpoint moves past
         /// it.
-        commit_policy: CommitPolicyMode = commit_policy_parser().or_else(|_| CommitPolicyMode::Required).with_documented_default("all required sinks"),
+        commit_policy: CommitPolicyMode = commit_policy_parser().with_computed_default(|_| CommitPolicyMode::Required).with_documented_default("all required sinks"),
     }
 }
 
@@ -84,7 +84,7 @@ enum CommitPolicyMode {
 }
 
 pub(super) fn sinks_section() -> Section<ParsedSinks> {
-    SinksKeys::section().then(choose_primary_sink)
+    SinksKeys::section().and_then(check_sinks_and_choose_primary)
 }
 
 fn sink_list_parser() -> ValueType<Vec<ParsedSink>> {
@@ -99,7 +99,7 @@ fn sink_list_parser() -> ValueType<Vec<ParsedSink>> {
         })
 }
 
-fn choose_primary_sink(
+fn check_sinks_and_choose_primary(
     reader: &mut ConfigReader<'_>,
     whole: &ConfigField<'_>,
     keys: SinksKeys,
@@ -129,7 +129,7 @@ fn choose_primary_sink(
         further: sinks,
         policy,
     };
-    check_transaction_settings(reader, &reading);
+    check_exactly_once_across_sinks(reader, &reading);
     Ok(reading)
 }
 
@@ -262,7 +262,7 @@ fn resolve_commit_policy(
 
 /// Checks the transaction settings of all sinks. With `exactly_once`, the checkpoint is part of the leading sink's
 /// transactions, so it cannot wait for another sink.
-fn check_transaction_settings(reader: &mut ConfigReader<'_>, sinks: &ParsedSinks) {
+fn check_exactly_once_across_sinks(reader: &mut ConfigReader<'_>, sinks: &ParsedSinks) {
     for sink in &sinks.further {
         if matches!(sink.facts.exactly_once, Ok(true)) {
             let message = "only the first required sink of type `kafka` or `redis` can have `exactly_once: true`, \

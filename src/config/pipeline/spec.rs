@@ -88,7 +88,7 @@ pub(super) struct PipelineSpec {
 
 pub(super) fn spec_section() -> Section<PipelineSpec> {
     SpecKeys::section()
-        .then(|reader, _, keys| build_spec(reader, keys))
+        .and_then(|reader, _, keys| build_spec(reader, keys))
         .with_validation_only_keys(SPEC_WITHOUT_EFFECT.map(define_ignored_deltaforge_key))
 }
 
@@ -118,8 +118,8 @@ fn build_spec(reader: &mut ConfigReader<'_>, keys: SpecKeys) -> ReadResult<Pipel
     let (mut source, mut processors) = (keys.source.value?, keys.processors.value?);
     processors::eventuate::adapt_field_paths_to_eventuate(&mut processors);
     reconcile_processors_with_source(reader, &mut source)?;
-    let backfill = past::take_and_validate_backfill(reader, &source, &keys.existing_rows);
-    let replay = past::apply_replay_retention(reader, keys.replay, &mut source);
+    let backfill = past::resolve_backfill(reader, &source, &keys.existing_rows);
+    let replay = past::set_source_replay_retention(reader, keys.replay, &mut source);
     let cleanup = past::check_cleanup_against_source(reader, keys.cleanup, &source);
     replay?;
     if let (Some(at), Some(mismatch)) = (source_at, source.describe_outbox_processor_mismatch(&processors)) {
@@ -130,7 +130,7 @@ fn build_spec(reader: &mut ConfigReader<'_>, keys: SpecKeys) -> ReadResult<Pipel
         check_and_prune_encodings(reader, sink, &source, &processors, keys.schema_registry.is_set());
     }
     check_one_format_per_topic(reader, &Vec::from_iter(sinks.all_sinks()), &processors);
-    let (sink, further_sinks, commit_policy) = apply_defaults_to_sinks(sinks, &errors)?;
+    let (sink, further_sinks, commit_policy) = build_sink_configs(sinks, &errors)?;
     let all_sinks = || further_sinks.iter().map(|further| &further.sink).chain([&sink]);
     if let Some(at) = keys.schema_registry.location() {
         warn_of_unused_registry(reader, at, &processors, all_sinks());
@@ -238,7 +238,7 @@ fn reconcile_processors_with_source(reader: &mut ConfigReader<'_>, source: &mut 
                 "has no effect, because only rows can be updated and the source has no `outbox.tables`: remove it",
             ));
         }
-        source.set_on_update(on_update);
+        source.set_row_update_policy(on_update);
     }
     Ok(())
 }
@@ -324,7 +324,7 @@ fn check_dead_letters_suit_sinks(
 }
 
 /// Completes the sinks with the defaults that depend on the error policies.
-fn apply_defaults_to_sinks(
+fn build_sink_configs(
     reading: ParsedSinks,
     errors: &ReadResult<ErrorPolicies>,
 ) -> ReadResult<(SinkConfig, Vec<AdditionalSink>, CommitPolicy)> {
@@ -333,19 +333,19 @@ fn apply_defaults_to_sinks(
         further,
         policy,
     } = reading;
-    let leading = apply_sink_defaults(leading, errors);
+    let leading = build_sink_with_retry_default(leading, errors);
     let further: Vec<_> = further
         .into_iter()
         .map(|reading| {
             let required = reading.is_required();
-            let sink = apply_sink_defaults(reading, errors)?;
+            let sink = build_sink_with_retry_default(reading, errors)?;
             Ok(AdditionalSink { sink, required })
         })
         .collect();
     Ok((leading?, further.into_iter().collect::<ReadResult<_>>()?, policy?))
 }
 
-fn apply_sink_defaults(reading: ParsedSink, errors: &ReadResult<ErrorPolicies>) -> ReadResult<SinkConfig> {
+fn build_sink_with_retry_default(reading: ParsedSink, errors: &ReadResult<ErrorPolicies>) -> ReadResult<SinkConfig> {
     let mut sink = reading.sink?;
     let retry = match &mut sink {
         SinkConfig::Http(http) => Some(&mut http.retry),

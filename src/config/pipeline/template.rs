@@ -34,7 +34,7 @@ fn read_template(reader: &mut ConfigReader<'_>, field: &ConfigField<'_>) -> Read
                     Err(reported) => result = Err(reported),
                 }
             }
-            TextSegment::Placeholder(name) => match deltaforge_env_variable(reader, name) {
+            TextSegment::Placeholder(name) => match env_value_if_deltaforge_file(reader, name) {
                 Some(text) => {
                     template.push_literal(&text);
                     reader.add_warning(
@@ -71,7 +71,7 @@ pub(super) fn env_variable_in_template_hint(name: &str) -> String {
     )
 }
 
-fn deltaforge_env_variable(reader: &ConfigReader<'_>, name: &str) -> Option<String> {
+fn env_value_if_deltaforge_file(reader: &ConfigReader<'_>, name: &str) -> Option<String> {
     if reader.is_deltaforge_file() && is_in_capitals(name) {
         reader.environment.variable(name)
     } else {
@@ -82,12 +82,12 @@ fn deltaforge_env_variable(reader: &ConfigReader<'_>, name: &str) -> Option<Stri
 /// A template that can also use the metadata of a change, such as `source.table`. The templates of sinks are of this
 /// type.
 pub(super) fn template_with_metadata_parser() -> ValueType<Template> {
-    template_parser().then(warn_of_unknown_source_fields)
+    template_parser().and_then(warn_of_unknown_source_fields)
 }
 
 /// A topic template that can also use the metadata of a change.
 pub(super) fn topic_with_metadata_parser() -> ValueType<Template> {
-    topic_template_parser().then(warn_of_unknown_source_fields)
+    topic_template_parser().and_then(warn_of_unknown_source_fields)
 }
 
 fn warn_of_unknown_source_fields(
@@ -145,7 +145,7 @@ pub(super) fn topic_name_parser() -> ValueType<String> {
 /// The name of a topic for events or dead letters. It is recorded, so that it can be compared with the checkpoint
 /// topic.
 pub(super) fn non_checkpoint_topic_parser() -> ValueType<String> {
-    topic_name_parser().then(|reader, field, name| {
+    topic_name_parser().and_then(|reader, field, name| {
         reader.facts.topics.push((name.clone(), field.at.clone()));
         Ok(name)
     })
@@ -165,7 +165,7 @@ pub(super) fn remember_topic_if_constant(
 
 /// A template for a topic. Only its literal text is checked here. The values of its fields are checked for each event.
 pub(super) fn topic_template_parser() -> ValueType<Template> {
-    template_parser().then(|reader, field, template| {
+    template_parser().and_then(|reader, field, template| {
         let literals: String = template
             .parts()
             .iter()

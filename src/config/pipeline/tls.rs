@@ -64,7 +64,7 @@ impl SslMode {
 }
 
 pub(super) fn define_tls_key() -> ConfigKey<TlsSettings> {
-    let tls = mapping(TlsKeys::section().build()).then(|reader, field, ssl| {
+    let tls = mapping(TlsKeys::section().map_to_settings()).and_then(|reader, field, ssl| {
         match ssl.client_cert.is_some() == ssl.client_key.is_some() {
             true => Ok(ssl),
             false => Err(reader.refuse_value(field, "only one of `cert` and `key` is set: set both or neither")),

@@ -20,7 +20,7 @@ keys! {
         /// The kind of the file. It is always `Pipeline`.
         kind: () = keyword_enum([("Pipeline", ())]).required(),
         /// The pipeline's [name and labels](#metadata).
-        metadata: PipelineMetadata = mapping(MetadataKeys::section().build()).with_missing_key_hint("a mapping with a name").required(),
+        metadata: PipelineMetadata = mapping(MetadataKeys::section().map_to_settings()).with_missing_key_hint("a mapping with a name").required(),
         /// The pipeline's [source, processors, sinks and other settings](#spec).
         spec: PipelineSpec = mapping(spec::spec_section()).with_missing_key_hint("a mapping with source and sinks").required(),
     }
@@ -114,7 +114,7 @@ fn pipeline_name_parser() -> ValueType<String> {
                 && name.bytes().all(|byte| plain(byte) || b"._-".contains(&byte))
         },
     );
-    name.then(|reader, field, name| {
+    name.and_then(|reader, field, name| {
         reader.facts.pipeline_name.clone_from(&name);
         reader.facts.name_number = field.value;
         Ok(name)
@@ -126,7 +126,7 @@ fn text_map_parser() -> ValueType<BTreeMap<String, String>> {
 }
 
 /// A section whose only key is a required `config` mapping. `expected` describes that mapping for error messages.
-pub(super) fn required_config_section<T: 'static>(section: Section<T>, expected: &str) -> Section<T> {
+pub(super) fn nest_under_required_config_key<T: 'static>(section: Section<T>, expected: &str) -> Section<T> {
     Section::from_key(
         mapping(section)
             .with_missing_key_hint(expected)

@@ -26,7 +26,7 @@ pub(super) fn check_and_resolve_checkpoint(
     if sink.kind == SinkKind::Queue && sink.facts.exactly_once? {
         return resolve_redis_checkpoint(reader, sink, written.as_ref());
     }
-    let checkpoint = resolve_checkpoint(reader, &sink.facts, written.as_ref())?;
+    let checkpoint = choose_checkpoint_store(reader, &sink.facts, written.as_ref())?;
     if let CheckpointConfig::Kafka(topic) = &checkpoint {
         reject_reuse_of_checkpoint_topic(reader, topic);
     }
@@ -55,7 +55,7 @@ fn resolve_redis_checkpoint(
 }
 
 /// Decides where the checkpoint is stored. The default is Kafka with `exactly_once`, and a file otherwise.
-fn resolve_checkpoint(
+fn choose_checkpoint_store(
     reader: &mut ConfigReader<'_>,
     sink: &SinkFacts,
     written: Option<&ParsedCheckpointConfig>,

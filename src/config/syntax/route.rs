@@ -29,9 +29,9 @@ impl Route {
     }
 
     /// Appends the topic for the field's `text` to `out`. Returns false and appends nothing if the route does not match.
-    pub fn append_topic(&self, text: &str, out: &mut String) -> bool {
+    pub fn append_topic_if_matches(&self, text: &str, out: &mut String) -> bool {
         let start = out.len();
-        if !self.rewrite.append_replacement(text, out) {
+        if !self.rewrite.append_replacement_if_matches(text, out) {
             return false;
         }
         self.apply_topic_renames(out, start);
@@ -53,7 +53,7 @@ impl Route {
     fn apply_topic_renames(&self, out: &mut String, start: usize) {
         for rename in &self.renames {
             let topic = out.split_off(start);
-            if !rename.append_replacement(&topic, out) {
+            if !rename.append_replacement_if_matches(&topic, out) {
                 out.push_str(&topic);
             }
         }
@@ -100,7 +100,7 @@ impl RegexRewrite {
 
     /// Appends the replacement for `text` to `out`. Returns false and appends nothing if the regular expression does
     /// not match the whole text. A group that took no part in the match is empty.
-    pub fn append_replacement(&self, text: &str, out: &mut String) -> bool {
+    pub fn append_replacement_if_matches(&self, text: &str, out: &mut String) -> bool {
         let Some(groups) = self.regex.captures(text) else {
             return false;
         };
@@ -163,7 +163,9 @@ mod tests {
 
     fn rewritten(regex: &str, replacement: &str, text: &str) -> Option<String> {
         let mut out = String::new();
-        let matched = rewrite(regex, replacement).unwrap().append_replacement(text, &mut out);
+        let matched = rewrite(regex, replacement)
+            .unwrap()
+            .append_replacement_if_matches(text, &mut out);
         assert!(matched || out.is_empty());
         matched.then_some(out)
     }

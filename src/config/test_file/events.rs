@@ -19,8 +19,8 @@ keys! {
             free_form_mapping("`{column: type}`", column_type_parser()).reject_empty_list("at least one column").required(),
         primary_key: Vec<String> = list("list of columns", unexpanded_text()).or_empty(),
         has_full_identity: bool =
-            keyword_enum([("default", false), ("full", true)]).default("default").named("replica_identity"),
-        id_restarts: bool = boolean().default(false),
+            keyword_enum([("default", false), ("full", true)]).with_default("default").named("replica_identity"),
+        id_restarts: bool = boolean().with_default(false),
     }
 }
 
@@ -73,11 +73,11 @@ keys! {
 }
 
 pub(super) fn table_parser() -> ValueType<TestTable> {
-    mapping(TableKeys::section().build())
+    mapping(TableKeys::section().map_to_settings())
 }
 
 pub(super) fn event_parser() -> ValueType<TestEvent> {
-    mapping(EventKeys::section()).then(|reader, field, keys| {
+    mapping(EventKeys::section()).and_then(|reader, field, keys| {
         let given = [
             keys.message.value?,
             keys.insert.value?,
@@ -119,7 +119,7 @@ pub(super) fn scalar_text_parser() -> ValueType<String> {
 
 /// Between braces, YAML ends `numeric(10,2)` at its comma.
 fn column_type_parser() -> ValueType<String> {
-    unexpanded_text().then(|reader, field, text| match text.contains('(') && !text.contains(')') {
+    unexpanded_text().and_then(|reader, field, text| match text.contains('(') && !text.contains(')') {
         true => Err(reader.refuse_value(
             field,
             "the type has no closing parenthesis: quote a type that has a comma",
@@ -129,7 +129,7 @@ fn column_type_parser() -> ValueType<String> {
 }
 
 fn message_parser() -> ValueType<TestChange> {
-    mapping(MessageKeys::section()).then(|_, _, keys| {
+    mapping(MessageKeys::section()).and_then(|_, _, keys| {
         Ok(TestChange::Message {
             prefix: keys.prefix.value?,
             content: keys.content.value?,
@@ -138,7 +138,7 @@ fn message_parser() -> ValueType<TestChange> {
 }
 
 fn define_row_change_key(operation: Operation) -> ConfigKey<Option<TestChange>> {
-    mapping(RowKeys::section(operation).build())
+    mapping(RowKeys::section(operation).map_to_settings())
         .map(TestChange::Row)
         .optional()
 }

@@ -25,7 +25,7 @@ pub(crate) struct Located<T> {
 }
 
 fn with_location<T: 'static>(inner: ValueType<T>) -> ValueType<Located<T>> {
-    inner.then(|_, field, value| {
+    inner.and_then(|_, field, value| {
         Ok(Located {
             value,
             at: field.at.clone(),
@@ -41,9 +41,9 @@ keys! {
         schemas: Option<String> = unexpanded_text().optional(),
         database: Option<String> = unexpanded_text().optional(),
         mariadb: Option<bool> = boolean().optional(),
-        commit_time: Timestamp = events::commit_time_parser().default("2026-01-01T00:00:00Z"),
+        commit_time: Timestamp = events::commit_time_parser().with_default("2026-01-01T00:00:00Z"),
         tables: Vec<(String, Located<TestTable>)> = free_form_mapping("tables", with_location(events::table_parser())).or_empty(),
-        tests: Vec<Located<TestCase>> = list("list of tests", with_location(mapping(CaseKeys::section().build())))
+        tests: Vec<Located<TestCase>> = list("list of tests", with_location(mapping(CaseKeys::section().map_to_settings())))
             .reject_empty_list("at least one test")
             .required(),
     }
@@ -129,10 +129,10 @@ impl TestFile {
 
 fn read_suite(path: &Path, text: &str) -> Result<TestSuite, ConfigError> {
     let text = super::strip_byte_order_mark(text);
-    let root = super::parse(path, text)?;
+    let root = super::parse_yaml(path, text)?;
     let no_variables = BTreeMap::new();
     let mut reader = ConfigReader::new(&no_variables);
-    match mapping(SuiteKeys::section().build()).read(&mut reader, &ConfigField::root(&root)) {
+    match mapping(SuiteKeys::section().map_to_settings()).read(&mut reader, &ConfigField::root(&root)) {
         Ok(suite) if reader.violations.is_empty() => Ok(suite),
         _ => Err(ConfigError {
             path: path.to_owned(),

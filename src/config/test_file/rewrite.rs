@@ -34,7 +34,7 @@ impl TestFile {
         for (index, results) in updates.iter().rev() {
             let test = &self.suite.tests[*index];
             let (old, lead) =
-                find_expectation_lines(text, test).ok_or_else(|| self.error_at(test, NEEDS_BLOCK_STYLE))?;
+                locate_expect_lines_and_indent(text, test).ok_or_else(|| self.error_at(test, NEEDS_BLOCK_STYLE))?;
             let indent = " ".repeat(lead.len() + 2);
             let body = results.iter().map(|result| format!("{indent}{result}"));
             let old = old.start.min(lines.len())..old.end.min(lines.len());
@@ -65,7 +65,7 @@ impl TestFile {
 
 /// Returns the lines of a test's `expect`, and the text before the key. Without that key, the range is empty and lies at
 /// the end of the test. `None` if the test is not in block style.
-fn find_expectation_lines(text: &str, test: &Located<TestCase>) -> Option<(Range<usize>, String)> {
+fn locate_expect_lines_and_indent(text: &str, test: &Located<TestCase>) -> Option<(Range<usize>, String)> {
     let expect = test.value.expect.as_ref();
     let first_key = test.at.value + 1;
     let key = expect.map_or(first_key, |expect| expect.at.key);

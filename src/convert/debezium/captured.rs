@@ -37,18 +37,18 @@ impl ConnectorCaptureLists {
             delimiter: delimiter.map_or(".", |given| &given.value).to_owned(),
             ..Self::default()
         };
-        captured.apply_table_include_list(work);
-        captured.apply_schema_lists(work);
-        captured.apply_table_exclude_lists(work);
+        captured.add_included_tables(work);
+        captured.filter_tables_by_schema_lists(work);
+        captured.remove_excluded_tables(work);
         match database {
-            ConnectorDatabase::Postgres if decodes => captured.apply_message_prefix_lists(work),
+            ConnectorDatabase::Postgres if decodes => captured.convert_message_prefix_lists(work),
             ConnectorDatabase::Postgres => report_undecoded_messages(work),
             ConnectorDatabase::Mysql | ConnectorDatabase::Mariadb => {}
         }
         captured
     }
 
-    fn apply_table_include_list(&mut self, work: &mut ConversionState) {
+    fn add_included_tables(&mut self, work: &mut ConversionState) {
         let Some(given) = work
             .settings
             .take_first_present(&["table.include.list", "table.whitelist"])
@@ -78,7 +78,7 @@ impl ConnectorCaptureLists {
 
     /// Applies the include and exclude lists for schemas or databases. Both restrict the part of a table pattern before
     /// the dot.
-    fn apply_schema_lists(&mut self, work: &mut ConversionState) {
+    fn filter_tables_by_schema_lists(&mut self, work: &mut ConversionState) {
         let included = [
             "schema.include.list",
             "database.include.list",
@@ -103,7 +103,7 @@ impl ConnectorCaptureLists {
             let expressions = names::split_regex_list(&given.value);
             self.narrow_table_patterns(work, &given, |table| {
                 let (schema, _) = table.split_once('.').ok_or(NoPatternError)?;
-                apply_exclude_list(
+                keep_pattern_unless_excluded(
                     table,
                     schema,
                     &expressions,
@@ -114,17 +114,17 @@ impl ConnectorCaptureLists {
         }
     }
 
-    fn apply_table_exclude_lists(&mut self, work: &mut ConversionState) {
+    fn remove_excluded_tables(&mut self, work: &mut ConversionState) {
         let excluded = ["table.exclude.list", "table.blacklist"];
         for given in work.settings.take_all_named(&excluded) {
             let expressions = names::split_regex_list(&given.value);
             self.narrow_table_patterns(work, &given, |table| {
-                apply_exclude_list(
+                keep_pattern_unless_excluded(
                     table,
                     table,
                     &expressions,
                     names::regex_to_table_patterns,
-                    names::intersection,
+                    names::table_pattern_intersection,
                 )
             });
         }
@@ -167,7 +167,7 @@ impl ConnectorCaptureLists {
         self.tables = tables;
     }
 
-    fn apply_message_prefix_lists(&mut self, work: &mut ConversionState) {
+    fn convert_message_prefix_lists(&mut self, work: &mut ConversionState) {
         let excluded = work.take_option("message.prefix.exclude.list");
         match work.take_option("message.prefix.include.list") {
             Some(given) => {
@@ -212,7 +212,7 @@ impl ConnectorCaptureLists {
                 true if self.delimiter != "." => return None,
                 true => {
                     for chosen in predicate.accepted_table_patterns(prefix)? {
-                        taken.extend(names::intersection(table, &chosen).ok()?);
+                        taken.extend(names::table_pattern_intersection(table, &chosen).ok()?);
                     }
                 }
             }
@@ -228,7 +228,7 @@ impl ConnectorCaptureLists {
     /// Returns the table patterns that no outbox pattern fully covers. A partly covered pattern stays, which is safe
     /// because a table in both lists counts as an outbox.
     pub(super) fn non_outbox_tables(&self, outboxes: &[String]) -> Vec<String> {
-        let is_beside = |table: &&String| !outboxes.iter().any(|outbox| names::covers(outbox, table));
+        let is_beside = |table: &&String| !outboxes.iter().any(|outbox| names::table_pattern_covers(outbox, table));
         self.tables.iter().filter(is_beside).cloned().collect()
     }
 }
@@ -255,7 +255,7 @@ fn restrict_pattern_to_schemas(table: &str, schemas: &[String]) -> Result<Vec<St
 
 /// Applies an exclude list to a table pattern, which is kept or dropped as a whole. `compared` is the part of the
 /// pattern that the list refers to. Fails if the list excludes only some of the pattern's tables.
-fn apply_exclude_list(
+fn keep_pattern_unless_excluded(
     table: &str,
     compared: &str,
     expressions: &[String],
@@ -380,7 +380,7 @@ mod tests {
         );
         let without_schemas = |table: &str, names: &[&str]| {
             let (schema, _) = table.split_once('.').unwrap();
-            apply_exclude_list(
+            keep_pattern_unless_excluded(
                 table,
                 schema,
                 &list(names),
@@ -393,12 +393,12 @@ mod tests {
         assert_eq!(without_schemas("*.outbox", &["test"]), Err(NoPatternError));
         assert_eq!(without_schemas("shop*.outbox", &["test"]).unwrap(), ["shop*.outbox"]);
         let without_tables = |table: &str, names: &[&str]| {
-            apply_exclude_list(
+            keep_pattern_unless_excluded(
                 table,
                 table,
                 &list(names),
                 names::regex_to_table_patterns,
-                names::intersection,
+                names::table_pattern_intersection,
             )
         };
         assert_eq!(without_tables("public.*", &[r"public\.secret"]), Err(NoPatternError));

@@ -75,7 +75,7 @@ impl CloudEventOptions {
 
     /// The attribute `type` comes from the header of that name, so `processor` must have its headers already.
     pub(super) fn build_cloudevent_yaml(self, processor: &YamlMapping) -> YamlMapping {
-        let header = |key| processor.mapping_for_key(key)?.string_under_key("type");
+        let header = |key| processor.mapping_for_key(key)?.string_for_key("type");
         let of_column = || header("additional_headers").map(|column| format!("${{{column}}}"));
         let fixed = header("fixed_headers").map(|text| text.replace("${", "${env:"));
         let mut mapping = YamlMapping::default();

@@ -52,7 +52,7 @@ pub(super) fn convert_column_format_options(
         }
         work.set_key_and_report_converted(&mut modes, PATH, key, YamlNode::text(mode), &given.option);
     }
-    match (numeric_decimals, modes.string_under_key("decimals")) {
+    match (numeric_decimals, modes.string_for_key("decimals")) {
         (Some(given), None | Some("precise")) => {
             modes.remove("decimals");
             work.set_key_and_report_converted(&mut modes, PATH, "decimals", YamlNode::text("numeric"), &given.option);

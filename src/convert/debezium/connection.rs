@@ -32,7 +32,7 @@ pub(super) fn set_dsn(work: &mut ConversionState, config: &mut YamlMapping, data
 }
 
 /// Consumes an option and returns its value for the DSN. Adds the option's name to `options`.
-fn take_dsn_part(work: &mut ConversionState, name: &str, options: &mut Vec<String>) -> Option<String> {
+fn take_option_value_for_dsn(work: &mut ConversionState, name: &str, options: &mut Vec<String>) -> Option<String> {
     let given = work.take_option(name)?;
     options.push(given.option.clone());
     Some(work.value_in_pipeline_syntax(&given))
@@ -45,7 +45,7 @@ fn take_secret_as_placeholder(work: &mut ConversionState, name: &str, options: &
 }
 
 fn take_ssl_mode(work: &mut ConversionState, name: &str, options: &mut Vec<String>) -> Option<String> {
-    let mode = take_dsn_part(work, name, options)?;
+    let mode = take_option_value_for_dsn(work, name, options)?;
     if mode != "allow" {
         return Some(mode);
     }
@@ -57,7 +57,7 @@ fn take_ssl_mode(work: &mut ConversionState, name: &str, options: &mut Vec<Strin
 }
 
 fn take_host(work: &mut ConversionState, options: &mut Vec<String>) -> String {
-    take_dsn_part(work, "database.hostname", options).unwrap_or_else(|| {
+    take_option_value_for_dsn(work, "database.hostname", options).unwrap_or_else(|| {
         let what = "the connector's configuration does not name the database host";
         work.placeholder_for_missing_value("database.hostname", "DATABASE_HOSTNAME", what)
     })
@@ -80,7 +80,7 @@ fn build_postgres_dsn(work: &mut ConversionState, options: &mut Vec<String>) -> 
         let value = match key {
             "password" => take_secret_as_placeholder(work, name, options),
             "sslmode" => take_ssl_mode(work, name, options),
-            _ => take_dsn_part(work, name, options),
+            _ => take_option_value_for_dsn(work, name, options),
         };
         pairs.extend(value.map(|value| (key, value)));
     }
@@ -120,7 +120,7 @@ fn build_mysql_dsn(work: &mut ConversionState, database: ConnectorDatabase, opti
     if host.contains(':') && !host.contains("${") && !host.starts_with('[') {
         host = format!("[{host}]");
     }
-    let port = take_dsn_part(work, "database.port", options);
+    let port = take_option_value_for_dsn(work, "database.port", options);
     let user = work.take_option("database.user").map(|given| {
         options.push(given.option.clone());
         match given.value.contains("${") {

@@ -48,12 +48,12 @@ enum Converter {
     Other,
 }
 
-pub(super) fn take_record_format_options(work: &mut ConversionState) -> RecordFormats {
+pub(super) fn convert_record_format_options(work: &mut ConversionState) -> RecordFormats {
     let numeric_decimals = take_numeric_decimal_option(work);
     let mut registry_converters = RegistryConverters::default();
-    let (key, key_option) = take_converter(work, "key", &mut registry_converters);
-    let (value, payload_option) = take_converter(work, "value", &mut registry_converters);
-    let (header, header_option) = take_converter(work, "header", &mut registry_converters);
+    let (key, key_option) = resolve_converter(work, "key", &mut registry_converters);
+    let (value, payload_option) = resolve_converter(work, "value", &mut registry_converters);
+    let (header, header_option) = resolve_converter(work, "header", &mut registry_converters);
     let converters = [(key, &key_option), (value, &payload_option), (header, &header_option)];
     let key = match key {
         Converter::Text | Converter::WithRegistry => KeyFormat::Text,
@@ -138,10 +138,10 @@ fn take_numeric_decimal_option(work: &mut ConversionState) -> Option<ConnectorOp
     owner.take(name)
 }
 
-fn take_converter(work: &mut ConversionState, of: &str, registry: &mut RegistryConverters) -> (Converter, String) {
+fn resolve_converter(work: &mut ConversionState, of: &str, registry: &mut RegistryConverters) -> (Converter, String) {
     match work.platform {
-        Platform::Server => take_debezium_server_format(work, of, registry),
-        Platform::Connect => take_kafka_connect_converter(work, of, registry),
+        Platform::Server => resolve_debezium_server_converter(work, of, registry),
+        Platform::Connect => resolve_kafka_connect_converter(work, of, registry),
     }
 }
 
@@ -151,7 +151,7 @@ const DELEGATE: &str = "delegate.converter.type";
 const DELEGATES_OWN: &str = "delegate.converter.type.";
 const BINARY_KEY: &str = "tailpost writes a binary key in Base64, which changes its partition";
 
-fn take_kafka_connect_converter(
+fn resolve_kafka_connect_converter(
     work: &mut ConversionState,
     of: &str,
     registry: &mut RegistryConverters,
@@ -159,7 +159,7 @@ fn take_kafka_connect_converter(
     let name = format!("{of}.converter");
     let (own, sub) = (work.take_option(&name), format!("{name}."));
     let mut settings = work.settings.take_with_prefix(&sub);
-    let cloud = take_confluent_format(work, of);
+    let cloud = take_confluent_format_option(work, of);
     if let (None, Some(given)) = (&own, &cloud)
         && let Some(class) = RegistryConverterClass::from_format_name(&given.value, &settings)
     {
@@ -312,7 +312,7 @@ fn path_of_format_setting(of: &str) -> &'static str {
 }
 
 /// Reads `output.data.format` or `output.key.format`, which Confluent's managed connectors use instead of converters.
-fn take_confluent_format(work: &mut ConversionState, of: &str) -> Option<ConnectorOption> {
+fn take_confluent_format_option(work: &mut ConversionState, of: &str) -> Option<ConnectorOption> {
     let name = match of {
         "key" => "output.key.format",
         "value" => "output.data.format",
@@ -346,7 +346,7 @@ fn assume_text_converter(work: &mut ConversionState, of: &str, name: &str) -> (C
     (Converter::Text, format!("{name}, assumed"))
 }
 
-fn take_debezium_server_format(
+fn resolve_debezium_server_converter(
     work: &mut ConversionState,
     of: &str,
     registry: &mut RegistryConverters,

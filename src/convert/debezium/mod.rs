@@ -136,7 +136,7 @@ pub fn convert(connector: Connector<'_>) -> Result<Conversion, ConvertError> {
         class: class.value.clone(),
     })?;
     work.report_converted(&class.option, "spec.source.type");
-    let chain = transforms::take_transforms(&mut work);
+    let chain = transforms::take_and_parse_transforms(&mut work);
     let pipeline = build_pipeline(&mut work, database, chain)?;
     converters::discard_shared_format_options(&mut work);
     known::report_remaining_options(&mut work);
@@ -167,7 +167,7 @@ fn build_pipeline(
         return Err(ConvertError::NoRouter);
     }
     work.has_placed = routers.iter().any(Transform::has_additional_columns);
-    let mut formats = converters::take_record_format_options(work);
+    let mut formats = converters::convert_record_format_options(work);
     let decodes = decoder.is_some();
     if let Some(decoder) = decoder {
         formats.messages_keep_nulls = convert_message_decoder(work, decoder);
@@ -220,9 +220,11 @@ fn build_pipeline(
         Some(queue) => queue,
         None => sink::build_kafka_sink(work, ordinary),
     };
-    let registry = sink
-        .mapping_for_key_mut("config")
-        .and_then(|config| formats.registry_converters.convert(work, &processors, config));
+    let registry = sink.mapping_for_key_mut("config").and_then(|config| {
+        formats
+            .registry_converters
+            .set_encodings_and_build_registry(work, &processors, config)
+    });
     report_error_and_context_header_options(work);
     let mut spec = YamlMapping::default();
     spec.set("source", YamlNode::Mapping(source), "");

@@ -90,7 +90,7 @@ pub(super) fn regex_matches_ignoring_case(expression: &str, name: &str) -> Optio
 }
 
 /// Whether a table pattern matches every table that `other` matches, judging only by the text of the patterns.
-pub(super) fn covers(pattern: &str, other: &str) -> bool {
+pub(super) fn table_pattern_covers(pattern: &str, other: &str) -> bool {
     match (pattern.split_once('.'), other.split_once('.')) {
         (Some((schema, table)), Some((other_schema, other_table))) => {
             name_part_covers(schema, other_schema) && name_part_covers(table, other_table)
@@ -107,7 +107,7 @@ fn name_part_covers(pattern: &str, other: &str) -> bool {
 
 /// Returns the pattern for the tables that both patterns match, or `None` if they share no table. Fails if no single
 /// pattern can express the result.
-pub(super) fn intersection(one: &str, other: &str) -> Result<Option<String>, NoPatternError> {
+pub(super) fn table_pattern_intersection(one: &str, other: &str) -> Result<Option<String>, NoPatternError> {
     let (Some((schema, table)), Some((other_schema, other_table))) = (one.split_once('.'), other.split_once('.'))
     else {
         return Err(NoPatternError);
@@ -319,11 +319,11 @@ mod tests {
 
     #[test]
     fn containment_and_intersection_of_patterns_are_computed() {
-        assert!(covers("*.*", "public.order_*"));
-        assert!(covers("public.o*", "public.outbox"));
-        assert!(!covers("public.?", "public.*"));
-        assert!(!covers("public.outbox", "public.*"));
-        let cut = |one, other| intersection(one, other).map(|pattern| pattern.unwrap_or_default());
+        assert!(table_pattern_covers("*.*", "public.order_*"));
+        assert!(table_pattern_covers("public.o*", "public.outbox"));
+        assert!(!table_pattern_covers("public.?", "public.*"));
+        assert!(!table_pattern_covers("public.outbox", "public.*"));
+        let cut = |one, other| table_pattern_intersection(one, other).map(|pattern| pattern.unwrap_or_default());
         assert_eq!(cut("*.outbox", "shop.*"), Ok("shop.outbox".to_owned()));
         assert_eq!(cut("*.*outbox*", "public*.*"), Ok("public*.*outbox*".to_owned()));
         assert_eq!(cut("public.outbox", "public.outbox"), Ok("public.outbox".to_owned()));

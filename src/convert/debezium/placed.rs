@@ -19,7 +19,7 @@ pub(super) struct ColumnPlacements {
 }
 
 /// Parses the router's extra columns, written as `column:header`, `column:envelope:name` or `column:partition`.
-pub(super) fn take_additional_column_options(work: &mut ConversionState, router: &mut Transform) -> ColumnPlacements {
+pub(super) fn parse_column_placements(work: &mut ConversionState, router: &mut Transform) -> ColumnPlacements {
     let mut placements = ColumnPlacements::default();
     let Some(given) = router.settings.take("table.fields.additional.placement") else {
         return placements;

@@ -4,7 +4,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::ConnectorDatabase;
 use super::settings::ConnectorOption;
-use super::sink::{PATH, set_topic_and_envelope};
+use super::sink::{PATH, set_non_outbox_topic_and_envelope};
 use super::work::ConversionState;
 use crate::convert::yaml::{YamlMapping, YamlNode};
 
@@ -62,7 +62,7 @@ pub(super) fn build_queue_sink(
         }
     }
     if let Some((prefix, database)) = ordinary {
-        set_topic_and_envelope(work, &mut config, topic_key, prefix, database);
+        set_non_outbox_topic_and_envelope(work, &mut config, topic_key, prefix, database);
     }
     let mut sink = YamlMapping::default();
     sink.set("type", YamlNode::text(kind), "");
@@ -100,19 +100,19 @@ impl QueueOptions<'_> {
     }
 
     /// Takes an option that becomes a part of `key`.
-    fn take_option_as_part_of_setting(&mut self, name: &str, key: &str) -> Option<String> {
+    fn convert_option_value(&mut self, name: &str, key: &str) -> Option<String> {
         let given = self.take_option(name)?;
         self.work.report_converted(&given.option, &format!("{PATH}.{key}"));
         Some(self.work.value_in_pipeline_syntax(&given))
     }
 
-    fn take_flag(&mut self, name: &str, key: &str) -> bool {
-        self.take_option_as_part_of_setting(name, key)
+    fn convert_option_flag(&mut self, name: &str, key: &str) -> bool {
+        self.convert_option_value(name, key)
             .is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
     /// Reports each of these options that is set.
-    fn consume_each_option_with(&mut self, names: &[&str], report: impl Fn(&mut ConversionState, &str)) {
+    fn take_and_report_options(&mut self, names: &[&str], report: impl Fn(&mut ConversionState, &str)) {
         for name in names {
             if let Some(given) = self.take_option(name) {
                 report(self.work, &given.option);
@@ -132,12 +132,12 @@ impl QueueOptions<'_> {
             YamlNode::Mapping(route)
                 if !route.contains_key("renames")
                     && route
-                        .string_under_key("regex")
+                        .string_for_key("regex")
                         .is_none_or(|regex| regex == "(?<routedByValue>.*)") =>
             {
-                let field = format!("${{{}}}", route.string_under_key("by")?);
+                let field = format!("${{{}}}", route.string_for_key("by")?);
                 let replacement = route
-                    .string_under_key("replacement")
+                    .string_for_key("replacement")
                     .unwrap_or("outbox.event.${routedByValue}");
                 Some(replacement.replace("${routedByValue}", &field))
             }
@@ -183,13 +183,13 @@ fn convert_nats_options(options: &mut QueueOptions<'_>) {
     }
     options.copy_option_to_sink_config("auth.user", "username");
     options.set_secret_placeholder("auth.password", "password");
-    options.consume_each_option_with(&["auth.jwt", "auth.seed"], |work, option| {
+    options.take_and_report_options(&["auth.jwt", "auth.seed"], |work, option| {
         work.report_unsupported(
             option,
             format!("put the JWT and the seed into a .creds file, and name it in {PATH}.credentials_file"),
         );
     });
-    options.consume_each_option_with(
+    options.take_and_report_options(
         &["auth.tls.keystore", "auth.tls.keystore.password", "auth.tls.password"],
         |work, option| {
             work.report_unsupported(
@@ -198,7 +198,7 @@ fn convert_nats_options(options: &mut QueueOptions<'_>) {
             );
         },
     );
-    options.consume_each_option_with(
+    options.take_and_report_options(
         &["create-stream", "stream-name", "subjects", "storage"],
         |work, option| {
             work.report_not_needed(
@@ -215,14 +215,14 @@ fn convert_nats_options(options: &mut QueueOptions<'_>) {
 
 fn convert_rabbitmq_options(options: &mut QueueOptions<'_>) {
     let host = options
-        .take_option_as_part_of_setting("connection.host", "url")
+        .convert_option_value("connection.host", "url")
         .unwrap_or_else(|| "localhost".to_owned());
-    let is_secure = options.take_flag("connection.ssl.enabled", "url");
+    let is_secure = options.convert_option_flag("connection.ssl.enabled", "url");
     let port = options
-        .take_option_as_part_of_setting("connection.port", "url")
+        .convert_option_value("connection.port", "url")
         .map(|port| format!(":{port}"))
         .unwrap_or_default();
-    let vhost = match options.take_option_as_part_of_setting("connection.virtual.host", "url") {
+    let vhost = match options.convert_option_value("connection.virtual.host", "url") {
         Some(vhost) if vhost.contains("${") => format!("/{vhost}"),
         Some(vhost) if vhost != "/" => format!("/{}", utf8_percent_encode(&vhost, NON_ALPHANUMERIC)),
         _ => String::new(),
@@ -234,22 +234,18 @@ fn convert_rabbitmq_options(options: &mut QueueOptions<'_>) {
     options.copy_option_to_sink_config("connection.username", "username");
     options.set_secret_placeholder("connection.password", "password");
     convert_rabbitmq_routing(options);
-    if options
-        .take_option_as_part_of_setting("deliveryMode", "persistent")
-        .as_deref()
-        == Some("1")
-    {
+    if options.convert_option_value("deliveryMode", "persistent").as_deref() == Some("1") {
         options
             .config
             .set("persistent", YamlNode::flag(false), options.full_name("deliveryMode"));
     }
-    options.consume_each_option_with(&["autoCreateRoutingKey", "routingKeyDurable"], |work, option| {
+    options.take_and_report_options(&["autoCreateRoutingKey", "routingKeyDurable"], |work, option| {
         work.report_behavior_difference(
             option,
             "tailpost creates no queue: create the queue for a new routing key yourself",
         );
     });
-    options.consume_each_option_with(&["null.value"], |work, option| {
+    options.take_and_report_options(&["null.value"], |work, option| {
         work.report_behavior_difference(option, "a null value becomes an empty body")
     });
     options.work.report_behavior_difference(
@@ -262,9 +258,10 @@ fn convert_rabbitmq_options(options: &mut QueueOptions<'_>) {
 /// Debezium Server uses the topic as the exchange unless one is set, and has a fixed routing key by default.
 fn convert_rabbitmq_routing(options: &mut QueueOptions<'_>) {
     let source = options
-        .take_option_as_part_of_setting("routingKey.source", "routing_key")
+        .convert_option_value("routingKey.source", "routing_key")
         .map(|source| source.to_lowercase());
-    let is_topic = options.take_flag("routingKeyFromTopicName", "routing_key") || source.as_deref() == Some("topic");
+    let is_topic =
+        options.convert_option_flag("routingKeyFromTopicName", "routing_key") || source.as_deref() == Some("topic");
     let (exchange, fixed_key) = (options.take_option("exchange"), options.take_option("routingKey"));
     let template = |work: &mut ConversionState, given: &ConnectorOption| {
         work.convert_to_template(given, |text| text.replace('$', "$$"))
@@ -328,7 +325,7 @@ fn convert_aws_options(options: &mut QueueOptions<'_>) {
         "message.group.id.default",
         "message.group.id.enabled",
     ];
-    options.consume_each_option_with(&groups, |work, option| {
+    options.take_and_report_options(&groups, |work, option| {
         work.report_behavior_difference(option, "with FIFO, the group is the record's key and the deduplication id is the event's id; `ordering: source` gives one group");
     });
 }
@@ -405,22 +402,20 @@ fn convert_sns_options(options: &mut QueueOptions<'_>) {
 }
 
 fn convert_redis_options(options: &mut QueueOptions<'_>) {
-    let address = options
-        .take_option_as_part_of_setting("address", "url")
-        .unwrap_or_else(|| {
-            options.work.placeholder_for_missing_value(
-                &options.full_name("address"),
-                "REDIS_ADDRESS",
-                "the configuration names no server",
-            )
-        });
-    let scheme = if options.take_flag("ssl.enabled", "url") {
+    let address = options.convert_option_value("address", "url").unwrap_or_else(|| {
+        options.work.placeholder_for_missing_value(
+            &options.full_name("address"),
+            "REDIS_ADDRESS",
+            "the configuration names no server",
+        )
+    });
+    let scheme = if options.convert_option_flag("ssl.enabled", "url") {
         "rediss"
     } else {
         "redis"
     };
     let database = options
-        .take_option_as_part_of_setting("db.index", "url")
+        .convert_option_value("db.index", "url")
         .map(|index| format!("/{index}"))
         .unwrap_or_default();
     let urls: Vec<String> = address
@@ -432,12 +427,12 @@ fn convert_redis_options(options: &mut QueueOptions<'_>) {
         .set("url", YamlNode::text(urls.join(",")), options.full_name("address"));
     options.copy_option_to_sink_config("user", "username");
     options.set_secret_placeholder("password", "password");
-    if options.take_flag("cluster.enabled", "cluster") {
+    if options.convert_option_flag("cluster.enabled", "cluster") {
         options
             .config
             .set("cluster", YamlNode::flag(true), options.full_name("cluster.enabled"));
     }
-    if options.take_flag("wait.enabled", "wait_for_replicas") {
+    if options.convert_option_flag("wait.enabled", "wait_for_replicas") {
         options.config.set(
             "wait_for_replicas",
             YamlNode::number(1),
@@ -456,7 +451,7 @@ fn convert_redis_options(options: &mut QueueOptions<'_>) {
             format!("{}, by default", options.full_name("message.format")),
         ),
     }
-    options.consume_each_option_with(&["null.key", "null.value"], |work, option| {
+    options.take_and_report_options(&["null.key", "null.value"], |work, option| {
         work.report_behavior_difference(option, "a compact entry has `default` for a null key or value");
     });
     for (_, given) in options

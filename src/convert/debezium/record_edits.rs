@@ -25,7 +25,7 @@ pub(super) struct HeaderAndTopicEdits {
 
 impl HeaderAndTopicEdits {
     /// `route` is the router's converted route. The topics of tables begin with `table_prefix`.
-    pub(super) fn convert(
+    pub(super) fn from_transforms(
         work: &mut ConversionState,
         transforms: &[Transform],
         router: &Transform,
@@ -33,7 +33,7 @@ impl HeaderAndTopicEdits {
         table_prefix: &str,
     ) -> Self {
         let mut edits = Self::default();
-        let replacement = route.string_under_key("replacement").unwrap_or_default();
+        let replacement = route.string_for_key("replacement").unwrap_or_default();
         let routed_prefix = replacement.split('$').next().unwrap_or_default();
         for transform in transforms {
             let follows_router = transform.index > router.index;
@@ -102,7 +102,7 @@ impl HeaderAndTopicEdits {
                 "the replacement may name a group above 9: write the rename into `route.renames`, with braces around the number",
             );
         }
-        if may_match_only_topic_prefix(&expression) {
+        if may_match_partial_topic(&expression) {
             work.report_behavior_difference(
                 &regex.option,
                 "if an alternative or a lazy quantifier matches only the start of a topic, Kafka Connect appends the rest \
@@ -126,7 +126,7 @@ fn uses_two_digit_capture_group(expression: &str, replacement: &str) -> bool {
 }
 
 /// `RegexRouter` tests the whole topic, but then replaces the first match, which can be shorter.
-fn may_match_only_topic_prefix(expression: &str) -> bool {
+fn may_match_partial_topic(expression: &str) -> bool {
     let reaches_end = ["$", "(.*)", "(.+)"].iter().any(|end| expression.ends_with(end));
     !reaches_end
         && ["|", "*?", "+?", "??", "}?"]

@@ -4,7 +4,7 @@ use super::ConnectorDatabase;
 use super::converters::{KeyFormat, PayloadFormat, RecordFormats};
 use super::java;
 use super::others::TRACE_COLUMN;
-use super::placed::{ColumnPlacements, set_additional_columns, set_json_column_format, take_additional_column_options};
+use super::placed::{ColumnPlacements, parse_column_placements, set_additional_columns, set_json_column_format};
 use super::record_edits::HeaderAndTopicEdits;
 use super::settings::ConnectorOption;
 use super::transforms::Transform;
@@ -46,12 +46,13 @@ pub(super) fn build_outbox_processor(
         processor.set("tables", YamlNode::Texts(chosen.to_vec()), comment);
     }
     let mut route = build_route(work, router);
-    let edits = HeaderAndTopicEdits::convert(work, outboxes.record_edits, router, &route, outboxes.table_prefix);
+    let edits =
+        HeaderAndTopicEdits::from_transforms(work, outboxes.record_edits, router, &route, outboxes.table_prefix);
     if !edits.renames.is_empty() {
         route.set("renames", YamlNode::List(edits.renames), "");
     }
     processor.set("route", YamlNode::Mapping(route), "");
-    let mut placements = take_additional_column_options(work, router);
+    let mut placements = parse_column_placements(work, router);
     let columns = build_column_mapping(work, router, outboxes, &mut placements);
     placements.by_column = columns.contains_key("partition") || columns.contains_key("timestamp");
     processor.set("columns", YamlNode::Mapping(columns), "");
@@ -67,7 +68,7 @@ pub(super) fn build_outbox_processor(
     let is_payload_json = matches!(outboxes.formats.payload, PayloadFormat::Json { .. });
     set_json_column_format(&mut processor, &placements, outboxes.database, is_payload_json);
     set_key_payload_header_formats(work, &mut processor, router, outboxes, !placements.members.is_empty());
-    set_on_update(work, &mut processor, router, outboxes.are_messages);
+    set_row_update_policy(work, &mut processor, router, outboxes.are_messages);
     for (name, why) in NOT_NEEDED {
         if let Some(given) = router.settings.take(name) {
             work.report_not_needed(&given.option, why);
@@ -100,7 +101,7 @@ fn build_route(work: &mut ConversionState, router: &mut Transform) -> YamlMappin
     let path = format!("{PROCESSOR}.route");
     let mut route = YamlMapping::default();
     let by = take_router_option(router, "route.by.field", "aggregatetype");
-    let column = work.value_in_pipeline_syntax(&by.to_given_option());
+    let column = work.value_in_pipeline_syntax(&by.to_connector_option());
     set_from_router_option(work, &mut route, &path, "by", YamlNode::text(column), &by);
     let regex = take_router_option(router, "route.topic.regex", "(?<routedByValue>.*)");
     let replacement = take_router_option(router, "route.topic.replacement", "outbox.event.${routedByValue}");
@@ -142,7 +143,7 @@ fn build_route(work: &mut ConversionState, router: &mut Transform) -> YamlMappin
             }
         }
     }
-    let ours = work.convert_to_template(&replacement.to_given_option(), translate_java_replacement);
+    let ours = work.convert_to_template(&replacement.to_connector_option(), translate_java_replacement);
     // If the expression cannot be translated, leave out `regex`. The pipeline file is then invalid until the user adds
     // one.
     if let Some(expression) = expression {
@@ -220,7 +221,7 @@ pub(super) struct RouterOption {
 }
 
 impl RouterOption {
-    fn to_given_option(&self) -> ConnectorOption {
+    fn to_connector_option(&self) -> ConnectorOption {
         ConnectorOption {
             option: self.option.clone(),
             value: self.value.clone(),
@@ -273,7 +274,7 @@ fn build_column_mapping(
     ];
     for (key, name, default) in fields {
         let field = take_router_option(router, name, default);
-        let column = work.value_in_pipeline_syntax(&field.to_given_option());
+        let column = work.value_in_pipeline_syntax(&field.to_connector_option());
         set_from_router_option(work, &mut columns, &path, key, YamlNode::text(column), &field);
     }
     match router.settings.take("table.field.event.timestamp") {
@@ -501,7 +502,12 @@ fn set_null_and_empty_array_handling(
     }
 }
 
-fn set_on_update(work: &mut ConversionState, processor: &mut YamlMapping, router: &mut Transform, are_messages: bool) {
+fn set_row_update_policy(
+    work: &mut ConversionState,
+    processor: &mut YamlMapping,
+    router: &mut Transform,
+    are_messages: bool,
+) {
     let Some(given) = router.settings.take("table.op.invalid.behavior") else {
         return;
     };

@@ -75,7 +75,7 @@ pub(super) fn build_kafka_sink(
     config.set("id", YamlNode::text("kafka"), "");
     set_brokers(work, &mut config);
     if let Some((prefix, database)) = ordinary {
-        set_topic_and_envelope(work, &mut config, "topic", prefix, database);
+        set_non_outbox_topic_and_envelope(work, &mut config, "topic", prefix, database);
     }
     set_exactly_once(work, &mut config);
     set_topic_creation(work, &mut config);
@@ -83,7 +83,7 @@ pub(super) fn build_kafka_sink(
     if !conf.is_empty() {
         config.set("client_conf", YamlNode::Mapping(conf), "");
     }
-    report_server_sink_type(work);
+    report_debezium_server_sink_type(work);
     let mut sink = YamlMapping::default();
     sink.set("type", YamlNode::text("kafka"), "");
     sink.set("config", YamlNode::Mapping(config), "");
@@ -126,7 +126,7 @@ fn set_brokers(work: &mut ConversionState, config: &mut YamlMapping) {
 
 /// Sets the topic and envelope for changes of ordinary tables, to match Debezium's format without schemas. `key`
 /// is the sink's key for the topic.
-pub(super) fn set_topic_and_envelope(
+pub(super) fn set_non_outbox_topic_and_envelope(
     work: &mut ConversionState,
     config: &mut YamlMapping,
     key: &str,
@@ -362,7 +362,7 @@ fn set_confluent_cloud_credentials(work: &mut ConversionState, conf: &mut YamlMa
 }
 
 /// Checks Debezium Server's sink type, which is not that of a queue.
-fn report_server_sink_type(work: &mut ConversionState) {
+fn report_debezium_server_sink_type(work: &mut ConversionState) {
     if let Some(given) = work.take_option("sink.type") {
         match given.value_eq_ignore_case("kafka") {
             true => work.report_converted(&given.option, "spec.sinks[].type"),

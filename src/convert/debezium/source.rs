@@ -47,7 +47,7 @@ pub(super) fn build_source(
         work.report_converted(&captured.prefixes_option, &format!("{PATH}.outbox.prefixes"));
     }
     config.set("outbox", YamlNode::Mapping(outbox), "");
-    report_start_position_handling(work, database);
+    report_snapshot_and_saved_offset(work, database);
     let mut source = YamlMapping::default();
     source.set("type", YamlNode::text(database.source_type()), "connector.class");
     source.set("config", YamlNode::Mapping(config), "");
@@ -55,7 +55,7 @@ pub(super) fn build_source(
 }
 
 fn convert_postgres_options(work: &mut ConversionState, config: &mut YamlMapping) {
-    let (slot, slot_option) = work.take_text_or_default("slot.name", DEFAULT_SLOT);
+    let (slot, slot_option) = work.take_value_and_yaml_comment("slot.name", DEFAULT_SLOT);
     let plugin = work.take_option("plugin.name");
     match &plugin {
         Some(given) if given.value_eq_ignore_case("pgoutput") => {
@@ -79,7 +79,7 @@ fn convert_postgres_options(work: &mut ConversionState, config: &mut YamlMapping
             config.set("slot", YamlNode::text(format!("{slot}_tailpost")), &slot_option);
         }
     }
-    let (publication, option) = work.take_text_or_default("publication.name", "dbz_publication");
+    let (publication, option) = work.take_value_and_yaml_comment("publication.name", "dbz_publication");
     config.set("publication", YamlNode::text(publication), &option);
     work.report_converted(&option, &format!("{PATH}.publication"));
     if let Some(given) = work.take_option("publication.autocreate.mode") {
@@ -126,7 +126,7 @@ fn convert_mysql_options(work: &mut ConversionState, config: &mut YamlMapping) {
 }
 
 /// Reports on snapshots, and on how the pipeline resumes from the connector's saved offset.
-fn report_start_position_handling(work: &mut ConversionState, database: ConnectorDatabase) {
+fn report_snapshot_and_saved_offset(work: &mut ConversionState, database: ConnectorDatabase) {
     let snapshot = work.take_option("snapshot.mode");
     let (option, mode) = match &snapshot {
         Some(given) => (given.option.as_str(), given.value.as_str()),

@@ -126,7 +126,7 @@ impl Predicate {
 }
 
 /// Consumes the `transforms` option, and all options of its transforms and their predicates.
-pub(super) fn take_transforms(work: &mut ConversionState) -> Vec<Transform> {
+pub(super) fn take_and_parse_transforms(work: &mut ConversionState) -> Vec<Transform> {
     let mut transforms = Vec::new();
     if let Some(chain) = work.take_option("transforms") {
         for alias in split_comma_list(&chain.value) {
@@ -147,7 +147,7 @@ pub(super) fn take_transforms(work: &mut ConversionState) -> Vec<Transform> {
                 alias: alias.to_owned(),
                 class: class.value,
                 option: class.option,
-                predicate: take_predicate(work, &mut settings),
+                predicate: take_and_parse_predicate(work, &mut settings),
                 settings,
             });
         }
@@ -160,7 +160,7 @@ pub(super) fn take_transforms(work: &mut ConversionState) -> Vec<Transform> {
     transforms
 }
 
-fn take_predicate(work: &mut ConversionState, settings: &mut ConnectorOptions) -> Option<Predicate> {
+fn take_and_parse_predicate(work: &mut ConversionState, settings: &mut ConnectorOptions) -> Option<Predicate> {
     let negate = settings.take("negate");
     let Some(name) = settings.take("predicate") else {
         if let Some(negate) = negate {

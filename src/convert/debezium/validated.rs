@@ -30,7 +30,7 @@ pub(super) fn report_violations(report: &mut ConversionReport, pipeline: &str) {
         violations.retain(|violation| other.iter().any(|other| other.path == violation.path));
     }
     for violation in violations {
-        let option = option_for_violation(&violation, pipeline);
+        let option = connector_option_for_violation(&violation, pipeline);
         if let Some(option) = &option {
             report.remove_converted_entries(option);
             if report.needs_manual_work(option) {
@@ -46,7 +46,7 @@ pub(super) fn report_violations(report: &mut ConversionReport, pipeline: &str) {
 }
 
 /// Returns the connector option named in the comment on the violation's line, if the comment names exactly one option.
-fn option_for_violation(violation: &Violation, pipeline: &str) -> Option<String> {
+fn connector_option_for_violation(violation: &Violation, pipeline: &str) -> Option<String> {
     let line = pipeline.lines().nth(violation.place?.line.checked_sub(1)?)?;
     let (_, comment) = line.rsplit_once("  # ")?;
     let option = comment.strip_suffix(", by default").unwrap_or(comment);

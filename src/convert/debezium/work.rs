@@ -78,7 +78,7 @@ impl ConversionState {
 
     /// Consumes an option, and returns its value or Debezium's default, together with the option's name for the YAML
     /// comment.
-    pub(super) fn take_text_or_default(&mut self, name: &str, default: &str) -> (String, String) {
+    pub(super) fn take_value_and_yaml_comment(&mut self, name: &str, default: &str) -> (String, String) {
         match self.take_option(name) {
             Some(given) => (self.value_in_pipeline_syntax(&given), given.option),
             None => (default.to_owned(), format!("{name}, by default")),

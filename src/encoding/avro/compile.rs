@@ -86,7 +86,7 @@ impl<'a> PlanCompiler<'a> {
             }
             ("map", true) => AvroShape::Map(self.compile_type(required_attribute(schema, "values", Some)?, namespace)?),
             _ => match primitive_type(word) {
-                Some(primitive) => AvroShape::Scalar(apply_logical_type(primitive, schema)?),
+                Some(primitive) => AvroShape::Scalar(refine_with_logical_type(primitive, schema)?),
                 None => {
                     let id = self.resolve_type_name(word, namespace);
                     return self.refuse_misplaced_decimal(schema, id);
@@ -297,11 +297,11 @@ fn compile_enum(schema: &Value) -> Result<AvroScalar, SchemaFault> {
 
 fn compile_fixed(schema: &Value) -> Result<AvroScalar, SchemaFault> {
     let size = BinarySize::Fixed(required_attribute(schema, "size", as_unsigned)?);
-    apply_logical_type(AvroScalar::Binary(size), schema)
+    refine_with_logical_type(AvroScalar::Binary(size), schema)
 }
 
 /// The specification says to ignore a logical type that is unknown, or that annotates the wrong type.
-fn apply_logical_type(underlying: AvroScalar, schema: &Value) -> Result<AvroScalar, SchemaFault> {
+fn refine_with_logical_type(underlying: AvroScalar, schema: &Value) -> Result<AvroScalar, SchemaFault> {
     use AvroScalar::{Binary, Int, Long};
     use SubsecondUnit::{Micros, Millis, Nanos};
     Ok(match (schema["logicalType"].as_str().unwrap_or_default(), underlying) {

@@ -133,5 +133,5 @@ fn write_string_as_latin1(size: BinarySize, value: &Value, out: &mut Vec<u8>) ->
     for character in value.as_str()?.chars() {
         out.push(character.try_into().ok()?);
     }
-    size.prefix_or_check_length(out, start).ok()
+    size.frame_as_bytes_or_fixed(out, start).ok()
 }

@@ -12,7 +12,7 @@ mod tests;
 mod wire;
 mod writer;
 
-use super::input::{ValueMismatch, read_document};
+use super::input::{ValueMismatch, read_json_document};
 use super::{Encoder, EncoderInput, SchemaDefinition, SchemaMismatch, UnusableSchema};
 use plan::{AvroPlan, AvroShape, AvroTypeId};
 
@@ -29,7 +29,7 @@ impl AvroEncoder {
     }
 
     /// Finds the top-level type with this name, and writes its index if the schema is a union.
-    fn select_top_level_type(&self, name: &str, out: &mut Vec<u8>) -> Result<AvroTypeId, ValueMismatch> {
+    fn find_root_and_write_union_index(&self, name: &str, out: &mut Vec<u8>) -> Result<AvroTypeId, ValueMismatch> {
         let (choices, is_union) = match &self.plan[self.root].shape {
             AvroShape::Union(branches) => (branches.as_slice(), true),
             _ => (std::slice::from_ref(&self.root), false),
@@ -55,13 +55,13 @@ impl Encoder for AvroEncoder {
         out: &mut Vec<u8>,
     ) -> Result<(), SchemaMismatch> {
         let root = match type_name {
-            Some(name) => self.select_top_level_type(name, out)?,
+            Some(name) => self.find_root_and_write_union_index(name, out)?,
             None => self.root,
         };
         let start = out.len();
         match input {
             EncoderInput::Json(json) => {
-                read_document(json, |reader| writer::write_datum(&self.plan, root, reader, out))?
+                read_json_document(json, |reader| writer::write_datum(&self.plan, root, reader, out))?
             }
             EncoderInput::Text(text) => plain_text::write_plain_text(&self.plan, root, text, out)?,
         }

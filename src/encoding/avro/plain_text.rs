@@ -43,7 +43,7 @@ fn write_text_as_scalar(scalar: &AvroScalar, text: &str, out: &mut Vec<u8>) -> R
         AvroScalar::Binary(size) => {
             let start = out.len();
             out.extend_from_slice(text.as_bytes());
-            return size.prefix_or_check_length(out, start);
+            return size.frame_as_bytes_or_fixed(out, start);
         }
         // The keys `42` and `42.0` must not become one key.
         AvroScalar::Int | AvroScalar::Long if !is_canonical_integer(text) => {

@@ -6,7 +6,7 @@ use super::plan::{AvroScalar, BinarySize, SubsecondUnit};
 use super::wire::{insert_count_prefix, write_length_prefixed, write_long, write_usize_as_long};
 use crate::encoding::input::{
     DecimalText, Found, NANOS_PER_DAY, ShortDecimal, decode_base64_or_hex, nanos_since_1970, parse_date, parse_f32,
-    parse_f64, parse_integer, parse_local_epoch_nanos, parse_nanos_since_midnight, parse_time_units,
+    parse_f64, parse_integer, parse_local_epoch_nanos, parse_nanos_since_midnight, parse_time_unit_count,
     parse_utc_epoch_nanos, parse_uuid,
 };
 use crate::json::JsonToken;
@@ -22,7 +22,7 @@ impl AvroScalar {
             (_, JsonToken::Number(text)) => self.write_number(text, out)?,
             (Self::Boolean, JsonToken::Boolean(flag)) => out.push((*flag).into()),
             (Self::Null, JsonToken::Null) => {}
-            _ => return Err(token.description()),
+            _ => return Err(token.describe_kind()),
         }
         Ok(())
     }
@@ -35,11 +35,11 @@ impl AvroScalar {
             Self::Double => out.extend(parse_f64(text)?.to_le_bytes()),
             Self::Decimal { precision, scale, size } => write_decimal(text, precision, scale, size, out)?,
             Self::BigDecimal => write_big_decimal(text, out)?,
-            Self::Date => write_long(out, parse_time_units(text, NANOS_PER_DAY)?),
+            Self::Date => write_long(out, parse_time_unit_count(text, NANOS_PER_DAY)?),
             Self::Timestamp(unit) | Self::LocalTimestamp(unit) => {
-                write_long(out, parse_time_units(text, unit.nanos())?)
+                write_long(out, parse_time_unit_count(text, unit.nanos())?)
             }
-            Self::TimeOfDay(unit) => match parse_time_units(text, unit.nanos())? {
+            Self::TimeOfDay(unit) => match parse_time_unit_count(text, unit.nanos())? {
                 count if (0..NANOS_PER_DAY / unit.nanos()).contains(&count) => write_long(out, count),
                 _ => return Err(TIME_OUT_OF_RANGE),
             },
@@ -57,7 +57,7 @@ impl AvroScalar {
             Self::Binary(size) => {
                 let start = out.len();
                 decode_base64_or_hex(text, out)?;
-                size.prefix_or_check_length(out, start)?;
+                size.frame_as_bytes_or_fixed(out, start)?;
             }
             Self::UuidString => {
                 parse_uuid(text)?;
@@ -119,7 +119,7 @@ impl AvroScalar {
 
 impl BinarySize {
     /// Turns the bytes from `start` on into a `bytes` or `fixed` value.
-    pub(super) fn prefix_or_check_length(self, out: &mut Vec<u8>, start: usize) -> Result<(), Found> {
+    pub(super) fn frame_as_bytes_or_fixed(self, out: &mut Vec<u8>, start: usize) -> Result<(), Found> {
         let length = out.len() - start;
         match self {
             Self::Variable => insert_count_prefix(out, start, length),
@@ -195,7 +195,7 @@ fn write_big_decimal(text: &str, out: &mut Vec<u8>) -> Result<(), Found> {
     let start = out.len();
     write_length_prefixed(out, &number.to_unscaled_bytes(scale.into())?);
     write_long(out, scale.into());
-    BinarySize::Variable.prefix_or_check_length(out, start)
+    BinarySize::Variable.frame_as_bytes_or_fixed(out, start)
 }
 
 fn write_duration(text: &str, out: &mut Vec<u8>) -> Result<(), Found> {

@@ -51,7 +51,7 @@ impl ValueMismatch {
 
     /// The key of a map is data, so the path does not show it.
     #[cold]
-    pub(crate) fn prepend_map_value_to_path(self) -> Self {
+    pub(crate) fn prepend_wildcard_to_path(self) -> Self {
         self.prepend_to_path(".*")
     }
 

@@ -16,15 +16,15 @@ pub(super) use number::{
     DecimalText, MAX_DIGITS, ShortDecimal, is_canonical_integer, parse_f32, parse_f64, parse_integer,
 };
 pub(super) use time::{
-    NANOS_PER_DAY, nanos_since_1970, parse_date, parse_local_epoch_nanos, parse_nanos_since_midnight, parse_time_units,
-    parse_utc_epoch_nanos,
+    NANOS_PER_DAY, nanos_since_1970, parse_date, parse_local_epoch_nanos, parse_nanos_since_midnight,
+    parse_time_unit_count, parse_utc_epoch_nanos,
 };
 
 /// Describes a refused value without quoting it, such as "a number with a fraction".
 pub(super) type Found = &'static str;
 
 /// Lets `read_value` consume the document's value. Invalid JSON is reported as such, even after an earlier misfit.
-pub(super) fn read_document<'a>(
+pub(super) fn read_json_document<'a>(
     document: &'a [u8],
     read_value: impl FnOnce(&mut JsonReader<'a>) -> Result<(), ValueMismatch>,
 ) -> Result<(), SchemaMismatch> {

@@ -64,8 +64,8 @@ impl<'a> DecimalText<'a> {
         if !is_number(text.as_bytes()) {
             return Err("a string that is not a number");
         }
-        let (whole, rest) = split_after_digits(text.strip_prefix('-').unwrap_or(text));
-        let (fraction, rest) = split_after_digits(rest.strip_prefix('.').unwrap_or(rest));
+        let (whole, rest) = split_leading_digits(text.strip_prefix('-').unwrap_or(text));
+        let (fraction, rest) = split_leading_digits(rest.strip_prefix('.').unwrap_or(rest));
         let written_exponent = i64::from(rest.get(1..).map_or(Ok(0), i32::from_str).map_err(|_| OUT_OF_RANGE)?);
         let (digit_runs, shift) = match (whole, fraction.trim_end_matches('0')) {
             (_, "") => {
@@ -160,7 +160,7 @@ impl<'a> DecimalText<'a> {
     }
 }
 
-fn split_after_digits(text: &str) -> (&str, &str) {
+fn split_leading_digits(text: &str) -> (&str, &str) {
     text.split_at(text.bytes().take_while(u8::is_ascii_digit).count())
 }
 

@@ -14,7 +14,7 @@ pub(crate) const NANOS_PER_DAY: i64 = 86_400 * NANOS_PER_SECOND;
 const NANOS_OF_USUAL_YEARS: RangeInclusive<i128> = -62_135_596_800_000_000_000..=253_402_300_799_999_999_999;
 
 /// Reads a JSON number as a count of time units. A point or a distant year shows that the writer meant another unit.
-pub(crate) fn parse_time_units(number: &str, nanos_per_unit: i64) -> Result<i64, Found> {
+pub(crate) fn parse_time_unit_count(number: &str, nanos_per_unit: i64) -> Result<i64, Found> {
     match number.parse::<i64>() {
         Ok(count) if NANOS_OF_USUAL_YEARS.contains(&(i128::from(count) * i128::from(nanos_per_unit))) => Ok(count),
         Err(_) if number.contains(['.', 'e', 'E']) => Err("a number with a point or an exponent"),
@@ -23,7 +23,7 @@ pub(crate) fn parse_time_units(number: &str, nanos_per_unit: i64) -> Result<i64,
 }
 
 pub(crate) fn parse_date(text: &str) -> Result<Date, Found> {
-    TimeCursor::parse_whole_text(text, TimeCursor::date).ok_or("a string that is not a date")
+    TimeCursor::parse_whole_text(text, TimeCursor::read_date).ok_or("a string that is not a date")
 }
 
 /// Returns the nanoseconds since midnight.
@@ -59,7 +59,7 @@ struct WrittenTimestamp {
 }
 
 fn parse_timestamp(text: &str) -> Result<WrittenTimestamp, Found> {
-    TimeCursor::parse_whole_text(text, TimeCursor::timestamp).ok_or("a string that is not a timestamp")
+    TimeCursor::parse_whole_text(text, TimeCursor::read_timestamp).ok_or("a string that is not a timestamp")
 }
 
 /// The unread rest of a date or time. Each method consumes its part, or returns `None` if the text is invalid.
@@ -87,7 +87,7 @@ impl<'a> TimeCursor<'a> {
         Some(self.read_digit()? * 10 + self.read_digit()?).filter(|number| *number < limit)
     }
 
-    fn date(&mut self) -> Option<Date> {
+    fn read_date(&mut self) -> Option<Date> {
         let year = self.read_two_digits_below(100)? * 100 + self.read_two_digits_below(100)?;
         self.consume_one_of(b"-")?;
         let month = self.read_two_digits_below(13)?;
@@ -117,8 +117,8 @@ impl<'a> TimeCursor<'a> {
         Some(nanos)
     }
 
-    fn timestamp(&mut self) -> Option<WrittenTimestamp> {
-        let day = self.date()?;
+    fn read_timestamp(&mut self) -> Option<WrittenTimestamp> {
+        let day = self.read_date()?;
         self.consume_one_of(b"T t")?;
         Some(WrittenTimestamp {
             local_nanos: nanos_since_1970(day) + i128::from(self.read_nanos_since_midnight()?),

@@ -48,7 +48,7 @@ impl JsonSchemaEncoder {
             .map_err(|error| ValueMismatch::new(format!("text that cannot be read ({error})"), "JSON"))?;
         self.validator
             .validate(&document)
-            .map_err(|violation| describe_violation(&violation, &document))?;
+            .map_err(|violation| violation_to_mismatch(&violation, &document))?;
         out.extend_from_slice(json);
         Ok(())
     }
@@ -87,7 +87,7 @@ impl Encoder for JsonSchemaEncoder {
 
 /// The validator's own message is not used, because it quotes the value.
 #[cold]
-fn describe_violation(violation: &ValidationError<'_>, document: &Value) -> ValueMismatch {
+fn violation_to_mismatch(violation: &ValidationError<'_>, document: &Value) -> ValueMismatch {
     let rule = format!(
         "the schema rule `{:.120}`",
         violation.schema_path().as_str().escape_debug().to_string()
@@ -164,18 +164,18 @@ impl ReferencedSchemas {
     ) -> Result<Self, UnusableSchema> {
         let invalid_uri = |error| UnusableSchema(format!("has a reference whose name is not a valid URI: {error}"));
         let root_uri = Url::parse(BASE_URI).map_err(invalid_uri)?;
-        repair.apply_to_document(root, &root_uri);
+        repair.repair_document(root, &root_uri);
         let mut documents = BTreeMap::new();
         let mut unvisited = VecDeque::from([(schema, base_uri(root, root_uri))]);
         while let Some((referring, base)) = unvisited.pop_front() {
             for reference in &referring.references {
-                let name = repair.apply_to_reference_name(&reference.name, &base);
+                let name = repair.repair_reference_name(&reference.name, &base);
                 let mut uri = base.join(&name).map_err(invalid_uri)?;
                 uri.set_fragment(None);
                 if let Entry::Vacant(entry) = documents.entry(uri.to_string()) {
                     let mut document = parse_schema_text(&reference.schema)
                         .map_err(|fault| UnusableSchema(format!("refers to `{}`, which {fault}", reference.name)))?;
-                    repair.apply_to_document(&mut document, &uri);
+                    repair.repair_document(&mut document, &uri);
                     unvisited.push_back((&reference.schema, base_uri(entry.insert(document), uri)));
                 }
             }

@@ -22,7 +22,7 @@ pub(super) enum JsonSchemaRepair {
 }
 
 impl JsonSchemaRepair {
-    pub(super) fn apply_to_document(self, document: &mut Value, found_at: &Url) {
+    pub(super) fn repair_document(self, document: &mut Value, found_at: &Url) {
         if self != Self::Nothing {
             repair_subschemas(document, found_at);
         }
@@ -31,7 +31,7 @@ impl JsonSchemaRepair {
         }
     }
 
-    pub(super) fn apply_to_reference_name(self, name: &str, base: &Url) -> String {
+    pub(super) fn repair_reference_name(self, name: &str, base: &Url) -> String {
         match self {
             Self::Nothing => name.to_owned(),
             Self::Spelling | Self::SpellingAndDraft => repair_uri(name, base),

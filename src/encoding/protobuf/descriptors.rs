@@ -44,7 +44,7 @@ enum SchemaNotation {
 pub(super) fn parse_schema(schema: &SchemaDefinition) -> Result<ParsedSchema, UnusableSchema> {
     let references = referenced_schemas_by_name(schema);
     let (mut root, mut notation) = parse_file(ROOT_FILE_NAME, &schema.text)?;
-    if let Some(import) = find_wrapped_import(&root) {
+    if let Some(import) = sole_reexported_import(&root) {
         (root, notation) = parse_imported_file(import, &references)?;
     }
     let own_messages = assign_message_indexes(&root.message_type, root.package(), &[], notation);
@@ -58,7 +58,7 @@ pub(super) fn parse_schema(schema: &SchemaDefinition) -> Result<ParsedSchema, Un
 }
 
 /// If a file has nothing but one `import public`, Confluent's Java library looks for the messages in that import.
-fn find_wrapped_import(file: &FileDescriptorProto) -> Option<&str> {
+fn sole_reexported_import(file: &FileDescriptorProto) -> Option<&str> {
     let has_no_types = file.message_type.is_empty() && file.enum_type.is_empty();
     match (&*file.dependency, &*file.public_dependency) {
         ([import], [0]) if has_no_types && file.service.is_empty() && file.extension.is_empty() => Some(import),
@@ -103,11 +103,11 @@ fn add_file_with_imports(
     }
     file.options = None;
     file.service.clear();
-    remove_unused_options(&mut file.message_type, &mut file.enum_type, &mut file.extension);
+    remove_non_wire_options(&mut file.message_type, &mut file.enum_type, &mut file.extension);
     if file.syntax() == "proto3" {
         parsed.proto3_files.insert(file.name().to_owned());
         // Unlike protoc, `prost-reflect` refuses such names in proto3.
-        if file.message_type.iter().any(has_similar_field_names) {
+        if file.message_type.iter().any(has_field_name_case_clash) {
             file.syntax = None;
         }
     }
@@ -118,10 +118,10 @@ fn add_file_with_imports(
 }
 
 /// Whether two names differ only in case and underscores, as `user_id` and `userID` do.
-fn has_similar_field_names(message: &DescriptorProto) -> bool {
+fn has_field_name_case_clash(message: &DescriptorProto) -> bool {
     let simplify = |field: &FieldDescriptorProto| field.name().replace('_', "").to_ascii_lowercase();
     let names: HashSet<_> = message.field.iter().map(simplify).collect();
-    names.len() < message.field.len() || message.nested_type.iter().any(has_similar_field_names)
+    names.len() < message.field.len() || message.nested_type.iter().any(has_field_name_case_clash)
 }
 
 fn parse_imported_file(
@@ -173,7 +173,7 @@ fn invalid_protobuf_error(error: impl fmt::Debug) -> UnusableSchema {
 }
 
 /// Removes the options that have no effect on the bytes. A registry accepts options that the compiler does not know.
-fn remove_unused_options(
+fn remove_non_wire_options(
     messages: &mut [DescriptorProto],
     enums: &mut [EnumDescriptorProto],
     fields: &mut [FieldDescriptorProto],
@@ -199,8 +199,8 @@ fn remove_unused_options(
         if let Some(options) = &mut message.options {
             retain_options_named("map_entry", &mut options.uninterpreted_option);
         }
-        remove_unused_options(&mut message.nested_type, &mut message.enum_type, &mut message.field);
-        remove_unused_options(&mut [], &mut [], &mut message.extension);
+        remove_non_wire_options(&mut message.nested_type, &mut message.enum_type, &mut message.field);
+        remove_non_wire_options(&mut [], &mut [], &mut message.extension);
     }
 }
 

@@ -47,7 +47,7 @@ impl<'a, 'json> MessageWriter<'a, 'json> {
             (Some(well_known), _) => self.write_well_known(well_known, message, token),
             (None, JsonToken::ObjectStart) => self.write_members(message, None),
             (None, _) => Err(ValueMismatch::new(
-                token.description(),
+                token.describe_kind(),
                 format!("an object for the message `{}`", message.full_name),
             )),
         }
@@ -123,7 +123,7 @@ impl<'a, 'json> MessageWriter<'a, 'json> {
         }
         let (field, start) = (&message.fields[place], self.out.len());
         match self.json.next_token()? {
-            JsonToken::Null if !self.can_represent_null(field) => check_field_may_be_unset(field)?,
+            JsonToken::Null if !self.can_represent_null(field) => check_field_accepts_null(field)?,
             token => {
                 check_oneof_is_unset(field, message, written)?;
                 self.write_field(field, &token)?;
@@ -150,19 +150,19 @@ impl<'a, 'json> MessageWriter<'a, 'json> {
             (Map, ProtobufType::Message(entry), JsonToken::ObjectStart) => {
                 self.write_map(field.number, &self.layouts[*entry])
             }
-            (Map, ..) => Err(ValueMismatch::new(token.description(), "an object")),
+            (Map, ..) => Err(ValueMismatch::new(token.describe_kind(), "an object")),
             (Packed, ProtobufType::Scalar(scalar), JsonToken::ArrayStart) => {
                 self.write_packed_field(field.number, scalar)
             }
             (Repeated, _, JsonToken::ArrayStart) => {
-                self.write_items(|writer, item| writer.write_one_value(field, item))
+                self.write_items(|writer, item| writer.write_tagged_value(field, item))
             }
-            (Packed | Repeated, ..) => Err(ValueMismatch::new(token.description(), "an array")),
-            _ => self.write_one_value(field, token),
+            (Packed | Repeated, ..) => Err(ValueMismatch::new(token.describe_kind(), "an array")),
+            _ => self.write_tagged_value(field, token),
         }
     }
 
-    fn write_one_value(&mut self, field: &FieldLayout, token: &JsonToken<'_>) -> Result<(), ValueMismatch> {
+    fn write_tagged_value(&mut self, field: &FieldLayout, token: &JsonToken<'_>) -> Result<(), ValueMismatch> {
         match &field.value_type {
             ProtobufType::Scalar(scalar) => {
                 self.write_scalar_field(field, scalar, |out| scalar.write_token(token, out))
@@ -247,7 +247,7 @@ impl<'a, 'json> MessageWriter<'a, 'json> {
                 let value = writer.json.next_token()?;
                 writer
                     .write_field(value_field, &value)
-                    .map_err(ValueMismatch::prepend_map_value_to_path)
+                    .map_err(ValueMismatch::prepend_wildcard_to_path)
             })?;
             entries.push((key, entry_start..self.out.len()));
         }
@@ -289,7 +289,7 @@ impl<'a, 'json> MessageWriter<'a, 'json> {
     }
 }
 
-fn check_field_may_be_unset(field: &FieldLayout) -> Result<(), ValueMismatch> {
+fn check_field_accepts_null(field: &FieldLayout) -> Result<(), ValueMismatch> {
     match field.cardinality {
         FieldCardinality::Required => Err(ValueMismatch::new("null", "a value for this required field")),
         // A consumer would read 0, an empty string or false.

@@ -17,7 +17,7 @@ use descriptors::parse_schema;
 use layout::{MessageLayoutId, MessageLayouts};
 use message_writer::MessageWriter;
 
-use super::input::{ValueMismatch, read_document};
+use super::input::{ValueMismatch, read_json_document};
 use super::{Encoder, EncoderInput, SchemaDefinition, SchemaMismatch, UnusableSchema};
 use crate::json::JsonReader;
 
@@ -114,7 +114,7 @@ impl Encoder for ProtobufEncoder {
         out.extend_from_slice(&message.encoded_indexes);
         let layout = &self.layouts[message.layout];
         match input {
-            EncoderInput::Json(document) => read_document(document, |json| {
+            EncoderInput::Json(document) => read_json_document(document, |json| {
                 let token = json.next_token()?;
                 MessageWriter::new(&self.layouts, json, out).write_message(layout, &token)
             }),

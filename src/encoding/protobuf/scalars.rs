@@ -66,7 +66,7 @@ impl ProtobufScalar {
                 };
                 IntegerWireForm::Varint.write(value.number().into(), out);
             }
-            _ => return Err(token.description()),
+            _ => return Err(token.describe_kind()),
         }
         Ok(())
     }
@@ -96,7 +96,7 @@ pub(super) fn number_text<'a>(token: &'a JsonToken<'_>) -> Result<&'a str, Found
     match token {
         JsonToken::Number(text) => Ok(text),
         JsonToken::String(text) => Ok(text),
-        other => Err(other.description()),
+        other => Err(other.describe_kind()),
     }
 }
 

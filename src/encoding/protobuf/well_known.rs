@@ -84,7 +84,7 @@ impl MessageWriter<'_, '_> {
     ) -> Result<(), ValueMismatch> {
         let field = |number| {
             let found = message.fields.iter().find(|field| field.number == number);
-            found.ok_or_else(|| kind.mismatch_error(token.description()))
+            found.ok_or_else(|| kind.mismatch_error(token.describe_kind()))
         };
         let written = match (kind, token) {
             (WellKnownType::Wrapper, _) => return self.write_field(field(1)?, token),
@@ -97,7 +97,7 @@ impl MessageWriter<'_, '_> {
             (WellKnownType::Date, JsonToken::String(text)) => write_date(text, self.out),
             (WellKnownType::TimeOfDay, JsonToken::String(text)) => write_time_of_day(text, self.out),
             (WellKnownType::Decimal, _) => number_text(token).and_then(|text| write_decimal(text, self.out)),
-            _ => Err(token.description()),
+            _ => Err(token.describe_kind()),
         };
         written.map_err(|found| kind.mismatch_error(found))
     }

@@ -63,7 +63,7 @@ pub(crate) fn edit_at_paths<'a>(
         .filter(|(_, (steps, done))| *done < steps.len());
     editor.under_way.extend(all.map(|(path, (_, done))| (path, *done)));
     editor.scanner.skip_space();
-    editor.edit_value(0).ok_or(NotJson)?;
+    editor.edit_value_or_request_removal(0).ok_or(NotJson)?;
     editor.scanner.skip_space();
     if !editor.scanner.is_at_end() {
         return Err(NotJson);
@@ -92,7 +92,7 @@ struct JsonEditor<'a, 'p, F> {
 impl<'a, F: FnMut(usize, JsonLookup<'a>, &mut Vec<u8>) -> EditAction> JsonEditor<'a, '_, F> {
     /// Scans and edits the value at the current offset, and returns whether it must be removed. The paths that lead to
     /// this value start at index `from` in `under_way`.
-    fn edit_value(&mut self, from: usize) -> Option<bool> {
+    fn edit_value_or_request_removal(&mut self, from: usize) -> Option<bool> {
         if self.under_way.len() == from {
             self.scanner.scan_value()?;
             return Some(false);
@@ -182,7 +182,7 @@ impl<'a, F: FnMut(usize, JsonLookup<'a>, &mut Vec<u8>) -> EditAction> JsonEditor
                     self.under_way.push((path, done + 1));
                 }
             }
-            let is_removed = self.edit_value(to)?;
+            let is_removed = self.edit_value_or_request_removal(to)?;
             self.under_way.truncate(to);
             let end = self.scanner.position();
             match (is_removed, keeps_any) {

@@ -52,7 +52,7 @@ pub struct BackfillScope {
 
 impl BackfillScope {
     pub(crate) fn includes_table(&self, case: NameCase, schema: &str, name: &str) -> bool {
-        self.selected.has_table(case, schema, name) && !self.earlier.has_table(case, schema, name)
+        self.selected.selects_table(case, schema, name) && !self.earlier.selects_table(case, schema, name)
     }
 }
 

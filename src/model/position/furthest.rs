@@ -30,7 +30,7 @@ impl Position {
             (Self::Mysql(position), Self::Mysql(other)) => position.advance_to(other),
             (Self::Backfill(backfill), Self::Backfill(other)) if backfill.rows > other.rows => {}
             (position @ (Self::Postgres(_) | Self::Mysql(_)), Self::Backfill(_))
-                if position.history() == other.history() => {}
+                if position.log_history() == other.log_history() => {}
             // Only whole rows count as reached.
             (position, Self::InRow(inside)) => position.advance_to(&inside.before),
             (position, other) => *position = other.clone(),

@@ -123,32 +123,32 @@ impl Position {
     }
 
     /// The progress of the backfill; `None` unless this position is inside one.
-    pub fn backfill(&self) -> Option<&BackfillPosition> {
+    pub fn backfill_position(&self) -> Option<&BackfillPosition> {
         match self {
             Self::Postgres(_) | Self::Mysql(_) => None,
             Self::Backfill(backfill) => Some(backfill),
-            Self::InRow(inside) => inside.before.backfill(),
+            Self::InRow(inside) => inside.before.backfill_position(),
         }
     }
 
     /// The pipeline that read up to here; `None` if an earlier version of tailpost or an operator made the position.
-    pub fn read_by(&self) -> Option<&Arc<ReaderIdentity>> {
+    pub fn reader_identity(&self) -> Option<&Arc<ReaderIdentity>> {
         match self.log_position() {
             LogPosition::Postgres(position) => position.read_by.as_ref(),
             LogPosition::Mysql(position) => position.read_by.as_ref(),
         }
     }
 
-    pub fn read_by_mut(&mut self) -> &mut Option<Arc<ReaderIdentity>> {
+    pub fn reader_identity_mut(&mut self) -> &mut Option<Arc<ReaderIdentity>> {
         match self {
             Self::Postgres(position) => &mut position.read_by,
             Self::Mysql(position) => &mut position.read_by,
-            Self::Backfill(backfill) => backfill.log.read_by_mut(),
-            Self::InRow(inside) => inside.before.read_by_mut(),
+            Self::Backfill(backfill) => backfill.log.reader_identity_mut(),
+            Self::InRow(inside) => inside.before.reader_identity_mut(),
         }
     }
 
-    pub fn history(&self) -> LogHistory {
+    pub fn log_history(&self) -> LogHistory {
         match self.log_position() {
             LogPosition::Postgres(position) => LogHistory::Postgres {
                 system_identifier: position.system_identifier,

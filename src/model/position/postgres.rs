@@ -103,7 +103,7 @@ impl PostgresPosition {
             base: event.base,
             partial: event.partial,
             last_event_end: event.last_event_end,
-            landmark: Some(event.log_identity_marker()),
+            landmark: Some(event.to_landmark()),
             read_by: self.read_by.clone(),
             ..*self
         }
@@ -152,7 +152,7 @@ pub struct PostgresEventPosition {
 }
 
 impl PostgresEventPosition {
-    fn log_identity_marker(&self) -> Landmark {
+    fn to_landmark(&self) -> Landmark {
         match self.partial.zip(self.xid) {
             Some((Partial { commit, .. }, xid)) => Landmark::Transaction {
                 commit,

@@ -103,7 +103,7 @@ impl ReaderIdentity {
     }
 
     /// Records a skipped row of a renamed outbox, for `verify` and `remove`.
-    pub fn record_skipped_row(self: &mut Arc<Self>, table: &str, commit_time_us: i64) {
+    pub fn note_skipped_renamed_outbox_row(self: &mut Arc<Self>, table: &str, commit_time_us: i64) {
         /// The time moves in steps, because each change writes the checkpoint's copy.
         const STEP_US: i64 = 10_000_000;
         const MOST_TABLES: usize = 32;
@@ -140,7 +140,7 @@ impl ReaderIdentity {
     }
 
     /// The MySQL databases of both readers; `None` unless they differ, and one of them is implied.
-    pub fn differing_databases<'a>(&'a self, other: &'a Self) -> Option<(&'a str, &'a str)> {
+    pub fn conflicting_default_databases<'a>(&'a self, other: &'a Self) -> Option<(&'a str, &'a str)> {
         self.database_for_unqualified_patterns()
             .or(other.database_for_unqualified_patterns())?;
         let both = self.database.as_deref().zip(other.database.as_deref());
@@ -158,7 +158,7 @@ impl ReaderIdentity {
     }
 
     pub fn has_overlapping_patterns(&self, other: &Self) -> bool {
-        self.differing_databases(other).is_none() && self.selected.overlaps(&other.selected)
+        self.conflicting_default_databases(other).is_none() && self.selected.overlaps(&other.selected)
     }
 
     pub fn shares_destination(&self, other: &Self) -> bool {

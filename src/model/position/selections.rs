@@ -48,7 +48,7 @@ impl SelectionHistory {
 
     /// The time of the first scope that passes the test, or `now_us` if the pipeline has never had one. `None` if it may
     /// always have had one.
-    pub(crate) fn first_matching_scope_time_us(&self, selects: impl Fn(&Scope) -> bool, now_us: i64) -> Option<i64> {
+    pub(crate) fn first_selected_at_us(&self, selects: impl Fn(&Scope) -> bool, now_us: i64) -> Option<i64> {
         match self.0.iter().position(|period| selects(&period.scope)) {
             Some(at) => (at > 0).then(|| self.0[at].since_us),
             None => (1..MOST_PERIODS).contains(&self.0.len()).then_some(now_us),
@@ -77,7 +77,7 @@ mod tests {
     #[test]
     fn a_removed_and_restored_pattern_counts_as_neither_added_nor_dropped() {
         let history = history(&["a b c", "a b c", "a", "a b d"]);
-        let added = |name: &str| history.first_matching_scope_time_us(|scope| scope.prefixes.contains(name), 9);
+        let added = |name: &str| history.first_selected_at_us(|scope| scope.prefixes.contains(name), 9);
         assert_eq!(["a", "b", "d", "e"].map(added), [None, None, Some(3), Some(9)]);
         assert_eq!(history.patterns_dropped_after(1).to_string(), "prefix `c`");
         assert!(history.patterns_dropped_after(2).is_empty());

@@ -56,17 +56,17 @@ impl TimeFormat {
     ///
     /// Without a unit, the unit is chosen so that the time falls between 1973 and 5138. A count that is too small for this
     /// range is refused, because it could be a year.
-    pub(crate) fn parse_millis(&self, text: &str) -> Option<i64> {
-        i64::try_from(self.parse_nanos(text)?.div_euclid(1_000_000)).ok()
+    pub(crate) fn parse_epoch_millis(&self, text: &str) -> Option<i64> {
+        i64::try_from(self.parse_epoch_nanos(text)?.div_euclid(1_000_000)).ok()
     }
 
     /// Like [`Self::millis`], in microseconds.
-    pub(crate) fn parse_micros(&self, text: &[u8]) -> Option<i64> {
-        i64::try_from(self.parse_nanos(str::from_utf8(text).ok()?)?.div_euclid(1_000)).ok()
+    pub(crate) fn parse_epoch_micros(&self, text: &[u8]) -> Option<i64> {
+        i64::try_from(self.parse_epoch_nanos(str::from_utf8(text).ok()?)?.div_euclid(1_000)).ok()
     }
 
-    fn parse_nanos(&self, text: &str) -> Option<i128> {
-        if let Some((whole, billionths)) = parse_decimal(text) {
+    fn parse_epoch_nanos(&self, text: &str) -> Option<i128> {
+        if let Some((whole, billionths)) = parse_whole_and_billionths(text) {
             let nanos = self.unit.or_else(|| guess_time_unit(whole))?.nanos();
             return Some(i128::from(whole) * nanos + i128::from(billionths) * nanos / 1_000_000_000);
         }
@@ -98,14 +98,14 @@ impl EarliestTime {
 
     pub(crate) fn update_if_earlier(&mut self, text: &[u8]) {
         if (self.micros.is_none() || *text < *self.text)
-            && let Some(micros) = self.form.parse_micros(text)
+            && let Some(micros) = self.form.parse_epoch_micros(text)
         {
             text.clone_into(&mut self.text);
             self.micros = Some(micros.min(self.micros.unwrap_or(micros)));
         }
     }
 
-    pub(crate) fn micros(&self) -> Option<i64> {
+    pub(crate) fn epoch_micros(&self) -> Option<i64> {
         self.micros
     }
 
@@ -122,7 +122,7 @@ const BILLIONTHS: usize = 9;
 
 /// Parses a decimal number with an optional exponent. Returns its whole part and its fraction in billionths, both with
 /// the number's sign.
-fn parse_decimal(text: &str) -> Option<(i64, i64)> {
+fn parse_whole_and_billionths(text: &str) -> Option<(i64, i64)> {
     let (number, exponent) = match text.split_once(['e', 'E']) {
         Some((number, exponent)) => (number, exponent.parse::<isize>().ok()?),
         None => (text, 0),
@@ -169,15 +169,15 @@ mod tests {
     use super::*;
 
     fn millis(text: &str, unit: Option<TimeUnit>) -> Option<i64> {
-        TimeFormat { unit, zone: None }.parse_millis(text)
+        TimeFormat { unit, zone: None }.parse_epoch_millis(text)
     }
 
     #[test]
     fn the_zone_applies_only_to_a_time_without_an_offset() {
         let zone = TimeZone::get("Asia/Shanghai").ok();
         let form = TimeFormat { unit: None, zone };
-        assert_eq!(form.parse_millis("1970-01-01 08:00:01"), Some(1_000));
-        assert_eq!(form.parse_millis("1970-01-01 00:00:01+00"), Some(1_000));
+        assert_eq!(form.parse_epoch_millis("1970-01-01 08:00:01"), Some(1_000));
+        assert_eq!(form.parse_epoch_millis("1970-01-01 00:00:01+00"), Some(1_000));
     }
 
     #[test]

@@ -240,9 +240,9 @@ fn find_pipeline_alerts(p: &PipelineReport, now: u64, thresholds: &AlertThreshol
     {
         alert(AlertKind::DeadLetters, text);
     }
-    if let Some(limit) = t.skipped.limit_if_reached(p.skipped_by_policy()) {
+    if let Some(limit) = t.skipped.limit_if_reached(p.skipped_by_policy_count()) {
         let what = "events were skipped by an error policy since the process started";
-        let text = counted(p.skipped_by_policy(), what, limit);
+        let text = counted(p.skipped_by_policy_count(), what, limit);
         alert(
             AlertKind::Skipped,
             format!("{text}. Remedy: {}", SkipReason::POLICY_REMEDY),

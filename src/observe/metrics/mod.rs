@@ -92,7 +92,7 @@ impl Metric {
         }
     }
 
-    pub fn kind(&self) -> &'static str {
+    pub fn type_name(&self) -> &'static str {
         match self.reading {
             MetricReading::Counter(_) => "counter",
             MetricReading::Gauge(_) | MetricReading::Gauges(_) | MetricReading::Info => "gauge",

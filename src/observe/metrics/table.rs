@@ -168,7 +168,7 @@ pub const METRICS: &[Metric] = &[
         unit: "events",
         labels: &[],
         help: "Events in flight: received, but not yet published, skipped or dead-lettered",
-        reading: MetricReading::Gauge(|s| Some(s.totals.in_flight() as f64)),
+        reading: MetricReading::Gauge(|s| Some(s.totals.in_flight_count() as f64)),
     },
     Metric {
         name: "in_flight_records",
@@ -353,14 +353,14 @@ pub const METRICS: &[Metric] = &[
         unit: "rows",
         labels: &[],
         help: "Rows of the backfill that are before the checkpoint. Absent unless a backfill is running",
-        reading: MetricReading::Gauge(|s| Some(s.saved.as_ref()?.backfill()?.rows as f64)),
+        reading: MetricReading::Gauge(|s| Some(s.saved.as_ref()?.backfill_position()?.rows as f64)),
     },
     Metric {
         name: "backfill_rows_expected",
         unit: "rows",
         labels: &[],
         help: "Rows that the backfill counted at its start. Absent unless a backfill is running",
-        reading: MetricReading::Gauge(|s| Some(s.saved.as_ref()?.backfill()?.total? as f64)),
+        reading: MetricReading::Gauge(|s| Some(s.saved.as_ref()?.backfill_position()?.total? as f64)),
     },
     Metric {
         name: "replay_kept_bytes",

@@ -89,7 +89,7 @@ fn rendered_metric_names_and_labels_match_their_definitions() {
     named.insert("tailpost_abandoned_slot".to_owned());
     for metric in METRICS {
         let name = metric.full_name(&MetricPrefix::default());
-        let suffixes: &[&str] = match metric.kind() {
+        let suffixes: &[&str] = match metric.type_name() {
             "histogram" => &["_bucket", "_sum", "_count"],
             _ => &[""],
         };
@@ -139,7 +139,7 @@ fn the_documented_metrics_table_is_up_to_date() {
             labels => format!("{{{}}}", labels.join(", ")),
         };
         let name = metric.full_name(&MetricPrefix::default());
-        let (kind, unit, help) = (metric.kind(), metric.unit, metric.help);
+        let (kind, unit, help) = (metric.type_name(), metric.unit, metric.help);
         writeln!(table, "| `{name}{labels}` | {kind} | {unit} | {help} |").unwrap();
     }
     let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join(DOCUMENT);
@@ -160,7 +160,10 @@ fn the_documented_metrics_table_is_up_to_date() {
 #[test]
 fn each_histogram_has_an_infinity_bucket() {
     let text = render(&[eventful()], &MetricPrefix::default());
-    let histograms = METRICS.iter().filter(|metric| metric.kind() == "histogram").count();
+    let histograms = METRICS
+        .iter()
+        .filter(|metric| metric.type_name() == "histogram")
+        .count();
     assert_eq!(text.matches(r#"le="+Inf""#).count(), histograms, "{text}");
 }
 

@@ -8,7 +8,7 @@ use super::health::Urgency;
 use super::html::{HtmlEscaped, escape_with_code_spans};
 use super::{PipelineView, errors, events, flow, graph};
 use crate::model::dead_letter::DeadLetterReason;
-use crate::observe::facts::{StatusLine, describe_state_and_age, format_age, lines_below_status_headline};
+use crate::observe::facts::{StatusLine, describe_state_and_age, format_age, status_detail_lines};
 use crate::observe::report::PipelineReport;
 use crate::status::State;
 use crate::status::events::PipelineOutline;
@@ -21,7 +21,7 @@ pub(super) fn render(view: &PipelineView<'_>, now: u64, is_below_overview: bool)
         health.level.css_class(),
         health.badge_html(),
     );
-    let headline = describe_headline(view, now);
+    let headline = headline_text(view, now);
     let alarm = match health.causes.is_empty() || is_below_overview {
         true => String::new(),
         false => {
@@ -43,7 +43,7 @@ pub(super) fn render(view: &PipelineView<'_>, now: u64, is_below_overview: bool)
          <h3>Status details</h3>\n<table class=\"facts\">\n{}</table>\n</section>\n",
         render_labels(pipeline),
         HtmlEscaped(&headline),
-        errors::render_errors_besides_causes(view, now),
+        errors::render_secondary_errors(view, now),
         render_config_summary(&view.events.outline),
         flow::render(view),
         events::render(view),
@@ -68,7 +68,7 @@ fn render_labels(pipeline: &PipelineReport) -> String {
 }
 
 /// The source of a stuck pipeline may still stream, but that word would hide the fault.
-fn describe_headline(view: &PipelineView<'_>, now: u64) -> String {
+fn headline_text(view: &PipelineView<'_>, now: u64) -> String {
     let pipeline = view.report;
     if view.health.level != Urgency::Trouble || pipeline.source != State::Streaming {
         return describe_state_and_age(pipeline, now);
@@ -92,7 +92,7 @@ fn non_error_status_lines(view: &PipelineView<'_>) -> Vec<StatusLine> {
     for sink in &mut pipeline.sinks {
         sink.trouble = None;
     }
-    let lines = lines_below_status_headline(&pipeline)
+    let lines = status_detail_lines(&pipeline)
         .into_iter()
         .filter_map(|line| match line.about {
             "ready" if !pipeline.ready => Some(StatusLine {
@@ -100,7 +100,7 @@ fn non_error_status_lines(view: &PipelineView<'_>) -> Vec<StatusLine> {
                 ..line
             }),
             "likely cause" => None,
-            "left out" | "kept rows" | "given up" if errors::is_error_in_messages(&line.text, &view.health.causes) => {
+            "left out" | "kept rows" | "given up" if errors::is_cause_in_messages(&line.text, &view.health.causes) => {
                 None
             }
             _ => Some(line),

@@ -41,7 +41,7 @@ pub(super) fn render_give_up_advice(view: &PipelineView<'_>) -> Option<String> {
 }
 
 /// The errors that are not among the causes. `now` is in seconds since 1970.
-pub(super) fn render_errors_besides_causes(view: &PipelineView<'_>, now: u64) -> String {
+pub(super) fn render_secondary_errors(view: &PipelineView<'_>, now: u64) -> String {
     let pipeline = view.report;
     let mut errors = Vec::from_iter(
         pipeline
@@ -66,7 +66,7 @@ pub(super) fn render_errors_besides_causes(view: &PipelineView<'_>, now: u64) ->
     }
     let (mut shown, mut html) = (view.health.causes.clone(), String::new());
     for (title, error) in errors {
-        if !is_error_in_messages(&error, &shown) {
+        if !is_cause_in_messages(&error, &shown) {
             html += &format!(
                 "<div class=\"alarm inactive\"><h4>{}</h4>{}</div>\n",
                 escape_with_code_spans(&title),
@@ -79,7 +79,7 @@ pub(super) fn render_errors_besides_causes(view: &PipelineView<'_>, now: u64) ->
 }
 
 /// Whether one of the messages has the error's cause.
-pub(super) fn is_error_in_messages(error: &str, messages: &[String]) -> bool {
+pub(super) fn is_cause_in_messages(error: &str, messages: &[String]) -> bool {
     let cause = Diagnosis::from_message(error).cause;
     messages.iter().any(|message| message.contains(&cause))
 }

@@ -98,7 +98,7 @@ impl Health {
         if pipeline.oldest_unpublished_seconds >= LATE_SECONDS {
             warnings.push(("late", "an event has waited for more than a minute".to_owned()));
         }
-        if pipeline.skipped_by_policy() > trend.older_skipped_by_policy {
+        if pipeline.skipped_by_policy_count() > trend.older_skipped_by_policy {
             let cause = format!(
                 "an error policy skipped events in the last hour. Remedy: {}",
                 SkipReason::POLICY_REMEDY

@@ -1,6 +1,6 @@
 use super::health::Urgency;
 use super::*;
-use crate::observe::facts::lines_below_status_headline;
+use crate::observe::facts::status_detail_lines;
 use crate::observe::history::{STEP, TrendPoint};
 use crate::observe::ready::ReadinessLimits;
 use crate::observe::report::tests::eventful;
@@ -92,7 +92,7 @@ fn the_details_show_status_lines_the_failing_stage_and_dead_letters() {
         .remove(0);
     let page = page(vec![pipeline.clone()], &full_hour(), "");
     let has_error = |about| ["ready", "last error", "oldest event"].contains(&about);
-    for fact in lines_below_status_headline(&pipeline)
+    for fact in status_detail_lines(&pipeline)
         .into_iter()
         .filter(|fact| !has_error(fact.about))
     {

@@ -151,7 +151,7 @@ impl DeadLetterBuilder {
             about: outline.about.clone(),
             encoded_from: None,
         };
-        let (reason, detail) = error.problem.dead_letter_reason();
+        let (reason, detail) = error.problem.dead_letter_reason_and_detail();
         let why = DeadLetterCause {
             reason,
             detail,

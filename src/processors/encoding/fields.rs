@@ -79,13 +79,16 @@ fn is_non_outbox_change(letter: &StoredDeadLetter, pipeline: &Pipeline) -> bool 
         && letter.event_id == letter.position
         && letter.event_type.is_none()
         && letter.headers.iter().all(|header| is_of_cloudevent(&header.name))
-        && (has_operation || !letter.headers.is_empty() || *pipeline.sink.payload() != SinkPayload::Usual)
+        && (has_operation || !letter.headers.is_empty() || *pipeline.sink.payload_source() != SinkPayload::Usual)
 }
 
 /// Finds a field that the pipeline file did not ask for when the dead letter was written.
 fn find_field_in_dead_letter(letter: &StoredDeadLetter, outbox: &OutboxConfig, path: &[String]) -> Option<String> {
     let (first, rest) = path.split_first()?;
-    let renamed = outbox.columns.renamed_fields().find(|(_, renamed)| *renamed == first);
+    let renamed = outbox
+        .columns
+        .standard_to_custom_names()
+        .find(|(_, renamed)| *renamed == first);
     let standard = match (renamed.map_or(first.as_str(), |(standard, _)| standard), rest) {
         ("event_type", []) => letter.event_type.clone(),
         ("aggregate_type", []) => letter.aggregate_type.clone(),

@@ -61,7 +61,7 @@ impl EncodingStep {
             has_exchange: matches!(sink.queue_target(), Some(QueueTarget::Rabbitmq(_))),
             has_deltaforge_envelope: value.is_some_and(|config| config.follows_deltaforge)
                 && !matches!(sink.envelope(), Envelope::CloudEvents(_))
-                && !matches!(sink.payload(), SinkPayload::Template(_)),
+                && !matches!(sink.payload_source(), SinkPayload::Template(_)),
             redirect: None,
         })
     }
@@ -124,7 +124,7 @@ impl EncodingStep {
         }
     }
 
-    fn parts(&self) -> impl Iterator<Item = &PartEncoder> {
+    fn part_encoders(&self) -> impl Iterator<Item = &PartEncoder> {
         self.key.iter().chain(&self.value)
     }
 
@@ -133,7 +133,8 @@ impl EncodingStep {
     }
 
     pub(crate) fn pending_schema_request(&self) -> Option<&SchemaRequest> {
-        self.parts().find_map(|part| part.schemas.pending_schema_request())
+        self.part_encoders()
+            .find_map(|part| part.schemas.pending_schema_request())
     }
 
     pub(crate) fn accept_registry_answer(&mut self, answer: RegistryAnswer) {
@@ -141,12 +142,12 @@ impl EncodingStep {
             .part_encoders_mut()
             .find(|part| part.schemas.pending_schema_request().is_some())
         {
-            part.schemas.accept_registry_answer(answer);
+            part.schemas.complete_pending_request(answer);
         }
     }
 
     pub(super) fn registries(&self) -> impl Iterator<Item = &RegistryAndFormat> {
-        self.parts().map(|part| part.schemas.registry())
+        self.part_encoders().map(|part| part.schemas.registry_and_format())
     }
 }
 
@@ -172,12 +173,12 @@ impl ProcessorChain {
     }
 
     /// The `message` that the last event chose for this part, even if the part did not fit.
-    pub(crate) fn last_schema_message_name(&self, part: RecordPart) -> Option<String> {
+    pub(crate) fn last_message_type_name(&self, part: RecordPart) -> Option<String> {
         self.encoding
             .as_ref()?
-            .parts()
+            .part_encoders()
             .find(|encoder| encoder.part == part)?
-            .message()
+            .last_message_type_name()
             .map(str::to_owned)
     }
 

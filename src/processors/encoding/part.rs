@@ -111,7 +111,7 @@ impl PartEncoder {
     }
 
     /// The `message` of the last record.
-    pub(super) fn message(&self) -> Option<&str> {
+    pub(super) fn last_message_type_name(&self) -> Option<&str> {
         self.message.as_ref().map(|message| message.text.as_str())
     }
 
@@ -174,7 +174,7 @@ impl PartEncoder {
         let (part, subject) = (self.part, || one_line_excerpt(self.subject.text.as_bytes()));
         let problem = match (answer, fallback) {
             (RegistryAnswer::Schema(schema), _) => match write(&schema) {
-                Ok(encoded) => return Ok((encoded, self.remember_schema(schema))),
+                Ok(encoded) => return Ok((encoded, self.add_recent_schema(schema))),
                 Err(mismatch) => EventProblem::NotEncodable {
                     part,
                     subject: subject(),
@@ -222,12 +222,12 @@ impl PartEncoder {
         }
     }
 
-    fn remember_schema(&mut self, schema: Arc<FetchedSchema>) -> Arc<UsedSchema> {
+    fn add_recent_schema(&mut self, schema: Arc<FetchedSchema>) -> Arc<UsedSchema> {
         let description = Arc::new(UsedSchema {
             subject: self.subject.text.clone(),
             version: schema.version,
             id: schema.id.0,
-            message: self.message().map(str::to_owned),
+            message: self.last_message_type_name().map(str::to_owned),
         });
         self.recent.truncate(MOST_RECENT_SCHEMAS - 1);
         self.recent.push(RecentSchema {

@@ -65,7 +65,7 @@ fn write_text_cell(out: &mut Vec<u8>, cell: &[u8], kind: ColumnKind) -> Result<(
 
 /// Writes a field as the value of a JSON member. Text always becomes a string, even if it looks like JSON. `name` is
 /// the field's name, for errors.
-pub(in crate::processors) fn write_member(
+pub(in crate::processors) fn write_field_as_json(
     out: &mut Vec<u8>,
     field: FieldValue<'_>,
     name: &str,

@@ -10,7 +10,7 @@ mod cloudevents;
 
 use bytes::Bytes;
 
-pub(super) use cell::{write_member, write_payload};
+pub(super) use cell::{write_field_as_json, write_payload};
 pub(super) use change::ChangeWriter;
 
 use super::error::EventProblem;
@@ -69,13 +69,13 @@ impl EnvelopeWriter {
     ) -> Result<Bytes, EventProblem> {
         let mut out = Vec::with_capacity(change::estimate_json_size(change));
         match self {
-            Self::Native(changes) => changes.write_row(&mut out, event, change)?,
+            Self::Native(changes) => changes.write_row_change(&mut out, event, change)?,
             Self::Debezium { changes, is_wrapped } => {
                 write_schema_wrapper_start(&mut out, *is_wrapped);
-                changes.write_row(&mut out, event, change)?;
+                changes.write_row_change(&mut out, event, change)?;
                 write_schema_wrapper_end(&mut out, *is_wrapped);
             }
-            Self::CloudEvents(cloudevents) => cloudevents.write_row(&mut out, event, change, headers)?,
+            Self::CloudEvents(cloudevents) => cloudevents.write_row_change(&mut out, event, change, headers)?,
         }
         Ok(Bytes::from(out))
     }
@@ -121,12 +121,16 @@ impl EnvelopeWriter {
     }
 
     /// The row's key columns as a JSON object; `None` if the table or the change has no key.
-    pub(super) fn key_json(&mut self, event: &ChangeEvent, change: &RowChange) -> Result<Option<Bytes>, EventProblem> {
+    pub(super) fn row_key_json(
+        &mut self,
+        event: &ChangeEvent,
+        change: &RowChange,
+    ) -> Result<Option<Bytes>, EventProblem> {
         let changes = match self {
             Self::Native(changes) | Self::Debezium { changes, .. } => changes,
             Self::CloudEvents(cloudevents) => cloudevents.change_writer_mut(),
         };
-        changes.key_json(event, change)
+        changes.row_key_json(event, change)
     }
 }
 

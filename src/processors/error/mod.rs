@@ -119,7 +119,7 @@ impl ProcessError {
     }
 
     /// Whether the event may be right, and its schema, encoding or mask wrong. The row of such an event must outlast a skip.
-    pub(crate) fn may_be_setup_fault(&self) -> bool {
+    pub(crate) fn may_be_schema_or_mask_fault(&self) -> bool {
         self.progress.suspected_mask.is_some()
             || self.problem.lacks_usable_schema()
             || matches!(*self.problem, EventProblem::NotEncodable { .. })
@@ -178,7 +178,7 @@ impl ProcessError {
 
     /// The reason to record if the event becomes a dead letter.
     pub fn dead_letter_reason(&self) -> DeadLetterReason {
-        self.problem.dead_letter_reason().0
+        self.problem.dead_letter_reason_and_detail().0
     }
 }
 

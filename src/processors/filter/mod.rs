@@ -80,21 +80,21 @@ impl FilterProcessor {
     }
 
     /// The processor's id, and the columns that were found missing from their tables since the last call.
-    pub(super) fn take_unknown_columns(&mut self) -> (Arc<str>, Vec<UnknownColumn>) {
+    pub(super) fn take_id_and_unknown_columns(&mut self) -> (Arc<str>, Vec<UnknownColumn>) {
         (Arc::clone(&self.id), self.unknown.take_unreported())
     }
 
     /// The names of the message members and columns that this filter reads.
     pub(super) fn field_names(&self) -> &[String] {
-        self.names.all()
+        self.names.names()
     }
 
-    pub(super) fn take_dropped_count(&mut self) -> (Arc<str>, u64) {
+    pub(super) fn take_id_and_dropped_count(&mut self) -> (Arc<str>, u64) {
         (Arc::clone(&self.id), std::mem::take(&mut self.taken))
     }
 
     /// The change that the filter must test; `None` if the filter does not apply to this event.
-    fn change_if_filter_applies<'a>(&self, event: &'a ChangeEvent) -> Option<InspectedChange<'a>> {
+    fn applicable_change<'a>(&self, event: &'a ChangeEvent) -> Option<InspectedChange<'a>> {
         let subject = InspectedChange::from_event(event)?;
         if event.selection == SelectedAs::Outbox && !self.outboxes {
             return None;
@@ -103,11 +103,11 @@ impl FilterProcessor {
     }
 
     pub(super) fn applies_to(&self, event: &ChangeEvent) -> bool {
-        self.change_if_filter_applies(event).is_some()
+        self.applicable_change(event).is_some()
     }
 
     pub(super) fn keeps_event(&mut self, event: &ChangeEvent) -> bool {
-        let Some(subject) = self.change_if_filter_applies(event) else {
+        let Some(subject) = self.applicable_change(event) else {
             return true;
         };
         let KeptTables { include, exclude } = &self.kept_tables;
@@ -129,7 +129,7 @@ impl FilterProcessor {
         let needed = self.conditions.iter().filter(|it| !passes_for_missing_field(&it.test));
         self.names.has_resolved_columns_of(table)
             && needed
-                .filter_map(|it| it.place.column())
+                .filter_map(|it| it.place.column_slot())
                 .any(|slot| self.names.column_index(slot).is_none())
     }
 
@@ -139,14 +139,14 @@ impl FilterProcessor {
         }
         let places = match subject {
             InspectedChange::Row(row) => {
-                if self.names.resolve_columns(&row.table) {
+                if self.names.resolve_columns_if_new_table(&row.table) {
                     // A missing column deserves a warning if its condition would drop every row of the table. Otherwise
                     // it deserves a warning only if the filter names this table.
                     let is_of_table = !self.tables.is_empty();
                     let asked = self.conditions.iter().filter(|it| !is_absence_test(&it.test));
                     let asked = asked.filter_map(|it| {
                         let is_meant = is_of_table || !passes_for_missing_field(&it.test);
-                        Some((it.place.column()?, it.name.as_str(), is_meant))
+                        Some((it.place.column_slot()?, it.name.as_str(), is_meant))
                     });
                     self.unknown.note_missing_columns(&self.names, &row.table, asked);
                 }

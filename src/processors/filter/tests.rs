@@ -453,7 +453,7 @@ fn dropped_changes_are_counted_for_their_filter() {
         chain.process(insert(text(status))).unwrap();
     }
     let counts: Vec<_> = chain
-        .take_event_counts()
+        .take_event_counts_by_processor()
         .map(|(id, count)| (id.to_string(), count))
         .collect();
     assert_eq!(counts, [("paid".to_owned(), 2), ("outbox".to_owned(), 0)]);

@@ -211,16 +211,16 @@ impl MaskProcessor {
         }
     }
 
-    pub(super) fn take_masked_count(&mut self) -> (Arc<str>, u64) {
+    pub(super) fn take_id_and_masked_count(&mut self) -> (Arc<str>, u64) {
         (Arc::clone(&self.id), std::mem::take(&mut self.changed))
     }
 
-    pub(super) fn id_if_last_event_changed(&self) -> Option<Arc<str>> {
+    pub(super) fn id_if_masked_last_event(&self) -> Option<Arc<str>> {
         self.has_changed_last_event.then(|| Arc::clone(&self.id))
     }
 
     /// The processor's id, and the rules' columns that were found missing from their tables since the last call.
-    pub(super) fn take_unknown_columns(&mut self) -> (Arc<str>, Vec<UnknownColumn>) {
+    pub(super) fn take_id_and_unknown_columns(&mut self) -> (Arc<str>, Vec<UnknownColumn>) {
         (Arc::clone(&self.id), self.idle.take_unreported())
     }
 
@@ -252,7 +252,7 @@ impl MaskProcessor {
                 }
             }
             Change::Row(row) => {
-                if self.names.resolve_columns(&row.table) {
+                if self.names.resolve_columns_if_new_table(&row.table) {
                     self.note_rules_with_missing_column(&row.table);
                 }
                 let RowChange {
@@ -285,7 +285,7 @@ impl MaskProcessor {
                     work.has_changed = true;
                     return;
                 }
-                Err(mismatch) if self.reject_on_mismatch(rule, field, mismatch, work) => {
+                Err(mismatch) if self.reject_mismatch_unless_ignored(rule, field, mismatch, work) => {
                     *value = CellValue::Null;
                     work.failure.has_removed_value = true;
                     return;
@@ -355,7 +355,7 @@ impl MaskProcessor {
             JsonLookup::Value(value) => FieldValue::from_json(value, event),
             JsonLookup::DeadEnd(value) => {
                 let mismatch = ActionMismatch("the rest of the path inside this value");
-                self.reject_on_mismatch(rule, FieldValue::from_json(value, event), mismatch, work);
+                self.reject_mismatch_unless_ignored(rule, FieldValue::from_json(value, event), mismatch, work);
                 return EditAction::Left;
             }
         };
@@ -366,7 +366,7 @@ impl MaskProcessor {
                 write_json(out, &value);
                 EditAction::Replaced
             }
-            Err(mismatch) if self.reject_on_mismatch(rule, value, mismatch, work) => {
+            Err(mismatch) if self.reject_mismatch_unless_ignored(rule, value, mismatch, work) => {
                 write_json(out, &MaskValue::Null);
                 work.failure.has_removed_value = true;
                 EditAction::Replaced
@@ -376,7 +376,7 @@ impl MaskProcessor {
     }
 
     /// Whether a value that the rule cannot handle rejects the event. If it does, the problem is recorded in `work`.
-    fn reject_on_mismatch(
+    fn reject_mismatch_unless_ignored(
         &self,
         rule: &CompiledRule,
         found: FieldValue<'_>,

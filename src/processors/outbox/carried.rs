@@ -34,7 +34,7 @@ impl HeaderMapSettings {
         name: &str,
     ) -> Result<(), EventProblem> {
         let no_headers = || EventProblem::NoHeaders { field: name.to_owned() };
-        let Some((text, event)) = field.raw_text().map_err(|_| no_headers())? else {
+        let Some((text, event)) = field.raw_text_and_buffer().map_err(|_| no_headers())? else {
             return Ok(());
         };
         // Detect JSON `null` by the text and not by the column's type, because MariaDB stores JSON as LONGTEXT.

@@ -66,7 +66,7 @@ fn json_field_text(json_as: JsonFieldEncoding, field: FieldValue<'_>) -> Option<
         (JsonFieldEncoding::Value, _) | (_, false) => None,
         (JsonFieldEncoding::Text, true) => field.bytes(),
         (JsonFieldEncoding::Compact, true) => {
-            let (text, _) = field.raw_text().ok()??;
+            let (text, _) = field.raw_text_and_buffer().ok()??;
             json::compact(text, OmittedMembers::default()).map(Bytes::from)
         }
     }

@@ -47,7 +47,7 @@ impl IdempotencyHeader {
     }
 
     /// Adds the idempotency header, unless one of its fields is missing or empty.
-    pub(super) fn push(
+    pub(super) fn append_to_headers(
         &self,
         headers: &mut Vec<Header>,
         fields: &EventFields<'_>,

@@ -254,7 +254,7 @@ impl OutboxProcessor {
     ) -> Self {
         let mut names = FieldRegistry::default();
         let columns = register_outbox_column_names(config, sink, &mut names);
-        for (standard, name) in config.columns.renamed_fields() {
+        for (standard, name) in config.columns.standard_to_custom_names() {
             names.register_alias(standard, name);
         }
         let mut compiled = |template: Option<&Template>| {
@@ -342,16 +342,16 @@ impl OutboxProcessor {
 
     /// The names of the message members and columns that this processor reads.
     pub(super) fn field_names(&self) -> &[String] {
-        self.layout.names.all()
+        self.layout.names.names()
     }
 
-    pub(super) fn take_event_count(&mut self) -> (Arc<str>, u64) {
+    pub(super) fn take_id_and_event_count(&mut self) -> (Arc<str>, u64) {
         (Arc::clone(&self.id), std::mem::take(&mut self.taken))
     }
 
     /// The processor's id, and the outboxes whose events lacked the key's field since the last call.
-    pub(super) fn take_missing_key_fields(&mut self) -> (Arc<str>, Vec<UnknownColumn>) {
-        (Arc::clone(&self.id), self.missing_keys.take_unreported())
+    pub(super) fn take_id_and_missing_key_fields(&mut self) -> (Arc<str>, Vec<UnknownColumn>) {
+        (Arc::clone(&self.id), self.missing_keys.take_unreported_key_fields())
     }
 
     /// The processor's id, and the outboxes that gave one id to two events since the last call.
@@ -384,13 +384,13 @@ impl OutboxProcessor {
     }
 
     /// The event's message or inserted row; `None` if the event does not belong to this processor's outboxes.
-    fn change_if_own_outbox<'a>(&self, event: &'a ChangeEvent) -> Option<OutboxChange<'a>> {
+    fn matching_outbox_change<'a>(&self, event: &'a ChangeEvent) -> Option<OutboxChange<'a>> {
         let change = OutboxChange::from_event(event)?;
         let is_taken = match change {
             OutboxChange::Message(message) => {
                 self.matches_table_patterns(|pattern| pattern.matches_prefix(&message.prefix))
             }
-            OutboxChange::Insert(row) => self.handles_table_of_row(row),
+            OutboxChange::Insert(row) => self.selects_table_of_row(row),
         };
         is_taken.then_some(change)
     }
@@ -399,13 +399,13 @@ impl OutboxProcessor {
     fn is_outbox_update(&self, event: &ChangeEvent) -> bool {
         match &event.change {
             Change::Row(row) if event.selection == SelectedAs::Outbox && row.operation == Operation::Update => {
-                self.handles_table_of_row(row)
+                self.selects_table_of_row(row)
             }
             _ => false,
         }
     }
 
-    fn handles_table_of_row(&self, row: &RowChange) -> bool {
+    fn selects_table_of_row(&self, row: &RowChange) -> bool {
         self.matches_table_patterns(|pattern| {
             pattern.matches_table_with_case(row.table.name_case, &row.table.schema, &row.table.name)
         })
@@ -417,7 +417,7 @@ impl OutboxProcessor {
 
     fn build_record(&mut self, event: &ChangeEvent, change: OutboxChange<'_>) -> Result<Record, EventProblem> {
         if let OutboxChange::Insert(row) = change {
-            self.layout.names.resolve_columns(&row.table);
+            self.layout.names.resolve_columns_if_new_table(&row.table);
         }
         let (fields, payload) = self.layout.fields_and_payload(change)?;
         let text = |slot| self.layout.field_text(&fields, slot);
@@ -444,7 +444,9 @@ impl OutboxProcessor {
         let mut beside = Vec::new();
         let value = match (&self.payload_template, &self.payload_form) {
             (Some(template), _) => {
-                let value = Some(sink_payload::render(template, |place| place.find(&fields, facts))?);
+                let value = Some(sink_payload::render_payload_template(template, |place| {
+                    place.find(&fields, facts)
+                })?);
                 self.envelope
                     .add_headers_for_unwrapped_payload(event, outbox, value.as_ref(), &mut beside)?;
                 value
@@ -507,10 +509,10 @@ impl OutboxProcessor {
 
     /// The known parts of the record for an event that another processor rejected; `None` if this processor would not
     /// take the event.
-    pub(super) fn partial_record_if_own_outbox(&mut self, event: &ChangeEvent) -> Option<PartialRecord> {
-        let change = self.change_if_own_outbox(event)?;
+    pub(super) fn partial_record_if_matching(&mut self, event: &ChangeEvent) -> Option<PartialRecord> {
+        let change = self.matching_outbox_change(event)?;
         if let OutboxChange::Insert(row) = change {
-            self.layout.names.resolve_columns(&row.table);
+            self.layout.names.resolve_columns_if_new_table(&row.table);
         }
         Some(self.partial_record(event, change))
     }
@@ -556,7 +558,7 @@ impl ProcessEvent for OutboxProcessor {
                 }
             };
         }
-        let Some(change) = self.change_if_own_outbox(&event) else {
+        let Some(change) = self.matching_outbox_change(&event) else {
             return Ok(StepOutcome::Pass(event));
         };
         self.taken += 1;
@@ -564,7 +566,7 @@ impl ProcessEvent for OutboxProcessor {
             None => self.build_record(&event, change),
             Some(library) => wrapper::wrap_in_library_envelope(library, &event).and_then(|wrapped| {
                 let event = wrapped.as_ref().unwrap_or(&event);
-                let change = self.change_if_own_outbox(event).unwrap_or(change);
+                let change = self.matching_outbox_change(event).unwrap_or(change);
                 self.build_record(event, change)
             }),
         };

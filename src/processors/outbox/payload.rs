@@ -7,7 +7,7 @@ use super::debezium::{ConnectValue, DebeziumColumns};
 use crate::config::pipeline::{self, JsonFieldEncoding, OmittedMembers, PayloadEncoding};
 use crate::json;
 use crate::json::TextFault;
-use crate::processors::envelope::{write_member, write_payload};
+use crate::processors::envelope::{write_field_as_json, write_payload};
 use crate::processors::error::EventProblem;
 use crate::processors::field::{EventFields, FieldRegistry, FieldSlot, FieldText, FieldValue, field_text_or_error};
 
@@ -63,7 +63,7 @@ impl PayloadEncoder {
         name: &str,
         fields: &EventFields<'_>,
     ) -> Result<Option<Bytes>, EventProblem> {
-        if self.tombstone_on_empty && self.is_empty(payload, name)? {
+        if self.tombstone_on_empty && self.is_null_or_blank(payload, name)? {
             return Ok(None);
         }
         let value = match self.members.is_empty() {
@@ -100,7 +100,7 @@ impl PayloadEncoder {
     }
 
     /// Whether the payload is null, or is text with only spaces and control characters.
-    fn is_empty(&self, payload: FieldValue<'_>, name: &str) -> Result<bool, EventProblem> {
+    fn is_null_or_blank(&self, payload: FieldValue<'_>, name: &str) -> Result<bool, EventProblem> {
         let bytes = match self.form {
             // A binary payload never counts as empty. In Protobuf, for example, zero bytes are a valid message with
             // default values.
@@ -150,7 +150,7 @@ impl PayloadEncoder {
                 let json = converted.map(ConnectValue::into_json);
                 match json.or_else(|| connect::encode_raw_json_value(self.json_as, field)) {
                     Some(json) => out.extend_from_slice(&json),
-                    None => write_member(&mut out, field, &member.field)?,
+                    None => write_field_as_json(&mut out, field, &member.field)?,
                 }
             }
         }
@@ -193,7 +193,7 @@ impl PayloadEncoder {
         if !payload.is_json() {
             return None;
         }
-        let (text, _) = payload.raw_text().ok()??;
+        let (text, _) = payload.raw_text_and_buffer().ok()??;
         json::compact(text, self.left_out)
     }
 
@@ -206,7 +206,10 @@ impl PayloadEncoder {
     }
 
     fn encode_as_expanded_json(&self, payload: FieldValue<'_>, name: &str) -> Result<Bytes, EventProblem> {
-        let Some((written, _)) = payload.raw_text().map_err(|fault| not_text_error(name, fault))? else {
+        let Some((written, _)) = payload
+            .raw_text_and_buffer()
+            .map_err(|fault| not_text_error(name, fault))?
+        else {
             return Ok(Bytes::from_static(b"null"));
         };
         let expanded = |text: &str| json::expand_like_debezium(text, self.left_out).map(Bytes::from);

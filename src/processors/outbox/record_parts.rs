@@ -156,7 +156,7 @@ pub(super) fn register_required_fields(
         .filter_map(|(key, field)| Some((format!("`{key}`"), field?)));
     let idempotency = config.idempotency.iter().flat_map(|idempotency| {
         let place = of_header(&idempotency.header);
-        idempotency.key.fields().map(move |field| (place.clone(), field))
+        idempotency.key.input_fields().map(move |field| (place.clone(), field))
     });
     headers
         .chain(members)
@@ -364,7 +364,7 @@ impl RecordMapping {
 
     fn push_idempotency_header(&self, fields: &EventFields<'_>, headers: &mut Vec<Header>) -> Result<(), EventProblem> {
         self.idempotency.as_ref().map_or(Ok(()), |idempotency| {
-            idempotency.push(headers, fields, &self.names, self.headers.form)
+            idempotency.append_to_headers(headers, fields, &self.names, self.headers.form)
         })
     }
 
@@ -435,7 +435,7 @@ impl RecordMapping {
             return Ok(None);
         };
         // Kafka has no timestamps before 1970, and librdkafka treats 0 as the current time.
-        let millis = |text: &str| form.parse_millis(text).filter(|millis| *millis > 0);
+        let millis = |text: &str| form.parse_epoch_millis(text).filter(|millis| *millis > 0);
         self.parse_field(fields, *slot, millis, |field| EventProblem::NoTimestamp { field })
     }
 
@@ -520,7 +520,7 @@ impl RecordMapping {
                 let rendering = template.render(&mut key, |place, name| {
                     field_text_or_error(fields.field_at_path(place), name)
                 })?;
-                take_rendered_key(rendering, &mut key)
+                take_key_if_complete(rendering, &mut key)
             }
             None => aggregate_id.filter(|id| self.keep_empty_key || !id.is_empty()),
         };
@@ -528,7 +528,7 @@ impl RecordMapping {
             (None, Some(template)) => {
                 key.clear();
                 let rendering = template.render(&mut key, |place, name| place.text(fields, facts, name))?;
-                Ok(take_rendered_key(rendering, &mut key))
+                Ok(take_key_if_complete(rendering, &mut key))
             }
             (own, _) => Ok(own),
         }
@@ -536,6 +536,6 @@ impl RecordMapping {
 }
 
 /// Turns a rendered template into a key; `None` if the text is empty or a field was missing.
-fn take_rendered_key(rendering: RenderOutcome<'_>, text: &mut String) -> Option<Bytes> {
+fn take_key_if_complete(rendering: RenderOutcome<'_>, text: &mut String) -> Option<Bytes> {
     (rendering == RenderOutcome::Whole && !text.is_empty()).then(|| Bytes::from(std::mem::take(text)))
 }

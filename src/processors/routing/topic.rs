@@ -86,7 +86,7 @@ impl ProcessorTopic {
                 // Empty text is not treated as missing: the regular expression decides whether it matches.
                 Ok(match field_text_or_error(fields.field(*by), name)? {
                     None => Some(NoTopicReason::Route(name)),
-                    Some(text) if route.append_topic(text.as_str(), draft) => None,
+                    Some(text) if route.append_topic_if_matches(text.as_str(), draft) => None,
                     Some(_) => Some(NoTopicReason::Match(name)),
                 })
             }

@@ -112,13 +112,13 @@ impl TableRecordBuilder {
     }
 
     fn resolve_columns(&mut self, table: &Arc<Table>) {
-        if self.names.resolve_columns(table) {
+        if self.names.resolve_columns_if_new_table(table) {
             let ordering = match &self.about {
                 Some(CompiledOrdering::Template(template)) => Some(template),
                 _ => None,
             };
             let asked = self.key.iter().chain(ordering).flat_map(CompiledTemplate::placeholders);
-            let asked = asked.filter_map(|(place, name)| Some((place.column()?, name, true)));
+            let asked = asked.filter_map(|(place, name)| Some((place.column_slot()?, name, true)));
             self.unknown.note_missing_columns(&self.names, table, asked);
         }
     }
@@ -151,7 +151,9 @@ impl TableRecordBuilder {
         let places = FieldLookup::for_row(&self.names, &self.source_id, change);
         match &self.value {
             TableValue::Change => self.envelope.encode_row_change(event, change, headers).map(Some),
-            TableValue::Template(template) => sink_payload::render(template, |place| places.find(place)).map(Some),
+            TableValue::Template(template) => {
+                sink_payload::render_payload_template(template, |place| places.find(place)).map(Some)
+            }
             TableValue::Field(place, name) => match places.find(place) {
                 FoundField::NotLogged | FoundField::Field(FieldValue::Missing) => Err(EventProblem::NoSinkPayload {
                     key: "payload_field",
@@ -285,7 +287,7 @@ impl TableRecordBuilder {
     /// Builds the record's key. The table's columns must already have been looked up.
     fn build_key(&mut self, event: &ChangeEvent, change: &RowChange) -> Result<Option<Bytes>, EventProblem> {
         let Some(template) = &self.key else {
-            return self.envelope.key_json(event, change);
+            return self.envelope.row_key_json(event, change);
         };
         self.render_key_template("key", template, event, change)
     }

@@ -94,7 +94,7 @@ impl EventSchema<'_> {
         }
     }
 
-    fn name(&self, event_type: Option<&str>) -> String {
+    fn name_with_version(&self, event_type: Option<&str>) -> String {
         match self {
             Self::OfFolder { version, .. } => format!("{}/{version}", event_type.unwrap_or_default()),
             Self::OfRegistry { subject, version, .. } => format!("{}/{version}", faults::shorten_name(subject)),
@@ -174,7 +174,7 @@ impl ValidateProcessor {
 
     /// The names of the message members and columns that this processor reads.
     pub(super) fn field_names(&self) -> &[String] {
-        self.names.all()
+        self.names.names()
     }
 
     pub(super) fn take_id_and_invalid_event_count(&mut self) -> (Arc<str>, u64) {
@@ -191,18 +191,18 @@ impl ValidateProcessor {
         Some((&self.id, self.unique.as_mut()?))
     }
 
-    pub(super) fn registry(&self) -> Option<&RegistryAndFormat> {
-        Some(self.demands.registry()?.cache.registry())
+    pub(super) fn schema_registry(&self) -> Option<&RegistryAndFormat> {
+        Some(self.demands.registry_schemas()?.cache.registry_and_format())
     }
 
     /// The schema request that an event is waiting for. After the answer, this processor must get the event again.
     pub(super) fn pending_schema_request(&self) -> Option<&SchemaRequest> {
-        self.demands.registry()?.cache.pending_schema_request()
+        self.demands.registry_schemas()?.cache.pending_schema_request()
     }
 
     pub(super) fn accept_registry_answer(&mut self, answer: RegistryAnswer) {
         if let Some(cache) = self.demands.schema_cache_mut() {
-            cache.accept_registry_answer(answer);
+            cache.complete_pending_request(answer);
         }
     }
 
@@ -218,24 +218,24 @@ impl ValidateProcessor {
                 let (Operation::Insert | Operation::Update, Some(after)) = (row.operation, &row.after) else {
                     return Ok(());
                 };
-                self.names.resolve_columns(&row.table);
+                self.names.resolve_columns_if_new_table(&row.table);
                 let fields = self.names.row_fields(&row.table, after, row.before.as_ref());
                 let payload = fields.field_at_path(&self.demands.payload);
-                let checked = self.demands.check_with_schema_refresh(&fields, payload);
+                let checked = self.demands.validate_or_request_fresh_schema(&fields, payload);
                 check_sequence_rule(&mut self.sequence, checked, &fields, event)?;
                 check_unique_rule(&mut self.unique, &fields, payload, event)
             }
             InspectedChange::Message(message) => match self.names.extract_message_fields(&message.content) {
                 Some(fields) => {
                     let payload = fields.field_at_path(&self.demands.payload);
-                    let checked = self.demands.check_with_schema_refresh(&fields, payload);
+                    let checked = self.demands.validate_or_request_fresh_schema(&fields, payload);
                     check_sequence_rule(&mut self.sequence, checked, &fields, event)?;
                     check_unique_rule(&mut self.unique, &fields, payload, event)
                 }
                 // A message that is not a JSON object is the payload as a whole, as in the outbox processor.
                 None => self
                     .demands
-                    .check_with_schema_refresh(&EventFields::None, FieldValue::Binary(&message.content)),
+                    .validate_or_request_fresh_schema(&EventFields::None, FieldValue::Binary(&message.content)),
             },
         }
     }
@@ -273,7 +273,7 @@ fn check_unique_rule(
 }
 
 impl EventRequirements {
-    fn registry(&self) -> Option<&RegistrySchemas> {
+    fn registry_schemas(&self) -> Option<&RegistrySchemas> {
         match &self.schemas.as_ref()?.place {
             SchemaSource::Folder(_) => None,
             SchemaSource::Registry(registry) => Some(registry),
@@ -287,7 +287,7 @@ impl EventRequirements {
         }
     }
 
-    fn check_with_schema_refresh(
+    fn validate_or_request_fresh_schema(
         &mut self,
         fields: &EventFields<'_>,
         payload: FieldValue<'_>,
@@ -346,7 +346,7 @@ impl EventRequirements {
         match schema {
             Some(schema) if !schema.validator().is_valid(&value) => {
                 Err(ValidationFailure::Refused(EventProblem::SchemaViolated {
-                    schema: schema.name(event_type),
+                    schema: schema.name_with_version(event_type),
                     faults: faults::describe_violations(schema.validator().iter_errors(&value)),
                 }))
             }
@@ -357,7 +357,7 @@ impl EventRequirements {
     /// Whether the log lacks the payload, or a field that is needed to choose its schema.
     fn needs_field_missing_from_log(&self, fields: &EventFields<'_>) -> bool {
         let version = self.schemas.as_ref().and_then(|schemas| schemas.version.as_ref());
-        let of_subject = self.registry().map_or(&[][..], RegistrySchemas::subject_fields);
+        let of_subject = self.registry_schemas().map_or(&[][..], RegistrySchemas::subject_fields);
         let needed = [&self.event_type, &self.payload].into_iter().chain(version);
         needed.chain(of_subject).any(|path| fields.is_missing_from_log(path))
     }
@@ -441,7 +441,9 @@ fn parse_payload(payload: FieldValue<'_>, name: &str) -> Result<Value, EventProb
     if payload == FieldValue::Missing {
         return Err(unreadable("there is no such field".to_owned()));
     }
-    let text = payload.raw_text().map_err(|fault| unreadable(fault.to_string()))?;
+    let text = payload
+        .raw_text_and_buffer()
+        .map_err(|fault| unreadable(fault.to_string()))?;
     let Some((text, _)) = text else { return Ok(Value::Null) };
     serde_json::from_str(text).map_err(|err| unreadable(faults::describe_parse_error(&err)))
 }

@@ -420,7 +420,7 @@ fn a_refused_event_keeps_its_topic_and_key_and_is_counted() {
     assert_eq!(error.outline.key.as_deref(), Some(&b"5"[..]));
     assert_eq!(error.outline.topic.as_deref(), Some("events.default"));
     published(chain.process(message(text.replace("{}", r#"{"customer": {"id": 1}, "items": []}"#))));
-    let counts: Vec<_> = chain.take_event_counts().map(|(_, count)| count).collect();
+    let counts: Vec<_> = chain.take_event_counts_by_processor().map(|(_, count)| count).collect();
     assert_eq!(counts, [1, 1]);
 }
 

@@ -68,13 +68,13 @@ impl AuditGate {
         }
     }
 
-    pub(super) fn handle_update(&mut self, news: &RelayUpdate<'_>) {
+    pub(super) fn draft_entries_from_update(&mut self, news: &RelayUpdate<'_>) {
         match news {
             RelayUpdate::Taken(batch) => self.end = Some(batch.end.clone()),
             RelayUpdate::Sent(sent) => self.draft_entry_for_sent_record(sent),
             RelayUpdate::GivenBack(seq) => self.discard_entry_of_unsent_record(*seq),
             RelayUpdate::Skipped(skipped) => self.draft_entry_for_skipped_event(skipped),
-            RelayUpdate::Refused(refused) => self.update_entry_of_refused_record(refused),
+            RelayUpdate::Refused(refused) => self.mark_entry_refused(refused),
             RelayUpdate::Failed(failures) => {
                 self.record_failed_attempts(failures.iter().filter_map(to_failed_attempt_report).collect())
             }
@@ -170,7 +170,7 @@ impl AuditGate {
     }
 
     /// Updates the audit entry of a sent record that the target refused.
-    fn update_entry_of_refused_record(&mut self, refused: &RefusedRecord<'_>) {
+    fn mark_entry_refused(&mut self, refused: &RefusedRecord<'_>) {
         if let (Some(outcome), Some(entry)) = (audit_outcome(refused.fate), self.draft_entry_mut(refused.seq)) {
             entry.outcome = outcome;
             entry.attempts = refused.attempts;
@@ -211,7 +211,7 @@ impl AuditGate {
     }
 
     /// Whether all progress has been released, so that none is waiting for the writer.
-    pub(super) fn is_all_progress_released(&self) -> bool {
+    pub(super) fn holds_no_progress(&self) -> bool {
         self.waiting.is_empty()
     }
 

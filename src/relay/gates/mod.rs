@@ -40,7 +40,7 @@ impl Gates {
         window: &InFlightWindow,
     ) -> Self {
         if audit.is_some() {
-            window.track_failed_attempts();
+            window.enable_failed_attempt_tracking();
         }
         Self {
             audit: audit.map(AuditGate::new),
@@ -49,12 +49,12 @@ impl Gates {
         }
     }
 
-    pub(super) fn handle_update(&mut self, news: &RelayUpdate<'_>) {
+    pub(super) fn notify_gates(&mut self, news: &RelayUpdate<'_>) {
         if let Some(audit) = &mut self.audit {
-            audit.handle_update(news);
+            audit.draft_entries_from_update(news);
         }
         if let Some(receipts) = &mut self.receipts {
-            receipts.handle_update(news);
+            receipts.track_receipts_from_update(news);
         }
     }
 
@@ -73,7 +73,7 @@ impl Gates {
     }
 
     /// Keeps the clean-up from deleting the current event's row. Returns false if it would not have deleted a row.
-    pub(super) fn keep_row_of_current_event(&mut self) -> bool {
+    pub(super) fn exempt_current_row_from_cleanup(&mut self) -> bool {
         self.receipts
             .as_mut()
             .and_then(|receipts| receipts.current.take())
@@ -138,7 +138,7 @@ impl Gates {
     }
 
     /// Whether the gates hold no progress back.
-    pub(super) fn is_empty(&self) -> bool {
-        self.audit.as_ref().is_none_or(AuditGate::is_all_progress_released)
+    pub(super) fn holds_no_progress(&self) -> bool {
+        self.audit.as_ref().is_none_or(AuditGate::holds_no_progress)
     }
 }

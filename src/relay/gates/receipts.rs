@@ -34,7 +34,7 @@ impl ReceiptGate {
         }
     }
 
-    pub(super) fn handle_update(&mut self, news: &RelayUpdate<'_>) {
+    pub(super) fn track_receipts_from_update(&mut self, news: &RelayUpdate<'_>) {
         match news {
             RelayUpdate::Sent(sent) => {
                 let is_whole = match sent.outgoing {

@@ -45,7 +45,7 @@ impl PendingNotices {
 }
 
 impl RelayListener for PendingNotices {
-    fn handle_update(&mut self, news: &RelayUpdate<'_>) {
+    fn on_relay_update(&mut self, news: &RelayUpdate<'_>) {
         match news {
             RelayUpdate::Sent(sent) => {
                 if let OutgoingRecord::DeadLetter(dead_letter) = sent.outgoing {

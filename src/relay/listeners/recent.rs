@@ -54,16 +54,16 @@ impl RecentEventsListener {
             sent.outgoing.outcome_when_acked(),
             sent.commit_time_us / 1000,
         );
-        copy_text(&mut slot.event_type, sent.event_type);
+        copy_truncated_text(&mut slot.event_type, sent.event_type);
         match sent.outgoing {
             OutgoingRecord::Record(record) => {
-                copy_text(&mut slot.id, sent.event_id);
+                copy_truncated_text(&mut slot.id, sent.event_id);
                 slot.position = sent.at.filter(|_| sent.event_id.is_empty()).cloned();
                 slot.copy_record(record);
             }
             OutgoingRecord::DeadLetter(letter) => {
                 slot.copy_dead_letter(letter);
-                copy_text(&mut self.add_dead_letter(sent.seq, letter).event_type, sent.event_type);
+                copy_truncated_text(&mut self.add_dead_letter(sent.seq, letter).event_type, sent.event_type);
             }
         }
     }
@@ -139,7 +139,7 @@ impl RecentEventsListener {
 }
 
 impl RelayListener for RecentEventsListener {
-    fn handle_update(&mut self, news: &RelayUpdate<'_>) {
+    fn on_relay_update(&mut self, news: &RelayUpdate<'_>) {
         match news {
             RelayUpdate::Sent(sent) => self.add_sent_event(sent),
             RelayUpdate::Skipped(skipped) => self.add_skipped_event(skipped),
@@ -221,27 +221,27 @@ struct EventSlot {
 
 impl EventSlot {
     fn copy_record(&mut self, record: &Record) {
-        copy_text(&mut self.target, record.topic.as_bytes());
-        copy_text(&mut self.key, record.unencoded_key().map_or(&[][..], |key| key));
+        copy_truncated_text(&mut self.target, record.topic.as_bytes());
+        copy_truncated_text(&mut self.key, record.unencoded_key().map_or(&[][..], |key| key));
     }
 
     fn copy_metadata(&mut self, about: Option<&EventMetadata>) {
         let Some(about) = about else { return };
-        copy_text(&mut self.id, about.event_id.as_bytes());
-        copy_text(
+        copy_truncated_text(&mut self.id, about.event_id.as_bytes());
+        copy_truncated_text(
             &mut self.event_type,
             about.event_type.as_deref().unwrap_or_default().as_bytes(),
         );
     }
 
     fn copy_dead_letter(&mut self, letter: &DeadLetter) {
-        copy_text(&mut self.id, &letter.event_id);
-        copy_text(
+        copy_truncated_text(&mut self.id, &letter.event_id);
+        copy_truncated_text(
             &mut self.target,
             letter.target.as_deref().unwrap_or_default().as_bytes(),
         );
-        copy_text(&mut self.key, letter.record.key.as_deref().unwrap_or_default());
-        copy_text(&mut self.error, letter.error.as_bytes());
+        copy_truncated_text(&mut self.key, letter.record.key.as_deref().unwrap_or_default());
+        copy_truncated_text(&mut self.error, letter.error.as_bytes());
     }
 
     fn to_listed_event(&self) -> Option<ListedEvent> {
@@ -259,7 +259,7 @@ impl EventSlot {
     }
 }
 
-fn copy_text(buffer: &mut Vec<u8>, text: &[u8]) {
+fn copy_truncated_text(buffer: &mut Vec<u8>, text: &[u8]) {
     buffer.clear();
     buffer.extend_from_slice(text.get(..MAX_TEXT_BYTES).unwrap_or(text));
 }
@@ -270,7 +270,7 @@ mod tests {
 
     fn add(ring: &mut EventRing, number: u8) {
         let slot = ring.overwrite_oldest(Some(Seq(number.into())), RecordOutcome::Published, number.into());
-        copy_text(&mut slot.id, &[b'x'; 2 * MAX_TEXT_BYTES]);
+        copy_truncated_text(&mut slot.id, &[b'x'; 2 * MAX_TEXT_BYTES]);
     }
 
     fn times(events: &[ListedEvent]) -> Vec<i64> {

@@ -45,7 +45,7 @@ struct OpenSendSpan {
 }
 
 impl RelayListener for SpanListener {
-    fn handle_update(&mut self, news: &RelayUpdate<'_>) {
+    fn on_relay_update(&mut self, news: &RelayUpdate<'_>) {
         match news {
             RelayUpdate::Taken(batch) => self.start_batch_span(batch),
             RelayUpdate::BatchHandled { next } => self.mark_batch_processed(*next),

@@ -47,7 +47,7 @@ impl StatusUpdater {
 }
 
 impl RelayListener for StatusUpdater {
-    fn handle_update(&mut self, news: &RelayUpdate<'_>) {
+    fn on_relay_update(&mut self, news: &RelayUpdate<'_>) {
         match news {
             RelayUpdate::Taken(batch) => self.count_received_batch(batch),
             RelayUpdate::Rejected => self.status.update_totals(|totals| totals.failed += 1),

@@ -136,7 +136,7 @@ async fn the_position_does_not_advance_while_the_audit_log_cannot_be_written() {
     })
     .await;
     let snapshot = status.snapshot();
-    assert_eq!((snapshot.totals.published, snapshot.totals.in_flight()), (0, 2));
+    assert_eq!((snapshot.totals.published, snapshot.totals.in_flight_count()), (0, 2));
     assert_eq!(snapshot.in_flight_records, 2);
     assert!(audited.bench.acked.borrow().is_none());
     fs::remove_file(audited.path("")).unwrap();

@@ -92,7 +92,7 @@ impl Sink for ScriptedSink {
         send_as_plain_record(outgoing, |record| self.take(seq, record))
     }
 
-    fn exactly_once(&mut self) -> Option<&mut dyn ExactlyOnce> {
+    fn as_exactly_once(&mut self) -> Option<&mut dyn ExactlyOnce> {
         let commits = self.0.lock().unwrap().commits;
         commits.then_some(self)
     }
@@ -369,7 +369,7 @@ async fn a_fully_acked_batch_advances_the_position_and_leaves_nothing_in_flight(
     bench.batches.take();
     assert!(matches!(bench.relay.await.unwrap().end, RelayEnd::Drained));
     let totals = bench.status.snapshot().totals;
-    assert_eq!((totals.received, totals.published, totals.in_flight()), (3, 3, 0));
+    assert_eq!((totals.received, totals.published, totals.in_flight_count()), (3, 3, 0));
 }
 
 /// Lets the relay run until it waits. Returns whether the sink was told to hurry after exactly `sent` records.
@@ -441,11 +441,14 @@ async fn a_change_skipped_by_the_source_counts_as_received_and_skipped_but_not_a
         })
         .await;
     bench.sent(2).await;
-    assert_eq!(bench.status.snapshot().totals.in_flight(), 2);
+    assert_eq!(bench.status.snapshot().totals.in_flight_count(), 2);
     (0..2).for_each(|seq| bench.acks.report_acked(Seq(seq)));
     assert_eq!(bench.acked_change().await, None);
     let totals = bench.status.snapshot().totals;
-    assert_eq!((totals.received, totals.skipped.total(), totals.in_flight()), (5, 3, 0));
+    assert_eq!(
+        (totals.received, totals.skipped.total(), totals.in_flight_count()),
+        (5, 3, 0)
+    );
 }
 
 #[tokio::test(start_paused = true)]

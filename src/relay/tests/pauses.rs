@@ -40,7 +40,7 @@ async fn pausing_mid_batch_finishes_the_sent_records_and_sends_no_more_until_res
     bench.batches.take();
     assert!(matches!(bench.relay.await.unwrap().end, RelayEnd::Drained));
     let totals = bench.status.snapshot().totals;
-    assert_eq!((totals.received, totals.published, totals.in_flight()), (6, 6, 0));
+    assert_eq!((totals.received, totals.published, totals.in_flight_count()), (6, 6, 0));
 }
 
 #[tokio::test(start_paused = true)]
@@ -82,6 +82,6 @@ async fn an_empty_batch_advances_the_position_during_a_pause() {
     bench.give(batch(2..=3, None)).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
     let totals = bench.status.snapshot().totals;
-    assert_eq!((totals.received, totals.in_flight()), (2, 2), "they wait");
+    assert_eq!((totals.received, totals.in_flight_count()), (2, 2), "they wait");
     assert_eq!(bench.sent(0).await, [""; 0]);
 }

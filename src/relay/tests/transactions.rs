@@ -47,7 +47,7 @@ async fn a_commit_begins_at_once_when_no_more_events_are_waiting() {
     bench.committed(0, Seq(3));
     assert_eq!(bench.acked_change().await, None);
     let totals = bench.status.snapshot().totals;
-    assert_eq!((totals.received, totals.published, totals.in_flight()), (3, 3, 0));
+    assert_eq!((totals.received, totals.published, totals.in_flight_count()), (3, 3, 0));
 }
 
 /// Sets the commit time of every event in the batch, in microseconds since 1970.

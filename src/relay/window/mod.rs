@@ -339,7 +339,7 @@ impl InFlightWindow {
     }
 
     /// Starts collecting the failed attempts that the sink retries.
-    pub fn track_failed_attempts(&self) {
+    pub fn enable_failed_attempt_tracking(&self) {
         self.shared.keeps_tried.store(true, Ordering::Relaxed);
     }
 

@@ -123,7 +123,7 @@ impl<C: TargetClient> Dispatcher<C> {
     ) -> Result<(), DispatchEnd> {
         // Take all queued messages before a request starts, so that the events that are ready can share it.
         while let Ok(next) = given.try_recv() {
-            self.handle_command(next);
+            self.execute_command(next);
         }
         let held_until = self.hold.ends_at(Instant::now());
         match held_until {
@@ -143,11 +143,11 @@ impl<C: TargetClient> Dispatcher<C> {
             .report_busy_key_if_due(&self.queues, could_send_more, &self.status);
         let next = next.into_iter().chain(self.busy_key.next_look).min();
         tokio::select! {
-            first = given.recv() => self.handle_command(first.ok_or(DispatchEnd)?),
+            first = given.recv() => self.execute_command(first.ok_or(DispatchEnd)?),
             Some(ended) = self.under_way.join_next() => match ended {
                 Ok((job, verdicts, took)) => {
                     self.adapt_concurrency(&verdicts, took);
-                    self.apply_attempt_verdicts(job, verdicts)?;
+                    self.settle_or_retry_job(job, verdicts)?;
                 }
                 Err(error) => {
                     let (kind, text) = (DeliveryErrorKind::Unavailable, format!("the task of a delivery attempt failed: {error}"));
@@ -160,7 +160,7 @@ impl<C: TargetClient> Dispatcher<C> {
         Ok(())
     }
 
-    fn handle_command(&mut self, given: DispatchCommand) {
+    fn execute_command(&mut self, given: DispatchCommand) {
         let seq = match given {
             DispatchCommand::Item(mut item) => {
                 item.bytes = self.target.record_size_in_request(&item.record);
@@ -238,7 +238,10 @@ impl<C: TargetClient> Dispatcher<C> {
         let now = Instant::now().min(pause_end - Duration::from_nanos(1));
         loop {
             let due = self.waiting.first_entry().filter(|entry| entry.key().0 <= now);
-            let Some(job) = due.map(|entry| entry.remove()).or_else(|| self.queues.take_next_job()) else {
+            let Some(job) = due
+                .map(|entry| entry.remove())
+                .or_else(|| self.queues.take_mixed_batch())
+            else {
                 return;
             };
             if self.is_job_cancelled(&job) {
@@ -292,7 +295,7 @@ impl<C: TargetClient> Dispatcher<C> {
         }
     }
 
-    fn apply_attempt_verdicts(&mut self, mut job: DeliveryJob, verdicts: AttemptVerdicts) -> Result<(), DispatchEnd> {
+    fn settle_or_retry_job(&mut self, mut job: DeliveryJob, verdicts: AttemptVerdicts) -> Result<(), DispatchEnd> {
         let has_followers = self.per_key != RecordsPerKey::Unlimited && job.has_duplicate_keys();
         match verdicts {
             AttemptVerdicts::All(verdict) => {
@@ -300,20 +303,20 @@ impl<C: TargetClient> Dispatcher<C> {
                     let verdicts = vec![verdict.clone(); job.items.len()];
                     requeue_later_records_of_key(&mut self.queues, &mut job, verdicts);
                 }
-                self.apply_verdict_to_whole_job(job, verdict)
+                self.settle_or_retry_whole_job(job, verdict)
             }
             AttemptVerdicts::Each(mut verdicts) => {
                 assert_eq!(verdicts.len(), job.items.len(), "a verdict for each record");
                 if has_followers {
                     verdicts = requeue_later_records_of_key(&mut self.queues, &mut job, verdicts);
                 }
-                self.apply_per_record_verdicts(job, verdicts)
+                self.settle_or_retry_each_record(job, verdicts)
             }
         }
     }
 
     /// Settles a job whose records have verdicts of their own.
-    fn apply_per_record_verdicts(
+    fn settle_or_retry_each_record(
         &mut self,
         mut job: DeliveryJob,
         verdicts: Vec<AnswerVerdict>,
@@ -322,7 +325,7 @@ impl<C: TargetClient> Dispatcher<C> {
             && (first.allows_retry_as_batch() || verdicts.len() == 1)
             && verdicts.iter().all(|verdict| verdict == first)
         {
-            return self.apply_verdict_to_whole_job(job, first.clone());
+            return self.settle_or_retry_whole_job(job, first.clone());
         }
         // Keep the old failure in the status until the parts have added theirs, so that it is not logged again.
         let mut whole = DeliveryJob {
@@ -333,13 +336,13 @@ impl<C: TargetClient> Dispatcher<C> {
             self.queues
                 .split_job_by_record_label(job, verdicts, AnswerVerdict::allows_retry_as_batch)
         {
-            self.apply_verdict_to_whole_job(part, verdict)?;
+            self.settle_or_retry_whole_job(part, verdict)?;
         }
         self.clear_retry_status(&mut whole);
         Ok(())
     }
 
-    fn apply_verdict_to_whole_job(&mut self, mut job: DeliveryJob, verdict: AnswerVerdict) -> Result<(), DispatchEnd> {
+    fn settle_or_retry_whole_job(&mut self, mut job: DeliveryJob, verdict: AnswerVerdict) -> Result<(), DispatchEnd> {
         if !verdict.is_delivered() {
             self.status
                 .update_totals(|totals| totals.failed += job.items.len() as u64);
@@ -457,7 +460,7 @@ impl<C: TargetClient> Dispatcher<C> {
         self.status.record_retry_delay(wait);
         let (events, wait_ms) = (job.items.len(), wait.as_millis());
         self.number += 1;
-        let why: Arc<str> = match C::remedy(how) {
+        let why: Arc<str> = match C::remedy_for_failure(how) {
             Some(remedy) => Arc::from(
                 Diagnosis::from_message(why)
                     .append_cause_and_remedy("; ", remedy)

@@ -70,7 +70,7 @@ pub(super) trait TargetClient: Send + Sync + 'static {
 
     /// The advice for the operator while an attempt that failed in this way is retried. `None` if the failure's own text
     /// has the advice.
-    fn remedy(how: AttemptFailure) -> Option<&'static str> {
+    fn remedy_for_failure(how: AttemptFailure) -> Option<&'static str> {
         match how {
             AttemptFailure::TimedOut => Some(SLOW_TARGET),
             AttemptFailure::Certificate => Some(REFUSED_CERTIFICATE),

@@ -213,7 +213,7 @@ impl OrderingQueues {
     }
 
     /// Like [`Self::take_mixed_or_single_key_batch`], but forms no run.
-    pub(super) fn take_next_job(&mut self) -> Option<DeliveryJob> {
+    pub(super) fn take_mixed_batch(&mut self) -> Option<DeliveryJob> {
         self.take_mixed_or_single_key_batch(1, &|_| 0)
     }
 
@@ -461,14 +461,14 @@ mod tests {
         for (seq, key) in [(0, Some(1)), (1, Some(1)), (2, Some(2)), (3, None), (4, None)] {
             queues.push(item(seq, key, 0));
         }
-        let first = queues.take_next_job().unwrap();
+        let first = queues.take_mixed_batch().unwrap();
         assert_eq!(seqs(&first), [0]);
         for seq in [2, 3, 4] {
-            assert_eq!(seqs(&queues.take_next_job().unwrap()), [seq]);
+            assert_eq!(seqs(&queues.take_mixed_batch().unwrap()), [seq]);
         }
-        assert!(queues.take_next_job().is_none());
+        assert!(queues.take_mixed_batch().is_none());
         queues.finish_job(first);
-        assert_eq!(seqs(&queues.take_next_job().unwrap()), [1]);
+        assert_eq!(seqs(&queues.take_mixed_batch().unwrap()), [1]);
     }
 
     #[test]
@@ -483,18 +483,18 @@ mod tests {
         ] {
             batches.push(item(seq, key, url));
         }
-        let batch = batches.take_next_job().unwrap();
+        let batch = batches.take_mixed_batch().unwrap();
         assert_eq!((seqs(&batch), batch.key_count()), (vec![0, 1, 2], 2));
-        assert_eq!(seqs(&batches.take_next_job().unwrap()), [3]);
-        let unordered = batches.take_next_job().unwrap();
+        assert_eq!(seqs(&batches.take_mixed_batch().unwrap()), [3]);
+        let unordered = batches.take_mixed_batch().unwrap();
         assert_eq!((seqs(&unordered), unordered.key_count()), (vec![4], 1));
         let mut small = queues(10, 9);
         (0..3).for_each(|seq| small.push(item(seq, None, 0)));
-        assert_eq!(seqs(&small.take_next_job().unwrap()), [0]);
+        assert_eq!(seqs(&small.take_mixed_batch().unwrap()), [0]);
         // A record that is larger than a batch is sent alone.
         let mut smaller = queues(10, 1);
         smaller.push(item(0, None, 0));
-        assert_eq!(seqs(&smaller.take_next_job().unwrap()), [0]);
+        assert_eq!(seqs(&smaller.take_mixed_batch().unwrap()), [0]);
     }
 
     #[test]
@@ -503,18 +503,18 @@ mod tests {
         for (seq, key) in [(0, Some(1)), (1, Some(2)), (2, Some(1))] {
             queues.push(item(seq, key, 0));
         }
-        let job = queues.take_next_job().unwrap();
+        let job = queues.take_mixed_batch().unwrap();
         assert_eq!(seqs(&job), [0, 2, 1]);
         queues.push(item(3, Some(1), 0));
         queues.requeue_records_individually(job);
-        let (one, two) = (queues.take_next_job().unwrap(), queues.take_next_job().unwrap());
+        let (one, two) = (queues.take_mixed_batch().unwrap(), queues.take_mixed_batch().unwrap());
         assert_eq!((seqs(&one), seqs(&two)), (vec![0], vec![1]));
-        assert!(queues.take_next_job().is_none());
+        assert!(queues.take_mixed_batch().is_none());
         queues.finish_job(one);
-        let one = queues.take_next_job().unwrap();
+        let one = queues.take_mixed_batch().unwrap();
         assert_eq!(seqs(&one), [2]);
         queues.finish_job(one);
-        assert_eq!(seqs(&queues.take_next_job().unwrap()), [3]);
+        assert_eq!(seqs(&queues.take_mixed_batch().unwrap()), [3]);
     }
 
     #[test]
@@ -528,14 +528,14 @@ mod tests {
         for (seq, key, url) in [(0, 1, 0), (1, 1, 0), (2, 2, 9), (3, 3, 0), (4, 4, 9)] {
             queues.push(item(seq, Some(key), url));
         }
-        let first = queues.take_next_job().unwrap();
+        let first = queues.take_mixed_batch().unwrap();
         assert_eq!(
-            (seqs(&first), seqs(&queues.take_next_job().unwrap())),
+            (seqs(&first), seqs(&queues.take_mixed_batch().unwrap())),
             (vec![0, 3], vec![2, 4])
         );
-        assert!(queues.take_next_job().is_none());
+        assert!(queues.take_mixed_batch().is_none());
         queues.finish_job(first);
-        assert_eq!(seqs(&queues.take_next_job().unwrap()), [1]);
+        assert_eq!(seqs(&queues.take_mixed_batch().unwrap()), [1]);
     }
 
     #[test]
@@ -544,7 +544,7 @@ mod tests {
         for (seq, key) in [(0, 1), (1, 1), (2, 2)] {
             queues.push(item(seq, Some(key), 0));
         }
-        let job = queues.take_next_job().unwrap();
+        let job = queues.take_mixed_batch().unwrap();
         queues.push(item(3, Some(1), 0));
         queues.push(item(4, Some(2), 0));
         let mut parts = queues
@@ -552,11 +552,11 @@ mod tests {
             .into_iter();
         let (first, second) = (parts.next().unwrap().1, parts.next().unwrap().1);
         assert_eq!((seqs(&first), seqs(&second)), (vec![0, 2], vec![1]));
-        assert!(queues.take_next_job().is_none());
+        assert!(queues.take_mixed_batch().is_none());
         queues.finish_job(first);
-        assert_eq!(seqs(&queues.take_next_job().unwrap()), [4]);
+        assert_eq!(seqs(&queues.take_mixed_batch().unwrap()), [4]);
         queues.finish_job(second);
-        assert_eq!(seqs(&queues.take_next_job().unwrap()), [3]);
+        assert_eq!(seqs(&queues.take_mixed_batch().unwrap()), [3]);
     }
 
     #[test]
@@ -595,7 +595,7 @@ mod tests {
                         if step == 9 {
                             items.by_ref().for_each(|item| queues.push(item));
                         }
-                        under_way.extend(queues.take_next_job());
+                        under_way.extend(queues.take_mixed_batch());
                         if step == 9 && under_way.is_empty() {
                             break;
                         }

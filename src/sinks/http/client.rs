@@ -42,7 +42,7 @@ impl TlsReloadingHttpClient {
 }
 
 fn build_client(config: &config::HttpSinkConfig) -> Result<Client, HttpClientError> {
-    let client = http::builder_with_tls(&config.tls)?
+    let client = http::client_builder_with_tls(&config.tls)?
         .retry(reqwest::retry::never())
         .connect_timeout(config.connect_timeout)
         .pool_idle_timeout(IDLE)

@@ -52,7 +52,7 @@ impl TargetClient for HttpTarget {
         record.value.as_ref().map_or(0, |value| value.len() as u64)
     }
 
-    fn remedy(how: AttemptFailure) -> Option<&'static str> {
+    fn remedy_for_failure(how: AttemptFailure) -> Option<&'static str> {
         Some(match how {
             AttemptFailure::Unreached => {
                 "expected a connection. Remedy: start the target, or correct `url` of the sink"

@@ -48,7 +48,7 @@ impl KafkaSink {
             return Ok(());
         };
         let error = match hindrance {
-            DeferReason::SlowStep => return Err(self.defer_record()),
+            DeferReason::SlowStep => return Err(self.return_reason_for_deferral()),
             DeferReason::Doubt { partition } => {
                 self.trial = Some(Box::new(TrialSend {
                     record: Record {
@@ -85,7 +85,7 @@ impl KafkaSink {
             // The topic is new, changed or gone. Or the producer has failed, which `ready` or the next commit reports.
             _ => {
                 self.topics.request_lookup(record);
-                Err(self.defer_record())
+                Err(self.return_reason_for_deferral())
             }
         }
     }
@@ -172,7 +172,7 @@ impl KafkaSink {
     }
 
     /// The answer for a record that must wait for a slow step. Asks for a commit first if a transaction is open.
-    fn defer_record(&self) -> ReturnReason {
+    fn return_reason_for_deferral(&self) -> ReturnReason {
         match self.transactions.as_ref().is_some_and(KafkaTransactionState::is_open) {
             true => ReturnReason::CommitFirst,
             false => ReturnReason::NoRoom,

@@ -315,7 +315,7 @@ impl SinkContext {
 }
 
 impl ThrottleListener for SinkContext {
-    fn note_throttle_time(&self, delay: Duration) {
+    fn on_throttled(&self, delay: Duration) {
         self.update_wait_state(|waiting| {
             if waiting
                 .throttled_until
@@ -369,7 +369,7 @@ impl ClientContext for SinkContext {
                 self.set_wait_reason(Some(SinkWaitReason::NoAnswer));
             }
             Some(ConnectionProblem::Refused(text)) => {
-                self.status.record_access_denial(RequiredAccess::SinkLogin, &text);
+                self.status.record_denial_if_waiting(RequiredAccess::SinkLogin, &text);
                 self.fail_sink(DeliveryError::refused(text));
             }
             // With TLS 1.3, a refused client certificate looks like a broken connection.
@@ -388,7 +388,7 @@ impl ClientContext for SinkContext {
                     "Kafka at {brokers} refuses the client's certificate ({reason}). Remedy: renew the files that \
                      client_conf names"
                 );
-                self.status.record_access_denial(RequiredAccess::SinkLogin, &text);
+                self.status.record_denial_if_waiting(RequiredAccess::SinkLogin, &text);
                 self.fail_sink(DeliveryError::refused(text));
             }
             None => tracing::debug!(error = %error, reason, "librdkafka reported an error"),

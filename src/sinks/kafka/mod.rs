@@ -183,7 +183,7 @@ impl KafkaSink {
     /// Waits until fewer than `count` records are in flight. Cancel safe.
     async fn wait_for_in_flight_count_below(&self, count: usize) {
         loop {
-            self.reports.handle_pending_reports();
+            self.reports.drain_reports_and_send_ready();
             if self.producer.context().pulse.outstanding_record_count() < count {
                 return;
             }
@@ -249,7 +249,7 @@ impl Sink for KafkaSink {
         self.topics.add_upcoming_topics(topics);
     }
 
-    fn exactly_once(&mut self) -> Option<&mut dyn ExactlyOnce> {
+    fn as_exactly_once(&mut self) -> Option<&mut dyn ExactlyOnce> {
         self.transactions.is_some().then_some(self)
     }
 
@@ -265,7 +265,7 @@ impl Sink for KafkaSink {
         self.trial_producer
             .iter()
             .for_each(SuspectRecordProducer::handle_reports_while_idle);
-        self.reports.handle_pending_reports();
+        self.reports.drain_reports_and_send_ready();
         self.reports.wait_for_reports_or_send_time().await;
     }
 

@@ -115,7 +115,7 @@ impl PartitionQueues {
                 }
                 queue
                     .records
-                    .push((move_into_record_for_partition(record, partition), opaque));
+                    .push((take_record_with_partition(record, partition), opaque));
                 return Ok(());
             }
         }
@@ -179,7 +179,7 @@ impl PartitionQueues {
     }
 }
 
-fn move_into_record_for_partition(record: &mut Record, partition: Option<i32>) -> Record {
+fn take_record_with_partition(record: &mut Record, partition: Option<i32>) -> Record {
     Record {
         topic: Arc::clone(&record.topic),
         partition,

@@ -79,7 +79,7 @@ fn check_cluster(
     )];
     findings.extend(super::in_flight_limit_warning(kafka));
     if leads && let config::CheckpointConfig::Kafka(topic) = &pipeline.checkpoint {
-        if let Err(error) = checkpoint_topic::validate_checkpoint_topic(&admin, topic) {
+        if let Err(error) = checkpoint_topic::dry_run_checkpoint_topic_setup(&admin, topic) {
             findings.push(Finding::bad("checkpoint", error.text));
         }
         findings.extend(check_topic_replicas(&admin, &metadata, &topic.name));
@@ -104,7 +104,9 @@ fn check_cluster(
             continue;
         };
         let settings = fetch_settings(&admin, SettingsResource::Topic(name), broker).unwrap_or_default();
-        let room = request_limit.map_or(u64::MAX, |limit| request_limit::max_batch_bytes(limit, kafka, name));
+        let room = request_limit.map_or(u64::MAX, |limit| {
+            request_limit::max_batch_bytes_in_request(limit, kafka, name)
+        });
         let limit = settings.numeric_value::<u64>("max.message.bytes");
         let limit = limit.map(|bytes| format!(", records up to {} bytes", bytes.min(room)));
         let text = format!("{} partitions{}", topic.partitions().len(), limit.unwrap_or_default());

@@ -97,7 +97,7 @@ async fn probe_brokers(producer: Weak<Producer>, pulse: Arc<ProducerActivity>) {
     loop {
         sleep(RETRY).await;
         let doubted = pulse.doubted.swap(false, Ordering::Relaxed);
-        let is_silent = silence.is_report_timeout_newly_reached(&pulse, Instant::now());
+        let is_silent = silence.poll_report_timeout(&pulse, Instant::now());
         // Clear the flag before the request, so that a failure during the request is not lost.
         let unreachable = pulse.unreachable.swap(false, Ordering::Relaxed);
         if !unreachable && !doubted && !is_silent {
@@ -131,7 +131,7 @@ struct DeliveryReportTimer {
 
 impl DeliveryReportTimer {
     /// Returns true once for each period of [`SILENCE`] without a delivery report.
-    fn is_report_timeout_newly_reached(&mut self, pulse: &ProducerActivity, now: Instant) -> bool {
+    fn poll_report_timeout(&mut self, pulse: &ProducerActivity, now: Instant) -> bool {
         let reports = pulse.reports.load(Ordering::Relaxed);
         if reports != self.reports || pulse.outstanding_record_count() == 0 {
             *self = Self { reports, since: None };

@@ -34,18 +34,18 @@ impl DeliveryReportQueue {
     pub(super) fn attach_to_producer(producer: &SharedProducer) -> io::Result<Self> {
         let (wakes, arrived) = pipe::pipe()?;
         let reports = Self {
-            signalling: SignallingQueue::new(NativeQueue::main(producer.client()), wakes),
+            signalling: SignallingQueue::new(NativeQueue::main_queue_of(producer.client()), wakes),
             producer: SharedProducer::clone(producer),
             arrived,
             queues: Mutex::default(),
         };
         // librdkafka signals only a report that enters an empty queue, so empty the queue now.
-        reports.handle_pending_reports();
+        reports.drain_reports_and_send_ready();
         Ok(reports)
     }
 
     /// Handles all waiting reports. librdkafka signals no new report until the queue has been emptied.
-    pub(super) fn handle_pending_reports(&self) {
+    pub(super) fn drain_reports_and_send_ready(&self) {
         // Each poll handles one report, which covers a batch of records.
         while !self.signalling.queue.is_empty() {
             self.producer.poll(Duration::ZERO);
@@ -80,7 +80,7 @@ impl DeliveryReportQueue {
     pub(super) async fn await_while_handling_reports<T>(&self, other: impl Future<Output = T>) -> T {
         tokio::pin!(other);
         loop {
-            self.handle_pending_reports();
+            self.drain_reports_and_send_ready();
             tokio::select! {
                 done = &mut other => return done,
                 () = self.wait_for_reports_or_send_time() => {}
@@ -155,7 +155,7 @@ mod tests {
                     break failed;
                 }
                 reports.wait_for_reports_or_send_time().await;
-                reports.handle_pending_reports();
+                reports.drain_reports_and_send_ready();
             };
             assert_eq!(failed.len(), 1);
         }

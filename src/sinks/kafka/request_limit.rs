@@ -39,7 +39,7 @@ fn documented_request_size_limit(service: KafkaProvider, stated: Option<&str>) -
 }
 
 /// The largest batch for this topic that fits into a request of `limit` bytes.
-pub(super) fn max_batch_bytes(limit: u64, kafka: &config::KafkaConfig, topic: &str) -> u64 {
+pub(super) fn max_batch_bytes_in_request(limit: u64, kafka: &config::KafkaConfig, topic: &str) -> u64 {
     let client_id = configured_client_property(kafka, &["client.id"]).unwrap_or_default();
     let names = topic.len() + client_id.len() + kafka.transactional_id.len();
     limit.saturating_sub(FRAME + names as u64).max(1)

@@ -72,7 +72,7 @@ impl SizeChecker {
         let (smallest, largest, size) = match self.codec {
             None => (plain, plain, format!("{plain} bytes")),
             Some(codec) => {
-                let Some((smallest, largest)) = measure_compressed_size(&mut self.measurement, codec, record, plain)
+                let Some((smallest, largest)) = poll_compressed_size_range(&mut self.measurement, codec, record, plain)
                 else {
                     return SizeVerdict::Later;
                 };
@@ -119,7 +119,7 @@ impl SizeChecker {
 }
 
 /// Returns `None` if it has started a measurement on another thread.
-fn measure_compressed_size(
+fn poll_compressed_size_range(
     measurement: &mut Option<SizeMeasurement>,
     codec: Codec,
     record: &Record,

@@ -74,7 +74,7 @@ impl SuspectRecordProducer {
     /// Cancel safe.
     async fn wait_for_answer(&self) -> Result<(), DeliveryError> {
         loop {
-            self.reports.handle_pending_reports();
+            self.reports.drain_reports_and_send_ready();
             if let Some(failure) = self.acks.0.take_failures().pop() {
                 return Err(failure.error);
             }
@@ -93,7 +93,7 @@ impl SuspectRecordProducer {
     }
 
     pub(super) fn handle_reports_while_idle(&self) {
-        self.reports.handle_pending_reports();
+        self.reports.drain_reports_and_send_ready();
     }
 }
 

@@ -123,7 +123,7 @@ impl KafkaReader {
         record.partition.or_else(by_key)
     }
 
-    pub(super) fn rewind(&mut self) -> bool {
+    pub(super) fn rewind_for_skipped_records(&mut self) -> bool {
         self.next_offsets.clear();
         self.has_skipped_records
     }
@@ -296,7 +296,7 @@ impl KafkaReader {
     fn list_offsets(&self, consumer: &PartitionConsumer, topic: &str, at: Offset) -> KafkaResult<OffsetByPartition> {
         use RDKafkaErrorCode::{LeaderNotAvailable, NotLeaderForPartition, UnknownPartition, UnknownTopicOrPartition};
         for _ in 0..NEW_PARTITION_RETRIES {
-            let answer = self.request_offsets(consumer, topic, at);
+            let answer = self.list_offsets_once(consumer, topic, at);
             let code = answer.as_ref().err().and_then(KafkaError::rdkafka_error_code);
             if !matches!(
                 code,
@@ -308,10 +308,15 @@ impl KafkaReader {
             std::thread::sleep(POLL);
             consumer.fetch_metadata(Some(topic), REQUEST)?;
         }
-        self.request_offsets(consumer, topic, at)
+        self.list_offsets_once(consumer, topic, at)
     }
 
-    fn request_offsets(&self, consumer: &PartitionConsumer, topic: &str, at: Offset) -> KafkaResult<OffsetByPartition> {
+    fn list_offsets_once(
+        &self,
+        consumer: &PartitionConsumer,
+        topic: &str,
+        at: Offset,
+    ) -> KafkaResult<OffsetByPartition> {
         let mut request = TopicPartitionList::new();
         for partition in (0..).take(self.cluster.partition_counts.get(topic).copied().unwrap_or(0)) {
             request.add_partition_offset(topic, partition, at)?;

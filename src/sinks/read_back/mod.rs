@@ -189,9 +189,9 @@ impl TargetReader {
     }
 
     /// Makes the next read start at its given times. Returns false if there are surely no earlier records.
-    pub(crate) fn rewind(&mut self) -> bool {
+    pub(crate) fn rewind_for_skipped_records(&mut self) -> bool {
         match &mut self.0 {
-            AnyReader::Kafka(reader) => return reader.rewind(),
+            AnyReader::Kafka(reader) => return reader.rewind_for_skipped_records(),
             AnyReader::Jetstream(reader) => reader.next_sequences.clear(),
             AnyReader::Redis(reader) => reader.next_ids.clear(),
         }

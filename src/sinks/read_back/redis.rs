@@ -73,7 +73,7 @@ impl RedisReader {
         take: TakeRecord<'_>,
     ) -> Result<Vec<UnverifiableRange>, DeliveryError> {
         let stream = format!("{}{topic}", self.nodes.config.prefix);
-        let (mut connection, _) = Box::pin(self.nodes.connect(&stream))
+        let (mut connection, _) = Box::pin(self.nodes.connect_to_primary_of_key(&stream))
             .await
             .map_err(|failure| failure.error)?;
         if query::<String>(&mut connection, cmd("TYPE").arg(&stream)).await? != "stream" {

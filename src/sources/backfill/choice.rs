@@ -28,11 +28,13 @@ impl ExistingRowsDecision {
         is_past_backfill: bool,
     ) -> Self {
         let checkpoint = checkpoint.filter(|_| word != RecoveryOverride::FromSlot);
-        let resumed = checkpoint.and_then(Position::backfill).cloned();
+        let resumed = checkpoint.and_then(Position::backfill_position).cloned();
         let earlier = match (checkpoint, &resumed) {
             (None, _) => (!is_past_backfill).then(Scope::default),
             (_, Some(resumed)) => resumed.scope.as_ref().map(|scope| scope.selected.union(&scope.earlier)),
-            (Some(checkpoint), None) => checkpoint.read_by().map(|read_by| read_by.last_run_patterns().clone()),
+            (Some(checkpoint), None) => checkpoint
+                .reader_identity()
+                .map(|read_by| read_by.last_run_patterns().clone()),
         };
         let selected = plan.source.selection_patterns();
         let earlier = earlier.filter(|earlier| selected.selects_tables_not_in(earlier));

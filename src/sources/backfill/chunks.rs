@@ -80,7 +80,7 @@ impl<'a> ChunkReader<'a> {
                 (count, bytes) = (place, bytes - size(&row));
             }
         };
-        connection.for_each_row_by_index(&statement, &mut take).await?;
+        connection.for_each_row_preferring_index(&statement, &mut take).await?;
         connection.release_table_locks(table).await?;
         filled?;
         if kept.len() < count {
@@ -115,7 +115,7 @@ pub(super) fn row_to_change(table: &TableDescription, mut row: Row, max_row_byte
             origin: ChangeOrigin::Table(table.name.to_string()),
             bytes,
             limit: max_row_bytes,
-            outline: Some(OversizedChange::partial_insert_change(&table.table, row.values)),
+            outline: Some(OversizedChange::insert_from_leading_cells(&table.table, row.values)),
         });
     }
     let mut flaws = Vec::new();

@@ -44,7 +44,7 @@ pub(super) async fn send_remaining_rows(
     let BackfillChannels {
         log, stream, position, ..
     } = diverted;
-    let Some(inserted) = snapshot.read_inserted_rows(stream, position).await? else {
+    let Some(inserted) = snapshot.collect_inserts_from_log(stream, position).await? else {
         return Ok(false);
     };
     let sender = RowSender {
@@ -71,7 +71,7 @@ pub(super) async fn send_remaining_rows(
     let has_all = |saved: &Option<Position>| {
         saved
             .as_ref()
-            .and_then(Position::backfill)
+            .and_then(Position::backfill_position)
             .is_some_and(|saved| saved.rows >= rows)
     };
     if stream

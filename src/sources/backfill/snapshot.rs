@@ -53,7 +53,7 @@ impl BackfillSnapshot {
             let is_selected = |(schema, name)| {
                 plan.source
                     .selection_patterns()
-                    .has_table(NameCase::Insensitive, schema, name)
+                    .selects_table(NameCase::Insensitive, schema, name)
             };
             name.split_once('.').is_some_and(is_selected) && !seen.iter().any(|table| *table.name == *name)
         };
@@ -87,7 +87,7 @@ impl BackfillSnapshot {
     }
 
     /// Reads the log from the backfill's position to the snapshot's end. Returns `None` if the stream ended first.
-    pub(super) async fn read_inserted_rows(
+    pub(super) async fn collect_inserts_from_log(
         &mut self,
         stream: &mut RedirectedLogStream,
         position: &BackfillPosition,

@@ -134,9 +134,9 @@ impl ManualCleanup {
             let is_unknown = |read_by: &ReaderIdentity| {
                 !read_by
                     .last_run_patterns()
-                    .has_table(table.name_case, &table.schema, &table.name)
+                    .selects_table(table.name_case, &table.schema, &table.name)
             };
-            checkpoint.read_by().map(AsRef::as_ref).is_some_and(is_unknown)
+            checkpoint.reader_identity().map(AsRef::as_ref).is_some_and(is_unknown)
                 || self.awaiting_copy.iter().any(|copied| **copied == **name)
         };
         let mut tables = self.rows.tables.iter().map(|cleaned| &cleaned.table);

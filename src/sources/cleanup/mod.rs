@@ -225,7 +225,7 @@ impl OutboxCleaner {
         if self.context.cleanup.drop_partitions && self.next_partitions <= Instant::now() {
             let begun = self.start_scan_timer();
             for table in &tables {
-                if let Err(error) = self.drop_partitions(connection, table).await {
+                if let Err(error) = self.drop_old_delivered_partitions(connection, table).await {
                     self.remember_failure(&error);
                 }
             }
@@ -257,7 +257,7 @@ impl OutboxCleaner {
         let status = &self.context.status;
         status
             .delivered_position()
-            .filter(|position| position.backfill().is_none() && status.snapshot().ready.is_ok())
+            .filter(|position| position.backfill_position().is_none() && status.snapshot().ready.is_ok())
             .filter(|_| !status.must_keep_delivered_rows())
     }
 

@@ -13,7 +13,7 @@ use crate::sources::table_access::{TableConnection, TableError};
 
 impl OutboxCleaner {
     /// Also decides whether the table's rows wait for the drop of their partitions.
-    pub(super) async fn drop_partitions(
+    pub(super) async fn drop_old_delivered_partitions(
         &mut self,
         connection: &mut TableConnection,
         cleaned: &TableToClean,
@@ -37,7 +37,10 @@ impl OutboxCleaner {
             if partition.attachment == PartitionAttachment::Attached && awaited.iter().any(|id| open.contains(id)) {
                 continue;
             }
-            match self.drop_partition(connection, cleaned, &mut partition).await {
+            match self
+                .drop_partition_if_delivered(connection, cleaned, &mut partition)
+                .await
+            {
                 Ok(true) => {
                     self.awaited.remove(&partition.name());
                     self.postponed.clear();
@@ -63,7 +66,7 @@ impl OutboxCleaner {
     }
 
     /// Returns true if the partition was dropped.
-    async fn drop_partition(
+    async fn drop_partition_if_delivered(
         &mut self,
         connection: &mut TableConnection,
         cleaned: &TableToClean,
@@ -129,7 +132,7 @@ impl OutboxCleaner {
         partition: &OldPartition,
     ) -> Result<Option<RowsNotMarkedDelivered>, SourceError> {
         let mut alone = cleaned.clone();
-        alone.table.quoted = partition.quoted();
+        alone.table.quoted = partition.quoted_name();
         let mut rows = RowsNotMarkedDelivered::new(vec![alone])?;
         rows.scan_table(connection, 0, "TRUE", drop).await?;
         if !self.wait_until_rows_are_deletable(connection).await? {

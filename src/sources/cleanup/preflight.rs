@@ -27,7 +27,7 @@ pub(crate) async fn check_cleanup(pipeline: &Pipeline) -> Vec<Finding> {
                 .outbox_fields()
                 .fields_for_table(&cleaned.table.table)
                 .layout;
-            if layout.is_none_or(layouts::may_delete_rows) {
+            if layout.is_none_or(layouts::allows_deleting_published_rows) {
                 check_table_for_cleanup(&mut connection, &cleaned, cleanup, &mut findings).await?;
             } else {
                 let text = format!(

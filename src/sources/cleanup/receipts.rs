@@ -121,7 +121,7 @@ impl RowFingerprinter {
             let own = self.fields.fields_for_table(table);
             let is_cleaned = table.keyed
                 && !self.fields.lacks_payload_column(table)
-                && own.layout.is_none_or(layouts::may_delete_rows);
+                && own.layout.is_none_or(layouts::allows_deleting_published_rows);
             ReceiptTable {
                 _description: Arc::clone(table),
                 columns: is_cleaned
@@ -149,7 +149,11 @@ impl RowFingerprinter {
             table: Arc::clone(&columns.named),
             print: columns.row_fingerprint(&row.values)?,
             times: RowTimes {
-                earliest_us: known.earliest.micros().unwrap_or(i64::MAX).min(event.commit_time_us),
+                earliest_us: known
+                    .earliest
+                    .epoch_micros()
+                    .unwrap_or(i64::MAX)
+                    .min(event.commit_time_us),
                 committed_us: event.commit_time_us,
             },
             signatures: 0.into(),

@@ -164,7 +164,7 @@ impl OutboxCleaner {
             self.context
                 .source
                 .selection_patterns()
-                .has_table(NameCase::Insensitive, schema, name)
+                .selects_table(NameCase::Insensitive, schema, name)
         };
         let is_recent =
             section.times.committed_us > timestamp_ago(self.context.cleanup.after + super::REMINDER).as_microsecond();
@@ -222,7 +222,7 @@ impl OutboxCleaner {
     }
 
     /// Reports the result of a batch. Returns the time after which its remaining rows are tried again.
-    fn report_deleted_batch(&mut self, cleaned: &TableToClean, deleted: &DeletedBatch) -> Duration {
+    fn report_delete_and_choose_delay(&mut self, cleaned: &TableToClean, deleted: &DeletedBatch) -> Duration {
         self.context
             .status
             .update_totals(|totals| totals.cleaned_rows += deleted.rows);
@@ -265,7 +265,7 @@ impl OutboxCleaner {
                 let deleted = deleted
                     .inspect_err(|error| self.remember_failure(error))
                     .unwrap_or_default();
-                let wait = self.report_deleted_batch(table, &deleted);
+                let wait = self.report_delete_and_choose_delay(table, &deleted);
                 if deleted.rows < batch.len() as u64 {
                     batch
                         .iter()

@@ -56,8 +56,9 @@ pub(crate) async fn resolve_given_position(
     };
     match (source, given) {
         (SourceConfig::Postgres(config), GivenPosition::Wal(lsn)) => {
-            let postgres::ReadableLog { start, end } =
-                postgres::query_readable_log(config).await.map_err(SourceError::from)?;
+            let postgres::ReadableLog { start, end } = postgres::query_readable_lsn_range(config)
+                .await
+                .map_err(SourceError::from)?;
             if lsn > end.base {
                 return Err(GivenPositionError::BeyondLog { lsn, end: end.base });
             }

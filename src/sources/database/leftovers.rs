@@ -23,7 +23,7 @@ impl RemovalEvidence<'_> {
     pub(crate) fn describe_narrowed_selection(&self) -> Option<String> {
         let left_out = self
             .saved?
-            .read_by()?
+            .reader_identity()?
             .selected
             .difference(self.identity.selected_patterns());
         (!left_out.is_empty()).then(|| format!("the file no longer selects {left_out}, which the checkpoint names"))

@@ -99,8 +99,8 @@ pub(crate) async fn find_replayable_log(
                 config.replay_keep.unwrap_or_default(),
                 Timestamp::now().as_microsecond(),
             );
-            let span = RetentionWindow::with_retention(
-                checkpoint.read_by().and_then(|read_by| read_by.kept_log),
+            let span = RetentionWindow::from_previous(
+                checkpoint.reader_identity().and_then(|read_by| read_by.kept_log),
                 keep,
                 now_us,
             );
@@ -114,7 +114,7 @@ pub(crate) async fn find_replayable_log(
             })
         }
         SourceConfig::Mysql(config) => {
-            let (file, created) = mysql::find_binlog_file_at(config, since).await?;
+            let (file, created) = mysql::find_binlog_file_at_time(config, since).await?;
             Ok(ReplayableLog {
                 start: TemporaryReaderStart::LogFile(file),
                 begins_us: created.as_microsecond(),

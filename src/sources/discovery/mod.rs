@@ -70,7 +70,7 @@ impl Discovery {
     }
 
     /// The database's name; `None` if a MySQL DSN has none.
-    pub(crate) fn name(&self) -> Option<&str> {
+    pub(crate) fn database_name(&self) -> Option<&str> {
         match self {
             Self::Postgres(server) => Some(&server.database),
             Self::Mysql(server) => server.database.as_deref(),
@@ -117,7 +117,10 @@ impl Discovery {
         let pattern = |parts: [&str; 2]| parts.map(|name| name.replace(['.', '*', '%', '"', '`'], "?")).join(".");
         let (outbox_key, pattern) = match (outbox, &*self) {
             (OutboxPlan::Table(table), _) => ("tables", pattern([&table.schema, &table.name])),
-            (OutboxPlan::New(_), Self::Mysql(_)) => ("tables", pattern([self.name().unwrap_or_default(), NEW_OUTBOX])),
+            (OutboxPlan::New(_), Self::Mysql(_)) => (
+                "tables",
+                pattern([self.database_name().unwrap_or_default(), NEW_OUTBOX]),
+            ),
             (OutboxPlan::New(_), Self::Postgres(_)) => ("prefixes", NEW_OUTBOX.to_owned()),
         };
         let (start, galera_node) = match self {

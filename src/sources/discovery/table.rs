@@ -114,12 +114,12 @@ impl FoundColumn {
     pub(in crate::sources) const SAMPLE_LENGTH: usize = 16_384;
 
     /// The samples that are not NULL.
-    pub(crate) fn values(&self) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn non_null_samples(&self) -> impl Iterator<Item = &[u8]> {
         self.samples.iter().flatten().map(|value| &value[..])
     }
 
     /// Whether some values were seen, and all meet the condition.
     pub(crate) fn all_samples_match(&self, condition: impl Fn(&[u8]) -> bool) -> bool {
-        self.values().next().is_some() && self.values().all(condition)
+        self.non_null_samples().next().is_some() && self.non_null_samples().all(condition)
     }
 }

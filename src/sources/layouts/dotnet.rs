@@ -22,7 +22,7 @@ pub(super) fn unpack_masstransit_row(
     row: LibraryRow<'_>,
     keeps_envelope: bool,
 ) -> Result<Option<LibraryMessage>, LayoutError> {
-    if row.bytes("OutboxId").is_none_or(Bytes::is_empty) {
+    if row.optional_bytes("OutboxId").is_none_or(Bytes::is_empty) {
         return Ok(None);
     }
     let (envelope, malformed) = (row.required_text("Body")?, LayoutError::Malformed("Body"));

@@ -20,7 +20,7 @@ pub(super) fn unpack_eventuate_row(row: LibraryRow<'_>) -> Result<Option<Library
         topic: row.required_text("destination")?.to_owned(),
         key: Some(header_text(&headers, "PARTITION_ID").unwrap_or_else(|| id.to_owned())),
         event_type: header_text(&headers, "event-type"),
-        payload: row.bytes("payload").cloned().unwrap_or_default(),
+        payload: row.optional_bytes("payload").cloned().unwrap_or_default(),
         headers,
         // The wrapper has only the payload and the headers.
         own: vec!["{}".to_owned()],

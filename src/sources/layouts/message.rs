@@ -33,13 +33,15 @@ pub(super) struct LibraryRow<'a> {
 
 impl<'a> LibraryRow<'a> {
     /// `None` if the column is missing or NULL.
-    pub(super) fn bytes(self, name: &str) -> Option<&'a Bytes> {
+    pub(super) fn optional_bytes(self, name: &str) -> Option<&'a Bytes> {
         self.row.values.get(find_column(self.table, name)?)?.bytes()
     }
 
     /// `None` if the column is missing, NULL or empty.
     pub(super) fn optional_text(self, name: &str) -> Option<&'a str> {
-        str::from_utf8(self.bytes(name)?).ok().filter(|text| !text.is_empty())
+        str::from_utf8(self.optional_bytes(name)?)
+            .ok()
+            .filter(|text| !text.is_empty())
     }
 
     pub(super) fn required_text(self, name: &'static str) -> Result<&'a str, LayoutError> {

@@ -252,7 +252,7 @@ fn unpack_messages(
 
 /// Whether the library can do without a row that tailpost has published. NServiceBus recognises repeated messages by its
 /// rows, and keeps its commands in them.
-pub(super) fn may_delete_rows(layout: TableLayout) -> bool {
+pub(super) fn allows_deleting_published_rows(layout: TableLayout) -> bool {
     layout != TableLayout::NServiceBus
 }
 

@@ -30,7 +30,7 @@ pub(super) fn unpack_row(row: LibraryRow<'_>, named_brokers: &[String]) -> Resul
     else {
         return Ok(None);
     };
-    let body = row.bytes("body").ok_or(LayoutError::Missing("body"))?;
+    let body = row.optional_bytes("body").ok_or(LayoutError::Missing("body"))?;
     let (mut headers, payload) = decode_envelope(body.clone()).ok_or(LayoutError::Malformed("body"))?;
     let id = header_text(&headers, "id").map_or_else(|| row.required_text("id").map(str::to_owned), Ok)?;
     let of_endpoint = || {

@@ -53,12 +53,12 @@ pub fn decode_binlog_events(
     };
     let mut assembler = BinlogAssembler::new(ChangeSelector::for_mysql(config), start, options);
     for event in events {
-        assembler.apply_raw_event(event)?;
+        assembler.process_raw_event(event)?;
         // There is no server to ask, and the benchmark's application writes its own ids.
         if let Some(UnknownTable::Counter { name }) = assembler.table_awaiting_lookup() {
-            assembler.apply_auto_increment_lookup(name.clone(), false)?;
+            assembler.resume_with_id_restart_answer(name.clone(), false)?;
         }
-        while assembler.advance_large_or_compressed_event()? {}
+        while assembler.try_advance_unfinished_event()? {}
         while let Some(batch) = assembler.is_batch_full().then(|| assembler.take_batch(false)).flatten() {
             hand_over(batch);
         }

@@ -53,7 +53,7 @@ impl<'b> ByteReader<'b> {
         Ok(*head)
     }
 
-    pub(super) fn take_slice(&mut self, field: &'static str, length: usize) -> Result<&'b [u8], ReadError> {
+    pub(super) fn read_slice(&mut self, field: &'static str, length: usize) -> Result<&'b [u8], ReadError> {
         let (head, rest) = self
             .rest
             .split_at_checked(length)
@@ -64,7 +64,7 @@ impl<'b> ByteReader<'b> {
 
     /// Reads a little-endian unsigned integer of `width` bytes, at most eight.
     pub(super) fn read_uint(&mut self, field: &'static str, width: usize) -> Result<u64, ReadError> {
-        self.take_slice(field, width).map(uint_le)
+        self.read_slice(field, width).map(uint_le)
     }
 
     /// Reads MySQL's `Protocol::LengthEncodedInteger`, whose first byte is either the value or says how many bytes
@@ -81,13 +81,13 @@ impl<'b> ByteReader<'b> {
     /// Reads a byte string that is prefixed with its length as a length-encoded integer.
     pub(super) fn read_length_encoded_bytes(&mut self, field: &'static str) -> Result<&'b [u8], ReadError> {
         let length = self.read_length_encoded(field)?;
-        self.take_slice(field, to_usize(length))
+        self.read_slice(field, saturating_to_usize(length))
     }
 
     /// Reads a byte string that is prefixed with a length field of `width` bytes.
     pub(super) fn read_length_prefixed(&mut self, field: &'static str, width: usize) -> Result<&'b [u8], ReadError> {
         let length = self.read_uint(field, width)?;
-        self.take_slice(field, to_usize(length))
+        self.read_slice(field, saturating_to_usize(length))
     }
 
     fn too_short_error(&self, field: &'static str, expected: usize) -> ReadError {
@@ -118,7 +118,7 @@ pub(super) fn is_bit_set(bitmap: &[u8], index: usize) -> bool {
 }
 
 /// Converts a length to `usize`, saturating on overflow. No event can be that long, so the read then fails.
-pub(super) fn to_usize(length: u64) -> usize {
+pub(super) fn saturating_to_usize(length: u64) -> usize {
     usize::try_from(length).unwrap_or(usize::MAX)
 }
 

@@ -57,7 +57,7 @@ pub use rows::{
 pub(super) use crate::clients::mysql::quote_string_literal;
 pub(crate) use monitor::outbox_size::fetch_outbox_sizes;
 pub(super) use rows::{write_double, write_float};
-pub(crate) use start::given_position::{find_binlog_file_at, resolve_start_position};
+pub(crate) use start::given_position::{find_binlog_file_at_time, resolve_start_position};
 pub(super) use table_access::MysqlTableConnection;
 pub(super) use table_access::lock_watch::MysqlLockWatch;
 
@@ -112,7 +112,7 @@ impl MysqlSource {
             seeds,
             gtid_switch,
         } = session;
-        self.report.update_table_problems(&log.view, comparison);
+        self.report.report_coverage_changes(&log.view, comparison);
         let start = Position::Mysql(Box::new(position.clone().rewind_to_safe_start_offset()));
         let is_diverted = log.begin_stream_or_divert_to_backfill(&start, word);
         if word == RecoveryOverride::AcceptGap {
@@ -260,14 +260,14 @@ impl MysqlSource {
         }
         let renamed_outboxes = from
             .as_ref()
-            .and_then(Position::read_by)
+            .and_then(Position::reader_identity)
             .filter(|earlier| !earlier.is_set_by_hand)
             .map(|earlier| {
                 let mut renamed = earlier.renamed_outboxes.clone();
                 let removed = earlier.removed_outbox_patterns(identity.selected_patterns());
                 renamed.retain(|name, _| {
                     let (schema, table) = sql::ddl::split_schema_and_table(name);
-                    !removed.has_table(NameCase::Insensitive, schema, table)
+                    !removed.selects_table(NameCase::Insensitive, schema, table)
                 });
                 if word == RecoveryOverride::AcceptGap {
                     // The operator can give up only the tables that were reported.
@@ -299,11 +299,11 @@ impl MysqlSource {
         }
         connection
             .held
-            .keep_alive_during(Box::pin(identity.apply_delete_unpublished_setting(&terms)))
+            .keep_alive_during(Box::pin(identity.trigger_delete_unpublished_once(&terms)))
             .await?;
         let left_out;
         (connection.position.read_by, left_out) =
-            terms.report_excluded_events_and_finish(connection.gap.is_some(), &log.view);
+            terms.into_reader_and_excluded_scope(connection.gap.is_some(), &log.view);
         if let Some(read_by) = connection.position.read_by.as_mut().map(Arc::make_mut) {
             read_by.renamed_outboxes.clone_from(&renamed_outboxes);
         }

@@ -34,9 +34,9 @@ pub(in crate::sources) enum OwnerEvidence<'a> {
 
 impl<'a> OwnerEvidence<'a> {
     /// `None` if an earlier version of tailpost or an operator wrote the record.
-    pub(in crate::sources) fn reader_info(self) -> Option<&'a ReaderIdentity> {
+    pub(in crate::sources) fn reader_identity(self) -> Option<&'a ReaderIdentity> {
         match self {
-            Self::Checkpoint(position) => position.read_by().map(Arc::as_ref),
+            Self::Checkpoint(position) => position.reader_identity().map(Arc::as_ref),
             Self::Mark(mark) => mark.read_by.as_deref(),
         }
     }
@@ -92,7 +92,7 @@ impl PipelineIdentity {
             });
         };
         let earlier = checkpoint.map(OwnerEvidence::Checkpoint).or(runs.ownership_evidence());
-        let saved = earlier.and_then(OwnerEvidence::reader_info);
+        let saved = earlier.and_then(OwnerEvidence::reader_identity);
         // A flag that stays on the command line is still used up after a rename.
         let before_rename = runs.alike.iter().find_map(|mark| mark.read_by.as_deref());
         let history = FlagHistory {
@@ -140,7 +140,7 @@ impl PipelineIdentity {
             {
                 false
             }
-            Some(checkpoint) => word != RecoveryOverride::FromSlot && checkpoint.backfill().is_none(),
+            Some(checkpoint) => word != RecoveryOverride::FromSlot && checkpoint.backfill_position().is_none(),
             None => word == RecoveryOverride::Nothing && continued.is_past_backfill,
         };
         let started_us = Timestamp::now().as_microsecond();
@@ -174,9 +174,9 @@ impl PipelineIdentity {
             selections: continued
                 .selections
                 .with_current_patterns(self.selected_patterns(), started_us),
-            kept_log: keep.map(|keep| RetentionWindow::with_retention(continued.kept_log, keep, started_us)),
+            kept_log: keep.map(|keep| RetentionWindow::from_previous(continued.kept_log, keep, started_us)),
             uncleaned: cleanup
-                .map(|cleanup| RetentionWindow::with_retention(continued.uncleaned, cleanup.after, started_us)),
+                .map(|cleanup| RetentionWindow::from_previous(continued.uncleaned, cleanup.after, started_us)),
             is_past_backfill,
             has_left_out: continued.has_left_out,
             bare_ids: continued.bare_ids.clone(),
@@ -228,7 +228,7 @@ fn check_earlier_run_is_same_pipeline(
     to_confirm: &str,
 ) -> Result<(), Box<OwnershipError>> {
     let place = earlier.location_text();
-    if let Some((saved, own)) = saved.differing_databases(own) {
+    if let Some((saved, own)) = saved.conflicting_default_databases(own) {
         let (saved, own) = (saved.to_owned(), own.to_owned());
         return Err(Box::new(OwnershipError::OtherDsnDatabase { place, saved, own }));
     }
@@ -279,7 +279,7 @@ impl ReadAdmission {
     /// Reports what the pipeline file leaves out. Returns the facts for the connection's positions, and the patterns whose
     /// events must be counted as left out. `has_gap` says whether `--accept-gap` was needed for a gap in the log; the flag
     /// then does not also confirm the file.
-    pub(in crate::sources) fn report_excluded_events_and_finish(
+    pub(in crate::sources) fn into_reader_and_excluded_scope(
         mut self,
         has_gap: bool,
         view: &SourceStatus,

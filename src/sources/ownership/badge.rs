@@ -83,14 +83,14 @@ impl IdentityLocks {
             let mut numbers = BTreeSet::new();
             for (kind, schema, table) in &patterns {
                 for schema in forms(schema) {
-                    numbers.extend(forms(table).map(|table| lock_number(&[name, kind, schema, table])));
+                    numbers.extend(forms(table).map(|table| hash_to_lock_number(&[name, kind, schema, table])));
                 }
             }
             numbers
         };
         Self {
-            product: lock_number(&[]),
-            name: lock_number(&[name]),
+            product: hash_to_lock_number(&[]),
+            name: hash_to_lock_number(&[name]),
             patterns: numbers(|part| [part, ANY]),
             fitting: numbers(|part| if part == WILDCARD { [ANY; 2] } else { [part, WILDCARD] }),
             details: Default::default(),
@@ -106,11 +106,11 @@ impl IdentityLocks {
         let patterns = scope.prefixes.iter().chain(&scope.outboxes).chain(&scope.tables);
         let details: [BTreeSet<i64>; 2] = [
             patterns
-                .map(|pattern| lock_number(&[name, "pattern", database, pattern]))
+                .map(|pattern| hash_to_lock_number(&[name, "pattern", database, pattern]))
                 .collect(),
             file.destinations
                 .iter()
-                .map(|hash| lock_number(&[name, "destination", hash]))
+                .map(|hash| hash_to_lock_number(&[name, "destination", hash]))
                 .collect(),
         ];
         // The lowest numbers of two long lists are mostly the same if the lists are.
@@ -145,7 +145,7 @@ impl IdentityLocks {
 }
 
 /// The numbers are never negative, so that SQL needs no care with them. Other versions of tailpost compute the same.
-fn lock_number(parts: &[&str]) -> i64 {
+fn hash_to_lock_number(parts: &[&str]) -> i64 {
     let digest = Sha256::digest(format!("tailpost badge\0{}", parts.join("\0")));
     let bytes = digest.first_chunk::<8>().copied().unwrap_or_default();
     i64::from_be_bytes(bytes) & i64::MAX
@@ -192,7 +192,7 @@ mod tests {
 
     #[test]
     fn the_lock_number_for_a_name_is_stable_across_versions() {
-        assert_eq!(lock_number(&["orders"]), 2_833_757_381_148_182_413);
+        assert_eq!(hash_to_lock_number(&["orders"]), 2_833_757_381_148_182_413);
     }
 
     #[test]

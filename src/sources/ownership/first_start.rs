@@ -28,7 +28,7 @@ impl EarlierRuns {
 
 impl PipelineIdentity {
     /// Keeps the marks that concern this pipeline, which would read `slot`. The caller must still drop the marks that are
-    /// from another log, unless [`Self::is_in_own_folder`].
+    /// from another log, unless [`Self::is_mark_in_own_state_folder`].
     pub(in crate::sources) fn classify_earlier_runs(
         &self,
         mut marks: Vec<EarlierRunMark>,
@@ -54,7 +54,7 @@ impl PipelineIdentity {
             let read_by = mark.read_by.as_deref();
             // An older checkpoint tells only the id of its source.
             let has_source = mark.checkpoint.as_ref().is_some_and(|saved| saved.source == source);
-            if self.is_in_own_folder(&mark) || mark.pipeline == self.name && read_by.is_none_or(fits) {
+            if self.is_mark_in_own_state_folder(&mark) || mark.pipeline == self.name && read_by.is_none_or(fits) {
                 runs.own.push(mark);
             } else if read_by.is_some_and(|read_by| has_slot(read_by, SlotIdentity::is_same) == Some(true))
                 || read_by.map_or(has_source, is_alike) && !home.marks.is_sibling_pipeline(&mark.pipeline)
@@ -66,14 +66,14 @@ impl PipelineIdentity {
     }
 
     /// Whether the mark has this pipeline's name and lies in its state folder. Such a mark counts like the checkpoint.
-    pub(in crate::sources) fn is_in_own_folder(&self, mark: &EarlierRunMark) -> bool {
+    pub(in crate::sources) fn is_mark_in_own_state_folder(&self, mark: &EarlierRunMark) -> bool {
         mark.pipeline == self.name && matches!(mark.place, MarkOrigin::File(_))
     }
 
     /// Leaves a note for later starts, unless this is only a check or a visit.
     pub(in crate::sources) fn write_state_file_for_later_starts(&self, kind: StateNoteKind, line: &str) {
         if let Some(home) = self.home.as_ref().filter(|home| !home.only_checks) {
-            home.marks.state_file(kind).write(line);
+            home.marks.state_file(kind).write_best_effort(line);
         }
     }
 
@@ -92,7 +92,7 @@ impl PipelineIdentity {
             to_continue: match mark.checkpoint {
                 Some(_) => format!(
                     "restore the checkpoint, or {}, which may send the latest events again",
-                    self.import_instructions(mark)
+                    self.position_import_remedy(mark)
                 ),
                 None => "restore the checkpoint, or set `start` to a position up to which all events were delivered \
                          and start once with --from-slot"
@@ -113,12 +113,12 @@ impl PipelineIdentity {
                      once with --from-slot",
                     slot.name
                 ),
-                None => self.import_instructions(mark),
+                None => self.position_import_remedy(mark),
             },
         })
     }
 
-    fn import_instructions(&self, mark: &EarlierRunMark) -> String {
+    fn position_import_remedy(&self, mark: &EarlierRunMark) -> String {
         let import = self
             .home
             .as_ref()

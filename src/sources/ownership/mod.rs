@@ -126,7 +126,7 @@ impl PipelineIdentity {
                 destinations: pipeline.destination_hashes(),
                 key_encodings: pipeline.key_encoding_hashes(),
                 servers: pipeline.broker_address_hashes(),
-                bare_ids: pipeline.source.default_outbox_with_bare_ids(),
+                bare_ids: pipeline.source.default_unprefixed_id_outbox(),
                 has_given_up_rows: pipeline
                     .cleanup
                     .as_ref()
@@ -150,7 +150,7 @@ impl PipelineIdentity {
     }
 
     /// Applies `cleanup.delete_unpublished`, if this is the first start with that key.
-    pub(super) async fn apply_delete_unpublished_setting(&self, terms: &ReadAdmission) {
+    pub(super) async fn trigger_delete_unpublished_once(&self, terms: &ReadAdmission) {
         let give_up = self.give_up.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(give_up) = give_up.filter(|_| terms.gives_up_rows) {
             give_up.trigger_and_wait_until_done(terms.word).await;
@@ -181,7 +181,7 @@ impl PipelineIdentity {
 
     /// Looks at a shared checkpoint before it is claimed, once in a run. A claim shuts out the pipeline that saves the
     /// checkpoint, and that may be another pipeline with the same name. `compare` fails if the position is foreign.
-    pub(super) async fn check_checkpoint_before_claiming<E, F>(
+    pub(super) async fn check_checkpoint_owner_once<E, F>(
         &self,
         log: &LogChannel,
         compare: impl FnOnce(Position) -> F,
@@ -207,13 +207,13 @@ impl PipelineIdentity {
     }
 
     /// Whether the pipeline has a checkpoint on a server, and has found it to be its own.
-    pub(super) fn owns_checkpoint_on_server(&self) -> bool {
+    pub(super) fn owns_shared_checkpoint(&self) -> bool {
         self.glanced.get() == Some(&true)
     }
 
     /// Whether the pipeline is known to have a checkpoint.
     pub(super) fn has_checkpoint(&self, log: &LogChannel) -> bool {
-        log.batches.last_sent_position().is_some() || self.owns_checkpoint_on_server()
+        log.batches.last_sent_position().is_some() || self.owns_shared_checkpoint()
     }
 
     /// Gets the start position as [`LogChannel::resolve_start_position`] does. Without one, searches for marks of earlier runs.
@@ -232,7 +232,7 @@ impl PipelineIdentity {
 
     pub(crate) async fn position_or_earlier_run_signs(&self, from: Option<Position>) -> PositionOrMarks {
         let marks = match (&from, &self.home) {
-            (None, Some(home)) => Box::pin(home.marks.find_earlier_run_signs()).await,
+            (None, Some(home)) => Box::pin(home.marks.find_marks()).await,
             _ => FoundMarks::default(),
         };
         PositionOrMarks { from, marks }
@@ -288,7 +288,9 @@ impl StartContext {
     fn record_flag_removal(&self, history: FlagHistory) {
         if self.flag.is_none() && !self.only_checks && history.is_any_flag_still_set() {
             for kind in [StateNoteKind::FlagsRemoved, flag_removal_file_kind()] {
-                self.marks.state_file(kind).write(&history.use_count().to_string());
+                self.marks
+                    .state_file(kind)
+                    .write_best_effort(&history.use_count().to_string());
             }
         }
     }

@@ -7,7 +7,7 @@ use super::assemble::PgoutputAssembler;
 use super::error::PostgresError;
 use super::pgoutput::wire::ReplicationMessage;
 use super::stream::BATCH_EVENTS;
-use super::stream::socket::frame_header;
+use super::stream::socket::peek_frame_tag_and_len;
 use crate::config;
 use crate::model::batch::LogBatch;
 use crate::model::position::{Lsn, PostgresPosition};
@@ -24,7 +24,7 @@ pub fn decode_replication_stream(
 ) -> Result<(), PostgresError> {
     let start = PostgresPosition::at_lsn(1, 1, Lsn::ZERO);
     let mut assembler = PgoutputAssembler::new("shop", ChangeSelector::for_postgres(config), start);
-    while let Some((_, total)) = frame_header(&stream)? {
+    while let Some((_, total)) = peek_frame_tag_and_len(&stream)? {
         let length = usize::try_from(total).unwrap_or(usize::MAX).min(stream.len());
         let mut frame = stream.split_to(length).freeze();
         frame.advance(5);
@@ -34,8 +34,8 @@ pub fn decode_replication_stream(
                 clock_us,
                 payload,
                 ..
-            } => assembler.apply_message(start, clock_us, &payload)?,
-            ReplicationMessage::KeepAlive { end, .. } => assembler.apply_keep_alive(end)?,
+            } => assembler.process_message(start, clock_us, &payload)?,
+            ReplicationMessage::KeepAlive { end, .. } => assembler.advance_to_keep_alive(end)?,
         }
         if assembler.event_count() >= BATCH_EVENTS {
             assembler.take_batch().map(&mut hand_over);

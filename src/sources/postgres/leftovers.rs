@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::PostgresError;
 use super::connection::control::{CREATION_LINE, SlotFacts, column_value, first_cell, quote_identifier};
 use super::connection::server_choice::{ReachedServer, ServerChoice};
-use super::open_writers::{find_lasting_writers, query_uncommitted_tables};
+use super::open_writers::{find_long_running_writer_xids, query_uncommitted_tables};
 use super::publication::PublicationCoverage;
 use super::publication::readers::{SlotReader, forget_slot_reader, query_slot_readers};
 use super::publication::remembered::RememberedOutbox;
@@ -55,7 +55,7 @@ async fn connect(config: &PostgresSourceConfig) -> Result<ReachedServer, Postgre
 }
 
 /// `None` for a position in another server's log.
-fn lsn_on_server(position: &Position, server: &ReachedServer) -> Option<Lsn> {
+fn lsn_if_same_server(position: &Position, server: &ReachedServer) -> Option<Lsn> {
     match position.log_position() {
         LogPosition::Postgres(saved) if saved.system_identifier == server.starter.server.system_identifier => {
             Some(saved.base)
@@ -66,10 +66,10 @@ fn lsn_on_server(position: &Position, server: &ReachedServer) -> Option<Lsn> {
 
 pub(crate) async fn is_slot_idle(config: &PostgresSourceConfig, saved: &Position) -> Option<bool> {
     let server = connect(config).await.ok()?;
-    lsn_on_server(saved, &server)?;
+    lsn_if_same_server(saved, &server)?;
     let slot = server
         .control
-        .query_slot(&saved.read_by()?.slot.as_ref()?.name)
+        .query_slot(&saved.reader_identity()?.slot.as_ref()?.name)
         .await
         .ok()?;
     Some(slot.is_some_and(|slot| slot.active_pid.is_none()))
@@ -178,12 +178,12 @@ impl LeftoverSurvey<'_> {
             .iter()
             .filter(|reader| self.is_this_pipeline(reader))
             .map(|reader| &reader.read_by);
-        let records = on_server.chain(self.evidence.saved.and_then(Position::read_by));
+        let records = on_server.chain(self.evidence.saved.and_then(Position::reader_identity));
         records.filter(|read_by| read_by.slot.as_ref().is_some_and(|slot| slot.name == self.config.slot))
     }
 
     fn saved_lsn(&self) -> Option<Lsn> {
-        lsn_on_server(self.evidence.saved?, self.server)
+        lsn_if_same_server(self.evidence.saved?, self.server)
     }
 
     /// The name of a pipeline in the same folder that may read this database, and whose source fits the condition.
@@ -223,7 +223,7 @@ impl LeftoverSurvey<'_> {
             let marked_slot = mark.read_by.as_ref().and_then(|read_by| read_by.slot.as_ref());
             let reached = mark
                 .position()
-                .and_then(|position| lsn_on_server(position, self.server));
+                .and_then(|position| lsn_if_same_server(position, self.server));
             mark.pipeline != self.evidence.identity.name()
                 && marked_slot.is_some_and(|slot| slot.name == name)
                 && reached.is_some()
@@ -275,13 +275,14 @@ impl LeftoverSurvey<'_> {
             .any(|pattern| !pattern.is_literal() || !pattern.as_str().contains('.'));
         table_ids.extend(query_uncommitted_tables(&self.server.control, &table_ids, has_wildcard).await?);
         let writers =
-            find_lasting_writers(&self.server.control, &table_ids, selector.selects_any_message_prefix()).await?;
+            find_long_running_writer_xids(&self.server.control, &table_ids, selector.selects_any_message_prefix())
+                .await?;
         if let Some(xid) = writers.first() {
             return Ok(Some(format!(
                 "transaction {xid} is still open, and may have written events"
             )));
         }
-        let Some(read_by) = self.evidence.saved.and_then(Position::read_by) else {
+        let Some(read_by) = self.evidence.saved.and_then(Position::reader_identity) else {
             return Ok(None);
         };
         let revision = read_by.slot.as_ref().and_then(|slot| slot.revision);
@@ -290,7 +291,7 @@ impl LeftoverSurvey<'_> {
     }
 
     fn remembered_outbox_ids(&self) -> Vec<u32> {
-        let read_by = self.evidence.saved.and_then(Position::read_by);
+        let read_by = self.evidence.saved.and_then(Position::reader_identity);
         read_by
             .iter()
             .flat_map(|read_by| &read_by.outbox_ids)

@@ -46,7 +46,7 @@ pub(crate) use monitor::outbox_size::fetch_outbox_sizes;
 pub(crate) use monitor::replay_slot::ReplaySlot;
 pub(super) use pgoutput::bytea::parse as parse_bytea;
 pub(crate) use publication::temporary::TemporaryPublication;
-pub(crate) use start::log_end::{ReadableLog, query_readable_log};
+pub(crate) use start::log_end::{ReadableLog, query_readable_lsn_range};
 pub(super) use table_access::lock_watch::PostgresLockWatch;
 pub(super) use table_access::{OldPartition, PartitionAttachment, PostgresTableConnection};
 
@@ -91,7 +91,7 @@ impl PostgresSource {
         let session = tokio::select! {
             biased; // a stop ends a connection attempt, which has handed over nothing yet
             () = stop.cancelled() => return Ok(()),
-            session = Box::pin(start::session::open(self, &selector, log)) => session?,
+            session = Box::pin(start::session::open_wal_stream(self, &selector, log)) => session?,
         };
         let PostgresConnection {
             control,

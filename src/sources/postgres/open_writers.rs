@@ -13,7 +13,7 @@ const POLL: Duration = Duration::from_millis(50);
 
 /// Waits a moment for the transactions that write to these tables now. Returns the ids of those that stay open.
 /// A logical message takes no lock, so with `reads_messages` every writer in the database counts.
-pub(super) async fn find_lasting_writers(
+pub(super) async fn find_long_running_writer_xids(
     control: &ControlConnection,
     tables: &[u32],
     reads_messages: bool,

@@ -185,14 +185,10 @@ impl TableConnection {
 
     /// Makes the snapshot usable again after the server has refused a query. Returns false for any other error, and if
     /// the snapshot is lost.
-    pub(super) async fn recover_snapshot_after_error(&mut self, error: &SourceError) -> bool {
+    pub(super) async fn try_recover_snapshot(&mut self, error: &SourceError) -> bool {
         match (self, error) {
-            (Self::Postgres(connection), SourceError::Postgres(error)) => {
-                connection.recover_snapshot_after_error(error).await
-            }
-            (Self::Mysql(connection), SourceError::Mysql(error)) => {
-                connection.recover_snapshot_after_error(error).await
-            }
+            (Self::Postgres(connection), SourceError::Postgres(error)) => connection.try_recover_snapshot(error).await,
+            (Self::Mysql(connection), SourceError::Mysql(error)) => connection.try_recover_snapshot(error).await,
             _ => false,
         }
     }
@@ -217,7 +213,7 @@ impl TableConnection {
     }
 
     /// Like [`Self::for_each_row`], for a query by a list of primary keys. [`Self::release_table_locks`] must follow.
-    pub(super) async fn for_each_row_by_index(
+    pub(super) async fn for_each_row_preferring_index(
         &mut self,
         statement: &str,
         take: &mut (dyn FnMut(QueryRow) + Send),
@@ -299,7 +295,7 @@ impl TableConnection {
         tables: &[TableDescription],
     ) -> Result<bool, SourceError> {
         Ok(match self {
-            Self::Postgres(connection) => connection.has_subscribed_table(tables).await?,
+            Self::Postgres(connection) => connection.is_any_subscription_target(tables).await?,
             Self::Mysql(connection) => connection.has_replication_channel().await?,
         })
     }

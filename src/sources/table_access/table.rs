@@ -75,7 +75,7 @@ pub(in crate::sources) struct TimeColumn {
 impl TimeColumn {
     /// A row's time in microseconds since 1970; `None` if it has none.
     pub(in crate::sources) fn row_time_us(&self, row: &[CellValue]) -> Option<i64> {
-        self.form.parse_micros(row.get(self.at)?.bytes()?)
+        self.form.parse_epoch_micros(row.get(self.at)?.bytes()?)
     }
 }
 

@@ -75,7 +75,7 @@ impl<'f> TestLog<'f> {
             origin,
             selection,
         } = self.build_logged_change(&event.change)?;
-        let (before, position) = positions::positions_for_transaction(self.database, number, origin.name());
+        let (before, position) = positions::start_and_event_positions(self.database, number, origin.name());
         let mut batch = LogBatch {
             events: Vec::new(),
             skipped: SkipCounts::default(),

@@ -11,18 +11,18 @@ const TRANSACTION_BYTES: u32 = 0x100;
 const SERVER_ID: u32 = 1;
 
 /// Returns the position before the transaction with this number, counted from 1, and the position of its only event.
-pub(super) fn positions_for_transaction(database: DatabaseKind, number: u32, table: &str) -> (Position, EventPosition) {
+pub(super) fn start_and_event_positions(database: DatabaseKind, number: u32, table: &str) -> (Position, EventPosition) {
     let start = u64::from(number) * u64::from(TRANSACTION_BYTES);
     match database {
-        DatabaseKind::Postgres => wal_positions(number, Lsn(start)),
+        DatabaseKind::Postgres => wal_start_and_event_positions(number, Lsn(start)),
         DatabaseKind::Mysql => {
-            binlog_positions(&format!("00000000-0000-0000-0000-000000000001:{number}"), start, table)
+            binlog_start_and_event_positions(&format!("00000000-0000-0000-0000-000000000001:{number}"), start, table)
         }
-        DatabaseKind::Mariadb => binlog_positions(&format!("0-{SERVER_ID}-{number}"), start, table),
+        DatabaseKind::Mariadb => binlog_start_and_event_positions(&format!("0-{SERVER_ID}-{number}"), start, table),
     }
 }
 
-fn wal_positions(xid: u32, start: Lsn) -> (Position, EventPosition) {
+fn wal_start_and_event_positions(xid: u32, start: Lsn) -> (Position, EventPosition) {
     let event = PostgresEventPosition {
         base: start,
         partial: Some(Partial {
@@ -38,7 +38,7 @@ fn wal_positions(xid: u32, start: Lsn) -> (Position, EventPosition) {
     (Position::Postgres(before), EventPosition::Postgres(event))
 }
 
-fn binlog_positions(gtid: &str, start: u64, table: &str) -> (Position, EventPosition) {
+fn binlog_start_and_event_positions(gtid: &str, start: u64, table: &str) -> (Position, EventPosition) {
     let file: Arc<str> = "binlog.000001".into();
     let before = MysqlPosition {
         server: ServerIdentity {

@@ -105,7 +105,7 @@ impl SqlType {
     }
 
     /// The cell as a source reads it from the log. An error says what was expected.
-    pub(super) fn logged_value(self, cell: &TestCell, database: DatabaseKind) -> Result<CellValue, String> {
+    pub(super) fn cell_value_as_in_log(self, cell: &TestCell, database: DatabaseKind) -> Result<CellValue, String> {
         match (cell, self) {
             (TestCell::Null, _) => Ok(CellValue::Null),
             (TestCell::Text(text), _) => self.value_from_text(text, database),

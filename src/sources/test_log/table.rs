@@ -98,7 +98,7 @@ impl DeclaredTable {
     fn with_cells(&self, mut row: Row, cells: &[(String, TestCell)]) -> Result<Row, String> {
         for (name, cell) in cells {
             let index = self.find_column(name)?;
-            let value = self.types[index].logged_value(cell, self.database);
+            let value = self.types[index].cell_value_as_in_log(cell, self.database);
             row.values[index] = value.map_err(|expected| format!("column `{name}`: expected {expected}"))?;
         }
         Ok(row)

@@ -68,7 +68,7 @@ impl DispatchOrigin {
     }
 
     /// Counts dropped records. Returns the number to log if a log line is due.
-    fn add_dropped(&self, count: u64, why: &str, now: Instant) -> Option<u64> {
+    fn add_dropped_and_take_count_to_log(&self, count: u64, why: &str, now: Instant) -> Option<u64> {
         self.dropped.fetch_add(count, Ordering::Relaxed);
         let mut unlogged = self.lock_unlogged_drop_count();
         unlogged.count += count;
@@ -84,7 +84,7 @@ impl DispatchOrigin {
 
     /// Counts dropped records, and logs them at most once a minute.
     pub(crate) fn report_dropped(&self, count: u64, why: &str) {
-        if let Some(records) = self.add_dropped(count, why, Instant::now()) {
+        if let Some(records) = self.add_dropped_and_take_count_to_log(count, why, Instant::now()) {
             self.log_dropped_records(records, why);
         }
     }
@@ -143,7 +143,9 @@ mod tests {
     fn the_warning_about_dropped_delivery_log_records_is_logged_at_most_once_a_minute() {
         let origin = DispatchOrigin::new("orders");
         let start = Instant::now();
-        let add = |count, seconds| origin.add_dropped(count, "full", start + Duration::from_secs(seconds));
+        let add = |count, seconds| {
+            origin.add_dropped_and_take_count_to_log(count, "full", start + Duration::from_secs(seconds))
+        };
         assert_eq!(add(2, 0), Some(2));
         assert_eq!(add(3, 1), None);
         assert_eq!(add(4, 59), None);

@@ -69,7 +69,7 @@ pub(super) fn sync_folder(folder: &Path) -> io::Result<()> {
 }
 
 /// Whether a process has the audit log open for writing.
-pub fn is_in_use(path: &Path) -> bool {
+pub fn is_audit_log_locked(path: &Path) -> bool {
     File::open(path_with_suffix(path, "lock"))
         .is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }

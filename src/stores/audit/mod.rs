@@ -33,7 +33,7 @@ mod writer;
 pub use chain::{HashChainHead, LineHash};
 pub(crate) use dispatches::DispatchLog;
 pub use entry::{AuditEntry, AuditOutcome};
-pub use files::{is_in_use, list_rotated_files, rotation_number};
+pub use files::{is_audit_log_locked, list_rotated_files, rotation_number};
 pub use journal::{AuditHandle, AuditSender};
 pub use log_file::AuditLogError;
 pub(crate) use preflight::check_audit_files;

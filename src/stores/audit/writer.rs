@@ -86,16 +86,16 @@ impl AuditWriter {
         let mut committing: BTreeMap<String, usize> = BTreeMap::new();
         while let Ok(job) = jobs.recv() {
             let goes_on = match job {
-                AuditJob::Open => self.retry_until_done(|book| book.lock_audit_log().open()),
+                AuditJob::Open => self.retry_until_ok_or_stopped(|book| book.lock_audit_log().open()),
                 AuditJob::Write { port, entries } => {
                     if let Some(lines) = committing.get_mut(&port.sink.name) {
                         *lines = lines.saturating_sub(entries_with_final_outcome(&entries).count());
                     }
-                    self.write_entries(&port, &entries)
+                    self.write_entries_unless_stopped(&port, &entries)
                 }
                 AuditJob::Recover { sink, committed, done } => {
                     let committed = committed.as_deref();
-                    let recovered = self.retry_until_done(|book| {
+                    let recovered = self.retry_until_ok_or_stopped(|book| {
                         if book.recover_lines_of_last_commit(&sink.name, committed)?
                             && let Some(committed) = committed
                         {
@@ -112,8 +112,8 @@ impl AuditWriter {
                     position,
                 } => {
                     let sink = &port.sink.name;
-                    let prepared =
-                        self.retry_until_done(|book| book.store_lines_before_commit(sink, &entries, &position));
+                    let prepared = self
+                        .retry_until_ok_or_stopped(|book| book.store_lines_before_commit(sink, &entries, &position));
                     if prepared {
                         port.record_commit_prepared();
                     }
@@ -139,13 +139,13 @@ impl AuditWriter {
         }
     }
 
-    fn write_entries(&mut self, port: &AuditSenderState, entries: &[AuditEntry]) -> bool {
+    fn write_entries_unless_stopped(&mut self, port: &AuditSenderState, entries: &[AuditEntry]) -> bool {
         let lines: Vec<&AuditEntry> = entries_with_final_outcome(entries).collect();
         let (sink, mut done) = (&port.sink, 0);
         // Store the settled position before the lines. The sink already has these events, so any that is delivered
         // again must be marked as a duplicate.
         sink.save_furthest_position();
-        let written = self.retry_until_done(|book| {
+        let written = self.retry_until_ok_or_stopped(|book| {
             let mut audit_log = book.lock_audit_log();
             audit_log.append(&lines, &mut done, |out, entry| book.write_line(out, entry, &sink.name))
         });
@@ -165,7 +165,10 @@ impl AuditWriter {
     }
 
     /// Retries an operation on the audit log until it succeeds. Returns `false` if the pipeline stopped first.
-    fn retry_until_done(&mut self, mut attempt: impl FnMut(&SharedAuditLog) -> Result<(), AuditLogError>) -> bool {
+    fn retry_until_ok_or_stopped(
+        &mut self,
+        mut attempt: impl FnMut(&SharedAuditLog) -> Result<(), AuditLogError>,
+    ) -> bool {
         let Some(book) = &self.book else { return true };
         let mut backoff = Backoff::with_doubling_delay(RETRY, LONGEST_RETRY);
         loop {

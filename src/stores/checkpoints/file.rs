@@ -235,7 +235,7 @@ pub(in crate::stores) fn write_atomically(folder: &Path, path: &Path, text: &[u8
 impl CheckpointStore for FileStore {
     async fn load(&mut self) -> Result<Option<Position>, CheckpointError> {
         let document = read_checkpoint_file(&self.path, &self.heading.pipeline, &self.heading.source)?;
-        Ok(self.gap.observe_loaded_checkpoint(document))
+        Ok(self.gap.record_gap_and_return_position(document))
     }
 
     async fn save(&mut self, position: &Position) -> Result<(), CheckpointError> {
@@ -243,7 +243,7 @@ impl CheckpointStore for FileStore {
     }
 
     fn take_gap_accepted_flag(&mut self) -> bool {
-        self.gap.take_unreported()
+        self.gap.take_unreported_flag()
     }
 }
 

@@ -107,13 +107,13 @@ struct AcceptedGap {
 
 impl AcceptedGap {
     /// Notes whether an operator accepted a gap in the loaded checkpoint, and returns the checkpoint's position.
-    fn observe_loaded_checkpoint(&mut self, document: Option<Document>) -> Option<Position> {
+    fn record_gap_and_return_position(&mut self, document: Option<Document>) -> Option<Position> {
         let document = document?;
         self.loaded = document.gap_accepted.then(|| document.position.clone());
         Some(document.position)
     }
 
-    fn take_unreported(&mut self) -> bool {
+    fn take_unreported_flag(&mut self) -> bool {
         let Some(position) = self.loaded.take() else {
             return false;
         };

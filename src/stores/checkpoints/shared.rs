@@ -83,7 +83,7 @@ impl SharedStore {
     }
 
     pub(super) async fn read_document(&mut self) -> Result<Option<Document>, SharedStoreError> {
-        let text = self.state.read().await?;
+        let text = self.state.read_checkpoint().await?;
         self.parse_document(text)
     }
 
@@ -95,7 +95,10 @@ impl SharedStore {
 
     async fn save_document(&mut self, document: Document) -> Result<(), SharedStoreError> {
         if let Some(owner) = &self.owner
-            && !self.state.save(owner, &document.to_json_line()).await?
+            && !self
+                .state
+                .save_checkpoint_if_owner(owner, &document.to_json_line())
+                .await?
         {
             return Err(SharedStoreError::Fenced {
                 place: self.storage_name(),
@@ -110,9 +113,9 @@ impl SharedStore {
         let text = match &mut self.owner {
             Some(owner) => {
                 *owner = new_owner_id();
-                self.state.claim(owner).await?
+                self.state.claim_checkpoint(owner).await?
             }
-            None => self.state.read().await?,
+            None => self.state.read_checkpoint().await?,
         };
         let document = self.parse_document(text)?;
         if self.is_saved && document.is_none() {
@@ -148,7 +151,7 @@ impl CheckpointStore for SharedStore {
 
     async fn load(&mut self) -> Result<Option<Position>, CheckpointError> {
         let document = self.claim_checkpoint().await?;
-        Ok(self.gap.observe_loaded_checkpoint(document))
+        Ok(self.gap.record_gap_and_return_position(document))
     }
 
     async fn save(&mut self, position: &Position) -> Result<(), CheckpointError> {
@@ -156,6 +159,6 @@ impl CheckpointStore for SharedStore {
     }
 
     fn take_gap_accepted_flag(&mut self) -> bool {
-        self.gap.take_unreported()
+        self.gap.take_unreported_flag()
     }
 }

@@ -44,7 +44,7 @@ impl WebhookNotifier {
         let notices = status.dead_letter_notices()?;
         // The URL was already validated when the pipeline file was loaded.
         let url = parse_url(notify.webhook.expose_secret())?;
-        let client = match http::builder().timeout(PATIENCE).build() {
+        let client = match http::client_builder_with_system_roots().timeout(PATIENCE).build() {
             Ok(client) => client,
             Err(error) => {
                 tracing::error!(error = %error_chain(&error), "cannot create the HTTP client for the webhook; no notifications about dead letters will be sent");
@@ -78,7 +78,7 @@ impl WebhookNotifier {
 }
 
 /// Returns `None` if the pipeline has no webhook for dead letters.
-pub(crate) fn create_notices(pipeline: &Pipeline) -> Option<DeadLetterNotices> {
+pub(crate) fn create_notices_for_webhook(pipeline: &Pipeline) -> Option<DeadLetterNotices> {
     pipeline.dead_letter.as_ref()?.notify.as_ref()?;
     let fields = EventHeaderNames::from_pipeline(pipeline);
     Some(DeadLetterNotices::new(move |dead_letter| {

@@ -82,7 +82,7 @@ impl SharedDeadLetters {
             .collect();
         let documents = Vec::from_iter(in_order.into_values());
         for documents in documents.chunks(AT_ONCE) {
-            self.0.put(DocumentCollection::DeadLetters, documents).await?;
+            self.0.put_documents(DocumentCollection::DeadLetters, documents).await?;
         }
         Ok(())
     }
@@ -110,11 +110,11 @@ impl SharedDeadLetters {
     pub(crate) async fn count(&mut self) -> Result<DeadLetterCounts, DeliveryError> {
         let replayed: HashSet<i64> = self
             .0
-            .list_ids(DocumentCollection::Replayed)
+            .list_document_ids(DocumentCollection::Replayed)
             .await?
             .into_iter()
             .collect();
-        let all = self.0.list_ids(DocumentCollection::DeadLetters).await?;
+        let all = self.0.list_document_ids(DocumentCollection::DeadLetters).await?;
         let replayed = all.iter().filter(|id| replayed.contains(id)).count() as u64;
         let open = all.len() as u64 - replayed;
         Ok(DeadLetterCounts { open, replayed })
@@ -127,10 +127,10 @@ impl SharedDeadLetters {
     ) -> Result<Vec<ListedDeadLetter>, DeliveryError> {
         let mut replays = BTreeMap::new();
         for shelf in [DocumentCollection::FailedReplays, DocumentCollection::Replayed] {
-            replays.extend(self.0.list_ids(shelf).await?.into_iter().map(|id| (id, shelf)));
+            replays.extend(self.0.list_document_ids(shelf).await?.into_iter().map(|id| (id, shelf)));
         }
         let mut listed = BTreeMap::new();
-        for id in self.0.list_ids(DocumentCollection::DeadLetters).await? {
+        for id in self.0.list_document_ids(DocumentCollection::DeadLetters).await? {
             // A purge may have removed it meanwhile.
             let Some(document) = self
                 .read_document::<DeadLetterDocument>(DocumentCollection::DeadLetters, id)
@@ -170,9 +170,9 @@ impl SharedDeadLetters {
         };
         let (at, outcome) = (format_rfc3339_millis(now), outcome.to_owned());
         self.0
-            .put(shelf, &[(id, to_json_string(&ReplayDocument { at, outcome }))])
+            .put_documents(shelf, &[(id, to_json_string(&ReplayDocument { at, outcome }))])
             .await?;
-        self.0.remove(other, &[id]).await
+        self.0.remove_documents(other, &[id]).await
     }
 
     pub(crate) async fn remove(&mut self, ids: &[i64]) -> Result<(), DeliveryError> {
@@ -182,7 +182,7 @@ impl SharedDeadLetters {
                 DocumentCollection::Replayed,
                 DocumentCollection::FailedReplays,
             ] {
-                self.0.remove(shelf, ids).await?;
+                self.0.remove_documents(shelf, ids).await?;
             }
         }
         Ok(())

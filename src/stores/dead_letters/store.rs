@@ -242,7 +242,7 @@ impl DeadLetterStore {
                 )
                 .map_err(failed)?;
             for letter in letters {
-                avoid_overwriting_other_event(&transaction, letter).map_err(failed)?;
+                rekey_colliding_dead_letter(&transaction, letter).map_err(failed)?;
                 let parameters = params![
                     letter.pipeline,
                     letter.source,
@@ -351,7 +351,7 @@ impl DeadLetterStore {
 
 /// Keeps `letter` from replacing the dead letter of another event. The unique key of version 1 has no column that tells them
 /// apart, so the earlier one gets its row id as a second line of its source.
-fn avoid_overwriting_other_event(connection: &Connection, letter: &StoredDeadLetter) -> rusqlite::Result<()> {
+fn rekey_colliding_dead_letter(connection: &Connection, letter: &StoredDeadLetter) -> rusqlite::Result<()> {
     let sql = format!(
         "SELECT {COLUMNS} FROM letters WHERE (pipeline, source, sink, position, event_id) = (?1, ?2, ?3, ?4, ?5)"
     );

@@ -94,7 +94,7 @@ impl NoteStore {
     }
 
     /// Lists each place that this session has not listed.
-    pub(super) async fn load_row_list_ids(&mut self) {
+    pub(super) async fn load_note_ids(&mut self) {
         for at in 0..self.places.len() {
             if !self.places[at].is_listed && self.places[at].rests_until <= Instant::now() {
                 let listed = self.load_ids_from_storage(at).await;
@@ -137,7 +137,7 @@ impl NoteStore {
     }
 
     /// Stores the rows of a note. Returns false if no place takes them.
-    pub(super) async fn store_delivered_rows(&mut self, note: &DeliveryNote) -> bool {
+    pub(super) async fn try_store_delivered_rows(&mut self, note: &DeliveryNote) -> bool {
         if let Some(mut open) = self.open.take()
             && open.since.elapsed() < self.open_for
             && open.id.earliest_us() <= note.earliest_us()
@@ -146,7 +146,7 @@ impl NoteStore {
         {
             open.note.merge(note);
             let text = open.note.to_text();
-            if text.len() <= BLOCK_BYTES && self.put_in_storage(at, open.id, &text).await {
+            if text.len() <= BLOCK_BYTES && self.try_put_in_storage(at, open.id, &text).await {
                 self.open = Some(open);
                 return true;
             }
@@ -156,7 +156,7 @@ impl NoteStore {
             self.failure = Some(DeliveryError::refused(text.to_owned()));
             return false;
         }
-        let Some(id) = self.store_new_row_list(note).await else {
+        let Some(id) = self.store_new_note(note).await else {
             return false;
         };
         self.open = (note.bytes < BLOCK_BYTES).then(|| OpenNote {
@@ -175,7 +175,7 @@ impl NoteStore {
         }
     }
 
-    async fn store_new_row_list(&mut self, note: &DeliveryNote) -> Option<NoteId> {
+    async fn store_new_note(&mut self, note: &DeliveryNote) -> Option<NoteId> {
         let text = note.to_text();
         let mut ids = std::iter::repeat_with(|| NoteId::new(note.earliest_us(), text.len()));
         let id = ids.find(|id| !self.notes.contains_key(id))?;
@@ -188,14 +188,14 @@ impl NoteStore {
     /// Returns the index of the place that took the note.
     async fn put_in_any_storage(&mut self, id: NoteId, text: &str) -> Option<usize> {
         for at in 0..self.places.len() {
-            if self.put_in_storage(at, id, text).await {
+            if self.try_put_in_storage(at, id, text).await {
                 return Some(at);
             }
         }
         None
     }
 
-    async fn put_in_storage(&mut self, at: usize, id: NoteId, text: &str) -> bool {
+    async fn try_put_in_storage(&mut self, at: usize, id: NoteId, text: &str) -> bool {
         let used = &mut self.places[at];
         if !used.is_listed || used.rests_until > Instant::now() {
             return false;
@@ -235,7 +235,7 @@ impl NoteStore {
     /// Replaces a note by some of its rows. If those cannot be stored, the whole note stays.
     pub(super) async fn replace(&mut self, id: NoteId, rest: &DeliveryNote) -> Result<(), DeliveryError> {
         if let Some(&at) = self.notes.get(&id)
-            && (rest.sections.is_empty() || self.store_new_row_list(rest).await.is_some())
+            && (rest.sections.is_empty() || self.store_new_note(rest).await.is_some())
         {
             self.places[at].place.remove(id).await?;
             self.notes.remove(&id);

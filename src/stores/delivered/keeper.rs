@@ -46,17 +46,17 @@ impl NoteStoreTask {
     pub(super) async fn run(mut self, mut requests: mpsc::Receiver<NoteRequest>) {
         while let Some(request) = requests.recv().await {
             let begun = Instant::now();
-            let session = self.shared.lock_unsaved_rows().take_new_session_position();
+            let session = self.shared.lock_unwritten_notes().take_new_session_position();
             if let Some(at) = session {
                 self.book.begin_session(at);
             }
-            Box::pin(self.book.load_row_list_ids()).await;
-            self.shared.lock_unsaved_rows().is_beginning = false;
+            Box::pin(self.book.load_note_ids()).await;
+            self.shared.lock_unwritten_notes().is_beginning = false;
             Box::pin(self.answer_request(request)).await;
             self.shared
                 .is_slow
                 .store(begun.elapsed() >= super::PATIENCE, Ordering::Relaxed);
-            self.report_status();
+            self.report_size_and_failure();
         }
     }
 
@@ -92,23 +92,23 @@ impl NoteStoreTask {
 
     async fn flush(&mut self) {
         let mut notes = {
-            let mut unwritten = self.shared.lock_unsaved_rows();
+            let mut unwritten = self.shared.lock_unwritten_notes();
             unwritten.being_written = unwritten.notes.len();
             std::mem::take(&mut unwritten.notes).into_iter().peekable()
         };
         while let Some(note) = notes.peek()
-            && self.book.store_delivered_rows(note).await
+            && self.book.try_store_delivered_rows(note).await
         {
             notes.next();
         }
-        let mut unwritten = self.shared.lock_unsaved_rows();
+        let mut unwritten = self.shared.lock_unwritten_notes();
         unwritten.notes.splice(..0, notes);
         unwritten.being_written = 0;
     }
 
-    fn report_status(&mut self) {
+    fn report_size_and_failure(&mut self) {
         self.status.set_delivered_row_store_bytes(self.book.bytes);
-        let has_overflown = std::mem::take(&mut self.shared.lock_unsaved_rows().has_overflown);
+        let has_overflown = std::mem::take(&mut self.shared.lock_unwritten_notes().has_overflown);
         let too_slow = || has_overflown.then(|| "the memory for unwritten notes is full".to_owned());
         let Some(error) = self.book.failure.take().map(|error| error.text).or_else(too_slow) else {
             return;

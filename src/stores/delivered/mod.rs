@@ -116,33 +116,33 @@ impl DeliveryNotes {
         (notes, keeper.run(received))
     }
 
-    fn lock_unsaved_rows(&self) -> MutexGuard<'_, UnwrittenNotes> {
+    fn lock_unwritten_notes(&self) -> MutexGuard<'_, UnwrittenNotes> {
         self.unwritten.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Called when a session starts, with its checkpoint.
     pub(crate) fn begin_session(&self, from: Option<&Position>) {
-        self.lock_unsaved_rows().new_session = Some(from.map(Position::to_string));
+        self.lock_unwritten_notes().new_session = Some(from.map(Position::to_string));
         // Any request makes the keeper begin, so a full queue does no harm.
         let _ = self.requests.try_send(NoteRequest::Flush(oneshot::channel().0));
     }
 
     /// Signs the receipts for one sink, and notes each row that now has all its signatures.
     pub(crate) fn confirm_rows_for_one_sink(&self, receipts: impl Iterator<Item = Arc<DeliveryReceipt>>) {
-        let mut unwritten = self.lock_unsaved_rows();
+        let mut unwritten = self.lock_unwritten_notes();
         let complete = receipts.filter(|receipt| receipt.increment_confirmation_count() == self.signatures);
         complete.for_each(|receipt| unwritten.add(&receipt));
     }
 
     /// Notes a row that the operator has given up.
     pub(crate) fn mark_undelivered_row_deletable(&self, receipt: &DeliveryReceipt) {
-        self.lock_unsaved_rows().add(receipt);
+        self.lock_unwritten_notes().add(receipt);
     }
 
     /// Waits a short time for the notes so far to be stored.
     pub(crate) async fn flush(&self) {
         let (done, flushed) = oneshot::channel();
-        if !self.lock_unsaved_rows().may_advance_checkpoint()
+        if !self.lock_unwritten_notes().may_advance_checkpoint()
             && self.requests.try_send(NoteRequest::Flush(done)).is_ok()
             && !self.is_slow.load(Ordering::Relaxed)
             && timeout(PATIENCE, flushed).await.is_err()
@@ -161,7 +161,8 @@ impl DeliveryNotes {
     ) -> Option<PreparedNotes> {
         let mut notes = Vec::new();
         receipts.for_each(|receipt| note::append_delivered_row(&mut notes, receipt));
-        if self.is_slow.load(Ordering::Relaxed) || notes.is_empty() && self.lock_unsaved_rows().may_advance_checkpoint()
+        if self.is_slow.load(Ordering::Relaxed)
+            || notes.is_empty() && self.lock_unwritten_notes().may_advance_checkpoint()
         {
             return None;
         }
@@ -224,12 +225,12 @@ pub(crate) async fn check_delivered_row_store(pipeline: &Pipeline) -> Option<Fin
     if let CheckpointConfig::Shared(place) = &pipeline.checkpoint {
         let mut state = SharedState::new(place, &pipeline.name);
         // The checkpoint's own line reports a store that is away.
-        state.read().await.ok()?;
+        state.read_checkpoint().await.ok()?;
         // No note has the number 0.
         let error = state
-            .list_ids(DocumentCollection::DeliveredRows)
+            .list_document_ids(DocumentCollection::DeliveredRows)
             .await
-            .and(state.remove(DocumentCollection::DeliveredRows, &[0]).await)
+            .and(state.remove_documents(DocumentCollection::DeliveredRows, &[0]).await)
             .err()?;
         return Some(Finding::warning(
             "clean-up",
@@ -261,7 +262,7 @@ mod tests {
         assert!(!must_wait());
         notes.begin_session(None);
         assert!(must_wait());
-        notes.lock_unsaved_rows().take_new_session_position();
+        notes.lock_unwritten_notes().take_new_session_position();
         assert!(must_wait());
     }
 }

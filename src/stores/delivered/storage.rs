@@ -39,7 +39,7 @@ impl NoteStorage {
                 };
                 run_in_folder(folder, list).await?
             }
-            Self::Shared(state) => state.list_ids(DocumentCollection::DeliveredRows).await?,
+            Self::Shared(state) => state.list_document_ids(DocumentCollection::DeliveredRows).await?,
             Self::Topic(topic) => topic.list_ids().await?,
         };
         Ok(ids.into_iter().map(NoteId).collect())
@@ -79,7 +79,11 @@ impl NoteStorage {
                 };
                 run_in_folder(folder, write).await
             }
-            Self::Shared(state) => state.put(DocumentCollection::DeliveredRows, &[(id, text)]).await,
+            Self::Shared(state) => {
+                state
+                    .put_documents(DocumentCollection::DeliveredRows, &[(id, text)])
+                    .await
+            }
             Self::Topic(topic) => topic.write_or_remove(id, Some(text)).await,
         }
     }
@@ -90,7 +94,7 @@ impl NoteStorage {
                 let remove = move |folder: &Path| none_if_not_found(fs::remove_file(folder.join(id.to_string())));
                 run_in_folder(folder, remove).await.map(drop)
             }
-            Self::Shared(state) => state.remove(DocumentCollection::DeliveredRows, &[id]).await,
+            Self::Shared(state) => state.remove_documents(DocumentCollection::DeliveredRows, &[id]).await,
             Self::Topic(topic) => topic.write_or_remove(id, None).await,
         }
     }

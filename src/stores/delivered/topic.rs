@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 
 use super::storage::run_blocking;
 use crate::clients::kafka::admin::KafkaAdmin;
-use crate::clients::kafka::checkpoint_topic::{ensure_checkpoint_topic, validate_checkpoint_topic};
+use crate::clients::kafka::checkpoint_topic::{dry_run_checkpoint_topic_setup, ensure_checkpoint_topic};
 use crate::clients::kafka::connection::client_config;
 use crate::clients::kafka::login::TokenRenewingClient;
 use crate::clients::kafka::remedies::explain_client_error;
@@ -113,7 +113,7 @@ impl NoteTopic {
     /// Checks that the topic exists or can be created.
     pub(super) async fn check_usable(self) -> Result<(), DeliveryError> {
         run_blocking(move || {
-            validate_checkpoint_topic(&self.address.create_admin_client()?, &self.address.topic)
+            dry_run_checkpoint_topic_setup(&self.address.create_admin_client()?, &self.address.topic)
                 .map_err(|error| error.text)
         })
         .await

@@ -46,12 +46,12 @@ impl<S> StoreWithLocalCopy<S> {
     fn is_copy_due(&self, position: &Position) -> bool {
         self.written.as_ref().is_none_or(|(written, at)| {
             at.elapsed() >= INTERVAL
-                || written.read_by() != position.read_by()
-                || written.backfill().is_some() != position.backfill().is_some()
+                || written.reader_identity() != position.reader_identity()
+                || written.backfill_position().is_some() != position.backfill_position().is_some()
         })
     }
 
-    async fn write(&mut self, position: Position, is_final: bool) {
+    async fn write_local_copy(&mut self, position: Position, is_final: bool) {
         let (folder, path, mut document) = (
             self.folder.clone(),
             self.path.clone(),
@@ -88,14 +88,14 @@ impl<S: CheckpointStore> CheckpointStore for StoreWithLocalCopy<S> {
     async fn save(&mut self, position: &Position) -> Result<(), CheckpointError> {
         self.latest = Some(position.clone());
         if self.is_copy_due(position) {
-            self.write(position.clone(), false).await;
+            self.write_local_copy(position.clone(), false).await;
         }
         self.store.save(position).await
     }
 
     async fn flush(&mut self) {
         if let Some(position) = self.latest.take() {
-            self.write(position, true).await;
+            self.write_local_copy(position, true).await;
         }
     }
 

@@ -12,7 +12,7 @@ pub(in crate::stores) const CHECKPOINT_ENDINGS: [&str; 3] = ["json", "json.copy"
 /// A larger file is something else than a checkpoint.
 const MOST_BYTES: u64 = 16 << 20;
 
-pub(super) fn find_earlier_run_signs(search: &MarkSearch, marks: &mut FoundMarks) {
+pub(super) fn find_marks_in_state_folder(search: &MarkSearch, marks: &mut FoundMarks) {
     let (pipeline, folder) = (&search.pipeline, &search.state_dir);
     let entries = match fs::read_dir(folder) {
         Ok(entries) => entries,
@@ -24,7 +24,7 @@ pub(super) fn find_earlier_run_signs(search: &MarkSearch, marks: &mut FoundMarks
     };
     for path in entries.flatten().map(|entry| entry.path()) {
         let file_name = path.file_name().and_then(|name| name.to_str());
-        let Some((name, ending)) = file_name.and_then(split_file_name) else {
+        let Some((name, ending)) = file_name.and_then(split_pipeline_name_and_suffix) else {
             continue;
         };
         let is_checkpoint = CHECKPOINT_ENDINGS.contains(&ending) && !search.is_sibling_pipeline(name);
@@ -44,7 +44,7 @@ pub(super) fn find_earlier_run_signs(search: &MarkSearch, marks: &mut FoundMarks
 }
 
 /// Splits a file's name into the pipeline's name, which can have dots, and the ending.
-fn split_file_name(file_name: &str) -> Option<(&str, &str)> {
+fn split_pipeline_name_and_suffix(file_name: &str) -> Option<(&str, &str)> {
     let dots_in_ending = usize::from(
         [".copy", ".moved", ".settled"]
             .iter()

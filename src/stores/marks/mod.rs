@@ -63,7 +63,7 @@ impl EarlierRunMark {
         Self {
             pipeline: document.pipeline,
             place,
-            read_by: document.position.read_by().cloned(),
+            read_by: document.position.reader_identity().cloned(),
             checkpoint: Some(MarkedCheckpoint {
                 source: document.source,
                 position: document.position,
@@ -107,9 +107,9 @@ pub(crate) struct MarkSearch {
 impl MarkSearch {
     /// Finds the marks of all pipelines in the state folder, and in the stores that the pipeline file can reach. Changes
     /// nothing.
-    pub(crate) async fn find_earlier_run_signs(&self) -> FoundMarks {
-        let mut marks = servers::find_earlier_run_signs(&self.pipeline, &self.state_dir).await;
-        folder::find_earlier_run_signs(self, &mut marks);
+    pub(crate) async fn find_marks(&self) -> FoundMarks {
+        let mut marks = servers::find_marks_in_stores(&self.pipeline, &self.state_dir).await;
+        folder::find_marks_in_state_folder(self, &mut marks);
         marks
     }
 
@@ -127,7 +127,9 @@ impl MarkSearch {
     /// The recovery flags of the last run with this state folder.
     pub(crate) fn recovery_flags_of_last_local_run(&self) -> RecoveryFlagUsage {
         let document = folder::try_read_checkpoint(&self.checkpoint_copy_path());
-        let read_by = document.as_ref().and_then(|document| document.position.read_by());
+        let read_by = document
+            .as_ref()
+            .and_then(|document| document.position.reader_identity());
         read_by.map(|read_by| read_by.flags).unwrap_or_default()
     }
 

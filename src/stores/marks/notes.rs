@@ -66,7 +66,7 @@ impl StateNote {
         Some(fs::read_to_string(&self.path).ok()?.trim().to_owned())
     }
 
-    pub(crate) fn write(&self, line: &str) {
+    pub(crate) fn write_best_effort(&self, line: &str) {
         if let Err(error) = self.try_write(line) {
             tracing::debug!(%error, file = %self.path.display(), "cannot leave a note for the next start");
         }

@@ -16,7 +16,7 @@ impl PipelinePresence {
     /// `None` if the state folder cannot be written.
     pub(crate) fn register_as_running(state_dir: &Path, pipeline: &str, file: &Path) -> Option<Self> {
         let note = StateNote::new(state_dir, pipeline, StateNoteKind::PipelineFile);
-        note.write(&std::path::absolute(file).ok()?.to_string_lossy());
+        note.write_best_effort(&std::path::absolute(file).ok()?.to_string_lossy());
         let lock = File::open(&note.path).ok()?;
         lock.try_lock_shared().ok().map(|()| Self { _lock: lock })
     }

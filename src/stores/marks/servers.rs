@@ -30,10 +30,10 @@ enum SearchedStore {
     DeadLetters,
 }
 
-pub(super) async fn find_earlier_run_signs(pipeline: &Pipeline, state_dir: &Path) -> FoundMarks {
+pub(super) async fn find_marks_in_stores(pipeline: &Pipeline, state_dir: &Path) -> FoundMarks {
     let stores = stores_to_search(pipeline);
     let searches = stores.iter().map(|store| {
-        let search = Box::pin(store.read_earlier_run_signs(pipeline, state_dir));
+        let search = Box::pin(store.read_earlier_run_marks(pipeline, state_dir));
         timeout(PATIENCE, search)
     });
     let mut marks = FoundMarks::default();
@@ -106,7 +106,7 @@ impl SearchedStore {
         })
     }
 
-    async fn read_earlier_run_signs(
+    async fn read_earlier_run_marks(
         &self,
         pipeline: &Pipeline,
         state_dir: &Path,
@@ -118,7 +118,7 @@ impl SearchedStore {
                 documents.map_err(|error| error_chain(&error))?
             }
             Self::Shared(store) | Self::SourceTable(store) => {
-                let text = SharedState::new(store, &pipeline.name).read().await;
+                let text = SharedState::new(store, &pipeline.name).read_checkpoint().await;
                 let document = text
                     .map_err(|error| error.text)?
                     .map(|text| Document::parse(text.as_bytes()));

@@ -88,20 +88,24 @@ trait StateServer {
     }
 
     /// Makes `owner` the checkpoint's owner, and returns the checkpoint.
-    async fn claim(&mut self, owner: &str) -> Result<Option<String>, DeliveryError>;
-    async fn read(&mut self) -> Result<Option<String>, DeliveryError>;
+    async fn claim_checkpoint(&mut self, owner: &str) -> Result<Option<String>, DeliveryError>;
+    async fn read_checkpoint(&mut self) -> Result<Option<String>, DeliveryError>;
     /// The checkpoints of the other pipelines in the same store.
     async fn read_other_pipelines_checkpoints(&mut self) -> Result<Vec<String>, DeliveryError>;
     /// Saves the checkpoint durably. Returns false, and changes nothing, if `owner` is not its owner.
-    async fn save(&mut self, owner: &str, document: &str) -> Result<bool, DeliveryError>;
+    async fn save_checkpoint_if_owner(&mut self, owner: &str, document: &str) -> Result<bool, DeliveryError>;
     /// Deletes the checkpoint and its owner, so that no instance can save any more.
     async fn delete_checkpoint(&mut self) -> Result<(), DeliveryError>;
 
     /// Adds or replaces documents durably.
-    async fn put(&mut self, shelf: DocumentCollection, documents: &[(i64, String)]) -> Result<(), DeliveryError>;
+    async fn put_documents(
+        &mut self,
+        shelf: DocumentCollection,
+        documents: &[(i64, String)],
+    ) -> Result<(), DeliveryError>;
     async fn read_document(&mut self, shelf: DocumentCollection, id: i64) -> Result<Option<String>, DeliveryError>;
-    async fn list_ids(&mut self, shelf: DocumentCollection) -> Result<Vec<i64>, DeliveryError>;
-    async fn remove(&mut self, shelf: DocumentCollection, ids: &[i64]) -> Result<(), DeliveryError>;
+    async fn list_document_ids(&mut self, shelf: DocumentCollection) -> Result<Vec<i64>, DeliveryError>;
+    async fn remove_documents(&mut self, shelf: DocumentCollection, ids: &[i64]) -> Result<(), DeliveryError>;
 
     /// The room that the shelf's server has left, in bytes; `None` if it tells no limit.
     async fn free_bytes(&mut self, _shelf: DocumentCollection) -> Result<Option<u64>, DeliveryError> {
@@ -188,15 +192,15 @@ impl SharedState {
 
     operation!(check_rights() -> ());
     operation!(check_retention_settings(content: StoreContent) -> Vec<Finding>);
-    operation!(claim(owner: &str) -> Option<String>);
-    operation!(read() -> Option<String>);
+    operation!(claim_checkpoint(owner: &str) -> Option<String>);
+    operation!(read_checkpoint() -> Option<String>);
     operation!(read_other_pipelines_checkpoints() -> Vec<String>);
-    operation!(save(owner: &str, document: &str) -> bool);
+    operation!(save_checkpoint_if_owner(owner: &str, document: &str) -> bool);
     operation!(delete_checkpoint() -> ());
-    operation!(put(shelf: DocumentCollection, documents: &[(i64, String)]) -> ());
+    operation!(put_documents(shelf: DocumentCollection, documents: &[(i64, String)]) -> ());
     operation!(read_document(shelf: DocumentCollection, id: i64) -> Option<String>);
-    operation!(list_ids(shelf: DocumentCollection) -> Vec<i64>);
-    operation!(remove(shelf: DocumentCollection, ids: &[i64]) -> ());
+    operation!(list_document_ids(shelf: DocumentCollection) -> Vec<i64>);
+    operation!(remove_documents(shelf: DocumentCollection, ids: &[i64]) -> ());
     operation!(free_bytes(shelf: DocumentCollection) -> Option<u64>);
 
     fn error_with_store_name(&self, error: DeliveryError) -> DeliveryError {
@@ -254,7 +258,7 @@ pub(crate) async fn check_shared_stores(pipeline: &Pipeline) -> Vec<Finding> {
     for (content, mut state) in configured_shared_stores(pipeline) {
         let checking = async {
             // Nobody is the owner under this name, so the save changes nothing.
-            state.save("check", "").await?;
+            state.save_checkpoint_if_owner("check", "").await?;
             state.check_rights().await?;
             state.check_retention_settings(content).await
         };

@@ -140,13 +140,13 @@ impl StateServer for MysqlState {
         Ok(())
     }
 
-    async fn claim(&mut self, owner: &str) -> Result<Option<String>, DeliveryError> {
+    async fn claim_checkpoint(&mut self, owner: &str) -> Result<Option<String>, DeliveryError> {
         self.require_primary().await?;
         self.upsert_column(CHECKPOINT, 0, "owner", owner).await?;
-        self.read().await
+        self.read_checkpoint().await
     }
 
-    async fn read(&mut self) -> Result<Option<String>, DeliveryError> {
+    async fn read_checkpoint(&mut self) -> Result<Option<String>, DeliveryError> {
         Ok(self
             .select_column("document", self.pipeline_rows_condition(CHECKPOINT))
             .await?
@@ -161,7 +161,7 @@ impl StateServer for MysqlState {
         .await
     }
 
-    async fn save(&mut self, owner: &str, document: &str) -> Result<bool, DeliveryError> {
+    async fn save_checkpoint_if_owner(&mut self, owner: &str, document: &str) -> Result<bool, DeliveryError> {
         self.require_primary().await?;
         let owned = format!(
             "{} AND id = 0 AND owner = {}",
@@ -186,7 +186,11 @@ impl StateServer for MysqlState {
             .map(drop)
     }
 
-    async fn put(&mut self, shelf: DocumentCollection, documents: &[(i64, String)]) -> Result<(), DeliveryError> {
+    async fn put_documents(
+        &mut self,
+        shelf: DocumentCollection,
+        documents: &[(i64, String)],
+    ) -> Result<(), DeliveryError> {
         self.require_primary().await?;
         for (id, document) in documents {
             self.upsert_column(shelf.name(), *id, "document", document).await?;
@@ -199,7 +203,7 @@ impl StateServer for MysqlState {
         Ok(self.select_column("document", condition).await?.pop())
     }
 
-    async fn list_ids(&mut self, shelf: DocumentCollection) -> Result<Vec<i64>, DeliveryError> {
+    async fn list_document_ids(&mut self, shelf: DocumentCollection) -> Result<Vec<i64>, DeliveryError> {
         let ids = self
             .select_column("id", self.pipeline_rows_condition(shelf.name()))
             .await?;
@@ -207,7 +211,7 @@ impl StateServer for MysqlState {
         ids.iter().map(number).collect()
     }
 
-    async fn remove(&mut self, shelf: DocumentCollection, ids: &[i64]) -> Result<(), DeliveryError> {
+    async fn remove_documents(&mut self, shelf: DocumentCollection, ids: &[i64]) -> Result<(), DeliveryError> {
         self.require_primary().await?;
         let ids = Vec::from_iter(ids.iter().map(i64::to_string)).join(", ");
         let sql = format!(

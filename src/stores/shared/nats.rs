@@ -75,7 +75,7 @@ impl NatsState {
     }
 
     /// Whether the stream behind a bucket exists. `kind` is `KV` or `OBJ`.
-    async fn has_stream(&self, kind: &str) -> Result<bool, DeliveryError> {
+    async fn bucket_stream_exists(&self, kind: &str) -> Result<bool, DeliveryError> {
         match self.jetstream.get_stream(format!("{kind}_{}", self.bucket.name)).await {
             Ok(_) => Ok(true),
             Err(error) => match error.kind() {
@@ -109,7 +109,7 @@ impl NatsState {
     }
 
     async fn open_kv_store(&self, creates: bool) -> Result<Option<kv::Store>, DeliveryError> {
-        if self.has_stream("KV").await? {
+        if self.bucket_stream_exists("KV").await? {
             return self
                 .jetstream
                 .get_key_value(&self.bucket.name)
@@ -140,7 +140,7 @@ impl NatsState {
     }
 
     async fn open_object_store(&self, creates: bool) -> Result<Option<ObjectStore>, DeliveryError> {
-        if self.has_stream("OBJ").await? {
+        if self.bucket_stream_exists("OBJ").await? {
             return self
                 .jetstream
                 .get_object_store(&self.bucket.name)
@@ -210,7 +210,10 @@ impl NatsState {
     }
 
     /// The checkpoint and its revision, which is 0 for a key that never existed.
-    async fn read_checkpoint(keys: &kv::Store, key: &str) -> Result<(OwnedCheckpoint, u64), DeliveryError> {
+    async fn read_checkpoint_and_revision(
+        keys: &kv::Store,
+        key: &str,
+    ) -> Result<(OwnedCheckpoint, u64), DeliveryError> {
         Ok(match keys.entry(key).await.map_err(to_delivery_error)? {
             None => (OwnedCheckpoint::default(), 0),
             Some(entry) if entry.operation != Operation::Put => (OwnedCheckpoint::default(), entry.revision),
@@ -239,7 +242,7 @@ impl NatsState {
             return Ok(None);
         };
         for _ in 0..TRIES {
-            let (old, revision) = Self::read_checkpoint(&keys, &self.key).await?;
+            let (old, revision) = Self::read_checkpoint_and_revision(&keys, &self.key).await?;
             let Some(new) = change(old) else { return Ok(None) };
             let value = serde_json::to_vec(&new).map_err(to_delivery_error)?;
             match keys.update(&self.key, value.into(), revision).await {
@@ -290,7 +293,7 @@ impl StateServer for NatsState {
         Ok(findings)
     }
 
-    async fn claim(&mut self, owner: &str) -> Result<Option<String>, DeliveryError> {
+    async fn claim_checkpoint(&mut self, owner: &str) -> Result<Option<String>, DeliveryError> {
         let change = |old| {
             let owner = owner.to_owned();
             Some(OwnedCheckpoint { owner, ..old })
@@ -301,12 +304,12 @@ impl StateServer for NatsState {
             .and_then(|new| new.document))
     }
 
-    async fn read(&mut self) -> Result<Option<String>, DeliveryError> {
+    async fn read_checkpoint(&mut self) -> Result<Option<String>, DeliveryError> {
         self.run_while_connected(async {
             let Some(keys) = self.open_kv_store(false).await? else {
                 return Ok(None);
             };
-            Ok(Self::read_checkpoint(&keys, &self.key).await?.0.document)
+            Ok(Self::read_checkpoint_and_revision(&keys, &self.key).await?.0.document)
         })
         .await
     }
@@ -323,7 +326,7 @@ impl StateServer for NatsState {
                     .await
                     .map_err(to_delivery_error)?;
                 for name in names.iter().filter(|name| **name != self.key) {
-                    documents.extend(Self::read_checkpoint(&keys, name).await?.0.document);
+                    documents.extend(Self::read_checkpoint_and_revision(&keys, name).await?.0.document);
                 }
             }
             Ok(documents)
@@ -331,7 +334,7 @@ impl StateServer for NatsState {
         .await
     }
 
-    async fn save(&mut self, owner: &str, document: &str) -> Result<bool, DeliveryError> {
+    async fn save_checkpoint_if_owner(&mut self, owner: &str, document: &str) -> Result<bool, DeliveryError> {
         let change = |old: OwnedCheckpoint| {
             let document = Some(document.to_owned());
             (old.owner == owner).then_some(OwnedCheckpoint { document, ..old })
@@ -352,7 +355,11 @@ impl StateServer for NatsState {
         .await
     }
 
-    async fn put(&mut self, shelf: DocumentCollection, documents: &[(i64, String)]) -> Result<(), DeliveryError> {
+    async fn put_documents(
+        &mut self,
+        shelf: DocumentCollection,
+        documents: &[(i64, String)],
+    ) -> Result<(), DeliveryError> {
         self.run_while_connected(async {
             let objects = self
                 .open_object_store(true)
@@ -411,7 +418,7 @@ impl StateServer for NatsState {
             .map(|limit| limit.unsigned_abs().saturating_sub(used)))
     }
 
-    async fn list_ids(&mut self, shelf: DocumentCollection) -> Result<Vec<i64>, DeliveryError> {
+    async fn list_document_ids(&mut self, shelf: DocumentCollection) -> Result<Vec<i64>, DeliveryError> {
         self.run_while_connected(async {
             let Some(objects) = self.open_object_store(false).await? else {
                 return Ok(Vec::new());
@@ -429,7 +436,7 @@ impl StateServer for NatsState {
         .await
     }
 
-    async fn remove(&mut self, shelf: DocumentCollection, ids: &[i64]) -> Result<(), DeliveryError> {
+    async fn remove_documents(&mut self, shelf: DocumentCollection, ids: &[i64]) -> Result<(), DeliveryError> {
         self.run_while_connected(async {
             let Some(objects) = self.open_object_store(false).await? else {
                 return Ok(());

@@ -140,7 +140,7 @@ impl StateServer for PostgresState {
         }
     }
 
-    async fn claim(&mut self, owner: &str) -> Result<Option<String>, DeliveryError> {
+    async fn claim_checkpoint(&mut self, owner: &str) -> Result<Option<String>, DeliveryError> {
         let sql = "INSERT INTO <table> (pipeline, kind, id, owner) VALUES ($1, $2, 0, $3) \
                    ON CONFLICT (pipeline, kind, id) DO UPDATE SET owner = $3 RETURNING document, <durable>";
         Ok(first_column_values(
@@ -151,7 +151,7 @@ impl StateServer for PostgresState {
         .flatten())
     }
 
-    async fn read(&mut self) -> Result<Option<String>, DeliveryError> {
+    async fn read_checkpoint(&mut self) -> Result<Option<String>, DeliveryError> {
         self.select_document("checkpoint", 0).await
     }
 
@@ -160,7 +160,7 @@ impl StateServer for PostgresState {
         first_column_values(self.query(sql, "checkpoint", &[]).await?)
     }
 
-    async fn save(&mut self, owner: &str, document: &str) -> Result<bool, DeliveryError> {
+    async fn save_checkpoint_if_owner(&mut self, owner: &str, document: &str) -> Result<bool, DeliveryError> {
         let sql = "UPDATE <table> SET document = $4 WHERE pipeline = $1 AND kind = $2 AND id = 0 AND owner = $3 \
                    RETURNING <durable>";
         let rows = self
@@ -186,7 +186,11 @@ impl StateServer for PostgresState {
         .map(drop)
     }
 
-    async fn put(&mut self, shelf: DocumentCollection, documents: &[(i64, String)]) -> Result<(), DeliveryError> {
+    async fn put_documents(
+        &mut self,
+        shelf: DocumentCollection,
+        documents: &[(i64, String)],
+    ) -> Result<(), DeliveryError> {
         let sql = "INSERT INTO <table> (pipeline, kind, id, document) SELECT $1, $2, * FROM unnest($3, $4) \
                    ON CONFLICT (pipeline, kind, id) DO UPDATE SET document = excluded.document RETURNING <durable>";
         let (ids, texts): (Vec<i64>, Vec<String>) = documents
@@ -206,12 +210,12 @@ impl StateServer for PostgresState {
         self.select_document(shelf.name(), id).await
     }
 
-    async fn list_ids(&mut self, shelf: DocumentCollection) -> Result<Vec<i64>, DeliveryError> {
+    async fn list_document_ids(&mut self, shelf: DocumentCollection) -> Result<Vec<i64>, DeliveryError> {
         let sql = "SELECT id FROM <table> WHERE pipeline = $1 AND kind = $2";
         first_column_values(self.query(sql, shelf.name(), &[]).await?)
     }
 
-    async fn remove(&mut self, shelf: DocumentCollection, ids: &[i64]) -> Result<(), DeliveryError> {
+    async fn remove_documents(&mut self, shelf: DocumentCollection, ids: &[i64]) -> Result<(), DeliveryError> {
         let sql = "DELETE FROM <table> WHERE pipeline = $1 AND kind = $2 AND id = ANY($3)";
         self.query(sql, shelf.name(), &[(&ids, Type::INT8_ARRAY)])
             .await

@@ -49,7 +49,7 @@ impl RedisCheckpoint {
     }
 
     /// Makes `owner` the owner, and returns the checkpoint once the replicas have it.
-    pub(crate) async fn claim(
+    pub(crate) async fn claim_checkpoint(
         &self,
         connection: &mut RedisConnection,
         owner: &str,
@@ -67,7 +67,7 @@ impl RedisCheckpoint {
     }
 
     /// Watches the checkpoint. Returns `None` if `owner` is not its owner.
-    pub(crate) async fn watch(
+    pub(crate) async fn watch_if_owner(
         &self,
         connection: &mut RedisConnection,
         owner: &str,
@@ -112,7 +112,7 @@ async fn ensure_connection<'a>(
     let index = match connections.iter().position(|(known, _)| known == key) {
         Some(index) => index,
         None => {
-            connections.push((key.to_owned(), nodes.connect(key).await?.0));
+            connections.push((key.to_owned(), nodes.connect_to_primary_of_key(key).await?.0));
             connections.len() - 1
         }
     };
@@ -149,12 +149,12 @@ impl RedisState {
 }
 
 impl StateServer for RedisState {
-    async fn claim(&mut self, owner: &str) -> Result<Option<String>, DeliveryError> {
+    async fn claim_checkpoint(&mut self, owner: &str) -> Result<Option<String>, DeliveryError> {
         let connection = ensure_connection(&mut self.connections, &self.nodes, &self.checkpoint.key).await?;
-        self.checkpoint.claim(connection, owner).await
+        self.checkpoint.claim_checkpoint(connection, owner).await
     }
 
-    async fn read(&mut self) -> Result<Option<String>, DeliveryError> {
+    async fn read_checkpoint(&mut self) -> Result<Option<String>, DeliveryError> {
         Ok(reply_text(
             &self.run_hash_command("HGET", "checkpoint", "document").await?,
         ))
@@ -186,10 +186,10 @@ impl StateServer for RedisState {
         }
     }
 
-    async fn save(&mut self, owner: &str, document: &str) -> Result<bool, DeliveryError> {
+    async fn save_checkpoint_if_owner(&mut self, owner: &str, document: &str) -> Result<bool, DeliveryError> {
         let checkpoint = &self.checkpoint;
         let connection = ensure_connection(&mut self.connections, &self.nodes, &checkpoint.key).await?;
-        if checkpoint.watch(connection, owner).await?.is_none() {
+        if checkpoint.watch_if_owner(connection, owner).await?.is_none() {
             return Ok(false);
         }
         let Some(answers) = connection
@@ -211,7 +211,11 @@ impl StateServer for RedisState {
             .map(drop)
     }
 
-    async fn put(&mut self, shelf: DocumentCollection, documents: &[(i64, String)]) -> Result<(), DeliveryError> {
+    async fn put_documents(
+        &mut self,
+        shelf: DocumentCollection,
+        documents: &[(i64, String)],
+    ) -> Result<(), DeliveryError> {
         let mut fields = Vec::new();
         for (id, document) in documents {
             let pieces = document.as_bytes().chunks(PIECE_BYTES).chain([&[][..]]);
@@ -245,13 +249,13 @@ impl StateServer for RedisState {
             .map(|(limit, used)| limit.saturating_sub(used)))
     }
 
-    async fn list_ids(&mut self, shelf: DocumentCollection) -> Result<Vec<i64>, DeliveryError> {
+    async fn list_document_ids(&mut self, shelf: DocumentCollection) -> Result<Vec<i64>, DeliveryError> {
         let fields = self.run_hash_command("HKEYS", shelf.name(), None::<&str>).await?;
         let fields = fields.as_sequence().unwrap_or_default().iter();
         Ok(fields.filter_map(|field| reply_text(field)?.parse().ok()).collect())
     }
 
-    async fn remove(&mut self, shelf: DocumentCollection, ids: &[i64]) -> Result<(), DeliveryError> {
+    async fn remove_documents(&mut self, shelf: DocumentCollection, ids: &[i64]) -> Result<(), DeliveryError> {
         for piece in 0.. {
             let fields: Vec<String> = ids.iter().map(|id| hash_field_name(*id, piece)).collect();
             if !matches!(

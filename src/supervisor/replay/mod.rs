@@ -131,7 +131,10 @@ pub(crate) async fn replay(
         if let Ok(ended) = ended {
             return ended.map(|()| snapshot.totals);
         }
-        let rows = snapshot.saved.as_ref().and_then(|saved| saved.backfill()?.total);
+        let rows = snapshot
+            .saved
+            .as_ref()
+            .and_then(|saved| saved.backfill_position()?.total);
         let log_bytes_left = snapshot.pending_bytes.filter(|_| rows.is_none());
         log_bytes = log_bytes_left.unwrap_or(0).max(log_bytes);
         let of_log = log_bytes_left.map(|left| 1.0 - left as f64 / log_bytes as f64);
@@ -146,7 +149,7 @@ pub(crate) async fn replay(
 
 /// `None` for a position in the log, and until the rows are counted.
 fn backfill_fraction_done(position: &Position) -> Option<f64> {
-    let backfill = position.backfill()?;
+    let backfill = position.backfill_position()?;
     Some(backfill.rows as f64 / backfill.total?.max(1) as f64)
 }
 
@@ -191,7 +194,7 @@ impl PastEvents {
         // The checkpoint's choice gives an event the id of its first delivery.
         let bare_ids = self
             .published
-            .read_by()
+            .reader_identity()
             .map(|read_by| OnceLock::from(read_by.bare_ids.clone()));
         let chain = ProcessorChain::with_event_metadata(pipeline, Arc::new(bare_ids.unwrap_or_default()));
         chain.with_replay_filter(pipeline, &self.conditions, self.ids.clone(), refused)

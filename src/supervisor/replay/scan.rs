@@ -151,14 +151,14 @@ impl EventScan {
         self.read_count += batch.events.len() as u64;
         let mut scanned = Vec::with_capacity(batch.events.len());
         for event in batch.events {
-            scanned.extend(self.process(event).await?);
+            scanned.extend(self.run_processors(event).await?);
         }
         self.source.confirm(batch.end);
         Ok(Some(scanned))
     }
 
     /// `None` if the event is only the UPDATE or DELETE of an outbox row.
-    async fn process(&mut self, event: ChangeEvent) -> Result<Option<ScannedEvent>, ScanError> {
+    async fn run_processors(&mut self, event: ChangeEvent) -> Result<Option<ScannedEvent>, ScanError> {
         let (position, time_us) = (event.position.clone(), event.commit_time_us);
         let is_before_checkpoint = self.is_before_checkpoint(&position);
         let unfiltered = self.has_filters.then(|| event.clone());
@@ -208,8 +208,7 @@ impl EventScan {
             is_before_checkpoint,
             is_wanted,
             outcome,
-            encoding_messages: [RecordPart::Key, RecordPart::Value]
-                .map(|part| self.chain.last_schema_message_name(part)),
+            encoding_messages: [RecordPart::Key, RecordPart::Value].map(|part| self.chain.last_message_type_name(part)),
         }))
     }
 

@@ -53,7 +53,7 @@ pub(super) enum ReplaySink {
 }
 
 impl ReplaySink {
-    fn target(&mut self) -> Option<&mut AnySink> {
+    fn inner_sink_mut(&mut self) -> Option<&mut AnySink> {
         match self {
             Self::Sending(sink, _) => Some(sink),
             Self::Counting(..) => None,
@@ -77,27 +77,27 @@ impl Sink for ReplaySink {
     }
 
     async fn ready(&mut self) -> Result<(), SinkError> {
-        match self.target() {
+        match self.inner_sink_mut() {
             Some(sink) => sink.ready().await,
             None => Ok(()),
         }
     }
 
     async fn poll_reports(&mut self) {
-        match self.target() {
+        match self.inner_sink_mut() {
             Some(sink) => sink.poll_reports().await,
             None => std::future::pending().await,
         }
     }
 
     fn flush(&mut self) {
-        if let Some(sink) = self.target() {
+        if let Some(sink) = self.inner_sink_mut() {
             sink.flush();
         }
     }
 
     fn release_refused_record(&mut self, seq: Seq) {
-        if let Some(sink) = self.target() {
+        if let Some(sink) = self.inner_sink_mut() {
             sink.release_refused_record(seq);
         }
     }

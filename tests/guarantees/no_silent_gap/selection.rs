@@ -102,7 +102,13 @@ fn an_old_format_checkpoint_is_resumed_and_then_saved_with_the_list_of_selected_
     write(&bed, "outbox", 2..=2);
     relay.run_once();
     assert!(!relay.log().contains("WARN"), "{}", relay.log());
-    let selected = &relay.position().unwrap().read_by().unwrap().selected.to_string();
+    let selected = &relay
+        .position()
+        .unwrap()
+        .reader_identity()
+        .unwrap()
+        .selected
+        .to_string();
     assert!(selected.ends_with("outbox`"), "{selected}");
     assert_eq!(bed.values(2), ["1", "2"]);
 }

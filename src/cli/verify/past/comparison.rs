@@ -138,7 +138,7 @@ impl RangeComparison {
     fn build_event_label(&self, event: &ScannedEvent) -> EventLabel {
         let position = event.position.to_string();
         EventLabel {
-            dead_letter: self.dead_letters.describe(event, &position),
+            dead_letter: self.dead_letters.describe_letter_of_event(event, &position),
             id: event.id.clone(),
             position,
             time_us: event.time_us,
@@ -224,7 +224,7 @@ impl RangeComparison {
             self.tally.store_found_record_text(identity, place, &record);
             let mut is_plain_after_encoded = false;
             if let Some(encodings) = &mut self.encodings {
-                encodings.add_stored_record(&record, &fingerprint);
+                encodings.record_target_schema_ids(&record, &fingerprint);
                 is_plain_after_encoded = encodings.detect_dropped_encoding(&record, fingerprint.topic, place);
             }
             if written.is_ok() {
@@ -252,7 +252,7 @@ impl RangeComparison {
         written?;
         if let Some(encodings) = &mut self.encodings {
             stored = encodings
-                .update_outdated_fingerprints(stored, &self.fingerprinter)
+                .fingerprint_as_current_encoding(stored, &self.fingerprinter)
                 .await?;
         }
         let matches = match_records(self.expected.read_sorted()?, stored.read_sorted()?, &renamed)?;
@@ -271,7 +271,10 @@ impl RangeComparison {
             *since_ms = self.unwanted_topics.remove(topic).unwrap_or(i64::MAX).min(*since_ms);
         }
         let (matches, spots) = self.match_events_to_target_records().await?;
-        if !(self.is_from_rows && matches.lacks_due_record && self.target.as_mut().is_ok_and(TargetReader::rewind)) {
+        if !(self.is_from_rows
+            && matches.lacks_due_record
+            && self.target.as_mut().is_ok_and(TargetReader::rewind_for_skipped_records))
+        {
             return Ok((matches, spots));
         }
         drop(matches);
@@ -282,7 +285,7 @@ impl RangeComparison {
     }
 
     /// A newer event of the key can arrive at any time before the replay, so only the topic's settings decide.
-    async fn may_replay_erase_records(&mut self, label: &EventLabel) -> bool {
+    async fn may_replay_overwrite_newer(&mut self, label: &EventLabel) -> bool {
         let (Ok(target), Some(topic)) = (&mut self.target, &label.topic) else {
             return true;
         };
@@ -312,7 +315,7 @@ impl RangeComparison {
     }
 
     /// `take_missing` gets the text by which `replay --id` finds exactly that event, if its replay is safe.
-    pub(super) async fn finish(
+    pub(super) async fn match_and_tally_events(
         mut self,
         mut take_missing: impl FnMut(String),
     ) -> io::Result<(FateTally, EventLabelFile)> {
@@ -354,7 +357,7 @@ impl RangeComparison {
                     ),
                 }
             });
-            if fate.fate == EventFate::Missing && self.may_replay_erase_records(&label).await {
+            if fate.fate == EventFate::Missing && self.may_replay_overwrite_newer(&label).await {
                 fate = EventFate::Missing.with_reason("a replay could erase a newer record");
                 self.tally.unsafe_to_replay += 1;
             } else if fate.fate == EventFate::Missing {

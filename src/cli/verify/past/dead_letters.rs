@@ -53,7 +53,7 @@ impl DeadLetterIndex {
     }
 
     /// `position` is the text of the event's position.
-    pub(super) fn describe(&self, event: &ScannedEvent, position: &str) -> Option<String> {
+    pub(super) fn describe_letter_of_event(&self, event: &ScannedEvent, position: &str) -> Option<String> {
         let of_row = || {
             let key = match &event.outcome {
                 _ if self.by_id_and_key.is_empty() || !event.position.is_backfilled() => return None,

@@ -111,7 +111,7 @@ impl EarlierEncodings {
         .write_to(&mut self.events)
     }
 
-    pub(super) fn add_stored_record(&mut self, record: &Record, fingerprint: &Fingerprint) {
+    pub(super) fn record_target_schema_ids(&mut self, record: &Record, fingerprint: &Fingerprint) {
         let (ids, topic) = (schema_ids_of(record), self.topic_checksum_unless_renamable(fingerprint));
         self.stored_pairs.insert(checksum((fingerprint.id, ids)));
         let schemas = self.stored_schemas.entry(topic).or_default();
@@ -145,7 +145,7 @@ impl EarlierEncodings {
     }
 
     /// Gives each record that is an earlier form of an event the checksums of today's form.
-    pub(super) async fn update_outdated_fingerprints(
+    pub(super) async fn fingerprint_as_current_encoding(
         &mut self,
         mut stored: DiskSort<TargetRecord>,
         fingerprinter: &Fingerprinter,

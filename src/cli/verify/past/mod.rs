@@ -75,7 +75,7 @@ pub(super) async fn verify_past_time_range(
         }
     };
     let (tally, mut labels) = comparison
-        .finish(take_missing)
+        .match_and_tally_events(take_missing)
         .await
         .map_err(VerifyError::TemporaryFile)?;
     printed?;
@@ -93,7 +93,7 @@ pub(super) async fn verify_past_time_range(
              settings. Let the application write the present state again, or replay them with --to another topic"
         ));
     }
-    let mut doubts = [gaps.finish(), capture_faults].concat();
+    let mut doubts = [gaps.finish_and_list_failures(), capture_faults].concat();
     doubts.extend(super::describe_unverified_sinks(pipeline));
     if !arguments.selection.conditions.is_empty() && tally.counts.values().all(|count| *count == 0) {
         doubts.push(
@@ -116,11 +116,11 @@ pub(super) async fn verify_past_time_range(
     };
     match (arguments.missing_ids, arguments.json) {
         (true, _) => report
-            .summary()
+            .summary_lines()
             .iter()
             .for_each(|line| complain!("{}", escape_control_chars(line))),
         (false, true) => print_json(&report)?,
-        (false, false) => print_lines(&report.lines())?,
+        (false, false) => print_lines(&report.to_text_lines())?,
     }
     Ok(report.verdict)
 }
@@ -146,7 +146,7 @@ async fn select_events_to_verify(
     let checkpoint = peek_checkpoint(pipeline, arguments.pipeline.state_dir())
         .await?
         .ok_or(VerifyError::NoCheckpoint)?;
-    if checkpoint.backfill().is_some() {
+    if checkpoint.backfill_position().is_some() {
         return Err(VerifyError::InBackfill);
     }
     let mut gaps = RangeCoverageGaps::new(WORDS, times, ids);
@@ -168,7 +168,7 @@ async fn select_events_to_verify(
     };
     report_skipped_outboxes(&checkpoint, times, &mut gaps);
     let changed = checkpoint
-        .read_by()
+        .reader_identity()
         .and_then(|read_by| Timestamp::from_microsecond(read_by.publication_changed_us?).ok());
     if let Some(time) = changed.filter(|time| Some(*time) > times.since)
         && (place, selection.from) == (Some(ReplayFrom::Log), None)
@@ -183,11 +183,13 @@ async fn select_events_to_verify(
 
 /// Reports the renamed outboxes whose rows the pipeline has skipped, and that it still does not select.
 fn report_skipped_outboxes(checkpoint: &Position, times: TimeRange, gaps: &mut RangeCoverageGaps) {
-    let Some(read_by) = checkpoint.read_by() else { return };
+    let Some(read_by) = checkpoint.reader_identity() else {
+        return;
+    };
     for (table, until_us) in &read_by.skipped_until_us {
         let until = Timestamp::from_microsecond(*until_us).unwrap_or_default();
         let (schema, name) = table.split_once('.').unwrap_or_default();
-        if Some(until) > times.since && !read_by.selected.has_table(NameCase::Insensitive, schema, name) {
+        if Some(until) > times.since && !read_by.selected.selects_table(NameCase::Insensitive, schema, name) {
             gaps.add_failure(format!(
                 "the pipeline skipped rows of the renamed outbox `{table}` before {until:.0}: run it with that name in \
                  `outbox.tables`, and verify with --before-start"

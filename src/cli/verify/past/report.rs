@@ -58,7 +58,7 @@ pub(super) fn choose_verdict(
 }
 
 impl RangeReport {
-    pub(super) fn lines(&self) -> Vec<String> {
+    pub(super) fn to_text_lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         let id_width = self
             .events
@@ -82,7 +82,7 @@ impl RangeReport {
             lines.extend(event.found.iter().map(|record| format!("  found:    {record}")));
         }
         lines.extend((!self.events.is_empty()).then(String::new));
-        lines.extend(self.summary());
+        lines.extend(self.summary_lines());
         lines.extend(self.replay.iter().flat_map(|command| {
             [
                 "This command sends the missing events:".to_owned(),
@@ -92,7 +92,7 @@ impl RangeReport {
         lines
     }
 
-    pub(super) fn summary(&self) -> Vec<String> {
+    pub(super) fn summary_lines(&self) -> Vec<String> {
         let total: u64 = self.counts.values().sum();
         let noun = if total == 1 { "event" } else { "events" };
         let mut lines = vec![format!("{total} {noun} from {} to {}", self.since, self.until)];

@@ -14,7 +14,7 @@ pub(super) fn is_strict_superset(wide: &Scope, narrow: &Scope) -> bool {
     scope_difference(narrow, wide).is_empty() && !scope_difference(wide, narrow).is_empty()
 }
 
-/// Like [`Scope::difference`], but quick for long lists that are nearly equal.
+/// Like [`Scope::difference_between_machines`], but quick for long lists that are nearly equal.
 fn scope_difference(scope: &Scope, other: &Scope) -> Scope {
     let unshared = Scope {
         prefixes: &scope.prefixes - &other.prefixes,
@@ -109,7 +109,7 @@ impl FileVersions {
     }
 
     /// `None` if all files are equal.
-    pub(super) fn difference(&self, pipeline: &str) -> Option<FileDifference> {
+    pub(super) fn difference_between_machines(&self, pipeline: &str) -> Option<FileDifference> {
         if !self.has_multiple_versions() {
             return None;
         }
@@ -186,7 +186,9 @@ pub(super) mod tests {
             for ((digest, prefixes), name) in files.iter().zip(["z", "y", "x"]) {
                 versions.add((*digest, prefixes.map(scope)), name);
             }
-            versions.difference("p").map(|difference| difference.to_string())
+            versions
+                .difference_between_machines("p")
+                .map(|difference| difference.to_string())
         };
         assert_eq!(text(&[(1, None), (1, Some("a")), (1, Some("a"))]), None);
         assert_eq!(

@@ -123,7 +123,7 @@ impl GroupFileComparer {
         let Some((members, asked_at)) = self.fetch_stable_members() else {
             return;
         };
-        self.update_known_files(&offered, &members);
+        self.sync_tracked_pipeline_files(&offered, &members);
         // Kafka has dropped this machine, or does not show the subscriptions. No announcement would count.
         if members.iter().all(|member| member.id != Some(self.machine)) {
             self.link
@@ -158,7 +158,7 @@ impl GroupFileComparer {
     }
 
     /// Keeps an entry for each pipeline of which any member has a file.
-    fn update_known_files(&mut self, offered: &FileSummaries, members: &[DescribedMember]) {
+    fn sync_tracked_pipeline_files(&mut self, offered: &FileSummaries, members: &[DescribedMember]) {
         let of_members = members.iter().flat_map(|member| &member.files);
         let names: PipelineNames = offered.keys().chain(of_members).cloned().collect();
         self.files.retain(|name, _| names.contains(name));
@@ -173,7 +173,7 @@ impl GroupFileComparer {
 
     /// Reads the announcements, and writes this machine's missing ones. Returns `None` if the round must be repeated.
     fn sync_announcements(&mut self, members: &[DescribedMember]) -> Option<()> {
-        let mut refusal = self.read_announcements(members)?;
+        let mut refusal = self.fetch_and_merge_announcements(members)?;
         let texts = self.encode_pending_announcements(&mut refusal);
         if !texts.is_empty() {
             let written = self.with_consumer_unless_leaving(|consumer| {
@@ -188,7 +188,7 @@ impl GroupFileComparer {
                 refused.for_each(|(_, files)| files.mark_announcement_refused());
             }
             // Only a read shows which texts Kafka has taken.
-            self.read_announcements(members)?;
+            self.fetch_and_merge_announcements(members)?;
         }
         if !self.files.values().any(AnnouncedPipelineFiles::is_announcement_refused) {
             if self.logged_refusal.take().is_some() {
@@ -205,7 +205,7 @@ impl GroupFileComparer {
     }
 
     /// Returns Kafka's refusal, if any; or `None` if the answer is missing or outdated.
-    fn read_announcements(&mut self, members: &[DescribedMember]) -> Option<Option<String>> {
+    fn fetch_and_merge_announcements(&mut self, members: &[DescribedMember]) -> Option<Option<String>> {
         let names = self.files.keys().cloned().collect();
         let answer = self
             .with_consumer_unless_leaving(|consumer| offsets::read_announcements(consumer, &self.place.name, &names))?;
@@ -277,7 +277,7 @@ impl GroupFileComparer {
             compared
                 .substitutes
                 .extend(files.machine_replacing_assignee().map(|id| (name.clone(), id)));
-            let Some(difference) = versions.difference(name) else {
+            let Some(difference) = versions.difference_between_machines(name) else {
                 if before.is_some() {
                     tracing::info!(name, "the machines' files of a pipeline no longer differ");
                 }

@@ -30,7 +30,7 @@ pub(crate) fn check_group_setup(place: &GroupCluster, files: &FileSummaries) -> 
     };
     let warnings = match description.is_rebalancing {
         true => Err("Kafka is assigning the pipelines anew. Remedy: run the check again".to_owned()),
-        false => compare_pipeline_files(place, files, &description.members),
+        false => file_difference_warnings(place, files, &description.members),
     };
     let warnings = warnings.unwrap_or_else(|reason| vec![format!("cannot compare the machines' files: {reason}")]);
     let warnings = warnings.into_iter().map(|text| Finding::warning("files", text));
@@ -80,7 +80,7 @@ fn check_group_join_permission(place: &GroupCluster) -> Result<(), String> {
 }
 
 /// Returns a warning for each pipeline whose files differ, and one for the machines that announce nothing.
-fn compare_pipeline_files(
+fn file_difference_warnings(
     place: &GroupCluster,
     files: &FileSummaries,
     members: &[DescribedMember],
@@ -100,7 +100,7 @@ fn compare_pipeline_files(
         if let Some(file) = files.get(pipeline) {
             versions.add((file.digest, Some(file.scope.clone())), CHECKED);
         }
-        let difference = versions.difference(pipeline);
+        let difference = versions.difference_between_machines(pipeline);
         warnings.extend(difference.map(|difference| format!("{difference}. {}", FileDifference::REMEDY)));
         let is_silent = |member: &&DescribedMember| {
             member.files.contains(pipeline) && member.id.is_none_or(|id| !announcements.contains_key(&id))

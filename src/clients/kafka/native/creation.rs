@@ -85,7 +85,7 @@ pub(crate) fn create_topic(
             options.as_ptr(),
             queue.as_ptr(),
         );
-        bindings::rd_kafka_queue_poll(queue.as_ptr(), timeout_ms_for_requests(3))
+        bindings::rd_kafka_queue_poll(queue.as_ptr(), request_timeout_multiple_ms(3))
     };
     let event = OwnedNativePtr::new(event, bindings::rd_kafka_event_destroy).ok_or(TopicCreationError {
         code: RDKafkaErrorCode::OperationTimedOut,
@@ -181,8 +181,8 @@ fn create_admin_options(
         bindings::rd_kafka_AdminOptions_set_validate_only,
     ];
     let values = [
-        timeout_ms_for_requests(1),
-        timeout_ms_for_requests(2),
+        request_timeout_multiple_ms(1),
+        request_timeout_multiple_ms(2),
         c_int::from(creation == TopicCreationMode::Trial),
     ];
     for (set, value) in setters.into_iter().zip(values) {
@@ -200,6 +200,6 @@ fn create_admin_options(
 
 /// A timeout of `requests` times [`REQUEST`], in milliseconds. The client waits one [`REQUEST`] longer than the broker,
 /// and this module one longer than the client.
-pub(super) fn timeout_ms_for_requests(requests: u32) -> c_int {
+pub(super) fn request_timeout_multiple_ms(requests: u32) -> c_int {
     c_int::try_from((REQUEST * requests).as_millis()).unwrap_or(c_int::MAX)
 }

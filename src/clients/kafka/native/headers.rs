@@ -11,7 +11,7 @@ use rdkafka::types::RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR as NO_ERROR;
 use crate::model::record::Header;
 
 /// Invalid bytes in a name become U+FFFD.
-pub(crate) fn copy_headers(message: &BorrowedMessage<'_>) -> Vec<Header> {
+pub(crate) fn read_message_headers(message: &BorrowedMessage<'_>) -> Vec<Header> {
     let mut list = ptr::null_mut();
     // SAFETY: the message is valid while it is borrowed.
     if unsafe { bindings::rd_kafka_message_headers(message.ptr(), &raw mut list) } != NO_ERROR {

@@ -24,7 +24,7 @@ impl NativeQueue {
     }
 
     /// The client's main queue, which carries delivery reports and errors.
-    pub(crate) fn main<C: ClientContext>(client: &Client<C>) -> Self {
+    pub(crate) fn main_queue_of<C: ClientContext>(client: &Client<C>) -> Self {
         // SAFETY: the handle is valid for as long as the client lives, over this call at least.
         let queue = unsafe { bindings::rd_kafka_queue_get_main(client.native_ptr()) };
         Self(NonNull::new(queue).expect("each librdkafka client has a main queue"))

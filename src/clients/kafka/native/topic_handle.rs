@@ -57,7 +57,7 @@ impl TopicHandle {
     /// # Errors
     /// When the producer does not take the record.
     pub(crate) fn send(&self, record: &Record, partition: Option<i32>, opaque: usize) -> Result<(), KafkaError> {
-        let headers = copy_headers(&record.headers);
+        let headers = to_native_headers(&record.headers);
         let field = |vtype, u| bindings::rd_kafka_vu_t { vtype, u };
         let fields = [
             field(
@@ -131,7 +131,7 @@ fn pointer_and_length(bytes: Option<&Bytes>) -> bindings::rd_kafka_vu_s__bindgen
     }
 }
 
-fn copy_headers(headers: &[Header]) -> Option<OwnedNativePtr<bindings::rd_kafka_headers_t>> {
+fn to_native_headers(headers: &[Header]) -> Option<OwnedNativePtr<bindings::rd_kafka_headers_t>> {
     headers.first()?;
     // SAFETY: the list is ours, and librdkafka copies each name and value by its length.
     unsafe {

@@ -15,7 +15,7 @@ use super::calls::add_brokers;
 
 /// Learns of the waits that a broker imposes because of a quota.
 pub(crate) trait ThrottleListener {
-    fn note_throttle_time(&self, delay: Duration);
+    fn on_throttled(&self, delay: Duration);
 }
 
 /// Creates a producer, and gives it `late_settings` without librdkafka's checks across settings.
@@ -79,6 +79,6 @@ unsafe extern "C" fn pass_throttle_time_on<C: ThrottleListener>(
 ) {
     if let Ok(delay_ms @ 1..) = u64::try_from(delay_ms) {
         // SAFETY: the `rdkafka` crate makes the context the client's opaque value, and keeps it as long as the client.
-        unsafe { &*context.cast::<C>() }.note_throttle_time(Duration::from_millis(delay_ms));
+        unsafe { &*context.cast::<C>() }.on_throttled(Duration::from_millis(delay_ms));
     }
 }

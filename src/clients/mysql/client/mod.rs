@@ -75,7 +75,7 @@ impl MysqlClient {
             &dsn.auth,
         ) {
             (Ok(Err(MysqlClientError::Server { source, .. })), Some(auth)) if source.code == MYSQL_ACCESS_DENIED => {
-                Err(PasswordError::handle_rejected_password(auth, &source.message).into())
+                Err(PasswordError::force_renewal_after_rejection(auth, &source.message).into())
             }
             (Ok(result), _) => result,
             (Err(_), _) => Err(MysqlClientError::ConnectTimeout {

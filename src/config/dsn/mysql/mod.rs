@@ -157,7 +157,7 @@ impl MysqlDsn {
             showable: ShowableSettings::from_settings(&settings),
             ..Default::default()
         };
-        rewrites::rewrite_mysql_url_options(&mut settings);
+        rewrites::translate_foreign_mysql_options(&mut settings);
         for setting in frameworks::MYSQL.to_native_settings(settings) {
             if let Err(error) = builder.apply_setting(setting) {
                 builder.errors.push(error);

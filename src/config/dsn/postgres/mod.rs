@@ -106,7 +106,7 @@ impl PostgresDsn {
             ..Default::default()
         };
         if frameworks::POSTGRES.strip_scheme(text).is_some() {
-            rewrites::rewrite_postgres_url_options(&mut settings);
+            rewrites::translate_foreign_postgres_options(&mut settings);
         }
         for setting in frameworks::POSTGRES.to_native_settings(settings) {
             builder.apply_setting(setting);
@@ -325,7 +325,7 @@ impl PostgresDsnBuilder {
         match option {
             "connect_timeout" => {
                 // As in libpq, zero or a negative number sets no timeout here.
-                if let Some(limit) = parse_seconds(value).ok_or_else(|| wrong("whole seconds"))? {
+                if let Some(limit) = parse_timeout_seconds(value).ok_or_else(|| wrong("whole seconds"))? {
                     self.config.connect_timeout(limit);
                 }
             }
@@ -340,12 +340,12 @@ impl PostgresDsnBuilder {
                     .keepalives(parse_keyword(option, value, &[("1", true), ("0", false)], "0 or 1")?);
             }
             "keepalives_idle" => {
-                if let Some(idle) = parse_seconds(value).ok_or_else(|| wrong("whole seconds"))? {
+                if let Some(idle) = parse_timeout_seconds(value).ok_or_else(|| wrong("whole seconds"))? {
                     self.config.keepalives_idle(idle);
                 }
             }
             "keepalives_interval" => {
-                if let Some(interval) = parse_seconds(value).ok_or_else(|| wrong("whole seconds"))? {
+                if let Some(interval) = parse_timeout_seconds(value).ok_or_else(|| wrong("whole seconds"))? {
                     self.config.keepalives_interval(interval);
                 }
             }
@@ -499,7 +499,7 @@ fn parse_dsn_settings(text: &str) -> Result<Vec<DsnSetting>, DsnError> {
 }
 
 /// Parses a number of seconds. Returns `None` if the text is not a number, and `Some(None)` for zero or less.
-fn parse_seconds(value: &str) -> Option<Option<Duration>> {
+fn parse_timeout_seconds(value: &str) -> Option<Option<Duration>> {
     let seconds: i32 = value.parse().ok()?;
     Some(
         u64::try_from(seconds)

@@ -96,19 +96,19 @@ keys! {
         conditions: Vec<Vec<FilterCondition>> = conditions_parser().or_empty().named("where").only_in_tailpost_files(),
         /// With `true`, the filter also applies to outbox events, if it comes before the outbox processor that takes
         /// them. `tables` may then also name message prefixes.
-        outboxes: bool = boolean().default(false).only_in_tailpost_files(),
+        outboxes: bool = boolean().with_default(false).only_in_tailpost_files(),
         /// The tables whose changes a filter keeps.
         kept_tables: KeptTables =
-            mapping(KeptTableKeys::section().build()).or_empty().named("tables").only_in_deltaforge_files(),
+            mapping(KeptTableKeys::section().map_to_settings()).or_empty().named("tables").only_in_deltaforge_files(),
         /// The operations that a filter keeps.
         deltaforge_ops: Option<Vec<Operation>> =
             deltaforge_operations_parser().or_empty().named("ops").with_documented_default("all").only_in_deltaforge_files(),
         /// The tests that a change must pass, like `where`.
         fields: Vec<FilterCondition> =
-            list("list of tests", mapping(PredicateKeys::section().then(build_deltaforge_condition))).or_empty().only_in_deltaforge_files(),
+            list("list of tests", mapping(PredicateKeys::section().and_then(build_deltaforge_condition))).or_empty().only_in_deltaforge_files(),
         /// Whether a change must pass all tests in `fields`, or at least one.
         demand: MatchMode =
-            keyword_enum([("all", MatchMode::All), ("any", MatchMode::Any)]).default("all").named("match").only_in_deltaforge_files(),
+            keyword_enum([("all", MatchMode::All), ("any", MatchMode::Any)]).with_default("all").named("match").only_in_deltaforge_files(),
     }
 }
 
@@ -151,7 +151,7 @@ keys! {
 keys! {
     struct PredicateKeys {
         /// The field of the new row to test.
-        path: Vec<String> = new_row_field_path_parser().required().only_in_deltaforge_files(),
+        path: Vec<String> = after_image_path_parser().required().only_in_deltaforge_files(),
         /// The test. `contains` and `changed` are refused.
         op: FilterPredicate = keyword_enum(PREDICATES).with_missing_key_hint("`eq` or another test").required().only_in_deltaforge_files(),
         // Its type depends on `op`, so `build_deltaforge_condition` reads it.
@@ -163,7 +163,7 @@ keys! {
 }
 
 pub(crate) fn filter_section() -> Section<FilterConfig> {
-    FilterKeys::section().then(build_filter)
+    FilterKeys::section().and_then(build_filter)
 }
 
 fn build_filter(
@@ -271,7 +271,7 @@ fn comparison_condition_parser(order: Comparison) -> ValueType<FieldTest> {
 }
 
 fn regex_condition_parser(compile: fn(&str) -> Result<regex::Regex, route::RewriteError>) -> ValueType<FieldTest> {
-    unexpanded_text().then(move |reader, field, source| {
+    unexpanded_text().and_then(move |reader, field, source| {
         compile(&source)
             .map(FieldTest::Matches)
             .map_err(|err| reader.refuse_value(field, err.to_string()))
@@ -351,10 +351,10 @@ const PREDICATES: [(&str, FilterPredicate); 13] = [
     ("changed", FilterPredicate::NotHere("changed")),
 ];
 
-fn new_row_field_path_parser() -> ValueType<Vec<String>> {
+fn after_image_path_parser() -> ValueType<Vec<String>> {
     non_empty_text()
         .with_missing_key_hint("a field of the new row")
-        .then(|reader, field, name| parse_dotted_field_path(reader, field, &format!("after.{name}")))
+        .and_then(|reader, field, name| parse_dotted_field_path(reader, field, &format!("after.{name}")))
 }
 
 /// Builds one DeltaForge filter condition from `{path, op, value}`.

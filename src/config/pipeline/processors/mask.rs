@@ -24,15 +24,15 @@ keys! {
         tables: Vec<OutboxPattern> = name_pattern_list(OutboxPattern::parse).or_empty().with_documented_default("all"),
         // No two rules have the same path, and no rule points inside a value that another rule removes or replaces.
         /// Which values are [masked](#masking), and how.
-        rules: Vec<MaskRule> = list("list of rules", mapping(MaskRuleKeys::section().then(build_mask_rule)))
+        rules: Vec<MaskRule> = list("list of rules", mapping(MaskRuleKeys::section().and_then(build_mask_rule)))
             .reject_empty_list("at least one rule")
-            .then(refuse_shadowed_rules)
+            .and_then(refuse_shadowed_rules)
             .with_missing_key_hint("a list of rules such as {path: payload.email, action: remove}")
             .required(),
         /// This key applies when a rule does not fit a value, for example when `round` gets a text. `reject` makes the
         /// event `invalid`. `ignore` leaves the value unmasked.
         on_mismatch: OnMismatch =
-            keyword_enum([("reject", OnMismatch::Reject), ("ignore", OnMismatch::Ignore)]).default("reject"),
+            keyword_enum([("reject", OnMismatch::Reject), ("ignore", OnMismatch::Ignore)]).with_default("reject"),
     }
 }
 
@@ -118,8 +118,8 @@ const LEAST_KEY_BYTES: usize = 16;
 
 pub(crate) fn mask_section() -> Section<MaskConfig> {
     MaskKeys::section()
-        .check(|reader, _, keys| check_processor_id_unique(reader, &mut keys.id))
-        .build()
+        .with_cross_key_check(|reader, _, keys| check_processor_id_unique(reader, &mut keys.id))
+        .map_to_settings()
 }
 
 /// Rejects rules that can never be applied, because another rule always comes first.
@@ -221,7 +221,7 @@ fn read_mask_value(reader: &mut ConfigReader<'_>, field: &ConfigField<'_>) -> Re
 
 fn hash_secret_parser() -> ValueType<SecretString> {
     const EXPECTED: &str = "a secret key, such as `${MASK_KEY}`";
-    secret(EXPECTED).then(|reader, field, key| {
+    secret(EXPECTED).and_then(|reader, field, key| {
         if key.is_empty() {
             return Err(reader.report_unexpected_value(field, EXPECTED, "empty text".to_owned()));
         }

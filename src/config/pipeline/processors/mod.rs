@@ -64,7 +64,7 @@ pub(super) fn processors_parser() -> ValueType<Vec<ProcessorConfig>> {
             TypeTagVariant::new(&["mask"], mask::mask_section().map(Box::new).map(ProcessorConfig::Mask)),
             TypeTagVariant::new(
                 &["validate"],
-                validate::validate_processor_section()
+                validate::validator_section()
                     .map(Box::new)
                     .map(ProcessorConfig::Validate),
             ),
@@ -72,13 +72,13 @@ pub(super) fn processors_parser() -> ValueType<Vec<ProcessorConfig>> {
         unsupported: &["javascript", "flatten"],
         guess: |_| Some("outbox"),
     };
-    list("list of mappings", types.into_mapping_parser()).then(note_processor_order_for_checks)
+    list("list of mappings", types.into_mapping_parser()).and_then(check_reachability_and_record_order)
 }
 
 /// The key `id` of a processor.
 pub(super) fn define_processor_id_key(default: &str) -> ConfigKey<String> {
     non_empty_text()
-        .default(default)
+        .with_default(default)
         .with_description("The processor's name in metrics. Two processors must not set the same id.")
 }
 
@@ -96,7 +96,7 @@ pub(super) fn check_processor_id_unique(reader: &mut ConfigReader<'_>, id: &mut 
 
 /// Notes outbox processors that no event can reach, and records which outbox processors precede each `mask` and
 /// `validate` processor.
-fn note_processor_order_for_checks(
+fn check_reachability_and_record_order(
     reader: &mut ConfigReader<'_>,
     field: &ConfigField<'_>,
     processors: Vec<ProcessorConfig>,

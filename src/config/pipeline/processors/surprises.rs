@@ -26,7 +26,7 @@ fn describe_renamed_template_field(outbox: &OutboxConfig, has_sink_topic: bool) 
     [("topic", topic), ("key", outbox.key.as_ref())].into_iter().find_map(|(setting, template)| {
         let mut names = template?.fields().filter_map(<[String]>::first);
         let (standard, column) =
-            names.find_map(|name| outbox.columns.renamed_fields().find(|(standard, _)| standard == name))?;
+            names.find_map(|name| outbox.columns.standard_to_custom_names().find(|(standard, _)| standard == name))?;
         Some(format!(
             "`${{{standard}}}` in `{setting}` reads `{column}`. Older versions of tailpost did not, so an upgrade can \
              change the records' {setting}. Remedy: if that is right, write `${{{column}}}`"

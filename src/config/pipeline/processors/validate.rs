@@ -97,29 +97,29 @@ keys! {
         /// unchecked.
         tables: Vec<OutboxPattern> = name_pattern_list(OutboxPattern::parse).or_empty().with_documented_default("all"),
         /// Where to find the JSON Schemas that payloads must [match](#validation).
-        schemas: Option<SchemaStorage> = mapping(SchemaStorageKeys::section().then(choose_schema_storage)).optional(),
+        schemas: Option<SchemaStorage> = mapping(SchemaStorageKeys::section().and_then(choose_schema_storage)).optional(),
         /// The field with the event type. Needs `schemas` or `require`.
-        event_type: Vec<String> = field_path_parser().default("event_type"),
+        event_type: Vec<String> = field_path_parser().with_default("event_type"),
         /// The field with the version of the payload's schema. Needs `schemas`.
         version: Option<Vec<String>> = field_path_parser().optional(),
         /// The schema version to use if `version` is not set, or if its field is missing or null. Needs `schemas`.
         default_version: Option<String> =
             non_empty_text().optional().with_documented_default(format!("`{FOLDER_VERSION}` for a folder, `latest` for a registry")),
         /// The field with the payload. Needs `schemas`, `require` or `unique`.
-        payload: Vec<String> = field_path_parser().default("payload"),
+        payload: Vec<String> = field_path_parser().with_default("payload"),
         /// This key applies when no schema exists for an event's type and version. `reject` makes the event `invalid`,
         /// and `allow` lets it pass. Needs `schemas`.
         on_missing_schema: OnMissingSchema =
-            keyword_enum([("reject", OnMissingSchema::Reject), ("allow", OnMissingSchema::Allow)]).default("reject"),
+            keyword_enum([("reject", OnMissingSchema::Reject), ("allow", OnMissingSchema::Allow)]).with_default("reject"),
         /// Values that payloads must contain.
         require: Vec<PayloadRequirement> =
-            list("list of requirements", mapping(RequirementKeys::section().build())).reject_empty_list(ITEMS).or_empty(),
+            list("list of requirements", mapping(RequirementKeys::section().map_to_settings())).reject_empty_list(ITEMS).or_empty(),
         /// Members or columns of the event itself, outside the payload, that must exist and must not be null.
         require_fields: Vec<Vec<String>> = field_paths_parser().or_empty(),
         /// Checks that [sequence numbers](#sequence-numbers) increase by one within each aggregate.
-        sequence: Option<SequenceConfig> = mapping(SequenceKeys::section().build()).optional(),
+        sequence: Option<SequenceConfig> = mapping(SequenceKeys::section().map_to_settings()).optional(),
         /// Checks that events with the same idempotency key have [the same payload](#unique-idempotency-keys).
-        unique: Option<UniqueConfig> = mapping(UniqueKeys::section().build()).optional(),
+        unique: Option<UniqueConfig> = mapping(UniqueKeys::section().map_to_settings()).optional(),
     }
 }
 
@@ -127,9 +127,9 @@ keys! {
     struct SchemaStorageKeys {
         /// A folder with one JSON Schema per file, named `<event type>/<version>.json`. A relative path starts at the
         /// folder of the pipeline file.
-        folder: Option<PayloadSchemas> = non_empty_text().then(load_schema_folder).optional(),
+        folder: Option<PayloadSchemas> = non_empty_text().and_then(load_schema_folder).optional(),
         /// A schema registry with [Confluent's API](#schemas-from-a-registry). Use it instead of `folder`.
-        registry: Option<RegistrySubjects> = mapping(OwnRegistryKeys::section().build()).optional(),
+        registry: Option<RegistrySubjects> = mapping(OwnRegistryKeys::section().map_to_settings()).optional(),
         /// The subject of an event's schema in `spec.schema_registry`, such as `${event_type}-value`. Use it instead of
         /// `folder` and `registry`.
         subject: Option<Template> = template_parser().optional().only_in_tailpost_files(),
@@ -169,13 +169,13 @@ keys! {
         /// The field with the event's sequence number.
         field: Vec<String> = field_path_parser().with_missing_key_hint("the name of the field with the sequence number").required(),
         /// The fields that identify an aggregate. Each aggregate has its own sequence.
-        per: Vec<Vec<String>> = field_paths_parser().default(["aggregate_id"]),
+        per: Vec<Vec<String>> = field_paths_parser().with_default(["aggregate_id"]),
         /// tailpost takes this action when an event repeats the highest sequence number so far.
-        on_repeat: OnFault = define_fault_action_key(),
+        on_repeat: OnFault = define_rule_action_key(),
         /// tailpost takes this action when an event skips a sequence number.
-        on_gap: OnFault = define_fault_action_key(),
+        on_gap: OnFault = define_rule_action_key(),
         /// tailpost takes this action when an event's sequence number is below the highest so far.
-        on_backwards: OnFault = define_fault_action_key(),
+        on_backwards: OnFault = define_rule_action_key(),
         /// The number of aggregates that are remembered. The aggregate that was seen longest ago is forgotten first.
         max_aggregates: usize = define_rule_capacity_key(),
     }
@@ -188,7 +188,7 @@ keys! {
         /// The fields that make up the idempotency key.
         key: Vec<Vec<String>> = field_paths_parser().with_missing_key_hint("a list of the fields that make up the idempotency key").required(),
         /// tailpost takes this action when a known idempotency key arrives with a different payload.
-        on_conflict: OnFault = define_fault_action_key(),
+        on_conflict: OnFault = define_rule_action_key(),
         /// The number of keys that are remembered. The key that was seen longest ago is forgotten first.
         max_keys: usize = define_rule_capacity_key(),
     }
@@ -198,10 +198,10 @@ keys! {
 const FOLDER_VERSION: &str = "1.0.0";
 const ITEMS: &str = "at least one item";
 
-pub(crate) fn validate_processor_section() -> Section<ValidateConfig> {
+pub(crate) fn validator_section() -> Section<ValidateConfig> {
     ValidateKeys::section()
-        .check(reject_keys_without_effect)
-        .then(build_validate_processor)
+        .with_cross_key_check(reject_keys_without_effect)
+        .and_then(build_validator_config)
 }
 
 /// Rejects keys that have no effect without another key.
@@ -232,7 +232,7 @@ fn reject_keys_without_effect(reader: &mut ConfigReader<'_>, _: &ConfigField<'_>
         .reject_if_set_unless(has_schemas, reader, &needs("`schemas`"));
 }
 
-fn build_validate_processor(
+fn build_validator_config(
     reader: &mut ConfigReader<'_>,
     whole: &ConfigField<'_>,
     keys: ValidateKeys,
@@ -317,25 +317,25 @@ fn load_schema_folder(
 }
 
 /// The action for an event that breaks the rule `sequence` or `unique`.
-fn define_fault_action_key() -> ConfigKey<OnFault> {
+fn define_rule_action_key() -> ConfigKey<OnFault> {
     let action = keyword_enum([
         ("ignore", OnFault::Ignore),
         ("warn", OnFault::Warn),
         ("dead_letter", OnFault::DeadLetter),
         ("halt", OnFault::Halt),
     ]);
-    let action = action.then(|reader, field, action| {
+    let action = action.and_then(|reader, field, action| {
         if action == OnFault::DeadLetter {
             reader.facts.dead_letter_actions.push(field.at.clone());
         }
         Ok(action)
     });
-    action.default("warn")
+    action.with_default("warn")
 }
 
 /// The number of aggregates or keys that a `sequence` or `unique` rule remembers.
 fn define_rule_capacity_key() -> ConfigKey<usize> {
-    integer(1..=10_000_000).default(100_000)
+    integer(1..=10_000_000).with_default(100_000)
 }
 
 fn field_paths_parser() -> ValueType<Vec<Vec<String>>> {
@@ -344,7 +344,7 @@ fn field_paths_parser() -> ValueType<Vec<Vec<String>>> {
 
 /// The dotted path of an event field: a member or column, or a member nested inside one.
 fn field_path_parser() -> ValueType<Vec<String>> {
-    non_empty_text().then(|reader, field, text| {
+    non_empty_text().and_then(|reader, field, text| {
         let path: Vec<String> = text.split('.').map(str::to_owned).collect();
         match path.iter().any(|name| name.is_empty() || name.trim() != name) {
             false => Ok(path),

@@ -87,7 +87,7 @@ impl SinkConfig {
         }
     }
 
-    pub fn payload(&self) -> &SinkPayload {
+    pub fn payload_source(&self) -> &SinkPayload {
         match self {
             Self::Kafka(kafka) => &kafka.payload,
             Self::Http(http) => &http.payload,

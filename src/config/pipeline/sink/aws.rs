@@ -7,7 +7,7 @@ use reqwest::Url;
 use super::encoding::EncodableParts;
 use super::queue::{self, RequestSizes};
 use crate::config::key::{
-    ConfigKey, Section, ValueType, constant_section, describe_text_format, keys, size, validated_text,
+    ConfigKey, Section, ValueType, byte_size, constant_section, describe_text_format, keys, validated_text,
 };
 use crate::config::pipeline::http_client::base_url_parser;
 use crate::config::pipeline::login::aws_identity_section;
@@ -41,9 +41,9 @@ keys! {
         connect_timeout: Duration = super::sending::define_connect_timeout_key(),
         /// The size limit for a message with its attributes, and for a batch. A larger event is
         /// [`rejected`](pipeline-file.md#specerrors).
-        max_message_bytes: u64 = size(1024..=1 << 20).default(largest),
+        max_message_bytes: u64 = byte_size(1024..=1 << 20).with_default(largest),
         // The text before the event's id in a deduplication id.
-        id_prefix: String = queue::define_id_prefix_key(),
+        id_prefix: String = queue::define_dedup_id_prefix_key(),
         max_in_flight_per_key: usize = queue::define_max_in_flight_per_key(SIZES),
     }
 }
@@ -72,7 +72,7 @@ pub(super) fn sqs_section() -> Section<SinkConfig> {
         );
     let sqs = AwsKeys::section(AwsService::Sqs, Section::from_key(account), "1MiB");
     queue::queue_sink_section(
-        sqs.build().map(QueueTarget::Aws),
+        sqs.map_to_settings().map(QueueTarget::Aws),
         "queue",
         SIZES,
         EncodableParts::Neither,
@@ -86,7 +86,7 @@ pub(super) fn sns_section() -> Section<SinkConfig> {
         .with_description("The account that owns the topics.");
     let sns = AwsKeys::section(AwsService::Sns, Section::from_key(account).map(Some), "256KiB");
     queue::queue_sink_section(
-        sns.build().map(QueueTarget::Aws),
+        sns.map_to_settings().map(QueueTarget::Aws),
         "topic",
         SIZES,
         EncodableParts::Neither,

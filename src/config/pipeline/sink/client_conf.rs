@@ -79,7 +79,7 @@ pub(super) fn client_conf_parser() -> ValueType<Vec<(String, SecretString)>> {
             "How long a record may wait to be batched with other records. If you set it, the value always applies.",
         );
     let timeout = transaction_timeout_parser()
-        .default(TRANSACTION_TIMEOUT_MS)
+        .with_default(TRANSACTION_TIMEOUT_MS)
         .named(TRANSACTION_TIMEOUT)
         .with_description(
             "How long the broker lets a transaction stay open. It must not exceed the broker's \

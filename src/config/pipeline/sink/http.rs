@@ -11,8 +11,8 @@ use super::encoding::{EncodableParts, SinkEncoding, encoding_section};
 use crate::config::document::NodeValue;
 use crate::config::error::FileProblem;
 use crate::config::key::{
-    ConfigKey, DummyValuePattern, Section, ValueType, describe_text_format, integer, keys, keyword_enum, list, mapping,
-    secret, size, text_parsed_with,
+    ConfigKey, DummyValuePattern, Section, ValueType, byte_size, describe_text_format, integer, keys, keyword_enum,
+    list, mapping, secret, text_parsed_with,
 };
 use crate::config::pipeline::http_client::{USE_AUTH, define_http_auth_key, headers_parser};
 use crate::config::pipeline::template::{env_variable_in_template_hint, template_with_metadata_parser};
@@ -30,14 +30,14 @@ keys! {
         /// The `http` or `https` URL that each event is sent to. Event fields may appear only after the host, and their
         /// values are percent-encoded.
         url: Template =
-            template_with_metadata_parser().with_missing_key_hint(URL).with_dummy_value(DummyValuePattern::HTTP_URL).then(check_url_template).required(),
-        key: Option<Template> = super::define_record_key_setting(),
+            template_with_metadata_parser().with_missing_key_hint(URL).with_dummy_value(DummyValuePattern::HTTP_URL).and_then(check_url_template).required(),
+        key: Option<Template> = super::define_fallback_record_key(),
         envelope: Envelope = super::define_envelope_key(),
         payload: SinkPayload = super::payload_section(),
         encoding: SinkEncoding = encoding_section(EncodableParts::Value),
         /// The HTTP method of each request.
         method: HttpMethod =
-            keyword_enum([("POST", HttpMethod::Post), ("PUT", HttpMethod::Put), ("PATCH", HttpMethod::Patch)]).default("POST"),
+            keyword_enum([("POST", HttpMethod::Post), ("PUT", HttpMethod::Put), ("PATCH", HttpMethod::Patch)]).with_default("POST"),
         /// Headers to send with each request. They replace an event's headers of the same name.
         headers: Vec<(String, SecretString)> = headers_parser().or_empty(),
         auth: Option<HttpAuth> = define_http_auth_key(),
@@ -45,9 +45,9 @@ keys! {
         tls: TlsSettings = define_tls_key(),
         /// With `payload`, the body is the record's value, and the record's headers become request headers. With
         /// `envelope`, the body is a JSON object with `key`, `timestamp_ms`, `headers` and `value`.
-        body: HttpBodyFormat = keyword_enum([("payload", HttpBodyFormat::Payload), ("envelope", HttpBodyFormat::Envelope)]).default("payload"),
+        body: HttpBodyFormat = keyword_enum([("payload", HttpBodyFormat::Payload), ("envelope", HttpBodyFormat::Envelope)]).with_default("payload"),
         /// Sends [several events](#http) in one request.
-        batch: Option<HttpBatch> = mapping(BatchKeys::section().build()).optional(),
+        batch: Option<HttpBatch> = mapping(BatchKeys::section().map_to_settings()).optional(),
         /// The maximum number of concurrent requests. Requests with the same ordering key never run concurrently.
         /// The default grows while the target answers within a tenth of `retry.attempt_timeout`. It halves after a slower
         /// answer or a failure.
@@ -55,7 +55,7 @@ keys! {
             .with_documented_default("`8`, unless the target keeps up: then up to `64`"),
         connect_timeout: Duration = super::sending::define_connect_timeout_key(),
         /// The statuses that acknowledge an event.
-        success: HttpStatusSet = status_set_parser().default(["2xx"]),
+        success: HttpStatusSet = status_set_parser().with_default(["2xx"]),
         /// The statuses that cause a retry.
         retry_on: HttpStatusSet = define_status_set_key(json!([408, 425, 429, "5xx"])),
         /// The statuses that stop the pipeline. For 401, 403 and 407 it
@@ -65,7 +65,7 @@ keys! {
         /// Signs each request with the headers of [Standard Webhooks](https://www.standardwebhooks.com). Cannot be
         /// combined with `batch`.
         signature: Vec<SecretString> =
-            mapping(SignatureKeys::section().then(|_, _, keys| keys.secrets.value)).or_empty(),
+            mapping(SignatureKeys::section().and_then(|_, _, keys| keys.secrets.value)).or_empty(),
         ordering: OrderingConfig = super::sending::ordering_section(),
         retry: RetryConfig = super::sending::define_retry_key(),
     }
@@ -122,10 +122,10 @@ keys! {
         /// The maximum number of events in one request.
         max_events: usize = integer(1..=10_000).required(),
         /// The maximum total size of the values in one request. A larger event is sent alone.
-        max_bytes: u64 = size(1..=1 << 30).default("1MiB"),
+        max_bytes: u64 = byte_size(1..=1 << 30).with_default("1MiB"),
         /// The format of the body: `array` is a JSON array, and `ndjson` has one JSON value per line.
         form: BatchFormat =
-            keyword_enum([("array", BatchFormat::Array), ("ndjson", BatchFormat::Lines)]).default("array").named("as"),
+            keyword_enum([("array", BatchFormat::Array), ("ndjson", BatchFormat::Lines)]).with_default("array").named("as"),
     }
 }
 
@@ -142,9 +142,9 @@ keys! {
 
 pub(super) fn http_section() -> Section<SinkConfig> {
     HttpKeys::section()
-        .check(refuse_signature_with_batch)
-        .check(check_status_lists_disjoint)
-        .build()
+        .with_cross_key_check(refuse_signature_with_batch)
+        .with_cross_key_check(check_status_lists_disjoint)
+        .map_to_settings()
         .map(|http| SinkConfig::Http(Box::new(http)))
 }
 
@@ -244,12 +244,12 @@ fn status_set_parser() -> ValueType<HttpStatusSet> {
 /// A list of statuses whose default is shown as it is written in YAML, without quotes.
 fn define_status_set_key(default: Value) -> ConfigKey<HttpStatusSet> {
     let shown = format!("`{default}`").replace('"', "").replace(',', ", ");
-    status_set_parser().default(default).with_documented_default(shown)
+    status_set_parser().with_default(default).with_documented_default(shown)
 }
 
 /// Standard Webhooks writes a secret as `whsec_` followed by base64. Any other text is used as raw bytes.
 fn signing_secret_parser() -> ValueType<SecretString> {
-    secret("a secret such as whsec_...").then(|reader, field, secret| {
+    secret("a secret such as whsec_...").and_then(|reader, field, secret| {
         let bytes = match secret.strip_prefix("whsec_") {
             Some(encoded) => match STANDARD.decode(encoded) {
                 Ok(bytes) => bytes.len(),

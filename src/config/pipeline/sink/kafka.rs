@@ -23,14 +23,14 @@ keys! {
         /// The Kafka brokers, as a comma-separated list of `host:port`.
         brokers: String = brokers_parser().required(),
         // The topic template for events that have no topic of their own.
-        topic: Option<Template> = topic_with_metadata_parser().then(remember_topic_if_constant).optional().with_description(super::TOPIC),
-        key: Option<Template> = super::define_record_key_setting(),
+        topic: Option<Template> = topic_with_metadata_parser().and_then(remember_topic_if_constant).optional().with_description(super::TOPIC),
+        key: Option<Template> = super::define_fallback_record_key(),
         envelope: Envelope = super::define_envelope_key(),
         payload: SinkPayload = super::payload_section(),
         encoding: SinkEncoding = encoding_section(EncodableParts::KeyAndValue),
         /// If set, tailpost creates missing topics with these settings. Otherwise the broker's own settings decide
         /// whether a topic is created.
-        create_topics: Option<CreateTopics> = mapping(CreateTopicsKeys::section().build()).optional(),
+        create_topics: Option<CreateTopics> = mapping(CreateTopicsKeys::section().map_to_settings()).optional(),
         // The login with tokens. Any other login is in `client_conf`.
         auth: Option<KafkaLogin> = define_kafka_login_key(),
         /// Additional librdkafka properties, such as `security.protocol`. A property that conflicts with a setting of
@@ -38,16 +38,16 @@ keys! {
         client_conf: Vec<(String, SecretString)> = client_conf_parser().or_empty(),
         /// With `true`, the records and the checkpoint are written in one Kafka transaction. Consumers must set
         /// `isolation.level=read_committed`. See [exactly once](../delivery.md#exactly-once).
-        exactly_once: bool = boolean().default(false),
+        exactly_once: bool = boolean().with_default(false),
         /// The id with which Kafka fences older instances of the pipeline; at most 200 characters. It must be the same
         /// for all instances of a pipeline, and differ between pipelines. Needs `exactly_once` or a checkpoint in
         /// Kafka, as do `on_fenced` and `transaction.timeout.ms`.
         transactional_id: String = transactional_id_parser()
-            .or_else(|reader| format!("tailpost-{}", reader.facts.pipeline_name))
+            .with_computed_default(|reader| format!("tailpost-{}", reader.facts.pipeline_name))
             .with_documented_default("`tailpost-` followed by the pipeline's name"),
         /// This key applies when another instance fences this instance twice in a row. `stand_by` waits and retries at
         /// long intervals. `stop` stops the pipeline.
-        on_fenced: OnFenced = keyword_enum([("stand_by", OnFenced::StandBy), ("stop", OnFenced::Stop)]).default("stand_by"),
+        on_fenced: OnFenced = keyword_enum([("stand_by", OnFenced::StandBy), ("stop", OnFenced::Stop)]).with_default("stand_by"),
         memory: ClientCache = client_cache_section(),
     }
 }
@@ -89,14 +89,14 @@ keys! {
 
 pub(super) fn kafka_section() -> Section<SinkConfig> {
     KafkaKeys::section()
-        .check(|reader, _, keys| {
+        .with_cross_key_check(|reader, _, keys| {
             let facts = &mut reader.facts.sink;
             facts.exactly_once = keys.exactly_once.value;
             facts.transaction_keys.extend(keys.transactional_id.location().cloned());
             facts.transaction_keys.extend(keys.on_fenced.location().cloned());
         })
-        .check(check_login_conflicts)
-        .build()
+        .with_cross_key_check(check_login_conflicts)
+        .map_to_settings()
         .with_validation_only_keys([define_ignored_deltaforge_key("send_timeout_secs")])
         .map(SinkConfig::Kafka)
 }
@@ -153,11 +153,11 @@ fn is_broker_address(broker: &str) -> bool {
 
 /// The key `replication_factor`, for topics that tailpost creates.
 pub(in crate::config::pipeline) fn define_replication_factor_key() -> ConfigKey<i32> {
-    let factor = integer(-1..=1000).then(|reader, field, factor| match factor {
+    let factor = integer(-1..=1000).and_then(|reader, field, factor| match factor {
         0 => Err(reader.report_unexpected_value(field, "1 or more, or -1 for the broker's default", "0".to_owned())),
         factor => Ok(factor),
     });
-    factor.default(-1).with_description(
+    factor.with_default(-1).with_description(
         "The replication factor of a topic that tailpost creates. `-1` uses the broker's default, and `0` is refused.",
     )
 }

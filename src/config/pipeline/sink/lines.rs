@@ -14,8 +14,8 @@ keys! {
     pub struct StdoutSinkConfig from LinesKeys {
         id: String = super::define_sink_id_key(),
         // The topic template for events that have no topic of their own.
-        topic: Template = topic_with_metadata_parser().default("events").with_description(super::TOPIC),
-        key: Option<Template> = super::define_record_key_setting(),
+        topic: Template = topic_with_metadata_parser().with_default("events").with_description(super::TOPIC),
+        key: Option<Template> = super::define_fallback_record_key(),
         envelope: Envelope = super::define_envelope_key(),
         payload: SinkPayload = super::payload_section(),
         encoding: SinkEncoding = encoding_section(EncodableParts::KeyAndValue),
@@ -29,14 +29,14 @@ keys! {
     pub struct FileSinkConfig from FileSinkKeys {
         /// The file that lines are appended to. tailpost creates it if it is missing.
         path: PathBuf = file_path().with_missing_key_hint("the path of the file to append lines to").required(),
-        lines: StdoutSinkConfig = LinesKeys::section().build(),
+        lines: StdoutSinkConfig = LinesKeys::section().map_to_settings(),
     }
 }
 
 pub(super) fn stdout_section() -> Section<SinkConfig> {
-    LinesKeys::section().build().map(SinkConfig::Stdout)
+    LinesKeys::section().map_to_settings().map(SinkConfig::Stdout)
 }
 
 pub(super) fn file_section() -> Section<SinkConfig> {
-    FileSinkKeys::section().build().map(SinkConfig::File)
+    FileSinkKeys::section().map_to_settings().map(SinkConfig::File)
 }

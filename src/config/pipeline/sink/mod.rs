@@ -14,7 +14,7 @@ mod redis;
 mod sending;
 
 use super::facts::SinkFacts;
-use super::required_config_section;
+use super::nest_under_required_config_key;
 use super::template::template_with_metadata_parser;
 use crate::config::key::{
     ConfigKey, KeyValue, Section, TypeTagKey, TypeTagVariant, ValueType, boolean, keys, non_empty_text,
@@ -83,20 +83,20 @@ keys! {
         sink: SinkConfig = own_keys,
         /// With `false`, the checkpoint does not wait for this sink. The sink may then lose events, and tailpost counts
         /// them. See [several sinks](#several-sinks).
-        required: bool = boolean().default(true),
+        required: bool = boolean().with_default(true),
     }
 }
 
 /// The key `id`, which each sink type must declare.
 fn define_sink_id_key() -> ConfigKey<String> {
     non_empty_text()
-        .or_else(|reader| reader.facts.sink_type.to_owned())
+        .with_computed_default(|reader| reader.facts.sink_type.to_owned())
         .with_documented_default("the sink's `type`")
         .with_description("The sink's name in metrics, logs and dead letters. Two sinks must not have the same id.")
 }
 
 /// The key `key`, which each sink type must declare.
-fn define_record_key_setting() -> ConfigKey<Option<Template>> {
+fn define_fallback_record_key() -> ConfigKey<Option<Template>> {
     template_with_metadata_parser()
         .optional()
         .with_description("The key for records that have no key of their own.")
@@ -106,7 +106,7 @@ fn define_record_key_setting() -> ConfigKey<Option<Template>> {
 fn define_envelope_key() -> ConfigKey<Envelope> {
     let meaning = "The format that wraps changes of ordinary tables, and outbox payloads without `raw_payload: true`.";
     super::envelope::envelope_parser()
-        .default("native")
+        .with_default("native")
         .with_description(meaning)
 }
 
@@ -122,7 +122,7 @@ keys! {
 
 /// The keys `payload_field` and `payload_template`, which each sink type must declare.
 fn payload_section() -> Section<SinkPayload> {
-    PayloadKeys::section().then(|reader, _, mut keys| {
+    PayloadKeys::section().and_then(|reader, _, mut keys| {
         let message = "clashes with `payload_field`: set only one of the two";
         keys.payload_template
             .reject_if_set_unless(!keys.payload_field.is_set(), reader, message);
@@ -169,7 +169,7 @@ fn define_sink_type(
     own_keys: Section<SinkConfig>,
 ) -> TypeTagVariant<ParsedSink> {
     let own_keys = own_keys.with_pre_read_hook(move |reader| reader.facts.sink_type = words[0]);
-    let entry = required_config_section(SinkKeys::section(own_keys), "a mapping with the sink's keys").then(
+    let entry = nest_under_required_config_key(SinkKeys::section(own_keys), "a mapping with the sink's keys").and_then(
         move |reader, entry, keys| {
             let sink = keys.sink.value;
             if kind == SinkKind::Queue {

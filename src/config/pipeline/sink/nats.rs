@@ -38,20 +38,20 @@ keys! {
     pub struct NatsConfig from NatsKeys {
         servers: QueueServers = queue::servers_section(URLS),
         // A way to log in other than user name and password.
-        login: Option<NatsLogin> = LoginKeys::section().then(choose_login),
+        login: Option<NatsLogin> = LoginKeys::section().and_then(choose_login),
         /// With `false`, tailpost publishes to core NATS, which acknowledges nothing. A message is then
         /// [lost](../connect/queues.md#guarantees) if no subscriber is connected.
-        jetstream: bool = boolean().default(true),
+        jetstream: bool = boolean().with_default(true),
         /// The stream that must store the messages. If another stream has the subject, the server refuses the message.
         stream: Option<String> = validated_text(describe_text_format("text", r"^[^\s.*>/\\]+$"), STREAM, is_valid_stream_name).optional(),
         // The text before the event's id in `Nats-Msg-Id`.
-        id_prefix: String = queue::define_id_prefix_key(),
+        id_prefix: String = queue::define_dedup_id_prefix_key(),
         /// The maximum length of a [run](../connect/queues.md#a-busy-key), which sends events of one ordering key
         /// together and keeps their order. `batch_size` also limits it. With `1`, tailpost sends no runs.
-        max_in_flight_per_key: usize = integer(1..=1000).default(1000),
+        max_in_flight_per_key: usize = integer(1..=1000).with_default(1000),
         /// Sends runs also to a single server before version 2.12.4. Set it only if the stream will never have a mirror,
         /// and its account has no storage limit.
-        runs_on_old_server: bool = boolean().default(false),
+        runs_on_old_server: bool = boolean().with_default(false),
     }
 }
 
@@ -75,7 +75,7 @@ fn is_valid_stream_name(name: &str) -> bool {
 }
 
 pub(super) fn nats_section() -> Section<SinkConfig> {
-    let nats = NatsKeys::section().check(|reader, _, keys| {
+    let nats = NatsKeys::section().with_cross_key_check(|reader, _, keys| {
         let has_user = matches!(&keys.servers.value, Ok(servers) if servers.username.is_some());
         keys.login.reject_if_set_unless(!has_user, reader, ONE_LOGIN);
         let (jetstream, unused) = (
@@ -89,7 +89,7 @@ pub(super) fn nats_section() -> Section<SinkConfig> {
             .reject_if_set_unless(has_runs, reader, "has no effect with `max_in_flight_per_key: 1`");
     });
     queue::queue_sink_section(
-        nats.build().map(QueueTarget::Nats),
+        nats.map_to_settings().map(QueueTarget::Nats),
         "subject",
         SIZES,
         EncodableParts::Value,

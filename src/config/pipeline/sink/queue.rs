@@ -31,11 +31,11 @@ keys! {
         // The template for events that have no topic of their own. The target calls its topics subjects, routing keys,
         // queues or streams.
         topic: Option<Template> = topic,
-        key: Option<Template> = super::define_record_key_setting(),
+        key: Option<Template> = super::define_fallback_record_key(),
         envelope: Envelope = super::define_envelope_key(),
         payload: SinkPayload = super::payload_section(),
         encoding: SinkEncoding = encoding_section(parts),
-        sending: QueueSendConfig = SendingKeys::section(sizes).build(),
+        sending: QueueSendConfig = SendingKeys::section(sizes).map_to_settings(),
     }
 }
 
@@ -104,9 +104,9 @@ keys! {
     #[derive(Debug, Clone)]
     pub struct QueueSendConfig from SendingKeys(sizes: RequestSizes) {
         /// The maximum number of records that are sent together. tailpost never waits to fill a batch.
-        batch_size: usize = integer(1..=sizes.largest_batch).default(sizes.batch),
+        batch_size: usize = integer(1..=sizes.largest_batch).with_default(sizes.batch),
         /// The maximum number of batches that wait for an answer at the same time.
-        concurrency: usize = integer(1..=1000).default(sizes.concurrency),
+        concurrency: usize = integer(1..=1000).with_default(sizes.concurrency),
         ordering: OrderingConfig = sending::ordering_section(),
         retry: RetryConfig = sending::define_retry_key(),
     }
@@ -135,10 +135,10 @@ pub(super) fn queue_sink_section(
          have no topic of their own.",
         );
     QueueKeys::section(target, topic, sizes, parts)
-        .check(reject_keys_unused_by_exactly_once)
-        .check(reject_ordering_keys_if_unordered)
-        .check(check_aws_queue_or_topic_name)
-        .build()
+        .with_cross_key_check(reject_keys_unused_by_exactly_once)
+        .with_cross_key_check(reject_ordering_keys_if_unordered)
+        .with_cross_key_check(check_aws_queue_or_topic_name)
+        .map_to_settings()
         .map(|queue| SinkConfig::Queue(Box::new(queue)))
 }
 
@@ -179,7 +179,7 @@ fn reject_keys_unused_by_exactly_once(reader: &mut ConfigReader<'_>, whole: &Con
 }
 
 /// The key `id_prefix`, for targets that drop a message whose id they have seen.
-pub(super) fn define_id_prefix_key() -> ConfigKey<String> {
+pub(super) fn define_dedup_id_prefix_key() -> ConfigKey<String> {
     const EXPECTED: &str = "at most 32 printable ASCII characters, without spaces";
     let is_prefix = |text: &str| text.len() <= 32 && text.bytes().all(|byte| byte.is_ascii_graphic());
     validated_text(describe_text_format("text", "^[!-~]{0,32}$"), EXPECTED, is_prefix)
@@ -192,7 +192,7 @@ pub(super) fn define_id_prefix_key() -> ConfigKey<String> {
 
 /// The key `max_in_flight_per_key`, for targets that can refuse one message and take the next.
 pub(super) fn define_max_in_flight_per_key(sizes: RequestSizes) -> ConfigKey<usize> {
-    integer(1..=sizes.largest_batch).default(1).with_description(
+    integer(1..=sizes.largest_batch).with_default(1).with_description(
         "The maximum number of one ordering key's events in a batch. Above 1, [a busy \
          key](../connect/queues.md#a-busy-key) is faster, but an event can overtake an earlier one that the target \
          does not take.",
@@ -233,7 +233,7 @@ struct ServerUrls {
 }
 
 pub(super) fn servers_section(form: ServerUrlSyntax) -> Section<QueueServers> {
-    ServerKeys::section(form).then(move |reader, _, mut keys| {
+    ServerKeys::section(form).and_then(move |reader, _, mut keys| {
         let url = keys.url.value?;
         let twice = "is also given in `url`: remove one of the two";
         keys.username
@@ -257,7 +257,7 @@ pub(super) fn servers_section(form: ServerUrlSyntax) -> Section<QueueServers> {
 fn server_urls_parser(form: ServerUrlSyntax) -> ValueType<ServerUrls> {
     // No message shows the text, because it can contain a password.
     let urls = secret(form.expected).with_dummy_value(format!("{}://unset#.invalid", form.secure.0));
-    urls.then(move |reader, field, text| -> ReadResult<ServerUrls> {
+    urls.and_then(move |reader, field, text| -> ReadResult<ServerUrls> {
         let mut all: Option<ServerUrls> = None;
         for text in text.split(',') {
             let Some(next) = parse_server_url(text.trim(), form) else {

@@ -29,25 +29,25 @@ keys! {
         // The template for the exchange, whose name has no slash.
         /// The exchange, which must exist. The default exchange delivers a message to the queue that its routing key
         /// names.
-        exchange: Template = exchange_parser().or_else(|_| Template::empty()).with_documented_default("the default exchange"),
+        exchange: Template = exchange_parser().with_computed_default(|_| Template::empty()).with_documented_default("the default exchange"),
         /// The content type of a message whose record has no header `content-type`.
         content_type: String = validated_text(describe_text_format("text", "^.{1,255}$"), "a content type of 1 to 255 bytes", |text| {
             (1..=255).contains(&text.len())
         })
-        .default("application/json"),
+        .with_default("application/json"),
         /// Whether a durable queue writes the messages to disk before it confirms them.
-        persistent: bool = boolean().default(true),
+        persistent: bool = boolean().with_default(true),
         max_in_flight_per_key: usize = queue::define_max_in_flight_per_key(SIZES),
     }
 }
 
 pub(super) fn rabbitmq_section() -> Section<SinkConfig> {
-    let rabbitmq = RabbitmqKeys::section().build().map(QueueTarget::Rabbitmq);
+    let rabbitmq = RabbitmqKeys::section().map_to_settings().map(QueueTarget::Rabbitmq);
     queue::queue_sink_section(rabbitmq, "routing_key", SIZES, EncodableParts::Value)
 }
 
 fn exchange_parser() -> ValueType<Template> {
-    template_with_metadata_parser().then(|reader, field, template| {
+    template_with_metadata_parser().and_then(|reader, field, template| {
         let has_slash = |part: &TemplatePart| matches!(part, TemplatePart::Literal(text) if text.contains('/'));
         match template.parts().iter().any(has_slash) {
             true => Err(reader.refuse_value(field, "the exchange's name has a slash: expected a name without `/`")),

@@ -69,21 +69,21 @@ keys! {
         prefix: String = text().or_empty(),
         /// With `fields`, an entry has the fields `key` and `value`, and one field for each header. With `compact`, it
         /// has one field, whose name is the record's key, as with Debezium Server.
-        entry: RedisEntry = keyword_enum([("fields", RedisEntry::Fields), ("compact", RedisEntry::Compact)]).default("fields"),
+        entry: RedisEntry = keyword_enum([("fields", RedisEntry::Fields), ("compact", RedisEntry::Compact)]).with_default("fields"),
         trim: Option<RedisTrim> = stream_trimming_section(),
-        wait: RedisWait = WaitKeys::section().build(),
+        wait: RedisWait = WaitKeys::section().map_to_settings(),
         /// With `true`, the records and the checkpoint are written in one `MULTI`. See [exactly
         /// once](../connect/queues.md#exactly-once-with-redis).
-        exactly_once: bool = boolean().default(false),
+        exactly_once: bool = boolean().with_default(false),
     }
 }
 
 keys! {
     struct TopologyKeys {
         /// Whether the servers are nodes of a Redis Cluster.
-        cluster: bool = boolean().default(false),
+        cluster: bool = boolean().with_default(false),
         /// If set, `url` lists sentinels, and tailpost asks them for the primary.
-        sentinel: Option<RedisSentinel> = mapping(SentinelKeys::section().build()).optional(),
+        sentinel: Option<RedisSentinel> = mapping(SentinelKeys::section().map_to_settings()).optional(),
     }
 }
 
@@ -113,19 +113,19 @@ keys! {
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
     pub struct RedisWait from WaitKeys {
         /// A record counts as acknowledged only when this many replicas have it (`WAIT`).
-        replicas: u32 = integer(0..=100).default(0).named("wait_for_replicas"),
+        replicas: u32 = integer(0..=100).with_default(0).named("wait_for_replicas"),
         /// A record counts as acknowledged only when the primary and these replicas have synced it to their
         /// append-only files (`WAITAOF`). Needs Redis 7.2 or later, or Valkey.
-        fsync: bool = boolean().default(false).named("wait_for_fsync"),
+        fsync: bool = boolean().with_default(false).named("wait_for_fsync"),
     }
 }
 
 pub(super) fn redis_section() -> Section<SinkConfig> {
     let redis = RedisKeys::section()
-        .check(check_urls_match_topology)
-        .check(check_exactly_once_is_possible);
+        .with_cross_key_check(check_urls_match_topology)
+        .with_cross_key_check(check_exactly_once_is_possible);
     queue::queue_sink_section(
-        redis.build().map(QueueTarget::Redis),
+        redis.map_to_settings().map(QueueTarget::Redis),
         "stream",
         SIZES,
         EncodableParts::KeyAndValue,
@@ -133,7 +133,7 @@ pub(super) fn redis_section() -> Section<SinkConfig> {
 }
 
 fn topology_section() -> Section<RedisTopology> {
-    TopologyKeys::section().then(|reader, _, mut keys| {
+    TopologyKeys::section().and_then(|reader, _, mut keys| {
         let is_cluster = keys.cluster.value?;
         let message = "clashes with `cluster: true`: a cluster has no sentinels";
         keys.sentinel.reject_if_set_unless(!is_cluster, reader, message);
@@ -146,7 +146,7 @@ fn topology_section() -> Section<RedisTopology> {
 }
 
 fn stream_trimming_section() -> Section<Option<RedisTrim>> {
-    TrimKeys::section().then(|reader, _, mut keys| {
+    TrimKeys::section().and_then(|reader, _, mut keys| {
         let message = "clashes with `max_length`: Redis trims by only one of the two";
         keys.max_age
             .reject_if_set_unless(!keys.max_length.is_set(), reader, message);

@@ -32,7 +32,7 @@ keys! {
         /// [Which events stay in order](#order-and-retries): events with the same record key (`key`), all events
         /// (`source`), or no events (`none`).
         ordering: OrderingConfig =
-            keyword_enum([("key", OrderingConfig::Key), ("source", OrderingConfig::Source), ("none", OrderingConfig::Unordered)]).default("key"),
+            keyword_enum([("key", OrderingConfig::Key), ("source", OrderingConfig::Source), ("none", OrderingConfig::Unordered)]).with_default("key"),
         /// Orders events by this text instead of the record's key. Needs `ordering: key`.
         ordering_key: Option<Template> = template_with_metadata_parser().optional(),
     }
@@ -44,10 +44,10 @@ keys! {
     pub struct RetryConfig from RetryKeys {
         /// The number of attempts after which an event is [`rejected`](pipeline-file.md#specerrors).
         max_attempts: Option<u32> = max_attempts_parser()
-            .default(MAX_ATTEMPTS)
+            .with_default(MAX_ATTEMPTS)
             .with_documented_default(format!("`{MAX_ATTEMPTS}`, or `unlimited` if `errors.rejected` is `halt`")),
         /// An attempt that takes longer than this is abandoned, and the event is sent again.
-        attempt_timeout: Duration = duration(MILLISECOND..=HOUR).default("30s"),
+        attempt_timeout: Duration = duration(MILLISECOND..=HOUR).with_default("30s"),
         /// An event that the target has not accepted within this time is [`rejected`](pipeline-file.md#specerrors),
         /// even if the target is only unavailable.
         give_up_after: Option<Duration> = duration(SECOND..=30 * DAY).optional().with_documented_default("no limit"),
@@ -58,12 +58,12 @@ keys! {
 const MAX_ATTEMPTS: u32 = 5;
 
 pub(super) fn define_connect_timeout_key() -> ConfigKey<Duration> {
-    let timeout = duration(MILLISECOND..=HOUR).default("10s");
+    let timeout = duration(MILLISECOND..=HOUR).with_default("10s");
     timeout.with_description("How long it may take to connect to the target.")
 }
 
 pub(super) fn ordering_section() -> Section<OrderingConfig> {
-    OrderingKeys::section().then(resolve_ordering)
+    OrderingKeys::section().and_then(resolve_ordering)
 }
 
 pub(super) fn define_retry_key() -> ConfigKey<RetryConfig> {
@@ -87,8 +87,8 @@ fn resolve_ordering(
 
 fn retry_section() -> Section<RetryConfig> {
     RetryKeys::section()
-        .check(|reader, _, keys| reader.facts.sink.sets_max_attempts = keys.max_attempts.is_set())
-        .build()
+        .with_cross_key_check(|reader, _, keys| reader.facts.sink.sets_max_attempts = keys.max_attempts.is_set())
+        .map_to_settings()
 }
 
 /// A number of attempts, or `None` for `unlimited`.

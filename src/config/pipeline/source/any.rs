@@ -106,7 +106,7 @@ impl SourceConfig {
     }
 
     /// The outbox whose ids a new pipeline sends bare: the first prefix, or else the first table, unless it has a wildcard.
-    pub fn default_outbox_with_bare_ids(&self) -> UnprefixedIdOutbox {
+    pub fn default_unprefixed_id_outbox(&self) -> UnprefixedIdOutbox {
         let (prefix, default_schema) = match self {
             Self::Postgres(postgres) => (postgres.outbox.prefixes.first(), Some("public")),
             Self::Mysql(mysql) => (None, mysql.dsn.database.as_deref()),
@@ -166,7 +166,7 @@ impl SourceConfig {
         }
     }
 
-    pub(in crate::config) fn set_on_update(&mut self, on_update: OnUpdate) {
+    pub(in crate::config) fn set_row_update_policy(&mut self, on_update: OnUpdate) {
         match self {
             Self::Postgres(postgres) => postgres.on_update = on_update,
             Self::Mysql(mysql) => mysql.on_update = on_update,

@@ -5,13 +5,13 @@ mod listed_outboxes;
 mod mysql;
 mod postgres;
 
-use super::{IGNORED, required_config_section};
+use super::{IGNORED, nest_under_required_config_key};
 use crate::config::document::NodeValue;
 use crate::config::dsn::DsnError;
 use crate::config::error::FileProblem;
 use crate::config::key::{
     AcceptedValue, ConfigKey, DummyValuePattern, Section, SectionPart, TypeTagKey, TypeTagVariant, ValueType,
-    is_mapping, is_text, name_pattern_list, non_empty_text, secret, size,
+    byte_size, is_mapping, is_text, name_pattern_list, non_empty_text, secret,
 };
 use crate::config::reader::{ConfigField, ConfigReader, ReadResult, ViolationReported};
 use crate::config::syntax::pattern::NamePattern;
@@ -31,17 +31,17 @@ pub(super) fn source_parser() -> ValueType<SourceConfig> {
         choices: vec![
             TypeTagVariant::new(
                 &["postgres"],
-                required_config_section(postgres::postgres_section(), CONFIG),
+                nest_under_required_config_key(postgres::postgres_section(), CONFIG),
             ),
             TypeTagVariant::new(
                 &["mysql", "mariadb"],
-                required_config_section(mysql::mysql_section(), CONFIG),
+                nest_under_required_config_key(mysql::mysql_section(), CONFIG),
             ),
         ],
         unsupported: &["turso"],
         guess: guess_source_type,
     };
-    let source = types.into_mapping_parser().then(|reader, field, source| {
+    let source = types.into_mapping_parser().and_then(|reader, field, source| {
         let written = field.child("type").map(|kind| &kind.node.value);
         reader.facts.is_mariadb = matches!(written, Some(NodeValue::Text(word)) if word == "mariadb");
         Ok(source)
@@ -65,7 +65,7 @@ fn guess_source_type(source: &ConfigField<'_>) -> Option<&'static str> {
 fn define_source_id_key() -> ConfigKey<String> {
     let meaning = "The source's name in the checkpoint, and in `source.name` of an envelope.";
     non_empty_text()
-        .or_else(|reader| reader.facts.pipeline_name.clone())
+        .with_computed_default(|reader| reader.facts.pipeline_name.clone())
         .with_documented_default("`metadata.name`")
         .with_description(meaning)
 }
@@ -78,7 +78,7 @@ fn define_dsn_key<D: 'static>(
     let stand_in = DummyValuePattern(format!("{scheme}://user@unset#.invalid/unset"));
     let dsn = secret(expected)
         .with_dummy_value(&stand_in.0)
-        .then(move |reader, field, text| {
+        .and_then(move |reader, field, text| {
             let parsed = parse(&text).or_else(|errors| {
                 let lacks_only_files = errors.iter().all(|error| matches!(error, DsnError::File { .. }));
                 if !lacks_only_files || !reader.environment.allows_dummy_value(&field.path) {
@@ -115,7 +115,7 @@ fn define_outbox_tables_key() -> ConfigKey<Vec<NamePattern>> {
 }
 
 fn define_tables_key() -> ConfigKey<Vec<NamePattern>> {
-    let tables = name_pattern_list(NamePattern::parse).then(|reader, field, tables| {
+    let tables = name_pattern_list(NamePattern::parse).and_then(|reader, field, tables| {
         if tables.is_empty() && reader.is_deltaforge_file() {
             reader.add_warning(
                 field,
@@ -135,7 +135,7 @@ fn define_tables_key() -> ConfigKey<Vec<NamePattern>> {
 
 fn define_max_message_bytes_key() -> ConfigKey<u64> {
     // Neither PostgreSQL nor MySQL allows a message or field above 1 GiB.
-    size(1024..=1 << 30).default("64MiB").with_description(
+    byte_size(1024..=1 << 30).with_default("64MiB").with_description(
         "The maximum size of a message or row. tailpost discards the content of a larger event, and the event is \
          `rejected`.",
     )
@@ -143,7 +143,7 @@ fn define_max_message_bytes_key() -> ConfigKey<u64> {
 
 /// The key `start`, and its DeltaForge equivalent `start_position`.
 fn start_position_section<T: 'static>(value: fn() -> ValueType<T>) -> Section<T> {
-    let start = value().default("earliest").named("start").with_description(
+    let start = value().with_default("earliest").named("start").with_description(
         "Where to begin at the [first start](../no-silent-gap.md#a-start-without-a-checkpoint), or with `--from-slot`. \
          `earliest` is the oldest change that the slot or the binlog still has. `latest` is the current end of the log, \
          but a slot that exists is read from its position. A mapping gives an exact position, or asks for a backfill.",
@@ -216,14 +216,14 @@ fn define_deltaforge_only_keys() -> [ConfigKey<()>; 2] {
         .or_empty()
         .named("snapshot")
         .with_description("Has no effect if the value, or its `mode`, is `never`. Other modes are refused.");
-    let on_schema_drift = ValueType::new(AcceptedValue::Anything, read_on_schema_drift)
+    let on_schema_drift = ValueType::new(AcceptedValue::Anything, read_schema_drift_policy)
         .or_empty()
         .named("on_schema_drift")
         .with_description("Has no effect if the value is `adapt`. Other values are refused.");
     [snapshot, on_schema_drift].map(ConfigKey::only_in_deltaforge_files)
 }
 
-fn read_on_schema_drift(reader: &mut ConfigReader<'_>, field: &ConfigField<'_>) -> ReadResult<()> {
+fn read_schema_drift_policy(reader: &mut ConfigReader<'_>, field: &ConfigField<'_>) -> ReadResult<()> {
     if reader.read_keyword(field, &[("adapt", true), ("halt", false)])? {
         reader.add_warning(field, IGNORED);
         return Ok(());

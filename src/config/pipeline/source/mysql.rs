@@ -38,7 +38,7 @@ keys! {
         /// readers in the replication topology.
         server_id: u32 = integer(1..=u32::MAX.into())
             .with_dummy_value("#")
-            .or_else(|reader| derived_server_id(&reader.facts.pipeline_name))
+            .with_computed_default(|reader| derived_server_id(&reader.facts.pipeline_name))
             .with_documented_default("a number from `1073741824` to `2147483647`, derived from `metadata.name`"),
         /// The `wsrep_node_name` of the only node to read from in a [Galera cluster](../connect/sources.md#clusters).
         /// Without this key, tailpost refuses to read a Galera node.
@@ -116,13 +116,13 @@ keys! {
             .optional(),
         // COM_BINLOG_DUMP has four bytes for the offset.
         /// The offset in `file` at which a binlog event begins. The default is the file's first event.
-        pos: u64 = integer(4..=u32::MAX.into()).default(4),
+        pos: u64 = integer(4..=u32::MAX.into()).with_default(4),
         backfill: Option<()> = super::define_backfill_key(),
     }
 }
 
 pub(in crate::config::pipeline) fn dsn_section() -> Section<MysqlDsn> {
-    crate::config::pipeline::login::with_mysql_auth(super::define_dsn_key(DSN, "mysql", MysqlDsn::parse))
+    crate::config::pipeline::login::mysql_dsn_and_auth_section(super::define_dsn_key(DSN, "mysql", MysqlDsn::parse))
 }
 
 const DSN: &str = "a URL (`mysql://user:password@host:3306/database`)";
@@ -132,7 +132,7 @@ const START: &str = "earliest, latest, {gtid: ...}, {file: ..., pos: ...} or {ba
 pub(super) fn mysql_section() -> Section<SourceConfig> {
     let postgres_keys = ["slot", "publication", "create", "failover"];
     MysqlKeys::section()
-        .check(|reader, whole, keys| {
+        .with_cross_key_check(|reader, whole, keys| {
             if let (Ok(tables), Ok(outbox)) = (&keys.tables.value, &keys.outbox.value)
                 && tables.is_empty()
                 && outbox.is_empty()
@@ -145,7 +145,7 @@ pub(super) fn mysql_section() -> Section<SourceConfig> {
                 listed_outboxes::warn_of_outboxes_not_in_tables(reader, &at, outbox, tables);
             }
         })
-        .build()
+        .map_to_settings()
         .with_validation_only_keys(define_deltaforge_only_keys())
         .with_validation_only_keys(
             postgres_keys.map(|name| section_rejecting_other_database_key("PostgreSQL", name, format!("`{name}`"))),
@@ -173,7 +173,7 @@ fn start_position_parser() -> ValueType<MysqlStart> {
             "lsn",
             "`start.lsn`".to_owned(),
         )])
-        .then(build_start_position);
+        .and_then(build_start_position);
     let word = keyword_enum([("earliest", MysqlStart::Earliest), ("latest", MysqlStart::Latest)]);
     keyword_or_position_parser(
         word,

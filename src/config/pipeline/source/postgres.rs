@@ -24,7 +24,7 @@ keys! {
     pub struct PostgresSourceConfig from PostgresKeys {
         id: String = super::define_source_id_key(),
         dsn: PostgresDsn = dsn_section(),
-        outbox: OutboxSelection = mapping(OutboxSelectionKeys::section().build()).or_empty_mapping(),
+        outbox: OutboxSelection = mapping(OutboxSelectionKeys::section().map_to_settings()).or_empty_mapping(),
         // Ordinary tables whose changes are published.
         tables: Vec<NamePattern> = super::define_tables_key(),
         start: PostgresStart = super::start_position_section(start_position_parser),
@@ -33,17 +33,17 @@ keys! {
         max_message_bytes: u64 = super::define_max_message_bytes_key(),
         /// The replication slot. Each pipeline needs its own slot. tailpost creates it at the first start. If it is
         /// missing at a later start, it counts as lost.
-        slot: String = default_to_name_from_pipeline(slot_name_parser()),
+        slot: String = define_slot_or_publication_key(slot_name_parser()),
         /// The publication. If it is missing, tailpost creates it at the first start. It has no tables if the source
         /// selects only messages. If all its tables are outboxes, it publishes only INSERT, and UPDATE with
         /// `on_update`.
-        publication: String = default_to_name_from_pipeline(publication_name_parser()),
+        publication: String = define_slot_or_publication_key(publication_name_parser()),
         /// Whether tailpost may create the slot and the publication. With `false`, both must exist.
-        create: bool = boolean().default(true),
+        create: bool = boolean().with_default(true),
         /// Whether tailpost creates the slot as a failover slot. PostgreSQL 17 and later synchronize such a slot to
         /// their standbys, so that it survives a
         /// [promotion](../operate/failover.md#when-a-standby-is-promoted-postgresql). Has no effect before version 17.
-        failover: bool = boolean().default(true),
+        failover: bool = boolean().with_default(true),
         slot_kind: SlotKind = constant_section(SlotKind::Lasting),
         // How far a second slot stays behind for replays; `None` if there is no such slot.
         // `spec.replay` sets this field.
@@ -127,7 +127,11 @@ keys! {
 }
 
 pub(in crate::config::pipeline) fn dsn_section() -> Section<PostgresDsn> {
-    crate::config::pipeline::login::with_postgres_auth(super::define_dsn_key(DSN, "postgres", PostgresDsn::parse))
+    crate::config::pipeline::login::postgres_dsn_and_auth_section(super::define_dsn_key(
+        DSN,
+        "postgres",
+        PostgresDsn::parse,
+    ))
 }
 
 const DSN: &str = "a URL (`postgres://user@host:5432/database`) or key=value pairs (`host=... user=...`)";
@@ -136,7 +140,7 @@ const START: &str = "earliest, latest, {lsn: ...} or {backfill: ...}";
 
 pub(super) fn postgres_section() -> Section<SourceConfig> {
     PostgresKeys::section()
-        .check(|reader, whole, keys| {
+        .with_cross_key_check(|reader, whole, keys| {
             if let (Ok(tables), Ok(outbox)) = (&keys.tables.value, &keys.outbox.value)
                 && tables.is_empty()
                 && outbox.prefixes.is_empty()
@@ -151,7 +155,7 @@ pub(super) fn postgres_section() -> Section<SourceConfig> {
                 listed_outboxes::warn_of_outboxes_not_in_tables(reader, at, &outbox.tables, tables);
             }
         })
-        .build()
+        .map_to_settings()
         .with_validation_only_keys(define_deltaforge_only_keys())
         .with_validation_only_keys(
             ["server_id", "galera_node"]
@@ -160,9 +164,11 @@ pub(super) fn postgres_section() -> Section<SourceConfig> {
         .map(|postgres| SourceConfig::Postgres(Box::new(postgres)))
 }
 
-fn default_to_name_from_pipeline(name: ValueType<String>) -> ConfigKey<String> {
-    name.or_else(|reader| PostgresSourceConfig::default_slot_and_publication_name(&reader.facts.pipeline_name))
-        .with_documented_default("`tailpost_NAME_HASH`, from `metadata.name` and its hash")
+fn define_slot_or_publication_key(name: ValueType<String>) -> ConfigKey<String> {
+    name.with_computed_default(|reader| {
+        PostgresSourceConfig::default_slot_and_publication_name(&reader.facts.pipeline_name)
+    })
+    .with_documented_default("`tailpost_NAME_HASH`, from `metadata.name` and its hash")
 }
 
 fn slot_name_parser() -> ValueType<String> {
@@ -187,7 +193,7 @@ fn start_position_parser() -> ValueType<PostgresStart> {
             ["gtid", "file", "pos"]
                 .map(|name| section_rejecting_other_database_key("MySQL", name, format!("`start.{name}`"))),
         )
-        .then(|reader, whole, keys| match (keys.lsn.value?, keys.backfill.value?) {
+        .and_then(|reader, whole, keys| match (keys.lsn.value?, keys.backfill.value?) {
             (Some(lsn), None) => Ok(PostgresStart::Lsn(lsn)),
             // An existing slot may hold changes whose rows are gone, so the log is read from the slot's position.
             (None, Some(())) => Ok(PostgresStart::Earliest),

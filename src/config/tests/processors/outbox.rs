@@ -25,7 +25,7 @@ fn routed(route: &str, text: &str) -> Option<String> {
         panic!("a route")
     };
     let mut topic = String::new();
-    route.append_topic(text, &mut topic).then_some(topic)
+    route.append_topic_if_matches(text, &mut topic).then_some(topic)
 }
 
 #[test]
@@ -37,7 +37,7 @@ fn a_route_regex_is_read_without_placeholder_expansion() {
         panic!("a route")
     };
     let mut topic = String::new();
-    assert!(route.append_topic("order.v1", &mut topic));
+    assert!(route.append_topic_if_matches("order.v1", &mut topic));
     assert_eq!((route.by.as_str(), topic.as_str()), ("type", "events.order.eu"));
     assert_eq!(
         routed("{by: a, regex: '(.*)', replacement: 'x.${1}'}", "y").as_deref(),

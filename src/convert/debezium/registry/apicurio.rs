@@ -35,7 +35,7 @@ fn set_subject(work: &mut ConversionState, converter: &mut RegistryConverter, en
         }
     } else if let Some(given) = strategy {
         let subject = match simple_class_name(&given) {
-            "TopicIdStrategy" => Some(format!("${{topic}}-{}", converter.part())),
+            "TopicIdStrategy" => Some(format!("${{topic}}-{}", converter.record_part_name())),
             "SimpleTopicIdStrategy" => Some("${topic}".to_owned()),
             "RecordIdStrategy" | "QualifiedRecordIdStrategy" => {
                 Some(converter.placeholder_for_record_name(work, &given))

@@ -11,7 +11,7 @@ pub(super) fn convert_subject_and_version(
     converter: &mut RegistryConverter,
     encoding: &mut YamlMapping,
 ) -> SchemaVersionOptions {
-    let (part, path) = (converter.part(), converter.encoding_setting_path());
+    let (part, path) = (converter.record_part_name(), converter.encoding_setting_path());
     if let Some(given) = converter.settings.take(&format!("{part}.subject.name.strategy")) {
         let subject = match simple_class_name(&given) {
             "TopicNameStrategy" => Some(format!("${{topic}}-{part}")),

@@ -33,7 +33,7 @@ pub(super) fn build_schema_registry_yaml(
         settings: &mut first.settings,
     };
     let mut registry = YamlMapping::default();
-    let has_user_in_url = connection.set_url(&mut registry, first.class.vendor, &first.option);
+    let has_user_in_url = connection.set_url_without_credentials(&mut registry, first.class.vendor, &first.option);
     let auth = match first.class.vendor {
         ConverterVendor::Confluent => connection.build_confluent_auth(has_user_in_url),
         ConverterVendor::Apicurio => connection.build_apicurio_auth(),
@@ -92,7 +92,12 @@ struct RegistryConnection<'a> {
 
 impl RegistryConnection<'_> {
     /// Returns whether the URL had a user and a password, which are left out.
-    fn set_url(&mut self, registry: &mut YamlMapping, vendor: ConverterVendor, converter_option: &str) -> bool {
+    fn set_url_without_credentials(
+        &mut self,
+        registry: &mut YamlMapping,
+        vendor: ConverterVendor,
+        converter_option: &str,
+    ) -> bool {
         let Some(mut given) = self.settings.take_first_present(&URLS) else {
             let step = format!(
                 "the configuration names no registry: set SCHEMA_REGISTRY_URL in the environment, and add its login as {PATH}.auth"

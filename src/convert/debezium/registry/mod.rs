@@ -96,7 +96,7 @@ impl RegistryConverters {
     }
 
     /// Adds the encodings to the sink's `config`. Returns `spec.schema_registry`; `None` if no converter needs it.
-    pub(super) fn convert(
+    pub(super) fn set_encodings_and_build_registry(
         self,
         work: &mut ConversionState,
         processors: &[YamlMapping],
@@ -159,7 +159,7 @@ const NOT_NEEDED: [(&[&str], &str); 3] = [
 ];
 
 impl RegistryConverter {
-    fn part(&self) -> &'static str {
+    fn record_part_name(&self) -> &'static str {
         if self.is_for_keys { "key" } else { "value" }
     }
 
@@ -202,10 +202,10 @@ impl RegistryConverter {
         let outboxes = || {
             processors
                 .iter()
-                .filter(|processor| processor.string_under_key("type") == Some("outbox"))
+                .filter(|processor| processor.string_for_key("type") == Some("outbox"))
         };
         let is_json =
-            |outbox: &YamlMapping| matches!(outbox.string_under_key("payload_as"), Some("expanded" | "json_string"));
+            |outbox: &YamlMapping| matches!(outbox.string_for_key("payload_as"), Some("expanded" | "json_string"));
         let has_json = outboxes().any(is_json);
         if has_json && !outboxes().all(is_json) {
             work.report_unsupported(
@@ -276,14 +276,14 @@ impl RegistryConverter {
         };
         let text = format!(
             "tailpost encodes the text of the column, so a binary or decimal {} can get other bytes{difference}",
-            self.part()
+            self.record_part_name()
         );
         work.report_behavior_difference(&self.option, text);
     }
 
     /// A placeholder for the name of the schema's record, which the connector's file does not tell.
     fn placeholder_for_record_name(&self, work: &mut ConversionState, strategy: &ConnectorOption) -> String {
-        let variable = format!("{}_RECORD_NAME", self.part().to_ascii_uppercase());
+        let variable = format!("{}_RECORD_NAME", self.record_part_name().to_ascii_uppercase());
         let step = format!(
             "the subject contains a name that Debezium derives, such as `payload` for an expanded payload: look it \
              up in the registry's subjects, and set {variable} in the environment"
@@ -321,7 +321,7 @@ impl RegistryConverter {
         let text = format!(
             "{theirs}, but tailpost writes the id of Confluent's API in 4 bytes before the binary {}: the consumers \
              must read that format{of_keys}",
-            self.part()
+            self.record_part_name()
         );
         work.report_unsupported(option, text);
     }

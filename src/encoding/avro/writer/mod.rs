@@ -81,7 +81,7 @@ impl DatumWriter<'_, '_> {
             (AvroShape::Map(value_type), JsonToken::ObjectStart) => self.write_map(*value_type),
             (AvroShape::Array(item_type), JsonToken::ArrayStart) => self.write_array(*item_type),
             _ => Err(ValueMismatch::new(
-                token.description(),
+                token.describe_kind(),
                 self.plan.describe_expected_json(id),
             )),
         }
@@ -120,7 +120,7 @@ impl DatumWriter<'_, '_> {
             let entry_start = self.out.len();
             write_length_prefixed(self.out, key.as_bytes());
             self.write_next_value(value_type)
-                .map_err(ValueMismatch::prepend_map_value_to_path)?;
+                .map_err(ValueMismatch::prepend_wildcard_to_path)?;
             entries.push((key, entry_start..self.out.len()));
         }
         entries.sort_unstable_by(|left, right| compare_by_length_then_bytes(&left.0, &right.0));

@@ -114,7 +114,7 @@ impl DatumWriter<'_, '_> {
         }
         match candidates[..] {
             [] => Err(ValueMismatch::new(
-                token.description(),
+                token.describe_kind(),
                 self.plan.describe_expected_json(union),
             )),
             [only] => self.write_branch(only, token),

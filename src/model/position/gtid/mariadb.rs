@@ -7,7 +7,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use super::excerpt;
+use super::excerpt_for_error;
 
 /// The error for text that is neither a MariaDB GTID nor a list of GTIDs.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -45,7 +45,9 @@ impl FromStr for MariadbGtid {
                 sequence: parse_number(sequence)?,
             })
         };
-        parsed().ok_or_else(|| ParseMariadbGtidError::Form { text: excerpt(text) })
+        parsed().ok_or_else(|| ParseMariadbGtidError::Form {
+            text: excerpt_for_error(text),
+        })
     }
 }
 

@@ -34,7 +34,7 @@ pub use mariadb::{MariadbGtid, MariadbGtids, ParseMariadbGtidError};
 pub use mysql::{DecodeGtidSetError, Gtid, GtidSet, GtidTag, ParseGtidError, SourceId};
 
 /// The start of a malformed text, for an error message. It is long enough to identify the text.
-fn excerpt(text: &str) -> String {
+fn excerpt_for_error(text: &str) -> String {
     const MAX_CHARS: usize = 64;
     text.chars().take(MAX_CHARS).collect()
 }

@@ -88,7 +88,7 @@ impl ChangeWriter {
     }
 
     /// Appends a change of an ordinary table as a JSON object.
-    pub(super) fn write_row(
+    pub(super) fn write_row_change(
         &mut self,
         out: &mut Vec<u8>,
         event: &ChangeEvent,
@@ -153,7 +153,7 @@ impl ChangeWriter {
         text.write_row(out, after, before, of_new, write_cell)?;
         out.extend_from_slice(b",\"source\":");
         out.extend_from_slice(&text.source);
-        write_fields_after_table_name(out, shape, event, change.operation);
+        write_position_op_and_times(out, shape, event, change.operation);
         if !noted.is_empty() {
             out.extend_from_slice(b",\"unchanged\":[");
             for (at, column) in noted.iter().enumerate() {
@@ -187,13 +187,17 @@ impl ChangeWriter {
                 json::write_string(out, &message.prefix);
             }
         }
-        write_fields_after_table_name(out, self.shape, event, Operation::Insert);
+        write_position_op_and_times(out, self.shape, event, Operation::Insert);
         out.push(b'}');
         Ok(())
     }
 
     /// The row's key columns as a JSON object; `None` if the table or the change has no key.
-    pub(super) fn key_json(&mut self, event: &ChangeEvent, change: &RowChange) -> Result<Option<Bytes>, EventProblem> {
+    pub(super) fn row_key_json(
+        &mut self,
+        event: &ChangeEvent,
+        change: &RowChange,
+    ) -> Result<Option<Bytes>, EventProblem> {
         let (Some(row), true) = (change.after.as_ref().or(change.before.as_ref()), change.table.keyed) else {
             return Ok(None);
         };
@@ -341,7 +345,7 @@ fn write_common_source_fields(out: &mut Vec<u8>, shape: ChangeFormat, name: &[u8
 const READ: &str = "r";
 
 /// Writes the rest of `source` after the table's name, and then the members that follow `source`.
-fn write_fields_after_table_name(out: &mut Vec<u8>, shape: ChangeFormat, event: &ChangeEvent, operation: Operation) {
+fn write_position_op_and_times(out: &mut Vec<u8>, shape: ChangeFormat, event: &ChangeEvent, operation: Operation) {
     match event.position.whole_change_position() {
         EventPosition::Postgres(position) => {
             write_lsn(out, shape, position);

@@ -165,7 +165,7 @@ enum OriginCacheKey {
 }
 
 impl OriginAttributeCache {
-    fn table_attributes(&mut self, table: &Arc<Table>) -> &OriginAttributes {
+    fn attributes_for_table(&mut self, table: &Arc<Table>) -> &OriginAttributes {
         let is_last =
             |last: &OriginAttributes| matches!(&last.of, OriginCacheKey::Table(known) if Arc::ptr_eq(known, table));
         let origin = self.last.take().filter(is_last).unwrap_or_else(|| {
@@ -183,9 +183,9 @@ impl OriginAttributeCache {
         self.last.insert(origin)
     }
 
-    fn outbox_attributes(&mut self, change: OutboxChange<'_>) -> &OriginAttributes {
+    fn attributes_for_outbox(&mut self, change: OutboxChange<'_>) -> &OriginAttributes {
         match change {
-            OutboxChange::Insert(row) => self.table_attributes(&row.table),
+            OutboxChange::Insert(row) => self.attributes_for_table(&row.table),
             OutboxChange::Message(message) => self.attributes_for_message_prefix(&message.prefix),
         }
     }
@@ -336,14 +336,14 @@ impl CloudEventWriter {
     }
 
     /// Appends the record's value for a change of an ordinary table, and adds the CloudEvents headers.
-    pub(super) fn write_row(
+    pub(super) fn write_row_change(
         &mut self,
         out: &mut Vec<u8>,
         event: &ChangeEvent,
         change: &RowChange,
         headers: &mut Vec<Header>,
     ) -> Result<(), EventProblem> {
-        let origin = self.origins.table_attributes(&change.table);
+        let origin = self.origins.attributes_for_table(&change.table);
         let id = event.position.to_string();
         let attributes = CloudEventAttributes {
             id: &id,
@@ -357,13 +357,13 @@ impl CloudEventWriter {
             CloudEventsMode::Structured => {
                 attributes.write_to(&self.names, AttributeOutput::Members(out))?;
                 out.extend_from_slice(b",\"data\":");
-                self.changes.write_row(out, event, change)?;
+                self.changes.write_row_change(out, event, change)?;
                 out.push(b'}');
                 self.push_structured_content_type(headers);
             }
             CloudEventsMode::Binary => {
                 attributes.write_to(&self.names, AttributeOutput::Headers(headers))?;
-                self.changes.write_row(out, event, change)?;
+                self.changes.write_row_change(out, event, change)?;
             }
         }
         Ok(())
@@ -424,7 +424,7 @@ impl CloudEventWriter {
     ) -> Result<(), EventProblem> {
         let event_type = outbox.event_type.filter(|text| !text.is_empty());
         let prefixed = event_type.and_then(|text| self.origins.prefixed_event_type(text));
-        let origin = self.origins.outbox_attributes(outbox.change);
+        let origin = self.origins.attributes_for_outbox(outbox.change);
         let derived = outbox.id.is_none().then(|| event.position.to_string());
         let attributes = CloudEventAttributes {
             id: outbox.id.or(derived.as_deref()).unwrap_or_default(),

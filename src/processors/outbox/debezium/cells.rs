@@ -39,11 +39,11 @@ impl<'s> CellFormat<'s> {
     }
 
     /// `None` if the field holds no value of the column's type.
-    pub(super) fn convert<'a>(&self, field: FieldValue<'a>) -> Option<ConnectValue<'a>> {
+    pub(super) fn to_connect_value<'a>(&self, field: FieldValue<'a>) -> Option<ConnectValue<'a>> {
         if let FieldValue::Binary(bytes) = field {
             return self.convert_bytes(bytes);
         }
-        let (text, event) = field.raw_text().ok()??;
+        let (text, event) = field.raw_text_and_buffer().ok()??;
         if !self.is_array {
             return self.convert_text(FieldText::Slice { text, event });
         }
@@ -100,7 +100,9 @@ impl<'s> CellFormat<'s> {
             SqlScalar::Date
             | SqlScalar::TimeOfDay { .. }
             | SqlScalar::ElapsedTime
-            | SqlScalar::LocalTimestamp { .. } => LocalTimeFormat::new(self.scalar, formats.times).convert(text),
+            | SqlScalar::LocalTimestamp { .. } => {
+                LocalTimeFormat::new(self.scalar, formats.times).to_connect_value(text)
+            }
         }
     }
 

@@ -79,7 +79,7 @@ impl DebeziumCloudEventWriter {
             .write_outbox_event_as_change(&mut change, event, outbox.change, FieldValue::Null)?;
         let change = String::from_utf8_lossy(&change);
         let source = DebeziumSourceBlock::parse(&change);
-        let [connector, name] = ["connector", "name"].map(|member| source.text(member).unwrap_or_default());
+        let [connector, name] = ["connector", "name"].map(|member| source.member_text(member).unwrap_or_default());
         let id = match self.id_from_position {
             true => source.event_id_from_log_position(),
             false => outbox.id.map(str::to_owned),
@@ -121,7 +121,7 @@ impl DebeziumCloudEventWriter {
             Some(schema) => {
                 let schema = schema
                     .required()
-                    .named(Some(format!("io.debezium.connector.{connector}.Data")));
+                    .with_name(Some(format!("io.debezium.connector.{connector}.Data")));
                 out.extend(json::wrap_with_connect_schema(Some(&schema), data));
             }
             None => out.extend_from_slice(data),
@@ -145,21 +145,23 @@ impl<'a> DebeziumSourceBlock<'a> {
         Self(members)
     }
 
-    fn json(&self, name: &str) -> Option<&'a str> {
+    fn member_json(&self, name: &str) -> Option<&'a str> {
         self.0
             .iter()
             .find(|(known, _)| known.equals_text(name))
             .map(|(_, value)| *value)
     }
 
-    fn text(&self, name: &str) -> Option<String> {
-        Some(json::decode_string(self.json(name)?).ok()?.into_owned())
+    fn member_text(&self, name: &str) -> Option<String> {
+        Some(json::decode_string(self.member_json(name)?).ok()?.into_owned())
     }
 
     /// `None` for a row that was read from its table.
     fn event_id_from_log_position(&self) -> Option<String> {
         POSITION_IDS.iter().find_map(|names| {
-            let parts = names.iter().map(|name| Some(format!("{name}:{}", self.text(name)?)));
+            let parts = names
+                .iter()
+                .map(|name| Some(format!("{name}:{}", self.member_text(name)?)));
             Some(parts.collect::<Option<Vec<_>>>()?.join(";"))
         })
     }
@@ -167,7 +169,7 @@ impl<'a> DebeziumSourceBlock<'a> {
     /// JSON members, each with a comma after it.
     fn to_extension_attributes_json(&self) -> String {
         let attributes = EXTENSIONS.iter().filter_map(|name| {
-            let value = self.json(name)?;
+            let value = self.member_json(name)?;
             // CloudEvents has no integers of 64 bits, and only `row` is smaller.
             let quote = if *name != "row" && json::is_number(value.as_bytes()) {
                 "\""

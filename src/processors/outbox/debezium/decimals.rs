@@ -64,7 +64,7 @@ pub(super) fn decimal_schema(scalar: SqlScalar, mode: DecimalMode) -> ConnectSch
         )),
         (_, SqlScalar::Money) => fixed(format!(r#"{{"scale":"{MONEY_SCALE}"}}"#)),
         _ => ConnectSchema::structure([("scale", required("int32")), ("value", required("bytes"))])
-            .named(Some("io.debezium.data.VariableScaleDecimal".to_owned()))
+            .with_name(Some("io.debezium.data.VariableScaleDecimal".to_owned()))
             .with_member("version", "1")
             .with_member("doc", r#""Variable scaled decimal""#),
     }

@@ -47,7 +47,7 @@ impl DebeziumColumns {
         let (_, column) = fields.column(slot)?;
         match fields.field(slot) {
             FieldValue::Null => Some(ConnectValue::Null),
-            field => CellFormat::new(column, self).convert(field),
+            field => CellFormat::new(column, self).to_connect_value(field),
         }
     }
 

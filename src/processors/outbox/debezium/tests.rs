@@ -34,7 +34,7 @@ fn json_of(declared: DeclaredType, formats: DebeziumFormats, text: &str) -> Opti
         declared,
         key: false,
     };
-    let value = CellFormat::new(&column, &settings).convert(FieldValue::Cell { text, kind })?;
+    let value = CellFormat::new(&column, &settings).to_connect_value(FieldValue::Cell { text, kind })?;
     Some(String::from_utf8(value.into_json().into()).unwrap())
 }
 

@@ -62,13 +62,13 @@ impl LocalTimeFormat {
         Self { parts, notation }
     }
 
-    pub(super) fn convert(&self, text: &str) -> Option<ConnectValue<'static>> {
+    pub(super) fn to_connect_value(&self, text: &str) -> Option<ConnectValue<'static>> {
         let (date, micros) = match (self.parts, text) {
             (TimeParts::Time, _) => (None, parse_time_of_day_micros(text)?),
             (TimeParts::Both, "infinity") => (None, INFINITY_US),
             (TimeParts::Both, "-infinity") => (None, NEGATIVE_INFINITY_US),
             _ if is_zero_date(text) => return Some(ConnectValue::Null),
-            _ => parse_timestamp(text).map(|(date, micros)| (Some(date), micros))?,
+            _ => parse_iso_date_and_epoch_micros(text).map(|(date, micros)| (Some(date), micros))?,
         };
         let iso = |parts, digits| match (parts, &date) {
             (TimeParts::Time, _) if (0..=DAY_US).contains(&micros) => format_time_of_day(micros, digits),
@@ -117,7 +117,7 @@ pub(super) fn convert_zoned_timestamp(text: &str, digits: u8) -> Option<ConnectV
         "infinity" | "-infinity" => ConnectValue::from_text(text),
         _ if is_zero_date(text) => ConnectValue::Null,
         _ => {
-            let (date, micros) = parse_timestamp(text)?;
+            let (date, micros) = parse_iso_date_and_epoch_micros(text)?;
             ConnectValue::from_text(format!(
                 "{date}T{}",
                 format_time_of_day(micros.rem_euclid(DAY_US), Some(digits))
@@ -167,7 +167,7 @@ fn is_zero_date(text: &str) -> bool {
 }
 
 /// Returns the date in ISO 8601, and the microseconds since 1970. The time of day may be missing.
-fn parse_timestamp(text: &str) -> Option<(String, i128)> {
+fn parse_iso_date_and_epoch_micros(text: &str) -> Option<(String, i128)> {
     const DAYS_IN_400_YEARS: i128 = 146_097;
     let without_era = text.strip_suffix(" BC").unwrap_or(text);
     let (date, clock) = without_era.split_once(' ').unwrap_or((without_era, "00"));

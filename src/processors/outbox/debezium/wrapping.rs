@@ -130,7 +130,7 @@ impl ValueSchemas {
         Some(
             ConnectSchema::structure(schemas.into_iter().collect::<Option<Vec<_>>>()?)
                 .required()
-                .named(Some(name)),
+                .with_name(Some(name)),
         )
     }
 }

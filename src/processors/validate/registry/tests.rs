@@ -65,7 +65,7 @@ fn process(
                     panic!("{question:?}")
                 };
                 assert_eq!(format!("{}/{version}", question.query.subject), id);
-                RegistryAnswerCache::of_registry(&question.registry).remember(
+                RegistryAnswerCache::shared_for_registry(&question.registry).remember(
                     &question.query,
                     answer.clone(),
                     Instant::now(),

@@ -8,7 +8,7 @@ use crate::clients::kafka::metadata::TopicPartitions;
 use crate::clients::kafka::settings::KafkaSettings;
 use crate::config;
 use crate::model::report::finding::Finding;
-use crate::sinks::kafka::request_limit::max_batch_bytes;
+use crate::sinks::kafka::request_limit::max_batch_bytes_in_request;
 
 /// Kafka's default `max.message.bytes`, for brokers that do not tell.
 const DEFAULT_LIMIT: u64 = 1_048_588;
@@ -69,7 +69,7 @@ impl TopicLimits {
             is_limit_assumed: limit.is_none(),
             is_limited_by_segment: Some(segment) < limit,
             request_limit,
-            request_room: request_limit.map_or(u64::MAX, |limit| max_batch_bytes(limit, kafka, name)),
+            request_room: request_limit.map_or(u64::MAX, |limit| max_batch_bytes_in_request(limit, kafka, name)),
             timestamps: TimestampRange::new(settings),
             needs_key: settings.has_cleanup_policy("compact"),
             warnings,

@@ -28,7 +28,7 @@ pub(in crate::sinks::queues) async fn check_aws_sink(
         let endpoint = format!("AWS {}", client.endpoint.origin().ascii_serialization());
         // The answer that a queue or topic is missing proves the endpoint and the credentials.
         findings.push(
-            match queue_exists_or_has_subscribers(&client, config, "tailpost-check").await {
+            match destination_has_receiver(&client, config, "tailpost-check").await {
                 Err(error) if error.cause() != Some(AwsCause::Missing) => {
                     lookup_failure_finding(config, endpoint, "the service", &error)
                 }
@@ -42,7 +42,7 @@ pub(in crate::sinks::queues) async fn check_aws_sink(
         }
         let subject = sender.describe_destination(topic);
         let about = subject.replace('`', "");
-        let found = queue_exists_or_has_subscribers(&client, config, topic).await;
+        let found = destination_has_receiver(&client, config, topic).await;
         if let Ok(false) = found {
             let text =
                 "has no confirmed subscription, so it acknowledges and drops each message. Remedy: subscribe first";
@@ -60,11 +60,7 @@ pub(in crate::sinks::queues) async fn check_aws_sink(
     Ok(findings)
 }
 
-async fn queue_exists_or_has_subscribers(
-    client: &AwsClient,
-    config: &AwsConfig,
-    topic: &str,
-) -> Result<bool, CallError> {
+async fn destination_has_receiver(client: &AwsClient, config: &AwsConfig, topic: &str) -> Result<bool, CallError> {
     let account = config.account.as_deref();
     match config.service {
         AwsService::Sqs => sqs::look_up_queue_url(client, topic, account).await.map(|_| true),

@@ -3,7 +3,7 @@
 use std::sync::{Mutex, PoisonError};
 
 use super::{build_headers, refuse_invalid_subject, too_large_verdict};
-use crate::clients::nats::{CoreNatsPublisher, permission_error};
+use crate::clients::nats::{CoreNatsPublisher, parse_permission_error};
 use crate::config::NatsConfig;
 use crate::model::delivery::DeliveryError;
 use crate::model::record::Record;
@@ -18,12 +18,12 @@ pub(in crate::sinks::queues) struct CoreNatsClient {
 
 impl TargetClient for CoreNatsClient {
     async fn connect(&self) -> Result<(), DeliveryError> {
-        self.return_publisher(self.take_publisher().await?);
+        self.return_publisher(self.take_or_connect_publisher().await?);
         Ok(())
     }
 
     async fn attempt(&self, job: &DeliveryJob) -> AttemptVerdicts {
-        let mut publisher = match self.take_publisher().await {
+        let mut publisher = match self.take_or_connect_publisher().await {
             Ok(publisher) => publisher,
             Err(error) => return AttemptVerdicts::All(error.into()),
         };
@@ -51,7 +51,7 @@ impl TargetClient for CoreNatsClient {
                 .zip(&verdicts)
                 .filter(|(_, verdict)| **verdict == AnswerVerdict::Accepted);
             let is_explained = sent.filter(|(record, _)| is_named(record)).count() == same.len();
-            let why = permission_error(&self.name, error).map_or_else(|| error.clone(), |error| error.text);
+            let why = parse_permission_error(&self.name, error).map_or_else(|| error.clone(), |error| error.text);
             for (record, verdict) in job.records().zip(&mut verdicts) {
                 if *verdict == AnswerVerdict::Accepted && (!is_explained || is_named(record)) {
                     *verdict = AnswerVerdict::forbidden(why.clone());
@@ -85,7 +85,7 @@ impl CoreNatsClient {
         if let Some(verdict) = refuse_invalid_subject(&record.topic) {
             return verdict;
         }
-        match publisher.buffer_message(
+        match publisher.buffer_message_if_fits(
             &record.topic,
             &build_headers(&self.config, record),
             record.value.as_deref().unwrap_or_default(),
@@ -95,7 +95,7 @@ impl CoreNatsClient {
         }
     }
 
-    async fn take_publisher(&self) -> Result<CoreNatsPublisher, DeliveryError> {
+    async fn take_or_connect_publisher(&self) -> Result<CoreNatsPublisher, DeliveryError> {
         let idle = {
             let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
             idle.retain_mut(CoreNatsPublisher::is_open);

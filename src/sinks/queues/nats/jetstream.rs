@@ -76,7 +76,7 @@ impl TargetClient for JetstreamClient {
         if is_run {
             postpone_unstored_records(&mut answers);
         }
-        connection.update_known_servers(&self.config);
+        connection.remember_announced_servers(&self.config);
         // A server that is cut off from its cluster still takes connections.
         let may_be_cut_off = answers
             .iter()

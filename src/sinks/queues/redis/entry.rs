@@ -71,7 +71,7 @@ pub(super) async fn fetch_size_limit(connection: &mut RedisConnection) -> Result
     Ok(limit.and_then(|limit| limit.parse().ok()).unwrap_or(LONGEST_TEXT))
 }
 
-pub(super) fn check_size(record: &Record, limit: usize) -> Result<(), DeliveryError> {
+pub(super) fn check_record_size(record: &Record, limit: usize) -> Result<(), DeliveryError> {
     match record.byte_len() {
         bytes if bytes <= limit => Ok(()),
         bytes => Err(DeliveryError {

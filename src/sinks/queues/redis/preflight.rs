@@ -25,14 +25,14 @@ pub(in crate::sinks::queues) async fn check_redis_sink(
     {
         let stream = entry::stream_key(config, &topic);
         if !seen.iter().any(|slots| slots.contains(&hash_slot(&stream))) {
-            let (mut connection, slots) = nodes.connect(&stream).await?;
-            findings.extend(check_server(&mut connection, config).await?);
+            let (mut connection, slots) = nodes.connect_to_primary_of_key(&stream).await?;
+            findings.extend(check_server_setup(&mut connection, config).await?);
             seen.extend(slots);
         }
     }
     for topic in topics {
         let stream = entry::stream_key(config, topic);
-        let (mut connection, _) = nodes.connect(&stream).await?;
+        let (mut connection, _) = nodes.connect_to_primary_of_key(&stream).await?;
         let Some(answer) = connection
             .run_command_if_allowed(redis::cmd("TYPE").arg(&stream))
             .await?
@@ -56,7 +56,10 @@ pub(in crate::sinks::queues) async fn check_redis_sink(
     Ok(findings)
 }
 
-async fn check_server(connection: &mut RedisConnection, config: &RedisConfig) -> Result<Vec<Finding>, DeliveryError> {
+async fn check_server_setup(
+    connection: &mut RedisConnection,
+    config: &RedisConfig,
+) -> Result<Vec<Finding>, DeliveryError> {
     let name = format!("Redis {}", connection.address);
     let mut findings = vec![Finding::good(&name, "accepts the login")];
     trim::check_server_supports_max_age(connection, config).await?;

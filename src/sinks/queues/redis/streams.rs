@@ -47,7 +47,7 @@ impl TargetClient for RedisStreams {
     async fn connect(&self) -> Result<(), DeliveryError> {
         // A checkpoint in a full server cannot be claimed, so no event would come to trim the streams.
         self.aged.trim_streams_by_age(&self.nodes).await;
-        let primary = self.take_connection(&self.nodes.config.prefix).await?;
+        let primary = self.take_or_open_connection(&self.nodes.config.prefix).await?;
         self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(primary);
         Ok(())
     }
@@ -55,7 +55,7 @@ impl TargetClient for RedisStreams {
     async fn attempt(&self, job: &DeliveryJob) -> AttemptVerdicts {
         let first = job.records().next().map_or("", |record| &record.topic);
         let mut primary = match self
-            .take_connection(&entry::stream_key(&self.nodes.config, first))
+            .take_or_open_connection(&entry::stream_key(&self.nodes.config, first))
             .await
         {
             Ok(primary) => primary,
@@ -114,7 +114,7 @@ impl RedisStreams {
     }
 
     /// An idle or a new connection to the primary of this stream.
-    async fn take_connection(&self, stream: &str) -> Result<PrimaryConnection, RedisFailure> {
+    async fn take_or_open_connection(&self, stream: &str) -> Result<PrimaryConnection, RedisFailure> {
         let slot = hash_slot(stream);
         let idle = {
             let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
@@ -125,7 +125,7 @@ impl RedisStreams {
         if let Some(primary) = idle {
             return Ok(primary);
         }
-        let (mut connection, slots) = Box::pin(self.nodes.connect(stream)).await?;
+        let (mut connection, slots) = Box::pin(self.nodes.connect_to_primary_of_key(stream)).await?;
         check_server_supports_max_age(&mut connection, &self.nodes.config).await?;
         Ok(PrimaryConnection {
             size_limit: entry::fetch_size_limit(&mut connection).await?,
@@ -143,7 +143,7 @@ impl RedisStreams {
         // The limit is never below the size of a batch, so a record that is too large is alone.
         if let Err(error) = job
             .records()
-            .try_for_each(|record| entry::check_size(record, primary.size_limit))
+            .try_for_each(|record| entry::check_record_size(record, primary.size_limit))
         {
             return Ok(AttemptVerdicts::All(error.into()));
         }
@@ -159,7 +159,7 @@ impl RedisStreams {
             }
             entry::push_xadd_command(&mut entries, config, record);
         }
-        let failures = connection.execute_transaction(&entries).await?.ok_or_else(|| {
+        let failures = connection.execute_queued_transaction(&entries).await?.ok_or_else(|| {
             DeliveryError::unavailable(format!("Redis {} does not answer for each entry", connection.address))
         })?;
         connection.wait_for_durability(config.wait).await?;

@@ -121,7 +121,7 @@ impl RedisTransactions {
         let OutgoingRecord::Record(record) = outgoing else {
             return Ok(());
         };
-        entry::check_size(record, self.size_limit).map_err(ReturnReason::Rejected)?;
+        entry::check_record_size(record, self.size_limit).map_err(ReturnReason::Rejected)?;
         if self.open.topics.contains(&record.topic) {
             return Ok(());
         }
@@ -192,7 +192,7 @@ impl Sink for RedisTransactions {
         Ok(())
     }
 
-    fn exactly_once(&mut self) -> Option<&mut dyn ExactlyOnce> {
+    fn as_exactly_once(&mut self) -> Option<&mut dyn ExactlyOnce> {
         Some(self)
     }
 

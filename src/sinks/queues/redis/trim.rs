@@ -46,7 +46,7 @@ impl StreamsToTrim {
             .map(stream_of)
             .collect();
         while let Some(first) = streams.first()
-            && let Ok((mut connection, slots)) = Box::pin(nodes.connect(first)).await
+            && let Ok((mut connection, slots)) = Box::pin(nodes.connect_to_primary_of_key(first)).await
         {
             let mut commands = redis::Pipeline::new();
             for stream in streams.extract_if(.., |stream| {

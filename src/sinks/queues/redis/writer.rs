@@ -75,12 +75,12 @@ impl RedisWriter {
             // The last session may have ended because the server is full.
             parts.aged.trim_streams_by_age(&parts.nodes).await;
             let owner = new_owner_id();
-            let (mut connection, _) = parts.nodes.connect(parts.checkpoint.key()).await?;
+            let (mut connection, _) = parts.nodes.connect_to_primary_of_key(parts.checkpoint.key()).await?;
             check_server_supports_max_age(&mut connection, &parts.nodes.config).await?;
             // This also waits for the replicas. An earlier commit may have reached only the primary, and its position
             // is about to be confirmed to the database.
-            let document = parts.checkpoint.claim(&mut connection, &owner).await?;
-            let (mut questions, _) = parts.nodes.connect(parts.checkpoint.key()).await?;
+            let document = parts.checkpoint.claim_checkpoint(&mut connection, &owner).await?;
+            let (mut questions, _) = parts.nodes.connect_to_primary_of_key(parts.checkpoint.key()).await?;
             let size_limit = entry::fetch_size_limit(&mut questions).await?;
             let writer = Self {
                 parts,
@@ -136,7 +136,11 @@ impl RedisWriter {
 
     /// Makes the next transaction depend on this session's ownership of the checkpoint.
     async fn watch_checkpoint_key_if_owner(&mut self) -> Result<(), DeliveryError> {
-        let watched = self.parts.checkpoint.watch(&mut self.connection, &self.owner).await?;
+        let watched = self
+            .parts
+            .checkpoint
+            .watch_if_owner(&mut self.connection, &self.owner)
+            .await?;
         self.document = watched.ok_or_else(taken_over_error)?.document;
         Ok(())
     }
@@ -156,7 +160,8 @@ impl RedisWriter {
         }
         // A server may close this connection as idle, while commits of positions keep the other one open.
         if !self.questions.is_open() {
-            (self.questions, _) = Box::pin(self.parts.nodes.connect(self.parts.checkpoint.key())).await?;
+            (self.questions, _) =
+                Box::pin(self.parts.nodes.connect_to_primary_of_key(self.parts.checkpoint.key())).await?;
         }
         let answers = self.questions.run_commands(&questions).await?;
         let mut types = streams.iter().zip(&answers);
@@ -192,7 +197,7 @@ impl RedisWriter {
         let entries = self.connection.queued_command_count() + commit.entries.count() - last.len();
         let failures = self
             .connection
-            .execute_transaction(&commit.entries)
+            .execute_queued_transaction(&commit.entries)
             .await?
             .ok_or_else(taken_over_error)?;
         if let Some((_, failure)) = failures.first() {

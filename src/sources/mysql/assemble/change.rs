@@ -21,13 +21,13 @@ impl BinlogAssembler {
             Statement::parse(&query.text, &query.schema).map_err(|source| MysqlError::Xid { place, source })?;
         let mut group = self.take_open_transaction("a statement")?;
         match statement {
-            Statement::XaCommit { xid, .. } => return self.handle_xa_outcome(group, &xid, true),
-            Statement::XaRollback(xid) => return self.handle_xa_outcome(group, &xid, false),
+            Statement::XaCommit { xid, .. } => return self.commit_or_roll_back_xa(group, &xid, true),
+            Statement::XaRollback(xid) => return self.commit_or_roll_back_xa(group, &xid, false),
             Statement::Rollback => return self.roll_back_transaction(group),
-            Statement::Other if !group.done => self.handle_ddl(header, query),
+            Statement::Other if !group.done => self.track_schema_changes(header, query),
             _ => {}
         }
-        let ends = self.apply_statement(&mut group, statement);
+        let ends = self.track_statement_and_detect_end(&mut group, statement);
         // Keep the transaction open after an error too, so that the position records how far it was read.
         if matches!(ends, Ok(true)) {
             self.commit_transaction(group);
@@ -38,7 +38,11 @@ impl BinlogAssembler {
     }
 
     /// Applies a statement and returns whether it ends its transaction.
-    fn apply_statement(&mut self, group: &mut OpenTransaction, statement: Statement) -> Result<bool, MysqlError> {
+    fn track_statement_and_detect_end(
+        &mut self,
+        group: &mut OpenTransaction,
+        statement: Statement,
+    ) -> Result<bool, MysqlError> {
         match statement {
             Statement::Begin => {
                 group.began = true;
@@ -66,7 +70,7 @@ impl BinlogAssembler {
             }
             Statement::Truncate { target } => {
                 if let Some(table) = target {
-                    self.handle_truncate(group, &table)?;
+                    self.push_truncate_if_selected(group, &table)?;
                 }
                 Ok(group.is_single_statement())
             }
@@ -100,7 +104,7 @@ impl BinlogAssembler {
         let (name, plan, selection) = (&table.name, &table.plan, table.selection);
         let operation = rows_kind_to_operation(rows.head.kind);
         if selection == SelectedAs::Outbox && operation != Operation::Insert {
-            return self.handle_outbox_update_or_delete(group, table, &rows);
+            return self.skip_or_emit_outbox_non_inserts(group, table, &rows);
         }
         let walk = RowIterator::new(plan, rows.head.kind, rows.body);
         let mut walk = walk.map_err(|source| self.unreadable_row_error(group, name, source))?;
@@ -128,11 +132,11 @@ impl BinlogAssembler {
             if group.has_outbox_update
                 && selection == SelectedAs::Outbox
                 && row.after.as_ref().is_some_and(|row| {
-                    plan.is_old_row_version(row)
+                    plan.is_versioning_history_row(row)
                         || group
                             .last_update
                             .as_ref()
-                            .is_some_and(|update| plan.is_old_row_version_of_update(row, update))
+                            .is_some_and(|update| plan.is_history_row_of_update(row, update))
                 })
             {
                 self.skip_rows(group, name, 1, SkipReason::OutboxUpdate);
@@ -174,7 +178,7 @@ impl BinlogAssembler {
     }
 
     /// Skips or reports the updated or deleted rows of an outbox table, without decoding their values.
-    fn handle_outbox_update_or_delete(
+    fn skip_or_emit_outbox_non_inserts(
         &mut self,
         group: &mut OpenTransaction,
         table: &TableWithPlan,
@@ -301,7 +305,7 @@ impl BinlogAssembler {
         });
         if let Some(xid) = &group.xa {
             let limit = self.options.max_prepared_bytes;
-            if self.prepared.bytes() + self.held.bytes() <= limit {
+            if self.prepared.memory_bytes() + self.held.memory_bytes() <= limit {
                 return Ok(());
             }
             if !self.is_gap_accepted() {
@@ -315,15 +319,15 @@ impl BinlogAssembler {
             let _ = self.held.roll_back();
             tracing::warn!(xid = %xid, transaction = %group.id, "skipped the rows of an XA transaction because of --accept-gap: the transaction is too large to \
                  buffer");
-        } else if self.held.bytes() > self.options.max_held_bytes || self.held.has_emitted_events() {
+        } else if self.held.memory_bytes() > self.options.max_held_bytes || self.held.has_emitted_events() {
             self.add_held_bytes_to_batch_size();
-            self.held.emit(&mut self.events, &mut self.skipped);
+            self.held.drain_into(&mut self.events, &mut self.skipped);
         }
         Ok(())
     }
 
     /// Handles a row that exceeds the size limit. `first_cells` is `None` unless the row was inserted.
-    pub(super) fn handle_oversized_row(
+    pub(super) fn push_or_skip_oversized_row(
         &mut self,
         group: &mut OpenTransaction,
         table: &TableWithPlan,
@@ -367,7 +371,7 @@ impl BinlogAssembler {
     fn oversized_change(&self, table: &TableWithPlan, bytes: u64, inserted: Option<Row>) -> Change {
         Change::Oversized(OversizedChange {
             origin: ChangeOrigin::Table(table.name.to_string()),
-            outline: inserted.map(|row| OversizedChange::partial_insert_change(table.plan.table(), row.values)),
+            outline: inserted.map(|row| OversizedChange::insert_from_leading_cells(table.plan.table(), row.values)),
             bytes,
             limit: self.options.max_message_bytes,
         })
@@ -430,7 +434,7 @@ impl BinlogAssembler {
     }
 
     /// Handles TRUNCATE, which the server always logs as a statement.
-    fn handle_truncate(&mut self, group: &mut OpenTransaction, table: &TableName) -> Result<(), MysqlError> {
+    fn push_truncate_if_selected(&mut self, group: &mut OpenTransaction, table: &TableName) -> Result<(), MysqlError> {
         let selection = self.tables.role_of_named_table(table).filter(|_| !group.done);
         match selection {
             Some(selection) => self.push_change_without_rows(group, selection, table, Operation::Truncate),
@@ -457,9 +461,9 @@ impl BinlogAssembler {
         self.push_change(group, &name, selection, 0, change)
     }
 
-    pub(super) fn handle_unknown_event(&mut self, kind: EventKind, ignorable: bool) -> Result<(), MysqlError> {
+    pub(super) fn skip_or_reject_unknown_event(&mut self, kind: EventKind, ignorable: bool) -> Result<(), MysqlError> {
         if kind == EventKind::PARTIAL_ROW_DATA {
-            return self.handle_rows_fragment();
+            return self.skip_or_reject_rows_fragment();
         }
         if !ignorable {
             return Err(self.unexpected_event_error(
@@ -482,7 +486,7 @@ impl BinlogAssembler {
     }
 
     /// Handles a fragment of a rows event that MariaDB split because of its size. tailpost cannot read fragments.
-    fn handle_rows_fragment(&mut self) -> Result<(), MysqlError> {
+    fn skip_or_reject_rows_fragment(&mut self) -> Result<(), MysqlError> {
         let Some(group) = &self.group else {
             return Err(self.unexpected_event_error("a fragment of a rows event", "the start of a transaction first"));
         };

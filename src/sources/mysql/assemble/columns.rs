@@ -30,12 +30,12 @@ pub(super) struct TableWithPlan {
 /// A table whose description in the binlog (its table map) is not enough to decode its rows.
 #[derive(Debug, Clone)]
 pub(crate) enum UnknownTable {
-    /// The table map has column names but lacks a type. Pass the lookup's result to [`BinlogAssembler::store_description_and_resume_rows`].
+    /// The table map has column names but lacks a type. Pass the lookup's result to [`BinlogAssembler::resume_with_table_description`].
     Types { id: u64, name: Arc<str> },
     /// The outbox's column `id` may be a counter that restarts. Pass the lookup's result to
-    /// [`BinlogAssembler::apply_auto_increment_lookup`].
+    /// [`BinlogAssembler::resume_with_id_restart_answer`].
     Counter { name: Arc<str> },
-    /// The table map has no column names. Pass the lookup's result to [`BinlogAssembler::apply_column_names`].
+    /// The table map has no column names. Pass the lookup's result to [`BinlogAssembler::resume_with_column_names`].
     Names {
         asked: Box<MapWithoutColumnNames>,
         kept: Option<KeptTable>,
@@ -49,7 +49,7 @@ impl BinlogAssembler {
     }
 
     /// Stores a table's description from information_schema, then processes the rows that waited for it.
-    pub(crate) fn store_description_and_resume_rows(
+    pub(crate) fn resume_with_table_description(
         &mut self,
         id: u64,
         answer: TableLookupResult,
@@ -59,13 +59,17 @@ impl BinlogAssembler {
     }
 
     /// Stores whether a table's column `id` restarts, then processes the rows that waited for the answer.
-    pub(crate) fn apply_auto_increment_lookup(&mut self, table: Arc<str>, id_restarts: bool) -> Result<(), MysqlError> {
+    pub(crate) fn resume_with_id_restart_answer(
+        &mut self,
+        table: Arc<str>,
+        id_restarts: bool,
+    ) -> Result<(), MysqlError> {
         self.tables.store_whether_id_counter_restarts(table, id_restarts);
         self.process_waiting_rows_event()
     }
 
     /// Stores the column names that were found for a table, then processes the rows that waited for them.
-    pub(crate) fn apply_column_names(
+    pub(crate) fn resume_with_column_names(
         &mut self,
         asked: &MapWithoutColumnNames,
         resolved: ResolvedColumns,
@@ -89,7 +93,7 @@ impl BinlogAssembler {
     /// Tells the assembler that the server does not log column names.
     pub(crate) fn start_inferring_column_names(&mut self, seeds: Vec<InitialTableDefinition>) {
         self.history.start_tracking_tables(seeds);
-        if self.history.adopt_table_definitions_if_reached(&self.position.place) {
+        if self.history.adopt_due_table_definitions(&self.position.place) {
             self.position.tables = self.history.tables_for_checkpoint();
         }
     }
@@ -116,7 +120,7 @@ impl BinlogAssembler {
             return;
         };
         if let Some(read_by) = &mut self.position.read_by {
-            read_by.record_skipped_row(&now, commit_time_us);
+            read_by.note_skipped_renamed_outbox_row(&now, commit_time_us);
         }
         let renamed = RenamedOutbox { before, now };
         if !self.news.renamed.contains(&renamed) {
@@ -124,7 +128,7 @@ impl BinlogAssembler {
         }
     }
 
-    pub(super) fn handle_ddl(&mut self, header: &EventHeader, query: &QueryEvent) {
+    pub(super) fn track_schema_changes(&mut self, header: &EventHeader, query: &QueryEvent) {
         let dialect = DdlDialect {
             is_mariadb: self.tables.is_mariadb(),
             name_case: self.tables.name_case(),
@@ -199,7 +203,9 @@ impl BinlogAssembler {
         while self.unknown_table.is_none() {
             match self.tables.cached_or_new_decode_plan(head.table_id) {
                 Ok(plan) => return Ok(Some(TableWithPlan { name, selection, plan })),
-                Err(missing) => self.supply_missing_table_metadata(missing, group, head.table_id, &name, selection)?,
+                Err(missing) => {
+                    self.supply_or_request_table_metadata(missing, group, head.table_id, &name, selection)?
+                }
             }
         }
         Ok(None)
@@ -207,7 +213,7 @@ impl BinlogAssembler {
 
     /// Provides the information that a table's decoding plan lacks, or asks the caller to look it up.
     #[cold]
-    fn supply_missing_table_metadata(
+    fn supply_or_request_table_metadata(
         &mut self,
         missing: MissingPlanInput,
         group: &OpenTransaction,
@@ -225,7 +231,7 @@ impl BinlogAssembler {
             }
             MissingPlanInput::Counter => self.unknown_table = Some(UnknownTable::Counter { name: Arc::clone(name) }),
             MissingPlanInput::Guess(guessed) => {
-                self.check_columns_of_unknown_type(selection, name, &guessed.columns)?;
+                self.warn_or_fail_on_guessed_columns(selection, name, &guessed.columns)?;
                 self.tables.store_guessed_definition(id, guessed.table);
             }
             MissingPlanInput::GuessOfGone(guessed) => {
@@ -233,7 +239,7 @@ impl BinlogAssembler {
                 self.tables.store_guessed_definition(id, guessed.table);
             }
             MissingPlanInput::Retyped(columns) => {
-                self.check_changed_column_types(selection, name, &columns)?;
+                self.warn_or_fail_on_retyped_columns(selection, name, &columns)?;
                 self.tables.forget_table_definition(name);
             }
             MissingPlanInput::Failed(failure) => return Err(self.error_from_decode_plan_failure(name, failure)),
@@ -284,7 +290,7 @@ impl BinlogAssembler {
     ///
     /// # Errors
     /// Fails if such a column is part of a record's key, whose format must not change silently.
-    fn check_columns_of_unknown_type(
+    fn warn_or_fail_on_guessed_columns(
         &self,
         selection: SelectedAs,
         table: &Arc<str>,
@@ -330,8 +336,8 @@ impl BinlogAssembler {
     /// Warns about columns whose type changed, so that their values are published in another format from now on.
     ///
     /// # Errors
-    /// Fails if such a column is part of a record's key, like [`Self::check_columns_of_unknown_type`].
-    fn check_changed_column_types(
+    /// Fails if such a column is part of a record's key, like [`Self::warn_or_fail_on_guessed_columns`].
+    fn warn_or_fail_on_retyped_columns(
         &self,
         selection: SelectedAs,
         table: &Arc<str>,

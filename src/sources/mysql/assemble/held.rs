@@ -61,7 +61,7 @@ impl TransactionEventBuffer {
         }
     }
 
-    pub(crate) fn bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         self.bytes
     }
 
@@ -71,7 +71,7 @@ impl TransactionEventBuffer {
     }
 
     /// Moves the buffered events to `events` and adds the skip counts to `skipped`.
-    pub(crate) fn emit(&mut self, events: &mut VecDeque<ChangeEvent>, skipped: &mut SkipCounts) {
+    pub(crate) fn drain_into(&mut self, events: &mut VecDeque<ChangeEvent>, skipped: &mut SkipCounts) {
         self.emitted += self.events.len() as u64;
         self.bytes = 0;
         events.extend(self.events.drain(..));
@@ -86,7 +86,7 @@ impl TransactionEventBuffer {
 
     /// Ends the transaction and emits its buffered events. The buffer is kept for the next transaction.
     pub(crate) fn commit(&mut self, events: &mut VecDeque<ChangeEvent>, skipped: &mut SkipCounts) {
-        self.emit(events, skipped);
+        self.drain_into(events, skipped);
         self.emitted = 0;
         self.processed_earlier = 0;
         self.savepoints.clear();
@@ -110,7 +110,7 @@ impl TransactionEventBuffer {
             .map_or(0, |(_, before)| *before);
         // A rollback removes all later savepoints but keeps its target savepoint.
         self.savepoints.truncate(at.map_or(0, |at| at + 1));
-        self.discard_events_after_count(before)
+        self.roll_back_to_event_count(before)
     }
 
     /// Discards all events of the transaction.
@@ -118,10 +118,10 @@ impl TransactionEventBuffer {
     /// # Errors
     /// Fails if some events were already emitted. The others are still discarded.
     pub(crate) fn roll_back(&mut self) -> Result<(), LateRollbackError> {
-        self.discard_events_after_count(0)
+        self.roll_back_to_event_count(0)
     }
 
-    fn discard_events_after_count(&mut self, before: u64) -> Result<(), LateRollbackError> {
+    fn roll_back_to_event_count(&mut self, before: u64) -> Result<(), LateRollbackError> {
         let out_of_reach = self.emitted_or_processed_row_count();
         let kept = usize::try_from(before.saturating_sub(out_of_reach)).unwrap_or(usize::MAX);
         let discarded = self.events.len().saturating_sub(kept);

@@ -27,11 +27,15 @@ enum LargeEventStep {
 impl BinlogAssembler {
     /// Starts reading an oversized event from the first bytes after its header. Returns `false` if it is not a rows
     /// event.
-    pub(super) fn begin_large_event(&mut self, header: &EventHeader, data: &Bytes) -> Result<bool, MysqlError> {
+    pub(super) fn try_begin_large_rows_event(
+        &mut self,
+        header: &EventHeader,
+        data: &Bytes,
+    ) -> Result<bool, MysqlError> {
         let body = self
             .decoder
             .begin_large_rows_event(header, data, self.payload.is_some())
-            .map_err(|source| self.decode_error(source))?;
+            .map_err(|source| self.decoding_error(source))?;
         self.large = body.map(|body| {
             Box::new(LargeRows {
                 body,
@@ -51,7 +55,7 @@ impl BinlogAssembler {
 
     /// Processes the next part of an oversized rows event. Returns `false` if more data from the server is needed.
     #[cold]
-    pub(super) fn process_next_large_event_part(&mut self) -> Result<bool, MysqlError> {
+    pub(super) fn try_advance_large_event(&mut self) -> Result<bool, MysqlError> {
         let Some(mut large) = self.large.take() else {
             return Ok(true);
         };
@@ -61,8 +65,8 @@ impl BinlogAssembler {
         let goes_on = match step? {
             LargeEventStep::Advanced => true,
             LargeEventStep::Unwanted => return Ok(true),
-            LargeEventStep::NeedsBytes if large.body.is_complete() => {
-                large.body.finish().map_err(|source| self.decode_error(source))?;
+            LargeEventStep::NeedsBytes if large.body.is_fully_received() => {
+                large.body.finish().map_err(|source| self.decoding_error(source))?;
                 return match large.cutting.is_some_and(|(_, cutter)| cutter.is_between_rows()) {
                     true => Ok(true),
                     false => Err(self.unexpected_event_error("the end of a rows event", "the rest of its last row")),
@@ -74,7 +78,7 @@ impl BinlogAssembler {
                     .as_mut()
                     .map(|payload| payload.next_oversized_piece())
                     .transpose();
-                let piece = piece.map_err(|source| self.decode_error(source))?.flatten();
+                let piece = piece.map_err(|source| self.decoding_error(source))?.flatten();
                 piece.inspect(|piece| large.body.push(piece)).is_some()
             }
         };
@@ -84,7 +88,7 @@ impl BinlogAssembler {
 
     /// Whether an oversized event has been received only in part.
     pub(crate) fn is_large_event_partly_received(&self) -> bool {
-        self.large.as_ref().is_some_and(|large| !large.body.is_complete())
+        self.large.as_ref().is_some_and(|large| !large.body.is_fully_received())
     }
 
     fn process_large_rows_part(
@@ -116,10 +120,10 @@ impl BinlogAssembler {
                 self.push_row_changes(group, table, RowsEvent { head, body }, large.next_index)?
             }
             Some(SplitRow::Oversized(bytes, first_cells)) => {
-                self.handle_oversized_row(group, table, &head, bytes, first_cells)?
+                self.push_or_skip_oversized_row(group, table, &head, bytes, first_cells)?
             }
             None => {
-                let Some(piece) = large.body.next_piece().map_err(|source| self.decode_error(source))? else {
+                let Some(piece) = large.body.next_piece().map_err(|source| self.decoding_error(source))? else {
                     return Ok(LargeEventStep::NeedsBytes);
                 };
                 self.add_to_bytes_read(piece.len());

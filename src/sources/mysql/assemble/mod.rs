@@ -282,9 +282,9 @@ impl BinlogAssembler {
 
     /// Processes the next part of an oversized event or a compressed transaction. Returns `false` if more data from the
     /// server is needed.
-    pub(super) fn advance_large_or_compressed_event(&mut self) -> Result<bool, MysqlError> {
+    pub(super) fn try_advance_unfinished_event(&mut self) -> Result<bool, MysqlError> {
         if self.large.is_some() {
-            return self.process_next_large_event_part();
+            return self.try_advance_large_event();
         }
         let Some(payload) = &mut self.payload else {
             return Ok(false);
@@ -299,18 +299,18 @@ impl BinlogAssembler {
                 let (header, event) = self
                     .decoder
                     .decode_payload_event(event)
-                    .map_err(|source| self.decode_error(source))?;
-                self.handle_decoded_event(&header, event)?;
+                    .map_err(|source| self.decoding_error(source))?;
+                self.dispatch_decoded_event(&header, event)?;
             }
             Some(PayloadEvent::Oversized(oversized)) => {
                 let header = oversized.header;
                 let size = u64::from(header.size);
                 self.add_to_bytes_read(header.event_len());
-                if self.begin_large_event(&header, &oversized.head)? {
+                if self.try_begin_large_rows_event(&header, &oversized.head)? {
                     self.append_large_event_bytes(&oversized.head);
                 // A ROWS_QUERY event is only a comment with the SQL text, so it can be skipped.
                 } else if header.kind != EventKind::ROWS_QUERY {
-                    return Err(self.decode_error(BinlogError::Expands {
+                    return Err(self.decoding_error(BinlogError::Expands {
                         kind: header.kind,
                         size,
                         limit: max_whole_event_bytes(self.options.max_message_bytes),
@@ -335,22 +335,22 @@ impl BinlogAssembler {
     ///
     /// # Errors
     /// Fails if the event cannot be decoded or is out of order. Such an event is never skipped.
-    pub(super) fn apply_raw_event(&mut self, bytes: Bytes) -> Result<(), MysqlError> {
+    pub(super) fn process_raw_event(&mut self, bytes: Bytes) -> Result<(), MysqlError> {
         self.add_to_bytes_read(bytes.len());
-        let header = EventHeader::parse(&bytes).map_err(|source| self.decode_error(source))?;
+        let header = EventHeader::parse(&bytes).map_err(|source| self.decoding_error(source))?;
         let (header, event) = match self.decoder.decode_borrowed(&bytes) {
             Ok(decoded) => decoded,
             // These compressed rows exceed the size limit when decompressed.
             Err(BinlogError::Expands { rows: Some(_), .. }) => {
                 self.advance_coordinates(&header);
-                self.begin_large_event(&header, &bytes.slice(EventHeader::LEN..))?;
+                self.try_begin_large_rows_event(&header, &bytes.slice(EventHeader::LEN..))?;
                 self.append_large_event_bytes(&bytes);
                 return Ok(());
             }
-            Err(source) => return Err(self.decode_error(source)),
+            Err(source) => return Err(self.decoding_error(source)),
         };
         self.advance_coordinates(&header);
-        self.handle_decoded_event(&header, event)
+        self.dispatch_decoded_event(&header, event)
     }
 
     /// Decides from the first bytes of a large event whether to buffer all of it. Returns `false` for a rows event over
@@ -361,7 +361,7 @@ impl BinlogAssembler {
         head: &Bytes,
         max_comment: u64,
     ) -> Result<bool, MysqlError> {
-        let header = EventHeader::parse(head).map_err(|source| self.decode_error(source))?;
+        let header = EventHeader::parse(head).map_err(|source| self.decoding_error(source))?;
         let size = u64::from(header.size);
         let comment = matches!(header.kind, EventKind::ROWS_QUERY | EventKind::ANNOTATE_ROWS);
         if comment && size > max_comment {
@@ -369,7 +369,7 @@ impl BinlogAssembler {
             return Ok(false);
         }
         if size > max_whole_event_bytes(self.options.max_message_bytes) as u64
-            && self.begin_large_event(&header, &head.slice(EventHeader::LEN..))?
+            && self.try_begin_large_rows_event(&header, &head.slice(EventHeader::LEN..))?
         {
             self.advance_coordinates(&header);
             return Ok(false);
@@ -384,7 +384,7 @@ impl BinlogAssembler {
     }
 
     /// Handles a heartbeat, which means that the server has nothing more to send.
-    fn handle_heartbeat(&mut self, heartbeat: Heartbeat) -> Result<(), MysqlError> {
+    fn advance_to_heartbeat(&mut self, heartbeat: Heartbeat) -> Result<(), MysqlError> {
         if !self.is_between_transactions() {
             return Ok(());
         }
@@ -428,7 +428,7 @@ impl BinlogAssembler {
         }
     }
 
-    fn handle_decoded_event(&mut self, header: &EventHeader, event: BinlogEvent) -> Result<(), MysqlError> {
+    fn dispatch_decoded_event(&mut self, header: &EventHeader, event: BinlogEvent) -> Result<(), MysqlError> {
         match event {
             BinlogEvent::TableMap(map) => {
                 let place = self.place.clone();
@@ -444,10 +444,10 @@ impl BinlogAssembler {
                 self.commit_transaction(group);
                 Ok(())
             }
-            BinlogEvent::XaPrepare(prepare) => self.handle_xa_prepare(prepare),
+            BinlogEvent::XaPrepare(prepare) => self.prepare_xa_transaction(prepare),
             BinlogEvent::TransactionPayload(payload) => {
                 let limit = max_whole_event_bytes(self.options.max_message_bytes);
-                let reader = PayloadReader::new(payload, limit).map_err(|source| self.decode_error(source))?;
+                let reader = PayloadReader::new(payload, limit).map_err(|source| self.decoding_error(source))?;
                 self.payload = Some(reader);
                 Ok(())
             }
@@ -471,7 +471,7 @@ impl BinlogAssembler {
                 self.advance_resume_position();
                 Ok(())
             }
-            BinlogEvent::Heartbeat(heartbeat) => self.handle_heartbeat(heartbeat),
+            BinlogEvent::Heartbeat(heartbeat) => self.advance_to_heartbeat(heartbeat),
             BinlogEvent::Incident(incident) => {
                 if self.is_gap_accepted() {
                     tracing::warn!(place = %self.place, message = incident.message, "skipped an incident event in the binlog because of --accept-gap; changes may be missing");
@@ -485,7 +485,7 @@ impl BinlogAssembler {
                     message: incident.message,
                 })
             }
-            BinlogEvent::Unknown { ignorable } => self.handle_unknown_event(header.kind, ignorable),
+            BinlogEvent::Unknown { ignorable } => self.skip_or_reject_unknown_event(header.kind, ignorable),
             BinlogEvent::PreviousGtids(_)
             | BinlogEvent::MariadbGtidList(_)
             | BinlogEvent::StartEncryption
@@ -531,7 +531,7 @@ impl BinlogAssembler {
         place.log_coordinates() < self.position.place.log_coordinates()
     }
 
-    fn decode_error(&self, source: BinlogError) -> MysqlError {
+    fn decoding_error(&self, source: BinlogError) -> MysqlError {
         MysqlError::Binlog {
             place: self.place.clone(),
             source: Box::new(source),

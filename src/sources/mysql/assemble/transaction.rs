@@ -82,7 +82,7 @@ impl BinlogAssembler {
             return Err(self.unexpected_event_error(&found, "the end of the previous transaction first"));
         }
         // The server silently skips already processed transactions, so the read position may have jumped ahead.
-        if self.history.adopt_table_definitions_if_reached(&beginning.start) {
+        if self.history.adopt_due_table_definitions(&beginning.start) {
             self.store_table_columns_in_position();
         }
         self.tables.clear_caches_if_full();
@@ -161,7 +161,7 @@ impl BinlogAssembler {
 
     /// Adds the size of the open transaction's buffered events to the size of the next batch.
     pub(super) fn add_held_bytes_to_batch_size(&mut self) {
-        self.kept_bytes += self.held.bytes();
+        self.kept_bytes += self.held.memory_bytes();
         self.moved = true;
     }
 
@@ -205,7 +205,7 @@ impl BinlogAssembler {
         if self.position.place != self.place {
             self.position.place = self.place.clone();
         }
-        if self.history.adopt_table_definitions_if_reached(&self.place) {
+        if self.history.adopt_due_table_definitions(&self.place) {
             self.store_table_columns_in_position();
         }
         if self.gtid_switch.is_some() {
@@ -214,7 +214,7 @@ impl BinlogAssembler {
         self.moved = true;
     }
 
-    pub(super) fn handle_xa_prepare(&mut self, prepare: XaPrepareEvent) -> Result<(), MysqlError> {
+    pub(super) fn prepare_xa_transaction(&mut self, prepare: XaPrepareEvent) -> Result<(), MysqlError> {
         let group = self.take_open_transaction("XA PREPARE")?;
         if prepare.one_phase {
             self.commit_transaction(group);
@@ -228,7 +228,7 @@ impl BinlogAssembler {
                 place: self.position.place.clone(),
             },
         };
-        let bytes = self.held.bytes();
+        let bytes = self.held.memory_bytes();
         let (events, skipped) = self.held.take_events_and_skips();
         if !group.done {
             self.skipped.merge(skipped);
@@ -261,7 +261,7 @@ impl BinlogAssembler {
 
     /// Handles XA COMMIT or XA ROLLBACK. If the matching XA PREPARE was not read, its rows lie before the start
     /// position and nothing is emitted.
-    pub(super) fn handle_xa_outcome(
+    pub(super) fn commit_or_roll_back_xa(
         &mut self,
         group: OpenTransaction,
         xid: &Xid,

@@ -44,7 +44,7 @@ impl PreparedTransactions {
         Some(prepared)
     }
 
-    pub(crate) fn bytes(&self) -> usize {
+    pub(crate) fn memory_bytes(&self) -> usize {
         self.bytes
     }
 

@@ -62,7 +62,7 @@ impl Incident {
     pub(super) fn parse(reader: &mut EventReader<'_>) -> Result<Self, BinlogError> {
         let number = reader.read_u16("incident number")?;
         let length = reader.read_u8("message length")?;
-        let message = reader.take_slice("message", u64::from(length))?;
+        let message = reader.read_slice("message", u64::from(length))?;
         Ok(Self {
             number,
             message: String::from_utf8_lossy(message).into_owned(),

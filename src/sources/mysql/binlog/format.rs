@@ -66,7 +66,7 @@ impl FormatDescription {
         if version != BINLOG_VERSION {
             return Err(reader.invalid_field_error("binlog version", version, "4"));
         }
-        let padded = reader.take_slice("server version", SERVER_VERSION_LEN)?;
+        let padded = reader.read_slice("server version", SERVER_VERSION_LEN)?;
         let server_version = padded.split(|byte| *byte == 0).next().unwrap_or_default();
         let server_version = String::from_utf8_lossy(server_version).into_owned();
         reader.skip("creation time", 4)?;
@@ -74,7 +74,7 @@ impl FormatDescription {
         if usize::from(header_len) != EventHeader::LEN {
             return Err(reader.invalid_field_error("header length", header_len, "19"));
         }
-        let mut post_header_lens = reader.take_rest();
+        let mut post_header_lens = reader.read_rest();
         let Some((algorithm, lens)) = post_header_lens.split_last() else {
             return Err(BinlogError::Missing {
                 kind: EventKind::FORMAT_DESCRIPTION,

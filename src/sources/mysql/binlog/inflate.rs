@@ -38,22 +38,22 @@ impl<'e> CompressedBody<'e> {
         if !(1..=4).contains(&length_len) {
             return Err(reader.invalid_field_error("size of the uncompressed length", length_len, "1 to 4"));
         }
-        let digits = reader.take_slice("uncompressed length", u64::from(length_len))?;
+        let digits = reader.read_slice("uncompressed length", u64::from(length_len))?;
         let expanded_len = digits.iter().fold(0, |len, digit| len << 8 | u32::from(*digit));
         Ok(Self {
             kind: reader.kind(),
             expanded_len,
-            stream: reader.take_slice("zlib stream", reader.remaining_byte_count() as u64)?,
+            stream: reader.read_slice("zlib stream", reader.remaining_byte_count() as u64)?,
         })
     }
 
     /// The uncompressed length that the event states. Do not trust it for an allocation.
-    pub(super) fn len(&self) -> u64 {
+    pub(super) fn stated_uncompressed_len(&self) -> u64 {
         u64::from(self.expanded_len)
     }
 
     /// Decompresses the data and appends it to `out`. The caller must have checked that `out.len()` plus
-    /// [`len`](Self::len) is within its size limit.
+    /// [`stated_uncompressed_len`](Self::len) is within its size limit.
     ///
     /// # Errors
     /// The data is not exactly one zlib stream, or does not decompress to the stated length.
@@ -73,7 +73,7 @@ impl<'e> CompressedBody<'e> {
             let before = (zlib.total_in(), zlib.total_out());
             let status = zlib
                 .decompress_vec(stream, &mut out, FlushDecompress::None)
-                .map_err(|error| self.decompress_error(io::Error::other(error)))?;
+                .map_err(|error| self.decompression_error(io::Error::other(error)))?;
             let consumed = usize::try_from(zlib.total_in() - before.0).unwrap_or(usize::MAX);
             stream = stream.get(consumed..).unwrap_or_default();
             if out.len() > end {
@@ -83,7 +83,7 @@ impl<'e> CompressedBody<'e> {
                 break;
             }
             if before == (zlib.total_in(), zlib.total_out()) {
-                return Err(self.decompress_error(io::ErrorKind::UnexpectedEof.into()));
+                return Err(self.decompression_error(io::ErrorKind::UnexpectedEof.into()));
             }
         }
         if !stream.is_empty() {
@@ -98,7 +98,7 @@ impl<'e> CompressedBody<'e> {
         Ok(out.into())
     }
 
-    fn decompress_error(&self, source: io::Error) -> BinlogError {
+    fn decompression_error(&self, source: io::Error) -> BinlogError {
         let kind = self.kind;
         BinlogError::Decompress { kind, source }
     }
@@ -107,7 +107,7 @@ impl<'e> CompressedBody<'e> {
         BinlogError::Decompressed {
             kind: self.kind,
             found,
-            expected: self.len(),
+            expected: self.stated_uncompressed_len(),
         }
     }
 }

@@ -105,7 +105,7 @@ impl LargeRowsEventBody {
                 let status = zlib.decompress_vec(&self.input, &mut out, FlushDecompress::None);
                 let consumed = usize::try_from(zlib.total_in() - before).unwrap_or(self.input.len());
                 self.input.advance(consumed);
-                if status.map_err(|error| self.decompress_error(io::Error::other(error)))? == Status::StreamEnd {
+                if status.map_err(|error| self.decompression_error(io::Error::other(error)))? == Status::StreamEnd {
                     self.stage = LargeStage::Plain;
                 }
                 Ok((consumed > 0 || !out.is_empty()).then(|| BytesMut::from(&out[..])))
@@ -114,7 +114,7 @@ impl LargeRowsEventBody {
     }
 
     /// Whether all bytes of the binlog event have been pushed.
-    pub(crate) fn is_complete(&self) -> bool {
+    pub(crate) fn is_fully_received(&self) -> bool {
         self.given >= self.header.event_len()
     }
 
@@ -131,7 +131,7 @@ impl LargeRowsEventBody {
             });
         }
         if !matches!(self.stage, LargeStage::Plain) {
-            return Err(self.decompress_error(io::ErrorKind::UnexpectedEof.into()));
+            return Err(self.decompression_error(io::ErrorKind::UnexpectedEof.into()));
         }
         let expected = self.hasher.finalize();
         match self.checksum.first_chunk().copied().map(u32::from_le_bytes) {
@@ -146,7 +146,7 @@ impl LargeRowsEventBody {
         }
     }
 
-    fn decompress_error(&self, source: io::Error) -> BinlogError {
+    fn decompression_error(&self, source: io::Error) -> BinlogError {
         BinlogError::Decompress {
             kind: self.header.kind,
             source,

@@ -79,8 +79,8 @@ fn read_xid(reader: &mut EventReader<'_>) -> Result<Xid, BinlogError> {
     let format = reader.read_u32("XA format")?;
     let gtrid_len = reader.read_u8("gtrid length")?;
     let bqual_len = reader.read_u8("bqual length")?;
-    let gtrid = reader.take_slice("gtrid", u64::from(gtrid_len))?;
-    let bqual = reader.take_slice("bqual", u64::from(bqual_len))?;
+    let gtrid = reader.read_slice("gtrid", u64::from(gtrid_len))?;
+    let bqual = reader.read_slice("bqual", u64::from(bqual_len))?;
     Xid::new(format, gtrid, bqual).map_err(|source| reader.malformed_xid_error(source))
 }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use super::error::BinlogError;
 use super::kind::EventKind;
 use crate::sources::mysql::binlog::xid::XidError;
-use crate::sources::mysql::byte_reader::{ByteReader, ReadError, to_usize};
+use crate::sources::mysql::byte_reader::{ByteReader, ReadError, saturating_to_usize};
 
 /// A [`ByteReader`] whose errors name the kind of the event, and whose slices share the event's buffer.
 #[derive(Debug, Clone)]
@@ -79,35 +79,35 @@ impl<'e> EventReader<'e> {
 
     /// Reads `length` bytes without copying them.
     pub(super) fn read_bytes(&mut self, field: &'static str, length: u64) -> Result<Bytes, BinlogError> {
-        let bytes = self.take_slice(field, length)?;
+        let bytes = self.read_slice(field, length)?;
         Ok(self.data.slice_ref(bytes))
     }
 
     pub(super) fn skip(&mut self, field: &'static str, length: u64) -> Result<(), BinlogError> {
-        self.take_slice(field, length).map(drop)
+        self.read_slice(field, length).map(drop)
     }
 
     pub(super) fn read_text(&mut self, field: &'static str, length: u64) -> Result<String, BinlogError> {
         let kind = self.kind;
-        let text = self.take_slice(field, length)?;
+        let text = self.read_slice(field, length)?;
         str::from_utf8(text)
             .map(str::to_owned)
             .map_err(|_| BinlogError::NotUtf8 { kind, field })
     }
 
     /// Consumes all remaining bytes without copying them.
-    pub(super) fn take_rest(&mut self) -> Bytes {
+    pub(super) fn read_rest(&mut self) -> Bytes {
         self.data.slice_ref(std::mem::take(&mut self.bytes).rest())
     }
 
     /// Returns the remaining bytes without consuming them.
-    pub(super) fn peek(&self) -> &'e [u8] {
+    pub(super) fn peek_rest(&self) -> &'e [u8] {
         self.bytes.rest()
     }
 
-    pub(super) fn take_slice(&mut self, field: &'static str, length: u64) -> Result<&'e [u8], BinlogError> {
+    pub(super) fn read_slice(&mut self, field: &'static str, length: u64) -> Result<&'e [u8], BinlogError> {
         self.bytes
-            .take_slice(field, to_usize(length))
+            .read_slice(field, saturating_to_usize(length))
             .map_err(|error| self.to_binlog_error(error))
     }
 

@@ -136,7 +136,7 @@ impl QueryEvent {
         }
         let text = if kind == EventKind::QUERY_COMPRESSED {
             let compressed = CompressedBody::parse(reader)?;
-            let size = compressed.len();
+            let size = compressed.stated_uncompressed_len();
             if size > max_event_bytes as u64 {
                 return Err(BinlogError::Expands {
                     kind,
@@ -147,7 +147,7 @@ impl QueryEvent {
             }
             compressed.inflate(Vec::new())?
         } else {
-            reader.take_rest()
+            reader.read_rest()
         };
         Ok(Self {
             thread_id,

@@ -15,7 +15,7 @@ const MOST_FOLLOWING: u32 = 8;
 pub(super) fn read_unsigned_varint(reader: &mut EventReader<'_>, field: &'static str) -> Result<u64, BinlogError> {
     let first = reader.read_u8(field)?;
     let following = first.trailing_ones();
-    let behind = uint_le(reader.take_slice(field, u64::from(following))?);
+    let behind = uint_le(reader.read_slice(field, u64::from(following))?);
     if following == MOST_FOLLOWING {
         return Ok(behind);
     }

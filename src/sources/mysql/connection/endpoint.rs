@@ -93,7 +93,7 @@ impl MysqlEndpoint {
     async fn connect_if_usable(&self, galera_node: Option<&str>) -> Result<MysqlClient, MysqlError> {
         let mut client = self.connect().await?;
         let variables = ServerVariables::query(&mut client).await?;
-        check_galera_node(&variables, galera_node)?;
+        require_expected_galera_node(&variables, galera_node)?;
         match self.dsn.hosts.len() == 1 || galera_node.is_some() || variables.accepts_writes() {
             true => Ok(client),
             false => Err(MysqlError::ReadOnly),
@@ -107,7 +107,7 @@ impl MysqlEndpoint {
             .query("set the connection's character set", "SET NAMES utf8mb4")
             .await?;
         if let Some(node) = &self.galera_node {
-            check_galera_node(&ServerVariables::query(&mut client).await?, Some(node))?;
+            require_expected_galera_node(&ServerVariables::query(&mut client).await?, Some(node))?;
         }
         Ok(client)
     }
@@ -117,7 +117,7 @@ impl MysqlEndpoint {
     }
 }
 
-fn check_galera_node(variables: &ServerVariables, wanted: Option<&str>) -> Result<(), MysqlError> {
+fn require_expected_galera_node(variables: &ServerVariables, wanted: Option<&str>) -> Result<(), MysqlError> {
     match (variables.galera_node(), wanted) {
         (Some(node), None) => Err(MysqlError::Galera { node: node.to_owned() }),
         (found, Some(expected)) if found != wanted => Err(MysqlError::OtherNode {
@@ -191,8 +191,10 @@ mod tests {
             ("wsrep_provider", "/usr/lib/galera4/libgalera_smm.so"),
             ("wsrep_node_name", "pxc1"),
         ]);
-        assert!(matches!(check_galera_node(&percona, None), Err(MysqlError::Galera { node }) if node == "pxc1"));
-        assert!(check_galera_node(&server(&[("wsrep_provider", "none")]), None).is_ok());
+        assert!(
+            matches!(require_expected_galera_node(&percona, None), Err(MysqlError::Galera { node }) if node == "pxc1")
+        );
+        assert!(require_expected_galera_node(&server(&[("wsrep_provider", "none")]), None).is_ok());
         assert!(!server(&[("read_only", "OFF"), ("innodb_read_only", "ON")]).accepts_writes());
         assert!(server(&[("read_only", "OFF"), ("innodb_read_only", "OFF")]).accepts_writes());
     }

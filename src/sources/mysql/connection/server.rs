@@ -86,7 +86,7 @@ impl MysqlServerInfo {
         };
         let identity = ServerIdentity {
             uuid: variables.get("server_uuid").map(Arc::from),
-            id: variables.parse("server_id", "a number")?,
+            id: variables.parse_variable("server_id", "a number")?,
         };
         let gtids = match flavor {
             Flavor::Mysql if variables.get("gtid_mode") == Some("ON") => {
@@ -326,7 +326,11 @@ impl ServerVariables {
             .is_some_and(|name| !name.is_empty())
     }
 
-    pub(crate) fn parse<T: FromStr>(&self, name: &'static str, expected: &'static str) -> Result<T, MysqlError> {
+    pub(crate) fn parse_variable<T: FromStr>(
+        &self,
+        name: &'static str,
+        expected: &'static str,
+    ) -> Result<T, MysqlError> {
         let found = self.get(name).unwrap_or_default();
         found.parse().map_err(|_| MysqlError::Answer {
             what: name,
@@ -389,7 +393,7 @@ where
 
 /// Builds the SQL condition that selects the rows of `information_schema.TABLES` whose names may match one of the
 /// patterns, ignoring case.
-pub(crate) fn table_patterns_condition<'a>(patterns: impl IntoIterator<Item = &'a NamePattern>) -> String {
+pub(crate) fn table_patterns_to_sql_condition<'a>(patterns: impl IntoIterator<Item = &'a NamePattern>) -> String {
     let conditions = patterns
         .into_iter()
         .map(NamePattern::to_sql_like_patterns)

@@ -91,7 +91,7 @@ impl MysqlDiscovery {
             ] = std::array::from_fn(|_| cells.next().flatten().unwrap_or_default());
             let column = FoundColumn {
                 name,
-                stored_as: stored_type(&column_type),
+                stored_as: classify_column_type(&column_type),
                 is_nullable: nullable == "1",
                 is_unique: key == "UNI" || (key == "PRI" && primary_columns == "1"),
                 is_counter: counter == "1",
@@ -155,7 +155,7 @@ fn quote_name(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
 
-fn stored_type(column_type: &str) -> StoredType {
+fn classify_column_type(column_type: &str) -> StoredType {
     match column_type.split(['(', ' ']).next().unwrap_or_default() {
         "json" => StoredType::Json,
         "char" | "varchar" | "enum" | "tinytext" => StoredType::ShortText,

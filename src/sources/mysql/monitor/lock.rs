@@ -142,7 +142,7 @@ impl PipelineLock {
         }
         Ok(found.map(|(connection, holder)| match holder {
             LockHolder::Unknown if !has_checkpoint => MysqlError::LockBusy { connection },
-            LockHolder::Similar if !identity.owns_checkpoint_on_server() => MysqlError::LockBusy { connection },
+            LockHolder::Similar if !identity.owns_shared_checkpoint() => MysqlError::LockBusy { connection },
             LockHolder::SamePipeline | LockHolder::Similar | LockHolder::Unknown => MysqlError::InUse { connection },
             LockHolder::OtherName | LockHolder::OtherScope => MysqlError::from(Box::new(OwnershipError::LockOfOther {
                 name: identity.name().to_owned(),
@@ -226,7 +226,7 @@ impl HeldLock {
                 "the server gave the lock to another connection".to_owned(),
             )),
             Ok(Err(error)) => Err(lock_lost_error(error_chain(&error))),
-            Err(_) => Err(lock_lost_error(no_answer_reason())),
+            Err(_) => Err(lock_lost_error(no_answer_message())),
         }
     }
 
@@ -276,7 +276,7 @@ fn lock_lost_error(reason: String) -> MysqlError {
     MysqlError::LockLost { reason }
 }
 
-pub(crate) fn no_answer_reason() -> String {
+pub(crate) fn no_answer_message() -> String {
     format!("the server did not answer for {} s", ANSWER.as_secs())
 }
 

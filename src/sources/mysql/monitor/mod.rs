@@ -118,13 +118,13 @@ impl MysqlMonitor {
         let seen = self.held.verify_held().await?;
         self.observed
             .send_modify(|observed| observed.lock = LockState::Held(seen));
-        let asking = timeout(lock::ANSWER, self.refresh_server_state(looks)).await;
+        let asking = timeout(lock::ANSWER, self.poll_server_state(looks)).await;
         asking.unwrap_or(Err(MysqlError::Client(MysqlClientError::Silent {
             silence: lock::ANSWER,
         })))
     }
 
-    async fn refresh_server_state(&mut self, looks: u32) -> Result<(), MysqlError> {
+    async fn poll_server_state(&mut self, looks: u32) -> Result<(), MysqlError> {
         let client = &mut self.held.client;
         let wait_point = SemiSyncWaitPoint::from_variables(
             &ServerVariables::from_show_statement(client, semi_sync::SETTINGS).await?,

@@ -5,7 +5,7 @@ use crate::config;
 use crate::model::event::SelectedAs;
 use crate::sources::mysql::assemble::tables::TABLE_TYPES;
 use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
-use crate::sources::mysql::connection::server::{ServerVariables, table_patterns_condition};
+use crate::sources::mysql::connection::server::{ServerVariables, table_patterns_to_sql_condition};
 use crate::sources::mysql::error::MysqlError;
 use crate::sources::select::ChangeSelector;
 use crate::status::OutboxSize;
@@ -33,7 +33,7 @@ async fn query_outbox_sizes(
     let statement = format!(
         "SELECT TABLE_SCHEMA, TABLE_NAME, TABLE_ROWS, DATA_LENGTH + INDEX_LENGTH FROM information_schema.TABLES \
          WHERE ({}) AND TABLE_TYPE IN ({TABLE_TYPES}) ORDER BY 1, 2",
-        table_patterns_condition(&config.outbox)
+        table_patterns_to_sql_condition(&config.outbox)
     );
     let sizes = client.query(ACTION, &statement).await?.into_iter().filter_map(|row| {
         let [Some(schema), Some(name), Some(rows), Some(bytes)] = row.as_slice() else {

@@ -106,7 +106,7 @@ async fn connect_and_run_setup_checks(
     findings.extend(check_server_id_conflict(&mut client, config, identity, facts.flavor).await);
     check_binlog_format(config, &facts, findings);
     findings.extend(check_rows_event_fragment_size(&facts.variables));
-    check_gtid_settings(config, &facts, findings);
+    check_gtids_and_server_id(config, &facts, findings);
     findings.extend(retention::check_binlog_retention(&mut client, &facts.variables).await?);
     check_crash_durability_settings(&facts, findings);
     let claimant = BinlogOwnershipCheck {
@@ -340,7 +340,7 @@ fn check_rows_event_fragment_size(variables: &ServerVariables) -> Option<Finding
     Some(Finding::warning(SETTING, text))
 }
 
-fn check_gtid_settings(config: &config::MysqlSourceConfig, facts: &MysqlServerInfo, findings: &mut Vec<Finding>) {
+fn check_gtids_and_server_id(config: &config::MysqlSourceConfig, facts: &MysqlServerInfo, findings: &mut Vec<Finding>) {
     findings.push(match (&facts.gtids, facts.variables.get("gtid_mode")) {
         (LogGtids::Mysql { .. }, _) => Finding::good("gtid_mode", "ON"),
         (LogGtids::Mariadb { newest, .. }, _) => Finding::good("GTIDs", format!("the newest is {newest}")),

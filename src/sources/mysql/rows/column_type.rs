@@ -135,24 +135,24 @@ impl ColumnType {
                 digits: read_fractional_digits(metadata)?,
             },
             140 => Self::CompressedBlob {
-                length_bytes: read_and_check_byte_width(metadata, 4)?,
+                length_bytes: read_width_in_range(metadata, 4)?,
             },
             141 => Self::CompressedVarChar {
                 bytes: read_u16(metadata)?,
             },
             242 => Self::Vector {
-                length_bytes: read_and_check_byte_width(metadata, 4)?,
+                length_bytes: read_width_in_range(metadata, 4)?,
             },
             245 => Self::Json {
-                length_bytes: read_and_check_byte_width(metadata, 4)?,
+                length_bytes: read_width_in_range(metadata, 4)?,
             },
             246 => parse_decimal_type(metadata)?,
             247 | 248 | 254 => parse_string_type(metadata)?,
             252 => Self::Blob {
-                length_bytes: read_and_check_byte_width(metadata, 4)?,
+                length_bytes: read_width_in_range(metadata, 4)?,
             },
             255 => Self::Geometry {
-                length_bytes: read_and_check_byte_width(metadata, 4)?,
+                length_bytes: read_width_in_range(metadata, 4)?,
             },
             found => return Err(TypeError::Unknown { found }),
         })
@@ -226,18 +226,18 @@ impl fmt::Display for ColumnType {
 }
 
 fn read_u16(metadata: &mut ByteReader<'_>) -> Result<u16, TypeError> {
-    let bytes = metadata.take_slice(METADATA, 2)?;
+    let bytes = metadata.read_slice(METADATA, 2)?;
     Ok(bytes
         .iter()
         .rev()
         .fold(0, |number, byte| number << 8 | u16::from(*byte)))
 }
 
-fn read_and_check_byte_width(metadata: &mut ByteReader<'_>, expected: u8) -> Result<u8, TypeError> {
-    check_width(metadata.read_u8(METADATA)?, expected)
+fn read_width_in_range(metadata: &mut ByteReader<'_>, expected: u8) -> Result<u8, TypeError> {
+    check_width_in_range(metadata.read_u8(METADATA)?, expected)
 }
 
-fn check_width(found: u8, expected: u8) -> Result<u8, TypeError> {
+fn check_width_in_range(found: u8, expected: u8) -> Result<u8, TypeError> {
     if (1..=expected).contains(&found) {
         Ok(found)
     } else {
@@ -282,10 +282,10 @@ fn parse_string_type(metadata: &mut ByteReader<'_>) -> Result<ColumnType, TypeEr
             bytes: u16::from(!code & 0x30) << 4 | u16::from(low),
         }),
         247 if code == 247 => Ok(ColumnType::Enum {
-            bytes: check_width(low, 2)?,
+            bytes: check_width_in_range(low, 2)?,
         }),
         248 if code == 248 => Ok(ColumnType::Set {
-            bytes: check_width(low, 8)?,
+            bytes: check_width_in_range(low, 8)?,
         }),
         _ => Err(TypeError::Unknown { found: code }),
     }

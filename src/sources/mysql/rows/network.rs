@@ -26,7 +26,7 @@ pub(super) fn write_inet6(bytes: [u8; 16], out: &mut Vec<u8>) {
     for (group, pair) in groups.iter_mut().zip(bytes.chunks_exact(2)) {
         *group = pair.iter().fold(0, |number, byte| number << 8 | u16::from(*byte));
     }
-    let (start, length) = longest_zero_run(&groups);
+    let (start, length) = longest_zero_run_start_and_len(&groups);
     let [.., a, b, c, d] = bytes;
     match (start, length, groups) {
         (0, 6, _) => {
@@ -55,7 +55,7 @@ fn write_ipv6_groups(groups: &[u16; 8], start: usize, length: usize, out: &mut V
 }
 
 /// Returns the start and length of the longest run of zero groups in an IPv6 address. On a tie, the first run wins.
-fn longest_zero_run(groups: &[u16; 8]) -> (usize, usize) {
+fn longest_zero_run_start_and_len(groups: &[u16; 8]) -> (usize, usize) {
     let (mut longest, mut length) = ((0, 0), 0);
     for (index, group) in groups.iter().enumerate() {
         length = if *group == 0 { length + 1 } else { 0 };

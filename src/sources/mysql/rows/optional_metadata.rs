@@ -56,7 +56,7 @@ pub(super) fn apply_optional_metadata_to_columns(
             4 => parse_column_names(value, columns)?,
             5 => parse_enum_or_set_members(value, "SET_STR_VALUE", 64, body, columns, is_sql_set_column)?,
             6 => parse_enum_or_set_members(value, "ENUM_STR_VALUE", 65_535, body, columns, is_enum)?,
-            8 | 9 => has_key |= parse_primary_key(value, field == 9, columns)?,
+            8 | 9 => has_key |= mark_primary_key_columns(value, field == 9, columns)?,
             10 => parse_default_charset(
                 value,
                 "ENUM_AND_SET_DEFAULT_CHARSET",
@@ -92,7 +92,7 @@ fn parse_signedness(
         .filter(|column| column.kind.is_numeric())
         .take_while(|column| all_told || !is_year(column))
         .collect();
-    let bits = value.take_slice(SIGNEDNESS, numeric.len().div_ceil(8))?;
+    let bits = value.read_slice(SIGNEDNESS, numeric.len().div_ceil(8))?;
     for (index, column) in numeric.into_iter().enumerate() {
         // `index ^ 7` reverses the bit order within a byte, because this field starts with the most significant bit.
         column.unsigned = Some(is_bit_set(bits, index ^ 7));
@@ -175,7 +175,7 @@ fn parse_enum_or_set_members(
 
 /// Parses the column indexes of the primary key. If `with_prefixes` is set, each index is followed by a prefix length
 /// in characters (0 for the whole column).
-fn parse_primary_key(
+fn mark_primary_key_columns(
     mut value: ByteReader<'_>,
     with_prefixes: bool,
     columns: &mut [MapColumn],

@@ -47,7 +47,7 @@ pub(crate) async fn resolve_start_position(
 ///
 /// # Errors
 /// Fails if the server's binlog cannot be read.
-pub(crate) async fn find_binlog_file_at(
+pub(crate) async fn find_binlog_file_at_time(
     config: &config::MysqlSourceConfig,
     time: SystemTime,
 ) -> Result<(String, Timestamp), MysqlError> {

@@ -116,7 +116,7 @@ impl BinlogOwnershipCheck<'_> {
         let mut kept = Vec::new();
         for mark in marks {
             let counts = match mark.position().map(Position::log_position) {
-                _ if self.identity.is_in_own_folder(&mark) => true,
+                _ if self.identity.is_mark_in_own_state_folder(&mark) => true,
                 None => true,
                 Some(LogPosition::Postgres(_)) => false,
                 Some(LogPosition::Mysql(saved))

@@ -81,7 +81,7 @@ pub(crate) async fn connect_and_lock(
     };
     let asking = &mut client;
     identity
-        .check_checkpoint_before_claiming(log, move |saved| {
+        .check_checkpoint_owner_once(log, move |saved| {
             claimant.reject_other_pipelines_checkpoint(asking, saved, word)
         })
         .await?;
@@ -112,7 +112,7 @@ pub(crate) async fn open_binlog_stream(
     // than an earlier answer.
     let facts = MysqlServerInfo::query(control).await?;
     if !options.again {
-        check_binlog_format(config, &facts)?;
+        require_supported_binlog_format(config, &facts)?;
     }
     let fresh = from.is_none() || options.word == RecoveryOverride::FromSlot;
     if fresh && config.start != MysqlStart::Earliest {
@@ -245,7 +245,10 @@ pub(crate) async fn register_as_replica(client: &mut MysqlClient, server_id: u32
 
 /// Checks that the server's global binlog format settings are usable. Applications can override them per connection, so
 /// each row is checked too.
-fn check_binlog_format(config: &config::MysqlSourceConfig, facts: &MysqlServerInfo) -> Result<(), MysqlError> {
+fn require_supported_binlog_format(
+    config: &config::MysqlSourceConfig,
+    facts: &MysqlServerInfo,
+) -> Result<(), MysqlError> {
     // `binlog_format` is deprecated. A server without this setting supports only row format.
     if let Some(found) = facts.variables.get("binlog_format").filter(|format| *format != "ROW") {
         return Err(MysqlError::BinlogFormat {

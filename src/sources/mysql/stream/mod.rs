@@ -230,7 +230,7 @@ impl BinlogStream {
                 }
                 continue;
             }
-            if self.has_reached_end(options) {
+            if self.has_reached_end_position(options) {
                 break BinlogStreamEnd::Reached;
             }
             tokio::select! {
@@ -258,7 +258,7 @@ impl BinlogStream {
     }
 
     /// Whether the stream is between two transactions, at or after the end position in `options`.
-    fn has_reached_end(&self, options: &BinlogStreamOptions) -> bool {
+    fn has_reached_end_position(&self, options: &BinlogStreamOptions) -> bool {
         let place = self.assembler.current_coordinates().log_coordinates();
         let reached = options
             .until
@@ -293,14 +293,14 @@ impl BinlogStream {
         match table {
             UnknownTable::Types { id, name } => self
                 .assembler
-                .store_description_and_resume_rows(id, schema::describe_table(&options.endpoint, &name).await?),
+                .resume_with_table_description(id, schema::describe_table(&options.endpoint, &name).await?),
             UnknownTable::Counter { name } => {
                 let id_restarts = auto_increment::query_whether_id_counter_restarts(&options.endpoint, &name).await?;
-                self.assembler.apply_auto_increment_lookup(name, id_restarts)
+                self.assembler.resume_with_id_restart_answer(name, id_restarts)
             }
             UnknownTable::Names { asked, kept } => self
                 .assembler
-                .apply_column_names(&asked, self.resolver.resolve_columns(&asked, kept).await?),
+                .resume_with_column_names(&asked, self.resolver.resolve_columns(&asked, kept).await?),
         }
     }
 

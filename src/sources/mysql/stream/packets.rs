@@ -20,12 +20,12 @@ impl BinlogStream {
             if full || read >= TURN_BYTES || self.assembler.table_awaiting_lookup().is_some() {
                 return Ok(true);
             }
-            if self.assembler.advance_large_or_compressed_event()? {
+            if self.assembler.try_advance_unfinished_event()? {
                 continue;
             }
             let goes_on = match self.large.is_some() {
-                true => self.continue_large_event()?,
-                false => self.process_next_packet(options)?,
+                true => self.try_continue_large_event()?,
+                false => self.try_process_next_packet(options)?,
             };
             if !goes_on {
                 return Ok(false);
@@ -34,31 +34,31 @@ impl BinlogStream {
     }
 
     /// Processes the first packet in the buffer. Returns `false` if it has not fully arrived yet.
-    fn process_next_packet(&mut self, options: &BinlogStreamOptions) -> Result<bool, MysqlError> {
+    fn try_process_next_packet(&mut self, options: &BinlogStreamOptions) -> Result<bool, MysqlError> {
         let Some(length) = payload_len(&self.buffer) else {
             return Ok(false);
         };
         let here = self.buffer.len() - HEADER_BYTES;
         if length > WHOLE_PACKET && here < length {
-            return self.begin_large_event(length, options);
+            return self.try_begin_large_event(length, options);
         }
         if here < length {
             return Ok(false);
         }
         if length == MAX_PAYLOAD || length as u64 > self.message_limit {
-            return self.begin_large_event(length, options);
+            return self.try_begin_large_event(length, options);
         }
         self.buffer.advance(HEADER_BYTES);
         let packet = self.buffer.split_to(length).freeze();
         match packet.first() {
-            Some(0x00) => self.assembler.apply_raw_event(packet.slice(1..))?,
+            Some(0x00) => self.assembler.process_raw_event(packet.slice(1..))?,
             _ => return Err(error_from_packet(&packet, options)),
         }
         Ok(true)
     }
 
     /// Decides from the first bytes of a large event whether to buffer it whole or process it in pieces.
-    fn begin_large_event(&mut self, length: usize, options: &BinlogStreamOptions) -> Result<bool, MysqlError> {
+    fn try_begin_large_event(&mut self, length: usize, options: &BinlogStreamOptions) -> Result<bool, MysqlError> {
         let Some(start) = self.buffer.get(HEADER_BYTES..) else {
             return Ok(false);
         };
@@ -84,7 +84,7 @@ impl BinlogStream {
     }
 
     /// Processes the bytes of a large event that have arrived. Returns `false` if more bytes are needed.
-    fn continue_large_event(&mut self) -> Result<bool, MysqlError> {
+    fn try_continue_large_event(&mut self) -> Result<bool, MysqlError> {
         let Some(large) = &mut self.large else {
             return Ok(true);
         };
@@ -115,7 +115,7 @@ impl BinlogStream {
         }
         let kept = self.large.take().and_then(|large| large.kept);
         if let Some(event) = kept {
-            self.assembler.apply_raw_event(event.freeze())?;
+            self.assembler.process_raw_event(event.freeze())?;
         } else if self.assembler.is_large_event_partly_received() {
             return Err(MysqlError::Client(MysqlClientError::Malformed {
                 expected: "a binlog event that is not shorter than the size in its header",

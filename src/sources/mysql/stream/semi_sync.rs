@@ -153,7 +153,7 @@ impl CommitGate {
         // The server closes idle connections, so if the cached connection fails, retry on a new connection.
         if let Some(mut client) = self.client.take()
             && self
-                .query_committed_transactions(&mut client, wait_point, has_gtids, read)
+                .query_and_store_commit_state(&mut client, wait_point, has_gtids, read)
                 .await
                 .is_ok()
         {
@@ -161,13 +161,13 @@ impl CommitGate {
             return Ok(());
         }
         let mut client = self.endpoint.connect().await?;
-        self.query_committed_transactions(&mut client, wait_point, has_gtids, read)
+        self.query_and_store_commit_state(&mut client, wait_point, has_gtids, read)
             .await?;
         self.client = Some(client);
         Ok(())
     }
 
-    async fn query_committed_transactions(
+    async fn query_and_store_commit_state(
         &mut self,
         client: &mut MysqlClient,
         wait_point: SemiSyncWaitPoint,
@@ -188,7 +188,7 @@ impl CommitGate {
                     ServerVariables::from_show_statement(client, "SHOW STATUS LIKE 'binlog_snapshot%'").await?;
                 let place = BinlogCoordinates {
                     file: status.get("binlog_snapshot_file").unwrap_or_default().into(),
-                    pos: status.parse("binlog_snapshot_position", "a number")?,
+                    pos: status.parse_variable("binlog_snapshot_position", "a number")?,
                 };
                 self.committed = CommittedTransactions::Before(place.log_coordinates());
             }

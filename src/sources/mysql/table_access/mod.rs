@@ -89,7 +89,7 @@ impl MysqlTableConnection {
                 .get("channel_name")
                 .is_some_and(|name| name.starts_with("group_replication_"))
         };
-        if !coverage::query_first_supported(&mut self.client, statements)
+        if !coverage::run_first_supported_query(&mut self.client, statements)
             .await?
             .iter()
             .all(is_of_group)
@@ -309,7 +309,7 @@ impl MysqlTableConnection {
             ServerVariables::from_show_statement(&mut self.client, "SHOW STATUS LIKE 'binlog_snapshot_%'").await?;
         let place = BinlogCoordinates {
             file: status.get("binlog_snapshot_file").unwrap_or_default().into(),
-            pos: status.parse("binlog_snapshot_position", "a number")?,
+            pos: status.parse_variable("binlog_snapshot_position", "a number")?,
         };
         // Without `gtid_strict_mode`, the numbers can go back. The binlog's end was read after the wanted GTIDs.
         if place.log_coordinates() >= self.facts.binlog_end().log_coordinates() {
@@ -338,7 +338,7 @@ impl MysqlTableConnection {
         Ok(())
     }
 
-    pub(in crate::sources) async fn recover_snapshot_after_error(&mut self, error: &MysqlError) -> bool {
+    pub(in crate::sources) async fn try_recover_snapshot(&mut self, error: &MysqlError) -> bool {
         matches!(error, MysqlError::Client(MysqlClientError::Server { .. }))
             && self.client.query(READ, "ROLLBACK TO SAVEPOINT unlocked").await.is_ok()
     }

@@ -118,7 +118,7 @@ impl CopyInProgress {
     }
 
     /// Whether this copied row duplicates a held-back change. Each held-back change matches only one copied row.
-    fn take_held_duplicate(&mut self, change: &Change) -> bool {
+    fn try_match_held_change(&mut self, change: &Change) -> bool {
         let count = self
             .identifying_cells(change)
             .and_then(|identity| self.also_held.get_mut(&identity));
@@ -151,14 +151,14 @@ impl PgoutputAssembler {
     /// Processes a message that tailpost itself wrote to add a table. If this starts a lookup, the message must be
     /// applied again.
     #[cold]
-    pub(super) fn apply_add_table_message(
+    pub(super) fn process_add_table_message(
         &mut self,
         lsn: Lsn,
         prefix: &str,
         content: &Bytes,
     ) -> Result<(), PostgresError> {
         if prefix == ROW_PREFIX {
-            return self.apply_copied_row(lsn, content);
+            return self.emit_copied_row(lsn, content);
         }
         let marker = serde_json::from_slice::<Marker>(content).ok();
         if let (Some(marker), Some(unit)) = (
@@ -170,14 +170,14 @@ impl PgoutputAssembler {
                     self.lookup = Some(CatalogLookup::Adoption { xid: unit.xid });
                     return Ok(());
                 }
-                Some(true) => self.apply_add_table_step(marker, unit.commit),
+                Some(true) => self.process_add_table_step(marker, unit.commit),
                 Some(false) => {}
             }
         }
         self.assign_change_index(lsn, "a transactional message").map(drop)
     }
 
-    fn apply_add_table_step(&mut self, marker: Marker, commit: Lsn) {
+    fn process_add_table_step(&mut self, marker: Marker, commit: Lsn) {
         let Marker {
             relation,
             selected_as,
@@ -219,7 +219,7 @@ impl PgoutputAssembler {
                 };
                 for held in self.adoptions.pending.get(&relation).into_iter().flatten().flatten() {
                     if selection == SelectedAs::Outbox
-                        && copy.snapshot.contains(held.xid)
+                        && copy.snapshot.includes_transaction(held.xid)
                         && let Some(identity) = copy.identifying_cells(&held.change)
                     {
                         *copy.also_held.entry(identity).or_default() += 1;
@@ -247,7 +247,7 @@ impl PgoutputAssembler {
         })
     }
 
-    fn apply_copied_row(&mut self, lsn: Lsn, content: &Bytes) -> Result<(), PostgresError> {
+    fn emit_copied_row(&mut self, lsn: Lsn, content: &Bytes) -> Result<(), PostgresError> {
         let Some(transcoded) = self.transcode(content) else {
             return Ok(());
         };
@@ -269,7 +269,7 @@ impl PgoutputAssembler {
         let change = parts
             .decode_change(&copy.table)
             .map_err(|source| PostgresError::Row { lsn, source })?;
-        if let (false, Some(index)) = (copy.take_held_duplicate(&change), index) {
+        if let (false, Some(index)) = (copy.try_match_held_change(&change), index) {
             let selection = copy.selection;
             self.emit_or_skip_change(lsn, index, RowOutcome::Event(selection, change));
         }
@@ -277,7 +277,7 @@ impl PgoutputAssembler {
     }
 
     /// Takes a copied row that is over `max_message_bytes`.
-    pub(super) fn apply_oversized_copied_row(
+    pub(super) fn emit_oversized_copied_row(
         &mut self,
         lsn: Lsn,
         change: impl Fn(ChangeOrigin) -> Change,
@@ -370,7 +370,9 @@ impl PgoutputAssembler {
     ) -> Result<(), PostgresError> {
         for held in changes {
             self.adoptions.held_bytes -= held.change.byte_len() + CHANGE_BYTES;
-            let is_wanted = !superseded.as_ref().is_some_and(|snapshot| snapshot.contains(held.xid));
+            let is_wanted = !superseded
+                .as_ref()
+                .is_some_and(|snapshot| snapshot.includes_transaction(held.xid));
             if let Some(index) = self.assign_change_index(lsn, "a row")?.filter(|_| is_wanted) {
                 self.emit_or_skip_change(lsn, index, RowOutcome::Event(held.selection, held.change));
                 if let Some(event) = self.events.last_mut() {

@@ -44,7 +44,7 @@ impl EarlierOutboxes {
     ///
     /// # Errors
     /// The table was an outbox, and no operator has given its rows up.
-    pub(super) fn check_unselected_insert(
+    pub(super) fn reject_or_skip_former_outbox_row(
         &mut self,
         id: u32,
         table: &Table,

@@ -271,7 +271,7 @@ impl PgoutputAssembler {
     ///
     /// # Errors
     /// The server has passed the position's landmark without sending it.
-    pub(super) fn apply_keep_alive(&mut self, end: Lsn) -> Result<(), PostgresError> {
+    pub(super) fn advance_to_keep_alive(&mut self, end: Lsn) -> Result<(), PostgresError> {
         // During a transaction, the keep-alive's LSN can belong to that unfinished transaction, so ignore it.
         if self.unit.is_some() {
             return Ok(());
@@ -298,22 +298,27 @@ impl PgoutputAssembler {
     ///
     /// # Errors
     /// The message cannot be decoded, or breaks the protocol's order. Such a message is never skipped.
-    pub(super) fn apply_message(&mut self, start: Lsn, sent_us: i64, payload: &Bytes) -> Result<(), PostgresError> {
+    pub(super) fn process_message(&mut self, start: Lsn, sent_us: i64, payload: &Bytes) -> Result<(), PostgresError> {
         self.read_bytes += payload.len();
         if self.transcoder.is_none() {
-            self.apply_utf8_message(start, sent_us, payload, payload)
+            self.process_utf8_message(start, sent_us, payload, payload)
         } else {
-            self.apply_transcoded_message(start, sent_us, payload)
+            self.transcode_and_process_message(start, sent_us, payload)
         }
     }
 
-    fn apply_transcoded_message(&mut self, start: Lsn, sent_us: i64, payload: &Bytes) -> Result<(), PostgresError> {
+    fn transcode_and_process_message(
+        &mut self,
+        start: Lsn,
+        sent_us: i64,
+        payload: &Bytes,
+    ) -> Result<(), PostgresError> {
         let Some(transcoded) = self.transcode(payload) else {
             self.deferred = Some((start, sent_us, payload.clone()));
             return Ok(());
         };
         let before = self.events.len();
-        self.apply_utf8_message(start, sent_us, &transcoded.payload, payload)?;
+        self.process_utf8_message(start, sent_us, &transcoded.payload, payload)?;
         if let Some(event) = self.events.get_mut(before).filter(|_| transcoded.has_bad_content) {
             let reason = "the text of the message cannot be converted from the database's encoding to UTF-8. Remedy: fix the \
                  application that writes the message";
@@ -340,7 +345,7 @@ impl PgoutputAssembler {
     }
 
     /// `received` is the message as the server sent it.
-    fn apply_utf8_message(
+    fn process_utf8_message(
         &mut self,
         start: Lsn,
         sent_us: i64,
@@ -356,7 +361,7 @@ impl PgoutputAssembler {
                 prefix,
                 content,
             } if is_add_table_message_prefix(prefix) => {
-                self.apply_add_table_message(lsn, prefix, &content)?;
+                self.process_add_table_message(lsn, prefix, &content)?;
                 self.deferred = self.lookup.is_some().then(|| (start, sent_us, received.clone()));
             }
             LogicalMessage::Message {
@@ -366,7 +371,7 @@ impl PgoutputAssembler {
                 content,
             } => {
                 if let Some(index) = self.assign_change_index(lsn, "a transactional message")? {
-                    self.apply_logical_message(lsn, Some(index), sent_us, prefix, content);
+                    self.emit_or_skip_logical_message(lsn, Some(index), sent_us, prefix, content);
                     self.advance_past_change(lsn, index);
                 }
             }
@@ -376,23 +381,23 @@ impl PgoutputAssembler {
                 prefix,
                 content,
             } => {
-                if self.advance_past_message(lsn, received)? {
-                    self.apply_logical_message(lsn, None, sent_us, prefix, content);
+                if self.advance_past_message_if_new(lsn, received)? {
+                    self.emit_or_skip_logical_message(lsn, None, sent_us, prefix, content);
                 }
             }
             LogicalMessage::Insert { relation, new } => {
-                self.apply_row_change(start, relation, parts(Operation::Insert, None, Some(new)))?;
+                self.process_row_change(start, relation, parts(Operation::Insert, None, Some(new)))?;
             }
             LogicalMessage::Update { relation, old, new } => {
-                self.apply_row_change(start, relation, parts(Operation::Update, old, Some(new)))?;
+                self.process_row_change(start, relation, parts(Operation::Update, old, Some(new)))?;
             }
             LogicalMessage::Delete { relation, old } => {
-                self.apply_row_change(start, relation, parts(Operation::Delete, Some(old), None))?;
+                self.process_row_change(start, relation, parts(Operation::Delete, Some(old), None))?;
             }
             // Each truncated table counts as a separate change, so that a position can lie between two tables.
             LogicalMessage::Truncate { relations, .. } => {
                 for relation in relations {
-                    self.apply_row_change(start, relation, parts(Operation::Truncate, None, None))?;
+                    self.process_row_change(start, relation, parts(Operation::Truncate, None, None))?;
                 }
             }
             LogicalMessage::Begin {
@@ -404,7 +409,7 @@ impl PgoutputAssembler {
                 self.begin_transaction(final_lsn, commit_time_us, xid)?;
             }
             LogicalMessage::Commit { end_lsn, .. } => self.commit_transaction(end_lsn)?,
-            LogicalMessage::Relation(relation) => self.lookup = self.tables.apply_relation_message(&relation),
+            LogicalMessage::Relation(relation) => self.lookup = self.tables.register_relation(&relation),
             LogicalMessage::Type { id, schema, name } => self.tables.relations.register_type(id, schema, name),
             LogicalMessage::Origin { lsn, name } => {
                 if let Some(unit) = &mut self.unit {
@@ -422,10 +427,12 @@ impl PgoutputAssembler {
     }
 
     /// Takes the answer to a catalog lookup, and applies the message that waited for it.
-    pub(super) fn apply_lookup_answer(&mut self, found: LookupAnswer) -> Result<(), PostgresError> {
+    pub(super) fn resume_with_lookup_answer(&mut self, found: LookupAnswer) -> Result<(), PostgresError> {
         self.lookup = None;
         match found {
-            LookupAnswer::Table(relation, entry) => self.tables.apply_catalog_entry(relation, entry.as_ref()),
+            LookupAnswer::Table(relation, entry) => {
+                self.tables.set_parent_and_key_from_catalog(relation, entry.as_ref())
+            }
             LookupAnswer::Characters(characters) => {
                 if let Some(transcoder) = &mut self.transcoder {
                     transcoder.cache_characters(characters);
@@ -434,14 +441,14 @@ impl PgoutputAssembler {
             LookupAnswer::Adoption { is_genuine } => self.adoptions.set_marker_is_genuine(is_genuine),
         }
         match self.deferred.take() {
-            Some((start, sent_us, payload)) => self.apply_message(start, sent_us, &payload),
+            Some((start, sent_us, payload)) => self.process_message(start, sent_us, &payload),
             None => Ok(()),
         }
     }
 
     /// Processes the first bytes of a message or row that is too large to keep. If [`Self::lookup`] is set afterwards,
     /// the caller must answer the lookup and call again.
-    pub(super) fn apply_oversized_message(
+    pub(super) fn process_oversized_message(
         &mut self,
         start: Lsn,
         sent_us: i64,
@@ -472,7 +479,7 @@ impl PgoutputAssembler {
                     }
                 };
                 if *transactional && is_add_table_message_prefix(prefix) {
-                    return self.apply_oversized_copied_row(start, oversized);
+                    return self.emit_oversized_copied_row(start, oversized);
                 }
                 let index = if *transactional {
                     match self.assign_change_index(start, "a transactional message")? {
@@ -480,12 +487,12 @@ impl PgoutputAssembler {
                         index => index,
                     }
                 } else {
-                    if !self.advance_past_message(start, &[])? {
+                    if !self.advance_past_message_if_new(start, &[])? {
                         return Ok(());
                     }
                     None
                 };
-                match self.resolve_selected_prefix(prefix) {
+                match self.intern_prefix_if_selected(prefix) {
                     None => self.count_skipped(self.selector.skip_reason_for_unselected_prefix(prefix)),
                     Some(prefix) => {
                         let origin = ChangeOrigin::Prefix(prefix.to_string());
@@ -501,13 +508,13 @@ impl PgoutputAssembler {
                 operation,
                 inserted,
             } => {
-                self.apply_row_with_decoder(start, *relation, *operation, |table| {
+                self.process_row_with_decoder(start, *relation, *operation, |table| {
                     Ok(Change::Oversized(OversizedChange {
                         origin: ChangeOrigin::Table(format!("{}.{}", table.schema, table.name)),
                         bytes,
                         limit,
                         outline: inserted.as_ref().map(|tuple| {
-                            OversizedChange::partial_insert_change(table, tuple.leading_readable_values(table))
+                            OversizedChange::insert_from_leading_cells(table, tuple.leading_readable_values(table))
                         }),
                     }))
                 })?;
@@ -517,7 +524,7 @@ impl PgoutputAssembler {
     }
 
     /// Moves the position past a message outside a transaction. Returns false if the message was already processed.
-    fn advance_past_message(&mut self, end: Lsn, sent: &[u8]) -> Result<bool, PostgresError> {
+    fn advance_past_message_if_new(&mut self, end: Lsn, sent: &[u8]) -> Result<bool, PostgresError> {
         let landmark = log_identity_marker_of_message(end, sent);
         self.verify_log_identity(|| landmark)?;
         let is_new = end > self.position.base;
@@ -606,8 +613,15 @@ impl PgoutputAssembler {
         }
     }
 
-    fn apply_logical_message(&mut self, lsn: Lsn, index: Option<u32>, sent_us: i64, prefix: &str, content: Bytes) {
-        match self.resolve_selected_prefix(prefix) {
+    fn emit_or_skip_logical_message(
+        &mut self,
+        lsn: Lsn,
+        index: Option<u32>,
+        sent_us: i64,
+        prefix: &str,
+        content: Bytes,
+    ) {
+        match self.intern_prefix_if_selected(prefix) {
             None => self.count_skipped(self.selector.skip_reason_for_unselected_prefix(prefix)),
             Some(prefix) => {
                 if index.is_none() {
@@ -691,7 +705,7 @@ impl PgoutputAssembler {
         self.skipped.add(reason, 1);
     }
 
-    fn resolve_selected_prefix(&mut self, prefix: &str) -> Option<Arc<str>> {
+    fn intern_prefix_if_selected(&mut self, prefix: &str) -> Option<Arc<str>> {
         if let Some(known) = self.prefixes.get(prefix) {
             return known.clone();
         }

@@ -71,12 +71,12 @@ impl RowParts {
 }
 
 impl PgoutputAssembler {
-    pub(super) fn apply_row_change(&mut self, lsn: Lsn, relation: u32, parts: RowParts) -> Result<(), PostgresError> {
-        self.apply_row_with_decoder(lsn, relation, parts.operation, |table| parts.decode_change(table))
+    pub(super) fn process_row_change(&mut self, lsn: Lsn, relation: u32, parts: RowParts) -> Result<(), PostgresError> {
+        self.process_row_with_decoder(lsn, relation, parts.operation, |table| parts.decode_change(table))
     }
 
     /// Processes a row change. `read` decodes the row, and is called only if the event needs row data.
-    pub(super) fn apply_row_with_decoder(
+    pub(super) fn process_row_with_decoder(
         &mut self,
         lsn: Lsn,
         relation: u32,
@@ -114,7 +114,9 @@ impl PgoutputAssembler {
         let selection = match choice {
             TableChoice::Unselected => {
                 let former_outbox = match operation {
-                    Operation::Insert => self.earlier_outboxes.check_unselected_insert(relation, table, lsn)?,
+                    Operation::Insert => self
+                        .earlier_outboxes
+                        .reject_or_skip_former_outbox_row(relation, table, lsn)?,
                     _ => None,
                 };
                 // The accepted gap covers the table's later rows too.
@@ -129,7 +131,7 @@ impl PgoutputAssembler {
                 if let Some(name) = self.tables.detect_renamed_outbox(relation, operation).or(former_outbox)
                     && let (Some(read_by), Some(unit)) = (&mut self.position.read_by, &self.unit)
                 {
-                    read_by.record_skipped_row(&name, unit.commit_time_us);
+                    read_by.note_skipped_renamed_outbox_row(&name, unit.commit_time_us);
                 }
                 return Ok(RowOutcome::Skip(reason));
             }

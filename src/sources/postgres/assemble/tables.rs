@@ -63,8 +63,8 @@ impl StreamTables {
         }
     }
 
-    /// Processes a table description from the stream. Pass the answer to the returned lookup to [`Self::apply_catalog_entry`].
-    pub(super) fn apply_relation_message(&mut self, relation: &RelationMessage<'_>) -> Option<CatalogLookup> {
+    /// Processes a table description from the stream. Pass the answer to the returned lookup to [`Self::set_parent_and_key_from_catalog`].
+    pub(super) fn register_relation(&mut self, relation: &RelationMessage<'_>) -> Option<CatalogLookup> {
         let name = RelationName::from_table(self.relations.register_relation(relation));
         let selection = self.table_role(&name);
         self.choices.insert(
@@ -79,13 +79,13 @@ impl StreamTables {
                 self.lacks_outbox_key(relation.id)
             }
             Some(SelectedAs::Table) => relation.identity == ReplicaIdentity::Full,
-            None => self.selector.has_tables(),
+            None => self.selector.selects_any_table(),
         };
         needs_catalog.then_some(CatalogLookup::Table(relation.id))
     }
 
     /// Takes the catalog's entry for the relation that was described last; `None` if it was dropped.
-    pub(super) fn apply_catalog_entry(&mut self, id: u32, entry: Option<&CatalogEntry>) {
+    pub(super) fn set_parent_and_key_from_catalog(&mut self, id: u32, entry: Option<&CatalogEntry>) {
         if let Some(TableChoice::Unselected) = self.choices.get(&id)
             && let Some((parent, choice)) = self.find_selected_ancestor(id, entry)
         {
@@ -97,12 +97,12 @@ impl StreamTables {
             Some(TableChoice::Named(SelectedAs::Table) | TableChoice::Child(SelectedAs::Table))
         );
         if is_ordinary && self.last_identity == ReplicaIdentity::Full {
-            self.apply_primary_key(id, entry);
+            self.set_primary_key_or_warn(id, entry);
         } else if let Some(entry) = entry.filter(|entry| !entry.primary_key.is_empty())
             && !is_ordinary
             && self.lacks_outbox_key(id)
         {
-            self.relations.set_key_columns(id, &entry.primary_key);
+            self.relations.try_set_key_columns(id, &entry.primary_key);
         }
     }
 
@@ -134,10 +134,10 @@ impl StreamTables {
         ))
     }
 
-    fn apply_primary_key(&mut self, id: u32, entry: Option<&CatalogEntry>) {
+    fn set_primary_key_or_warn(&mut self, id: u32, entry: Option<&CatalogEntry>) {
         let reason = match entry.map(|entry| entry.primary_key.as_slice()) {
             Some([]) => "the table has no primary key",
-            Some(columns) if self.relations.set_key_columns(id, columns) => return,
+            Some(columns) if self.relations.try_set_key_columns(id, columns) => return,
             Some(_) => {
                 "the row lacks a column of the table's primary key: the table was altered after the row was written, \
                  or the publication omits the column"

@@ -143,7 +143,7 @@ fn feed(
     let mut apply = |assembler: &mut PgoutputAssembler, start: Lsn, payload: &Bytes| {
         sent += 1;
         if sent <= stop_after {
-            assembler.apply_message(start, SENT_US, payload).unwrap();
+            assembler.process_message(start, SENT_US, payload).unwrap();
             each(assembler);
         }
         sent < stop_after
@@ -185,7 +185,7 @@ fn feed(
                     return;
                 }
             }
-            Unit::KeepAlive { end } => assembler.apply_keep_alive(*end).unwrap(),
+            Unit::KeepAlive { end } => assembler.advance_to_keep_alive(*end).unwrap(),
         }
     }
 }
@@ -331,7 +331,7 @@ fn a_keep_alive_inside_a_transaction_does_not_advance_the_position() {
         changes: vec![(Lsn(10), Kind::Message)],
     }];
     feed(&mut assembler, &units, 4, |_| {});
-    assembler.apply_keep_alive(Lsn(50)).unwrap();
+    assembler.advance_to_keep_alive(Lsn(50)).unwrap();
     assert_eq!(assembler.fully_processed_lsn(), Lsn(1));
     assert_eq!(
         assembler.position().partial.map(|partial| partial.change),
@@ -434,9 +434,9 @@ fn a_small_event_among_skipped_data_is_copied_out_of_the_read_buffer() {
         out.put_u32(10_000);
         out.put_slice(&[0; 10_000]);
     });
-    assembler.apply_message(Lsn(90), SENT_US, &large).unwrap();
+    assembler.process_message(Lsn(90), SENT_US, &large).unwrap();
     let ours = message(Lsn(91), false, "outbox");
-    assembler.apply_message(Lsn(91), SENT_US, &ours).unwrap();
+    assembler.process_message(Lsn(91), SENT_US, &ours).unwrap();
     let batch = assembler.take_batch().unwrap();
     let Change::Message(kept) = &batch.events[0].change else {
         panic!("a message")
@@ -451,7 +451,7 @@ fn a_small_event_among_skipped_data_is_copied_out_of_the_read_buffer() {
 fn changes_outside_a_transaction_are_errors() {
     let mut assembler = PgoutputAssembler::new("d", selector(), start());
     let error = assembler
-        .apply_message(Lsn(9), SENT_US, &message(Lsn(9), true, "outbox"))
+        .process_message(Lsn(9), SENT_US, &message(Lsn(9), true, "outbox"))
         .unwrap_err();
     assert!(error.to_string().contains("transactional message"), "{error}");
 }
@@ -478,14 +478,15 @@ fn the_position_does_not_advance_past_an_undecodable_change() {
             (0..cells).for_each(|_| out.put_slice(&[b't', 0, 0, 0, 1, b'5']));
         })
     };
-    let apply = |assembler: &mut PgoutputAssembler, payload: &Bytes| assembler.apply_message(Lsn(10), SENT_US, payload);
+    let apply =
+        |assembler: &mut PgoutputAssembler, payload: &Bytes| assembler.process_message(Lsn(10), SENT_US, payload);
     let too_large = |assembler: &mut PgoutputAssembler| {
         let head = OversizedHead::Row {
             inserted: None,
             relation: 99,
             operation: Operation::Insert,
         };
-        assembler.apply_oversized_message(Lsn(10), SENT_US, &head, 9, 8)
+        assembler.process_oversized_message(Lsn(10), SENT_US, &head, 9, 8)
     };
     type Fail<'a> = &'a dyn Fn(&mut PgoutputAssembler) -> Result<(), PostgresError>;
     let fails: [Fail<'_>; 3] = [
@@ -526,7 +527,7 @@ fn lag_is_the_server_send_time_minus_the_commit_time_and_never_negative() {
         (committed_us - 1, Duration::ZERO),
     ] {
         let mut assembler = PgoutputAssembler::new("d", selector(), start());
-        assembler.apply_message(Lsn(40), sent_us, &begin()).unwrap();
+        assembler.process_message(Lsn(40), sent_us, &begin()).unwrap();
         assert_eq!(assembler.lag(), lag);
     }
 }

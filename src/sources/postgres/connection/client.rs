@@ -14,7 +14,7 @@ use tokio_postgres::error::SqlState;
 
 use crate::clients::postgres::PostgresClientError;
 use crate::clients::postgres::backend::{
-    BackendConnection, PostgresTextRow, log_notice, parse_error_fields, server_error, unexpected_message_error,
+    BackendConnection, PostgresTextRow, log_notice, parse_error_fields, parse_error_response, unexpected_message_error,
 };
 use crate::clients::postgres::endpoint::PostgresEndpoint;
 use crate::clients::postgres::login::{self, ConnectionKind, SettingScope, disable_timeouts_sql};
@@ -129,7 +129,7 @@ impl ReplicationClient {
                 Message::ErrorResponse(body) => {
                     return Err(PostgresError::from_server_error(
                         "start replication",
-                        server_error(&body)?,
+                        parse_error_response(&body)?,
                     ));
                 }
                 Message::ParameterStatus(_) => {}

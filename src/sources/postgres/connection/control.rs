@@ -112,14 +112,14 @@ impl ControlConnection {
         };
         // A pooler may lend the session to other clients between our statements, so no setting is left in it.
         if !is_pooled {
-            control.configure_exclusive_session().await?;
+            control.disable_jit_and_timeouts().await?;
         }
         control.version = control.query_setting("server_version_num").await?.parse().unwrap_or(0);
         Ok(control)
     }
 
     /// Changes the session's settings to suit our statements. No other client may share the session.
-    pub(crate) async fn configure_exclusive_session(&self) -> Result<(), PostgresError> {
+    pub(crate) async fn disable_jit_and_timeouts(&self) -> Result<(), PostgresError> {
         // PostgreSQL overestimates the cost of recursive catalog queries, so JIT compilation would take longer than the
         // query.
         let statements = format!("SET jit = off; {}", disable_timeouts_sql(SettingScope::Session));
@@ -313,7 +313,11 @@ impl ControlConnection {
     }
 
     /// Runs the statement that creates a publication. Returns `false` if another pipeline or instance created it first.
-    pub(crate) async fn create_publication(&self, name: &str, statement: &str) -> Result<bool, PostgresError> {
+    pub(crate) async fn create_publication_if_absent(
+        &self,
+        name: &str,
+        statement: &str,
+    ) -> Result<bool, PostgresError> {
         // Otherwise the commit would hang while a synchronous standby is away. The statements are one transaction.
         let comment = format!("COMMENT ON PUBLICATION {} IS '{CREATION_LINE}'", quote_identifier(name));
         let statements = format!("{statement}; {comment}; SET LOCAL synchronous_commit = local");
@@ -392,7 +396,7 @@ impl Drop for ControlConnection {
 }
 
 /// Checks that the server is a primary or a standby, as `target_session_attrs` requires.
-pub(crate) fn check_session_attributes(wanted: TargetSessionAttrs, in_recovery: bool) -> Result<(), PostgresError> {
+pub(crate) fn check_target_session_attrs(wanted: TargetSessionAttrs, in_recovery: bool) -> Result<(), PostgresError> {
     let (found, expected) = match (wanted, in_recovery) {
         (TargetSessionAttrs::ReadWrite, true) => ("a standby", "read-write"),
         (TargetSessionAttrs::ReadOnly, false) => ("a primary", "read-only"),

@@ -11,7 +11,7 @@ use rustls::ClientConfig;
 use tokio_postgres::config::TargetSessionAttrs;
 
 use super::client::ReplicationClient;
-use super::control::{ControlConnection, SlotFacts, check_session_attributes};
+use super::control::{ControlConnection, SlotFacts, check_target_session_attrs};
 use super::managed;
 use crate::clients::postgres::PostgresClientError;
 use crate::clients::postgres::endpoint::{PostgresEndpoint, session_attrs_to_try};
@@ -110,7 +110,7 @@ impl<'a> ServerChoice<'a> {
         let CandidateServer { endpoint, attributes } = candidate;
         let control = ControlConnection::connect(&config.dsn, endpoint, &self.tls).await?;
         let in_recovery = control.is_in_recovery().await?;
-        check_session_attributes(*attributes, in_recovery)?;
+        check_target_session_attrs(*attributes, in_recovery)?;
         if control.version() < OLDEST_VERSION {
             return Err(PostgresError::Version {
                 found: control.query_setting("server_version").await?,

@@ -8,7 +8,7 @@ use rustls::ClientConfig;
 use tokio_postgres::error::SqlState;
 
 use super::OLDEST_VERSION;
-use super::connection::control::{ControlConnection, check_session_attributes, column_value, quote_identifier};
+use super::connection::control::{ControlConnection, check_target_session_attrs, column_value, quote_identifier};
 use super::error::PostgresError;
 use super::publication::catalog::GENERATED_COLUMNS;
 use crate::clients::postgres::PostgresClientError;
@@ -45,7 +45,7 @@ impl PostgresDiscovery {
         for wanted in session_attrs_to_try(dsn) {
             for endpoint in PostgresEndpoint::list_from_dsn(dsn) {
                 failure = match Box::pin(Self::connect_to(dsn, endpoint)).await {
-                    Ok(server) => match check_session_attributes(wanted, server.control.is_in_recovery().await?) {
+                    Ok(server) => match check_target_session_attrs(wanted, server.control.is_in_recovery().await?) {
                         Ok(()) => return Ok(server),
                         Err(error) => error,
                     },
@@ -80,7 +80,7 @@ impl PostgresDiscovery {
         for row in self.control.query_rows(ACTION, COLUMNS, &[&logs_generated]).await? {
             let column = FoundColumn {
                 name: column_value(&row, 2, ACTION)?,
-                stored_as: stored_type(column_value(&row, 3, ACTION)?),
+                stored_as: classify_column_type(column_value(&row, 3, ACTION)?),
                 is_nullable: column_value(&row, 4, ACTION)?,
                 is_unique: column_value(&row, 5, ACTION)?,
                 is_counter: column_value(&row, 6, ACTION)?,
@@ -125,7 +125,7 @@ impl PostgresDiscovery {
     }
 }
 
-fn stored_type(name: &str) -> StoredType {
+fn classify_column_type(name: &str) -> StoredType {
     match name {
         "json" | "jsonb" => StoredType::Json,
         "hstore" => StoredType::Map,

@@ -12,7 +12,7 @@ use crate::sources::postgres::connection::client::ReplicationClient;
 use crate::sources::postgres::connection::control::{column_value, first_cell, quote_identifier};
 use crate::sources::postgres::connection::managed;
 use crate::sources::postgres::error::PostgresError;
-use crate::sources::postgres::publication::first_start::plan_publication;
+use crate::sources::postgres::publication::first_start::plan_publication_setup;
 use crate::sources::postgres::start::wal_level;
 
 const ACTION: &str = "find out what the database lacks";
@@ -26,13 +26,13 @@ impl PostgresDiscovery {
     ) -> Result<ServerSetup, PostgresError> {
         let mut setup = ServerSetup::default();
         let role = self.query_quoted_name("SELECT session_user::text").await?;
-        self.plan_wal_level(&mut setup).await?;
+        self.plan_wal_level_change(&mut setup).await?;
         self.plan_replication_grant(&role, &mut setup).await;
         match outbox {
             OutboxPlan::Table(table) => self.plan_read_grants(table, &role, has_backfill, &mut setup).await?,
-            OutboxPlan::New(new) => self.plan_emit_function(new, &mut setup).await?,
+            OutboxPlan::New(new) => self.plan_emit_function_setup(new, &mut setup).await?,
         }
-        plan_publication(&self.control, config, &role, &mut setup).await?;
+        plan_publication_setup(&self.control, config, &role, &mut setup).await?;
         setup.existing_slot = self
             .control
             .query_slot(&config.slot)
@@ -46,7 +46,7 @@ impl PostgresDiscovery {
         Ok(quote_identifier(&name))
     }
 
-    async fn plan_wal_level(&self, setup: &mut ServerSetup) -> Result<(), PostgresError> {
+    async fn plan_wal_level_change(&self, setup: &mut ServerSetup) -> Result<(), PostgresError> {
         match wal_level::require_logical_decoding(&self.control, self.control.is_in_recovery().await?).await {
             Ok(_) => {}
             Err(PostgresError::WalLevel {
@@ -121,7 +121,7 @@ impl PostgresDiscovery {
         Ok(())
     }
 
-    async fn plan_emit_function(&self, new: &NewOutbox, setup: &mut ServerSetup) -> Result<(), PostgresError> {
+    async fn plan_emit_function_setup(&self, new: &NewOutbox, setup: &mut ServerSetup) -> Result<(), PostgresError> {
         const OWNER: &str = "SELECT pg_get_userbyid(datdba)::text FROM pg_database WHERE datname = current_database()";
         const EXISTS: &str =
             "SELECT EXISTS (SELECT FROM pg_proc WHERE pronamespace = to_regnamespace('outbox') AND proname = 'emit')";

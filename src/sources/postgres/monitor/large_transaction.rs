@@ -29,7 +29,7 @@ impl DecodingCounters {
     }
 
     /// No counter moves while the server reads the transaction again.
-    fn indicate_large_transaction(self, before: Self, was_decoding: bool, walsender: &WalsenderState) -> bool {
+    fn suggests_large_transaction(self, before: Self, was_decoding: bool, walsender: &WalsenderState) -> bool {
         let is_on_same_transaction =
             *walsender == WalsenderState::AtWork && self.finished_transactions == before.finished_transactions;
         self.spilled_bytes > before.spilled_bytes || (was_decoding && is_on_same_transaction)
@@ -52,11 +52,16 @@ impl<'a> LargeTransactionWatch<'a> {
         }
     }
 
-    pub(super) async fn update_status(&mut self, control: &ControlConnection, slot: &str, walsender: &WalsenderState) {
+    pub(super) async fn poll_and_report(
+        &mut self,
+        control: &ControlConnection,
+        slot: &str,
+        walsender: &WalsenderState,
+    ) {
         let now = DecodingCounters::query(control, slot).await;
         self.is_decoding = now
             .zip(self.before)
-            .is_some_and(|(now, before)| now.indicate_large_transaction(before, self.is_decoding, walsender));
+            .is_some_and(|(now, before)| now.suggests_large_transaction(before, self.is_decoding, walsender));
         self.before = now;
         self.view.set_decoding_large_transaction(self.is_decoding);
     }
@@ -86,7 +91,7 @@ mod tests {
             (counters(5, 1), false, WalsenderState::AtWork, false),
             (counters(0, 0), false, WalsenderState::AtWork, false),
         ] {
-            let found = now.indicate_large_transaction(counters(5, 1), was_decoding, &walsender);
+            let found = now.suggests_large_transaction(counters(5, 1), was_decoding, &walsender);
             assert_eq!(found, expected, "{now:?}, {was_decoding}, {walsender:?}");
         }
     }

@@ -203,7 +203,7 @@ impl PostgresMonitor {
         warned: &mut Option<String>,
     ) -> Result<(), PostgresError> {
         let offered = self.stream.borrow().offered;
-        let warning = synchronous::check_standby_names(control, &self.starter.config.dsn).await?;
+        let warning = synchronous::synchronous_standby_warning(control, &self.starter.config.dsn).await?;
         if let Some(text) = &warning {
             if *warned != warning {
                 tracing::warn!("{text}");
@@ -235,7 +235,7 @@ impl PostgresMonitor {
             let pid = self.stream.borrow().pid;
             let walsender = control.query_walsender(pid).await?;
             decoding
-                .update_status(control, &self.starter.config.slot, &walsender)
+                .poll_and_report(control, &self.starter.config.slot, &walsender)
                 .await;
             observed.send_modify(|observed| {
                 *observed = PostgresObservation {
@@ -251,7 +251,7 @@ impl PostgresMonitor {
                 };
             });
         }
-        tables.poll_tables(control).await?;
+        tables.poll_publication_coverage(control).await?;
         observed.send_modify(|observed| {
             observed.revision = tables.revision;
             observed.outbox_ids.clone_from(&tables.outbox_ids);

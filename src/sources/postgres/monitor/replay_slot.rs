@@ -32,11 +32,14 @@ const REMINDER: Duration = Duration::from_secs(600);
 
 /// Creates the second slot as a copy of the pipeline's slot, or warns of one that is no longer wanted. A failure does not
 /// stop the pipeline. Returns true if the slot is new.
-pub(crate) async fn prepare_replay_slot(control: &ControlConnection, config: &config::PostgresSourceConfig) -> bool {
+pub(crate) async fn create_replay_slot_if_needed(
+    control: &ControlConnection,
+    config: &config::PostgresSourceConfig,
+) -> bool {
     let name = config.replay_slot_name();
     let prepared = match config.replay_keep {
         _ if config.slot_kind.is_temporary() => return false,
-        Some(_) => ensure_slot(control, config).await,
+        Some(_) => create_slot_if_missing_or_lost(control, config).await,
         None => control.query_slot(&name).await.map(|slot| {
             slot.inspect(|_| tracing::warn!("{}", unused_slot_warning(&name)));
             false
@@ -54,7 +57,7 @@ fn unused_slot_warning(name: &str) -> String {
 }
 
 /// Returns true if the slot had to be created.
-async fn ensure_slot(
+async fn create_slot_if_missing_or_lost(
     control: &ControlConnection,
     config: &config::PostgresSourceConfig,
 ) -> Result<bool, PostgresError> {
@@ -135,7 +138,7 @@ impl ReplaySlot {
 /// Moves the slot up to the first transaction that is younger than `keep`, but not past the pipeline's slot.
 async fn advance_slot(control: &ControlConnection, slot: &ReplaySlot, published: Lsn) -> Result<(), PostgresError> {
     let (config, name) = (&slot.config, slot.config.replay_slot_name());
-    if ensure_slot(control, config).await? {
+    if create_slot_if_missing_or_lost(control, config).await? {
         slot.status.record_replay_slot_created();
     }
     let mut at = control

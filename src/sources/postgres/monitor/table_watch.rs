@@ -61,14 +61,14 @@ impl<'a> TableWatch<'a> {
         )
     }
 
-    pub(crate) async fn poll_tables(&mut self, control: &ControlConnection) -> Result<(), PostgresError> {
+    pub(crate) async fn poll_publication_coverage(&mut self, control: &ControlConnection) -> Result<(), PostgresError> {
         let TableAdopter {
             starter,
             selector,
             report,
             view,
         } = self.adopter;
-        let fingerprint = match selector.has_tables() {
+        let fingerprint = match selector.selects_any_table() {
             true => query_catalog_fingerprint(control).await?,
             false => String::new(),
         };
@@ -93,7 +93,7 @@ impl<'a> TableWatch<'a> {
             let _ = self.wake_adopter.try_send(());
         }
         self.settled = (!needs_adoption && comparison.faults.is_empty()).then(|| (fingerprint, Instant::now()));
-        report.update_table_problems(view, comparison);
+        report.report_coverage_changes(view, comparison);
         Ok(())
     }
 }

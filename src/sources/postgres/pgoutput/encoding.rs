@@ -92,7 +92,7 @@ impl Transcoder {
             out: Vec::with_capacity(payload.len()),
             has_bad_content: false,
         };
-        let payload = match rewriter.rewrite_message() {
+        let payload = match rewriter.transcode_message() {
             Some(()) => Bytes::from(rewriter.out),
             None => payload.clone(),
         };
@@ -163,33 +163,33 @@ struct MessageRewriter<'a> {
 }
 
 impl<'a> MessageRewriter<'a> {
-    fn rewrite_message(&mut self) -> Option<()> {
+    fn transcode_message(&mut self) -> Option<()> {
         match self.copy_bytes(1)? {
             // A logical message has flags, an LSN, a prefix and content.
             b"M" => {
                 self.copy_bytes(9)?;
-                if !is_add_table_message_prefix(&self.rewrite_name()?) {
+                if !is_add_table_message_prefix(&self.transcode_name()?) {
                     self.transcode_json_content()?;
                 }
             }
             // An origin message has an LSN and a name.
             b"O" => {
                 self.copy_bytes(8)?;
-                self.rewrite_name()?;
+                self.transcode_name()?;
             }
             // A type or a relation: id, schema, name. A relation's identity and columns follow.
             tag @ (b"Y" | b"R") => {
                 self.copy_bytes(4)?;
-                self.rewrite_name()?;
-                self.rewrite_name()?;
+                self.transcode_name()?;
+                self.transcode_name()?;
                 if tag == b"R" {
-                    self.rewrite_columns()?;
+                    self.transcode_column_names()?;
                 }
             }
             b"I" | b"U" | b"D" => {
                 self.copy_bytes(4)?;
                 while !self.rest.is_empty() {
-                    self.rewrite_tuple()?;
+                    self.transcode_tuple()?;
                 }
             }
             _ => {}
@@ -198,17 +198,17 @@ impl<'a> MessageRewriter<'a> {
         Some(())
     }
 
-    fn rewrite_columns(&mut self) -> Option<()> {
+    fn transcode_column_names(&mut self) -> Option<()> {
         self.copy_bytes(1)?;
         for _ in 0..self.copy_bytes(2)?.try_get_u16().ok()? {
             self.copy_bytes(1)?;
-            self.rewrite_name()?;
+            self.transcode_name()?;
             self.copy_bytes(8)?;
         }
         Some(())
     }
 
-    fn rewrite_tuple(&mut self) -> Option<()> {
+    fn transcode_tuple(&mut self) -> Option<()> {
         self.copy_bytes(1)?;
         for _ in 0..self.copy_bytes(2)?.try_get_u16().ok()? {
             match self.rest.try_get_u8().ok()? {
@@ -240,7 +240,7 @@ impl<'a> MessageRewriter<'a> {
         self.write_length_prefixed(text.as_ref().map_or(stored, String::as_bytes))
     }
 
-    fn rewrite_name(&mut self) -> Option<String> {
+    fn transcode_name(&mut self) -> Option<String> {
         let stored = self.rest.split_off(..memchr::memchr(0, self.rest)?)?;
         let name = self.transcoder.transcode_name(stored);
         self.out.extend_from_slice(name.as_bytes());

@@ -323,7 +323,7 @@ fn decode_logical_message<'p>(reader: &mut MessageReader<'p>) -> Result<LogicalM
         transactional: reader.read_flags("flags", TRANSACTIONAL)? & TRANSACTIONAL != 0,
         lsn: reader.read_lsn("LSN")?,
         prefix: reader.read_c_string("prefix")?,
-        content: reader.read_shared_bytes("content")?,
+        content: reader.read_length_prefixed_shared("content")?,
     })
 }
 

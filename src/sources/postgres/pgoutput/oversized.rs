@@ -31,7 +31,7 @@ pub(crate) enum OversizedHead {
 /// or table.
 ///
 /// Returns `None` if the frame is neither a logical message nor a row.
-pub(crate) fn parse(mut body: &[u8]) -> Option<(Lsn, i64, OversizedHead)> {
+pub(crate) fn parse_frame_head(mut body: &[u8]) -> Option<(Lsn, i64, OversizedHead)> {
     if body.try_get_u8().ok()? != b'w' {
         return None;
     }

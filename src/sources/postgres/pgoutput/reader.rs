@@ -103,7 +103,7 @@ impl<'p> MessageReader<'p> {
     }
 
     /// Reads a 32-bit length and that many bytes. The result shares the message's memory.
-    pub(crate) fn read_shared_bytes(&mut self, field: &'static str) -> Result<Bytes, DecodeError> {
+    pub(crate) fn read_length_prefixed_shared(&mut self, field: &'static str) -> Result<Bytes, DecodeError> {
         let content = self.read_length_prefixed(field)?;
         Ok(self.payload.slice_ref(content))
     }

@@ -101,7 +101,7 @@ impl Relations {
 
     /// Sets the key columns of a table with REPLICA IDENTITY FULL. Returns false if the table lacks one of these
     /// columns.
-    pub(crate) fn set_key_columns(&mut self, id: u32, key: &[String]) -> bool {
+    pub(crate) fn try_set_key_columns(&mut self, id: u32, key: &[String]) -> bool {
         let Some(table) = self.tables.get_mut(&id) else {
             return false;
         };
@@ -247,13 +247,13 @@ mod tests {
         let message = described(ReplicaIdentity::Full, &[("a", 23, false), ("b", 25, false)]);
         let mut relations = relations();
         assert!(!relations.register_relation(&message).keyed);
-        assert!(!relations.set_key_columns(7, &["b".to_owned(), "c".to_owned()]));
+        assert!(!relations.try_set_key_columns(7, &["b".to_owned(), "c".to_owned()]));
         assert!(!relations.table(7).unwrap().keyed);
-        assert!(relations.set_key_columns(7, &["b".to_owned()]));
+        assert!(relations.try_set_key_columns(7, &["b".to_owned()]));
         let table = relations.table(7).unwrap();
         let keys: Vec<_> = table.columns.iter().map(|column| column.key).collect();
         assert_eq!((keys.as_slice(), table.keyed), (&[false, true][..], true));
-        assert!(!relations.set_key_columns(8, &[]));
+        assert!(!relations.try_set_key_columns(8, &[]));
     }
 
     #[test]

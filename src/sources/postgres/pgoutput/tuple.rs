@@ -109,7 +109,7 @@ impl Tuple {
         let expected = table.columns.len();
         if self.cell_count() != expected {
             return Err(TupleError::CellCount {
-                table: full_name(table),
+                table: qualified_table_name(table),
                 found: self.cell_count(),
                 expected,
             });
@@ -134,7 +134,7 @@ impl Tuple {
     }
 
     fn decode_cell(&self, cell: TupleCell<'_>, column: &Column, table: &Table) -> Result<CellValue, TupleError> {
-        let names = || (full_name(table), column.name.clone());
+        let names = || (qualified_table_name(table), column.name.clone());
         match cell {
             TupleCell::Null => Ok(CellValue::Null),
             TupleCell::Unchanged => Ok(CellValue::Unchanged),
@@ -186,7 +186,7 @@ impl OldTuple {
     }
 }
 
-fn full_name(table: &Table) -> String {
+fn qualified_table_name(table: &Table) -> String {
     format!("{}.{}", table.schema, table.name)
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use rustls::ClientConfig;
 
 use super::connection::client::ReplicationClient;
-use super::connection::control::{ControlConnection, check_session_attributes};
+use super::connection::control::{ControlConnection, check_target_session_attrs};
 use super::connection::server_choice::identify_system;
 use super::connection::{managed, pooler};
 use super::error::PostgresError;
@@ -78,7 +78,7 @@ async fn check_server(
     let in_recovery = control.is_in_recovery().await?;
     // With several servers, a standby is checked for a future promotion even if `target_session_attrs` excludes it.
     if !(several && in_recovery) {
-        check_session_attributes(config.dsn.config.get_target_session_attrs(), in_recovery)?;
+        check_target_session_attrs(config.dsn.config.get_target_session_attrs(), in_recovery)?;
     }
     let version = control.query_setting("server_version").await?;
     let subject = format!("PostgreSQL {}", endpoint.address());
@@ -91,7 +91,7 @@ async fn check_server(
     }
     findings.push(Finding::good(subject, format!("version {version}")));
     let slot = control.query_slot(&config.slot).await?;
-    check_settings(&control, in_recovery, findings).await?;
+    check_server_settings(&control, in_recovery, findings).await?;
     check_free_slots_and_senders(&control, slot.is_none(), findings).await?;
     let replication = match ReplicationClient::connect(&config.dsn, endpoint, tls).await {
         Ok(client) => {
@@ -116,7 +116,7 @@ async fn check_server(
             },
         );
     }
-    let warning = synchronous::check_standby_names(&control, &config.dsn).await?;
+    let warning = synchronous::synchronous_standby_warning(&control, &config.dsn).await?;
     findings.extend(warning.map(|text| Finding::warning("synchronous standbys", text)));
     let is_first_start = beginning.map_or(slot.is_none(), |beginning| beginning.from.is_none());
     findings.extend(publication::check_publication(&control, config, is_first_start).await?);
@@ -141,7 +141,7 @@ async fn check_server(
     Ok(())
 }
 
-async fn check_settings(
+async fn check_server_settings(
     control: &ControlConnection,
     in_recovery: bool,
     findings: &mut Vec<Finding>,

@@ -82,7 +82,7 @@ pub(super) async fn add_slot_findings(
     let mut unread_from = Lsn::ZERO;
     if let (None, Some(LogPosition::Postgres(saved))) = (reader, from.map(Position::log_position)) {
         unread_from = saved.base;
-        findings.extend(check_saved_position(claimant, &mut client, saved, slot, wanted).await?);
+        findings.extend(check_checkpoint_is_resumable(claimant, &mut client, saved, slot, wanted).await?);
     }
     if beginning.is_some() && from.is_none() && matches!(wanted.start, PostgresStart::Lsn(_)) {
         plan_start(None, claimant.server, slot, wanted)?;
@@ -104,7 +104,7 @@ pub(super) async fn add_slot_findings(
 }
 
 /// Compares the checkpoint with the slot and the log. Returns a warning if the log could not be read.
-async fn check_saved_position(
+async fn check_checkpoint_is_resumable(
     claimant: SlotOwnershipCheck<'_>,
     client: &mut ReplicationClient,
     saved: &PostgresPosition,

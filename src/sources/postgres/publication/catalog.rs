@@ -89,7 +89,7 @@ impl PublicationFacts {
     }
 
     /// Each operation, as the option `publish` names it, and whether it is published.
-    pub(super) fn operations(&self) -> [(&'static str, bool); 4] {
+    pub(super) fn publish_flags(&self) -> [(&'static str, bool); 4] {
         [
             ("insert", self.inserts),
             ("update", self.updates),
@@ -206,7 +206,7 @@ impl MatchedRelations {
         selector: &ChangeSelector,
     ) -> Result<Self, PostgresError> {
         const ACTION: &str = "list the tables of the database";
-        if !selector.has_tables() {
+        if !selector.selects_any_table() {
             return Ok(Self::default());
         }
         // PostgreSQL 18 can publish stored generated columns. It refuses an UPDATE if the identity has any other generated one.
@@ -275,7 +275,7 @@ impl MatchedRelations {
     }
 
     /// The tables that the publication must have. A partition is left out if a selected ancestor covers it.
-    pub(super) fn required_tables(&self, selector: &ChangeSelector) -> Vec<&TableFacts> {
+    pub(super) fn tables_to_publish(&self, selector: &ChangeSelector) -> Vec<&TableFacts> {
         let is_covered = |table: &TableFacts| {
             table.is_partition && table.ancestors.iter().any(|name| is_selected_by_name(selector, name))
         };

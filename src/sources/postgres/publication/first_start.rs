@@ -1,7 +1,7 @@
 //! The part of an administrator's setup that concerns the publication.
 
 use super::catalog::UNLOGGED;
-use super::{PublicationCoverage, check_can_create};
+use super::{PublicationCoverage, check_can_create_publication};
 use crate::config;
 use crate::sources::discovery::ServerSetup;
 use crate::sources::postgres::connection::control::{ControlConnection, quote_identifier};
@@ -9,7 +9,7 @@ use crate::sources::postgres::error::PostgresError;
 use crate::sources::select::ChangeSelector;
 
 /// Adds no statement for a publication that the first start can create.
-pub(in crate::sources::postgres) async fn plan_publication(
+pub(in crate::sources::postgres) async fn plan_publication_setup(
     control: &ControlConnection,
     config: &config::PostgresSourceConfig,
     quoted_role: &str,
@@ -33,7 +33,9 @@ pub(in crate::sources::postgres) async fn plan_publication(
     if let Some(found) = &survey.publication {
         let has_own_form = found.via_root && !(found.all_tables || found.updates || found.deletes);
         match survey.publication_error() {
-            Some(PostgresError::PublicationLacksTables { .. }) if has_own_form => plan_missing_tables(&survey, setup),
+            Some(PostgresError::PublicationLacksTables { .. }) if has_own_form => {
+                plan_adding_missing_tables(&survey, setup)
+            }
             error => setup.other_steps.extend(error.map(|error| error.to_string())),
         }
         if has_own_form && !found.is_ours && !control.is_in_recovery().await? {
@@ -41,7 +43,7 @@ pub(in crate::sources::postgres) async fn plan_publication(
         }
         return Ok(());
     }
-    match check_can_create(control, &survey).await {
+    match check_can_create_publication(control, &survey).await {
         Err(PostgresError::MayNotPublish { .. }) => {
             setup.statements.extend([survey.create_publication_sql()?, hand_over])
         }
@@ -50,8 +52,8 @@ pub(in crate::sources::postgres) async fn plan_publication(
     Ok(())
 }
 
-fn plan_missing_tables(survey: &PublicationCoverage<'_>, setup: &mut ServerSetup) {
-    for table in survey.required_tables() {
+fn plan_adding_missing_tables(survey: &PublicationCoverage<'_>, setup: &mut ServerSetup) {
+    for table in survey.tables_to_publish() {
         if !survey.published.contains_key(&table.name) {
             setup.statements.push(survey.add_table_statement(table));
             setup.other_steps.push(format!(

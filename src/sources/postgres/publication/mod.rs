@@ -67,7 +67,7 @@ pub(super) async fn ensure_publication<'a>(
             });
         }
         // Another instance may create the publication first. Either way, it is checked below.
-        if control.create_publication(name, &statement).await? {
+        if control.create_publication_if_absent(name, &statement).await? {
             tracing::info!(publication = name, statement, "publication created");
         }
         survey = PublicationCoverage::read(control, config, selector).await?;
@@ -147,7 +147,7 @@ pub(super) async fn check_publication(
                 });
             Finding::bad(SUBJECT, error_chain(&lost.unwrap_or_else(|error| error)))
         }
-        (None, _) => match check_can_create(control, &survey).await {
+        (None, _) => match check_can_create_publication(control, &survey).await {
             Ok(()) => Finding::good(
                 SUBJECT,
                 format!("`{name}` does not exist; tailpost creates it at the pipeline's first start"),
@@ -166,7 +166,7 @@ pub(super) async fn check_publication(
             ),
         ),
     }];
-    if selector.has_tables() && config.create && survey.publication.as_ref().is_none_or(|found| found.is_ours) {
+    if selector.selects_any_table() && config.create && survey.publication.as_ref().is_none_or(|found| found.is_ours) {
         findings.push(Finding::good(
             "new tables",
             "a running pipeline adds each new matching table to the publication within 10 seconds, and publishes the \
@@ -178,9 +178,12 @@ pub(super) async fn check_publication(
 }
 
 /// Checks that a first start can create the publication.
-async fn check_can_create(control: &ControlConnection, survey: &PublicationCoverage<'_>) -> Result<(), PostgresError> {
+async fn check_can_create_publication(
+    control: &ControlConnection,
+    survey: &PublicationCoverage<'_>,
+) -> Result<(), PostgresError> {
     let create = survey.create_publication_sql()?;
-    let mut foreign = survey.required_tables();
+    let mut foreign = survey.tables_to_publish();
     foreign.retain(|table| !table.owned);
     let can_create = control.may_create_in_database().await?;
     if can_create && foreign.is_empty() {

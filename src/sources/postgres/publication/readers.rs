@@ -36,7 +36,7 @@ impl SlotReader {
         self.read_by.slot.as_ref().map_or("", |slot| &slot.name)
     }
 
-    pub(in crate::sources::postgres) fn to_earlier_run_sign(&self) -> EarlierRunMark {
+    pub(in crate::sources::postgres) fn to_earlier_run_mark(&self) -> EarlierRunMark {
         let publication = self.read_by.slot.as_ref().map_or("", |slot| &slot.publication);
         EarlierRunMark {
             pipeline: self.pipeline.clone(),
@@ -89,7 +89,7 @@ pub(in crate::sources::postgres) async fn record_slot_reader(
         };
         comment_with_reader(comment, &reader)
     };
-    rewrite_comment(control, &slot.publication, add_line).await
+    rewrite_publication_comment(control, &slot.publication, add_line).await
 }
 
 /// Removes the line of this slot. Our role must own the publication.
@@ -99,14 +99,14 @@ pub(in crate::sources::postgres) async fn forget_slot_reader(
     slot: &str,
 ) -> Result<(), PostgresError> {
     let stays = |line: &&str| SlotReader::parse(line).is_none_or(|reader| reader.slot() != slot);
-    rewrite_comment(control, publication, |comment, _| {
+    rewrite_publication_comment(control, publication, |comment, _| {
         Vec::from_iter(comment.lines().filter(stays)).join("\n")
     })
     .await
 }
 
 /// `rewrite` gets the old comment, and the server's time in microseconds since 1970.
-async fn rewrite_comment(
+async fn rewrite_publication_comment(
     control: &ControlConnection,
     publication: &str,
     rewrite: impl Fn(&str, i64) -> String,

@@ -58,7 +58,7 @@ impl RememberedOutbox {
     fn is_selected_by(&self, patterns: &Scope) -> bool {
         self.selectable_as
             .iter()
-            .any(|(schema, name)| patterns.has_table(NameCase::Sensitive, schema, name))
+            .any(|(schema, name)| patterns.selects_table(NameCase::Sensitive, schema, name))
     }
 }
 

@@ -94,14 +94,14 @@ impl PublicationCoverage<'_> {
         let adoptions = &self.publication.as_ref()?.journal.transactions;
         let new = rows.entries.iter().filter(|entry| entry.id > before.newest_entry);
         let (adopted, by_hand): (Vec<_>, Vec<_>) = new.partition(|entry| adoptions.contains(&entry.added_by));
-        let mut returned = self.required_tables();
+        let mut returned = self.tables_to_publish();
         returned.retain(|table| {
             let mut late = by_hand.iter().filter(|entry| !entry.is_from_creation);
             let RelationName { schema, name } = table
                 .selected_own_or_ancestor_name(self.selector)
                 .unwrap_or(&table.name);
             late.any(|entry| entry.member == table.oid || entry.schema.as_ref() == Some(&table.name.schema))
-                && selected.is_none_or(|selected| selected.has_table(NameCase::Sensitive, schema, name))
+                && selected.is_none_or(|selected| selected.selects_table(NameCase::Sensitive, schema, name))
         });
         // tailpost sets an option itself after it has added a table.
         let has_added = !adopted.is_empty();

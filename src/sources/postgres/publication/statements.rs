@@ -10,7 +10,7 @@ impl PublicationCoverage<'_> {
     /// The publication would make the application's UPDATE or DELETE fail.
     pub(super) fn create_publication_sql(&self) -> Result<String, PostgresError> {
         let create = format!("CREATE PUBLICATION {}", quote_identifier(&self.config.publication));
-        let tables = self.required_tables();
+        let tables = self.tables_to_publish();
         if tables.is_empty() {
             return Ok(create);
         }
@@ -41,7 +41,7 @@ impl PublicationCoverage<'_> {
 
     fn publication_options_sql(&self) -> String {
         let publish = match (
-            self.selector.has_ordinary_tables(),
+            self.selector.selects_any_ordinary_table(),
             self.selector.needs_outbox_updates(),
         ) {
             (true, _) => "insert, update, delete, truncate",
@@ -107,7 +107,7 @@ impl PublicationCoverage<'_> {
 
     /// The statement that adds the operations in `more` to those that the publication publishes.
     pub(super) fn set_publish_statement(&self, publication: &PublicationFacts, more: &[&str]) -> String {
-        let operations = publication.operations();
+        let operations = publication.publish_flags();
         let wanted: Vec<&str> = operations
             .iter()
             .filter_map(|(operation, is_there)| (*is_there || more.contains(operation)).then_some(*operation))

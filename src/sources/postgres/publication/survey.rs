@@ -43,16 +43,16 @@ impl<'a> PublicationCoverage<'a> {
         config: &'a config::PostgresSourceConfig,
         selector: &'a ChangeSelector,
     ) -> Result<Self, PostgresError> {
-        let mut survey = Self::read_once(control, config, selector).await?;
+        let mut survey = Self::read_without_retry(control, config, selector).await?;
         // Read again if a table seems missing. The queries share no snapshot, so a table renamed or dropped between
         // them looks unpublished.
         if survey.publication.is_some() && !survey.missing_tables().is_empty() {
-            survey = Self::read_once(control, config, selector).await?;
+            survey = Self::read_without_retry(control, config, selector).await?;
         }
         Ok(survey)
     }
 
-    async fn read_once(
+    async fn read_without_retry(
         control: &ControlConnection,
         config: &'a config::PostgresSourceConfig,
         selector: &'a ChangeSelector,
@@ -62,12 +62,12 @@ impl<'a> PublicationCoverage<'a> {
             selector,
             version: control.version(),
             catalog: MatchedRelations::read(control, selector).await?,
-            published: match selector.has_tables() {
+            published: match selector.selects_any_table() {
                 true => PublishedTable::read(control, &config.publication).await?,
                 false => PublishedTables::new(),
             },
             publication: PublicationFacts::read(control, &config.publication).await?,
-            rows: match selector.has_tables() {
+            rows: match selector.selects_any_table() {
                 true => PublicationRows::read(control, &config.publication).await?,
                 false => None,
             },
@@ -112,7 +112,7 @@ impl<'a> PublicationCoverage<'a> {
     /// The facts that the stream needs about tables which may be renamed or dropped before their rows are read.
     pub(crate) fn known_tables(&self) -> KnownTables {
         let mut known = KnownTables::default();
-        for table in self.required_tables() {
+        for table in self.tables_to_publish() {
             match table.selected_own_or_ancestor_name(self.selector) {
                 Some(parent) if *parent != table.name => known.parents.insert(table.oid, parent.clone()),
                 _ if self.is_outbox(&table.name) => known.outboxes.insert(table.oid, table.name.clone()),
@@ -127,12 +127,12 @@ impl<'a> PublicationCoverage<'a> {
     }
 
     pub(crate) fn selected_table_ids(&self) -> Vec<u32> {
-        self.required_tables().iter().map(|table| table.oid).collect()
+        self.tables_to_publish().iter().map(|table| table.oid).collect()
     }
 
     /// The OIDs of the tables whose rows are outbox events.
     pub(crate) fn outbox_table_oids(&self) -> BTreeSet<u32> {
-        let mut tables = self.required_tables();
+        let mut tables = self.tables_to_publish();
         tables.retain(|table| {
             table
                 .selected_own_or_ancestor_name(self.selector)
@@ -141,12 +141,12 @@ impl<'a> PublicationCoverage<'a> {
         tables.iter().map(|table| table.oid).collect()
     }
 
-    pub(super) fn required_tables(&self) -> Vec<&TableFacts> {
-        self.catalog.required_tables(self.selector)
+    pub(super) fn tables_to_publish(&self) -> Vec<&TableFacts> {
+        self.catalog.tables_to_publish(self.selector)
     }
 
     fn missing_tables(&self) -> Vec<&TableFacts> {
-        let mut tables = self.required_tables();
+        let mut tables = self.tables_to_publish();
         tables.retain(|table| {
             !self.published.contains_key(&table.name)
                 && !self
@@ -207,7 +207,7 @@ impl<'a> PublicationCoverage<'a> {
     pub(super) fn check_replica_identity(&self, tables: &[&TableFacts]) -> Result<(), PostgresError> {
         let publishes_changes = match &self.publication {
             Some(found) if !self.published.is_empty() => found.updates || found.deletes,
-            _ => self.selector.has_ordinary_tables() || self.selector.needs_outbox_updates(),
+            _ => self.selector.selects_any_ordinary_table() || self.selector.needs_outbox_updates(),
         };
         let unidentified = self.catalog.tables_without_replica_identity(tables);
         if !publishes_changes || unidentified.is_empty() {
@@ -217,7 +217,7 @@ impl<'a> PublicationCoverage<'a> {
             publication: self.config.publication.clone(),
             tables: quoted_table_names(&unidentified),
             statements: replica_identity_full_statements(&unidentified),
-            alternative: match self.selector.has_ordinary_tables() || self.publication.is_some() {
+            alternative: match self.selector.selects_any_ordinary_table() || self.publication.is_some() {
                 true => "",
                 false => ", or set `on_update` of the outbox processors to skip",
             },
@@ -225,7 +225,7 @@ impl<'a> PublicationCoverage<'a> {
     }
 
     pub(super) fn find_uncaptured_tables(&self) -> Vec<CaptureGap<'_>> {
-        let selects_nothing = !self.selector.selects_any_message_prefix() && self.required_tables().is_empty();
+        let selects_nothing = !self.selector.selects_any_message_prefix() && self.tables_to_publish().is_empty();
         let unmatched = self.catalog.unmatched_patterns(self.selector).into_iter();
         let gaps = unmatched.map(|(pattern, unlogged)| {
             if let Some(error) = unlogged
@@ -258,7 +258,7 @@ impl<'a> PublicationCoverage<'a> {
             let remedy = "create the publication again".to_owned();
             return Some(PostgresError::PublicationLost { publication, remedy });
         };
-        if self.selector.has_tables() && !found.inserts {
+        if self.selector.selects_any_table() && !found.inserts {
             let remedy = self.set_publish_statement(found, &["insert"]);
             return Some(PostgresError::PublicationLacksInserts { publication, remedy });
         }
@@ -294,7 +294,7 @@ impl<'a> PublicationCoverage<'a> {
             }
         }
         self.report_unlogged_tables(&mut comparison);
-        let mut listed = self.required_tables();
+        let mut listed = self.tables_to_publish();
         for table in &listed {
             self.report_omitted_data(table, &mut comparison);
         }
@@ -338,7 +338,7 @@ impl<'a> PublicationCoverage<'a> {
         let mut unlogged = Vec::new();
         if let Some(found) = self.published.get(&table.name) {
             if let Some(condition) = &found.row_filter {
-                comparison.warnings.push(self.omission_message(&format!(
+                comparison.warnings.push(self.omitted_data_message(&format!(
                     "rows of {name} that do not match the row filter {condition} never arrive"
                 )));
                 comparison
@@ -351,7 +351,7 @@ impl<'a> PublicationCoverage<'a> {
                 .filter(|column| found.omits_column(column) && !table.generated.contains(column));
             unlogged.extend(left_out.cloned());
             if !unlogged.is_empty() {
-                comparison.warnings.push(self.omission_message(&format!(
+                comparison.warnings.push(self.omitted_data_message(&format!(
                     "rows of {name} arrive without the columns {}",
                     unlogged.join(", ")
                 )));
@@ -377,7 +377,7 @@ impl<'a> PublicationCoverage<'a> {
     fn updates_as_inserts_warning(&self, table: &TableFacts, condition: &str) -> Option<String> {
         self.publication.as_ref().filter(|found| found.updates)?;
         let selected = table.selected_own_or_ancestor_name(self.selector)?;
-        let effect = match (self.is_outbox(selected), self.selector.has_ordinary_tables()) {
+        let effect = match (self.is_outbox(selected), self.selector.selects_any_ordinary_table()) {
             (true, true) => {
                 "the row is then published as a new event, or is invalid if it lacks its payload. Remedy: remove the \
                  row filter, or never update the columns that the filter uses"
@@ -405,13 +405,13 @@ impl<'a> PublicationCoverage<'a> {
     fn report_omitted_operations(&self, comparison: &mut TableCoverageResult) {
         const ONCE: &str = "make sure that each table in the publication has a primary key or another replica identity";
         let Some(found) = &self.publication else { return };
-        let operations = found.operations().into_iter();
+        let operations = found.publish_flags().into_iter();
         let left_out: Vec<&str> = operations
             .filter_map(|(operation, is_there)| (!is_there).then_some(operation))
             .collect();
-        if self.selector.has_ordinary_tables() && !left_out.is_empty() {
+        if self.selector.selects_any_ordinary_table() && !left_out.is_empty() {
             let (operations, statement) = (left_out.join(", "), self.set_publish_statement(found, &left_out));
-            comparison.warnings.push(self.omission_message(&format!(
+            comparison.warnings.push(self.omitted_data_message(&format!(
                 "the operations {operations} of ordinary tables never arrive. Remedy: {ONCE}, then run {statement}"
             )));
         }
@@ -424,7 +424,7 @@ impl<'a> PublicationCoverage<'a> {
         }
     }
 
-    fn omission_message(&self, part: &str) -> String {
+    fn omitted_data_message(&self, part: &str) -> String {
         format!("publication `{}` omits some data: {part}", self.config.publication)
     }
 }

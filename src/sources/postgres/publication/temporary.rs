@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use super::check_can_create;
+use super::check_can_create_publication;
 use super::survey::{CaptureGap, PublicationCoverage};
 use crate::config;
 use crate::model::report::error_text::error_chain;
@@ -52,7 +52,7 @@ impl TemporaryPublication {
                 return Err(error);
             }
         }
-        check_can_create(&control, &survey).await?;
+        check_can_create_publication(&control, &survey).await?;
         let pid: i32 = first_cell(
             &control.query_rows(ACTION, "SELECT pg_backend_pid()", &[]).await?,
             ACTION,
@@ -61,7 +61,9 @@ impl TemporaryPublication {
         let statement = PublicationCoverage::read(&control, visit, &selector)
             .await?
             .create_publication_sql()?;
-        control.create_publication(&visit.publication, &statement).await?;
+        control
+            .create_publication_if_absent(&visit.publication, &statement)
+            .await?;
         tracing::info!(
             publication = visit.publication,
             "a publication was created for this command, and is dropped at its end"

@@ -18,7 +18,9 @@ pub(crate) struct ReadableLog {
 ///
 /// # Errors
 /// No usable server can be reached.
-pub(crate) async fn query_readable_log(config: &config::PostgresSourceConfig) -> Result<ReadableLog, PostgresError> {
+pub(crate) async fn query_readable_lsn_range(
+    config: &config::PostgresSourceConfig,
+) -> Result<ReadableLog, PostgresError> {
     let config = Arc::new(config.clone());
     let (reached, _) = ServerChoice::new(&config)?.connect_to_next().await?;
     let server = reached.starter.server;

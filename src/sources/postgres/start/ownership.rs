@@ -78,9 +78,9 @@ impl SlotOwnershipCheck<'_> {
         };
         let evidence = from.map(OwnerEvidence::Checkpoint).or(runs.ownership_evidence());
         let terms = self.identity.check_pipeline_may_start(Some(&own), from, &runs, word)?;
-        let earlier_slot = evidence.and_then(|earlier| earlier.reader_info()?.slot.as_ref());
+        let earlier_slot = evidence.and_then(|earlier| earlier.reader_identity()?.slot.as_ref());
         let is_same_database = earlier_slot.is_some_and(|slot| slot.database_id == own.database_id);
-        let outboxes = match evidence.and_then(OwnerEvidence::reader_info) {
+        let outboxes = match evidence.and_then(OwnerEvidence::reader_identity) {
             Some(earlier) if is_same_database && !earlier.is_set_by_hand => {
                 WatchedOutboxes::query(
                     self.control,
@@ -100,7 +100,7 @@ impl SlotOwnershipCheck<'_> {
                 .and_then(|slot| slot.revision)
                 .filter(|_| !self.identity.is_temporary_reader()),
             selected: evidence
-                .and_then(OwnerEvidence::reader_info)
+                .and_then(OwnerEvidence::reader_identity)
                 .map(|earlier| earlier.last_run_patterns().clone()),
             outboxes,
             terms,
@@ -197,7 +197,7 @@ impl SlotOwnershipCheck<'_> {
             LogPosition::Postgres(position) => position.system_identifier == self.server.system_identifier,
             LogPosition::Mysql(_) => false,
         };
-        marks.retain(|mark| self.identity.is_in_own_folder(mark) || mark.position().is_none_or(is_in_log));
+        marks.retain(|mark| self.identity.is_mark_in_own_state_folder(mark) || mark.position().is_none_or(is_in_log));
         let mut readers = readers::query_slot_readers(self.control).await?;
         // An upgrade or a restore keeps the comment and loses the slot, so our own mark counts on any server.
         readers.retain(|reader| {
@@ -206,7 +206,7 @@ impl SlotOwnershipCheck<'_> {
         if let Some(last) = readers.iter().find(|reader| reader.slot() == own.name) {
             let mut runs = self
                 .identity
-                .classify_earlier_runs(vec![last.to_earlier_run_sign()], Some(own));
+                .classify_earlier_runs(vec![last.to_earlier_run_mark()], Some(own));
             // The server's mark has no position.
             if !runs.own.is_empty() {
                 runs.own
@@ -214,7 +214,7 @@ impl SlotOwnershipCheck<'_> {
             }
             return Ok(runs);
         }
-        marks.extend(readers.iter().map(readers::SlotReader::to_earlier_run_sign));
+        marks.extend(readers.iter().map(readers::SlotReader::to_earlier_run_mark));
         let mut runs = self.identity.classify_earlier_runs(marks, Some(own));
         // An older checkpoint of another pipeline does not name its slot, so it says nothing about ours.
         runs.alike.retain(|mark| mark.read_by.is_some());
@@ -319,7 +319,7 @@ impl SlotOwnershipCheck<'_> {
             holder = LockHolder::OtherScope;
         }
         let is_vouched_for = match holder {
-            LockHolder::Similar => self.identity.owns_checkpoint_on_server(),
+            LockHolder::Similar => self.identity.owns_shared_checkpoint(),
             _ => is_older_self,
         };
         let other = match (holder, application) {

@@ -61,7 +61,7 @@ pub(crate) struct StreamStart {
 }
 
 /// Starts a stream on the first usable server of the DSN.
-pub(crate) async fn open(
+pub(crate) async fn open_wal_stream(
     source: &PostgresSource,
     selector: &ChangeSelector,
     log: &mut LogChannel,
@@ -120,7 +120,7 @@ impl StreamOpener<'_> {
         reached.starter.badge = Some(Arc::new(identity.identity_locks()));
         let (claimant, word) = (self.slot_ownership_check(&reached), self.source.options.word);
         let compare = |saved| async move { claimant.check_ownership(Some(&saved), Vec::new(), word).await.map(drop) };
-        identity.check_checkpoint_before_claiming(log, compare).await?;
+        identity.check_checkpoint_owner_once(log, compare).await?;
         let (lock_first, has_checkpoint) = (!log.is_start_position_known(), identity.has_checkpoint(log));
         let can_be_held = reached.slot.as_ref().is_some_and(|slot| {
             let kind = check_slot_kind(slot, self.start_settings(&reached, word));
@@ -241,7 +241,7 @@ impl StreamOpener<'_> {
             .as_ref()
             .map(|plan| ExistingRowsDecision::new(plan, from.as_ref(), word, is_past_backfill));
         let reads_rows = matches!(self.config.slot_kind, SlotKind::CopyOf(_))
-            && from.as_ref().and_then(Position::backfill).is_some();
+            && from.as_ref().and_then(Position::backfill_position).is_some();
         let mut from: Option<PostgresPosition> = checkpoint_to_source_position(from, admission.terms.word)?;
         if let Some(from) = &mut from {
             from.landmark = claimant.usable_log_identity_marker(from, reached.slot.as_ref());
@@ -291,11 +291,13 @@ impl StreamOpener<'_> {
         let is_first = from.is_none() && admission.has_run.is_none();
         let may_create = is_first || word != RecoveryOverride::Nothing;
         let ensuring = publication::ensure_publication(control, config, self.selector, may_create, options.again);
-        let mut survey = self.change_publication(Box::pin(ensuring), &mut replication).await?;
+        let mut survey = self
+            .await_publication_change(Box::pin(ensuring), &mut replication)
+            .await?;
         let doubt = survey.missed_rows_warning(admission.revision, admission.selected.as_ref());
         if let Some(old_rows) = old_rows
             && let adding = publication::add_tables_needing_no_copy(control, &survey, &old_rows)
-            && self.change_publication(adding, &mut replication).await?
+            && self.await_publication_change(adding, &mut replication).await?
         {
             survey = PublicationCoverage::read(control, config, self.selector).await?;
         }
@@ -349,7 +351,7 @@ impl StreamOpener<'_> {
             tracing::warn!("{warning}");
         }
         let terms = admission.terms.with_publication_revision(survey.revision());
-        self.source.identity.apply_delete_unpublished_setting(&terms).await;
+        self.source.identity.trigger_delete_unpublished_once(&terms).await;
         let (outbox_ids, is_gap_accepted) = (survey.outbox_table_oids(), word == RecoveryOverride::AcceptGap);
         let watched = &admission.outboxes;
         if !self.source.identity.is_temporary_reader() {
@@ -357,7 +359,7 @@ impl StreamOpener<'_> {
         }
         let earlier_outboxes = EarlierOutboxes::new(&watched.ids, &outbox_ids, starter.server.log_end, is_gap_accepted);
         let left_out;
-        (position.read_by, left_out) = terms.report_excluded_events_and_finish(gap.is_some(), &self.view);
+        (position.read_by, left_out) = terms.into_reader_and_excluded_scope(gap.is_some(), &self.view);
         if let Some(read_by) = position.read_by.as_mut().map(Arc::make_mut) {
             // After a gap, the slot may be another one with the same name.
             read_by.created_slots.main = creates_slot || (read_by.created_slots.main && gap.is_none());
@@ -367,7 +369,7 @@ impl StreamOpener<'_> {
             };
         }
         self.register_as_slot_reader(reached, &survey, &position).await;
-        if replay_slot::prepare_replay_slot(control, config).await {
+        if replay_slot::create_replay_slot_if_needed(control, config).await {
             if let Some(read_by) = position.read_by.as_mut().map(Arc::make_mut) {
                 read_by.created_slots.replay = true;
             }
@@ -380,7 +382,7 @@ impl StreamOpener<'_> {
         }
         self.source
             .report
-            .update_table_problems(&self.view, survey.table_and_publication_findings());
+            .report_coverage_changes(&self.view, survey.table_and_publication_findings());
         let start = StreamStart {
             position,
             word,
@@ -400,7 +402,11 @@ impl StreamOpener<'_> {
     }
 
     /// Runs statements that lock tables, and reports it if they have to wait.
-    async fn change_publication<T>(&self, change: impl Future<Output = T>, replication: &mut ReplicationPhase) -> T {
+    async fn await_publication_change<T>(
+        &self,
+        change: impl Future<Output = T>,
+        replication: &mut ReplicationPhase,
+    ) -> T {
         let idle = match replication {
             ReplicationPhase::Asking { client, .. } => IdleConnection::Replication(client),
             ReplicationPhase::Holding(_) => IdleConnection::None,

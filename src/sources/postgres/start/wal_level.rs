@@ -20,7 +20,7 @@ pub(crate) async fn require_logical_decoding(
         true => Some(control.query_setting("effective_wal_level").await?),
         false => None,
     };
-    if let Some(text) = describe_usable_level(&found, effective.as_deref(), in_recovery) {
+    if let Some(text) = describe_usable_wal_level(&found, effective.as_deref(), in_recovery) {
         return Ok(text);
     }
     let hosting = managed::detect_hosting(control).await;
@@ -29,7 +29,7 @@ pub(crate) async fn require_logical_decoding(
 
 /// Describes a `wal_level` that allows logical decoding; `None` for any other. `effective` is `effective_wal_level`, if
 /// the server has it.
-fn describe_usable_level(configured: &str, effective: Option<&str>, in_recovery: bool) -> Option<&'static str> {
+fn describe_usable_wal_level(configured: &str, effective: Option<&str>, in_recovery: bool) -> Option<&'static str> {
     match (configured, effective) {
         ("logical", _) => Some("logical"),
         (_, Some("logical")) => Some("replica, and logical decoding is on (effective_wal_level)"),
@@ -53,7 +53,7 @@ mod tests {
             ("replica", Some("replica"), true, false),
             ("replica", Some("logical"), true, true),
         ] {
-            let found = describe_usable_level(configured, effective, in_recovery);
+            let found = describe_usable_wal_level(configured, effective, in_recovery);
             assert_eq!(found.is_some(), expected, "{configured} {effective:?} {in_recovery}");
         }
     }

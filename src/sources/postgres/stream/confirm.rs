@@ -47,7 +47,7 @@ impl Confirmations {
         Some(self.state.borrow().offered).filter(|offered| *offered > self.confirmed)
     }
 
-    pub(super) fn update_restart_due(&mut self, observed: &PostgresObservation) {
+    pub(super) fn recompute_is_restart_due(&mut self, observed: &PostgresObservation) {
         let confirmed = self.confirmed.max(observed.slot_confirmed);
         self.is_restart_due = self.lsn_awaiting_confirmation().is_some_and(|offered| {
             let unconfirmed = UnconfirmedWal {
@@ -119,7 +119,7 @@ impl WalStream {
         let (Some(starter), Some(offered)) = (&options.starter, self.confirmations.lsn_awaiting_confirmation()) else {
             return Ok(self);
         };
-        let connected = timeout(CONNECT, starter.connect()).await;
+        let connected = timeout(CONNECT, starter.connect_if_same_server()).await;
         let mut client = match connected.unwrap_or(Err(PostgresError::Silent { silence: CONNECT })) {
             Ok(Some(client)) => client,
             // The address now leads to another server or timeline. Fail, so that a new connection checks it against the

@@ -2,7 +2,7 @@
 
 use bytes::Buf;
 
-use super::socket::frame_header;
+use super::socket::peek_frame_tag_and_len;
 use super::{BATCH_EVENTS, MAX_REPORT, WalStream, WalStreamOptions, XLOG_DATA_OVERHEAD};
 use crate::clients::postgres::PostgresClientError;
 use crate::clients::postgres::PostgresServerError;
@@ -34,7 +34,7 @@ impl WalStream {
                     return Ok(false);
                 }
             }
-            let Some((tag, total)) = frame_header(&self.link.buffer)? else {
+            let Some((tag, total)) = peek_frame_tag_and_len(&self.link.buffer)? else {
                 return Ok(false);
             };
             if tag == b'd' && total.saturating_sub(XLOG_DATA_OVERHEAD) > self.message_limit {
@@ -61,9 +61,9 @@ impl WalStream {
             match tag {
                 b'd' => {
                     frame.advance(5);
-                    self.apply_replication_message(frame)?;
+                    self.feed_message_to_assembler(frame)?;
                 }
-                b'E' => return Err(stream_error(parse_error_or_notice(frame)?, options)),
+                b'E' => return Err(classify_stream_error(parse_error_or_notice(frame)?, options)),
                 b'N' => {
                     let notice = parse_error_or_notice(frame)?;
                     // If the publication is missing, PostgreSQL 18 only warns and skips the rows. Older servers end the
@@ -87,7 +87,7 @@ impl WalStream {
         }
     }
 
-    fn apply_replication_message(&mut self, body: bytes::Bytes) -> Result<(), PostgresError> {
+    fn feed_message_to_assembler(&mut self, body: bytes::Bytes) -> Result<(), PostgresError> {
         match ReplicationMessage::parse(body)? {
             ReplicationMessage::XLogData {
                 start,
@@ -96,7 +96,7 @@ impl WalStream {
                 ..
             } => {
                 self.progressed = true;
-                self.assembler.apply_message(start, clock_us, &payload)
+                self.assembler.process_message(start, clock_us, &payload)
             }
             ReplicationMessage::KeepAlive {
                 end, reply_requested, ..
@@ -105,7 +105,7 @@ impl WalStream {
                     .progress
                     .observe_keep_alive(end, self.assembler.fully_processed_lsn());
                 self.reply_due |= reply_requested;
-                self.assembler.apply_keep_alive(end)
+                self.assembler.advance_to_keep_alive(end)
             }
         }
     }
@@ -120,7 +120,7 @@ impl WalStream {
             .buffer
             .get(5..self.link.buffer.len().min(HEAD_BYTES))
             .unwrap_or_default();
-        let Some((start, clock_us, head)) = oversized::parse(head) else {
+        let Some((start, clock_us, head)) = oversized::parse_frame_head(head) else {
             // Frames without event data, such as table descriptions, have their own size limit.
             if total <= MAX_REPORT {
                 return Ok(OversizedFrameOutcome::Kept);
@@ -138,7 +138,7 @@ impl WalStream {
         }
         let bytes = total - XLOG_DATA_OVERHEAD;
         self.assembler
-            .apply_oversized_message(start, clock_us, &head, bytes, self.message_limit)?;
+            .process_oversized_message(start, clock_us, &head, bytes, self.message_limit)?;
         // If a catalog lookup is needed, keep the frame: it is parsed again after the answer.
         if self.assembler.pending_catalog_lookup().is_none() {
             self.discard = total;
@@ -156,7 +156,7 @@ enum OversizedFrameOutcome {
     Kept,
 }
 
-fn stream_error(error: PostgresServerError, options: &WalStreamOptions) -> PostgresError {
+fn classify_stream_error(error: PostgresServerError, options: &WalStreamOptions) -> PostgresError {
     if error.is_missing_publication() {
         return publication_newer_than_slot_error(options, error.message);
     }

@@ -31,7 +31,7 @@ use super::error::PostgresError;
 use super::monitor::lookup::{CatalogLookup, CatalogLookups};
 use super::monitor::{PostgresObservation, StreamState};
 use progress::WalProgress;
-use socket::{BACKLOG_LAG, ReplicationSocket, STATUS_INTERVAL, frame_header};
+use socket::{BACKLOG_LAG, ReplicationSocket, STATUS_INTERVAL, peek_frame_tag_and_len};
 use starter::ReplicationStarter;
 
 /// After this much silence, the server is asked for a reply. After three times as much, the connection counts as dead
@@ -258,7 +258,7 @@ impl WalStream {
                 _ = self.status_timer.tick() => self.link.send_status(self.assembler.fully_processed_lsn(), Lsn::ZERO, false).await?,
             }
         };
-        self.assembler.apply_lookup_answer(found)?;
+        self.assembler.resume_with_lookup_answer(found)?;
         Ok(ControlFlow::Continue(()))
     }
 
@@ -335,7 +335,7 @@ impl WalStream {
     ) -> Result<(), PostgresError> {
         self.ask_permission_to_confirm(log);
         self.confirm_allowed_position(log, observed).await?;
-        self.confirmations.update_restart_due(&observed.borrow());
+        self.confirmations.recompute_is_restart_due(&observed.borrow());
         let silence = self.link.time_since_last_read();
         if silence >= SILENCE * 3 && !observed.borrow().is_walsender_alive(self.link.pid()) {
             return Err(PostgresError::Silent { silence });
@@ -417,7 +417,7 @@ impl WalStream {
 
     /// Whether the bytes being read belong to a frame that is longer than a keep-alive.
     fn is_reading_data_frame(&self) -> bool {
-        let header = frame_header(&self.link.buffer);
+        let header = peek_frame_tag_and_len(&self.link.buffer);
         self.discard > 0 || header.is_ok_and(|header| header.is_some_and(|(_, total)| total > KEEP_ALIVE_FRAME))
     }
 

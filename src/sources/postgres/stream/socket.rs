@@ -82,7 +82,7 @@ impl ReplicationSocket {
             self.transport.pause_to_batch_reads().await.map_err(read_failed_error)?;
         }
         let buffer = &mut self.buffer;
-        let missing = match frame_header(buffer) {
+        let missing = match peek_frame_tag_and_len(buffer) {
             Ok(Some((_, total))) if discard == 0 => usize::try_from(total)
                 .unwrap_or(LARGE_STEP)
                 .saturating_sub(buffer.len())
@@ -168,7 +168,7 @@ pub(crate) fn write_standby_status_update(out: &mut BytesMut, received: Lsn, con
 }
 
 /// The tag and total length of the first frame in the buffer; `None` if its header is incomplete.
-pub(crate) fn frame_header(buffer: &[u8]) -> Result<Option<(u8, u64)>, PostgresError> {
+pub(crate) fn peek_frame_tag_and_len(buffer: &[u8]) -> Result<Option<(u8, u64)>, PostgresError> {
     let Some((&[tag, a, b, c, d], _)) = buffer.split_first_chunk::<5>() else {
         return Ok(None);
     };

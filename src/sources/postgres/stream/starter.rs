@@ -41,7 +41,7 @@ pub(crate) struct ReplicationStarter {
 
 impl ReplicationStarter {
     /// Opens another replication connection. Returns `None` if the address now leads to another server or timeline.
-    pub(crate) async fn connect(&self) -> Result<Option<ReplicationClient>, PostgresError> {
+    pub(crate) async fn connect_if_same_server(&self) -> Result<Option<ReplicationClient>, PostgresError> {
         let mut client = ReplicationClient::connect(&self.config.dsn, &self.endpoint, &self.tls).await?;
         let found = identify_system(&mut client).await?;
         let is_same =

@@ -19,7 +19,7 @@ const RESTART_WAIT: Duration = Duration::from_secs(60);
 const MIN_WAIT: Duration = Duration::from_secs(5);
 
 /// Returns a warning with the remedy if `synchronous_standby_names` matches our connection.
-pub(crate) async fn check_standby_names(
+pub(crate) async fn synchronous_standby_warning(
     control: &ControlConnection,
     dsn: &PostgresDsn,
 ) -> Result<Option<String>, PostgresError> {

@@ -84,7 +84,7 @@ impl PostgresTableConnection {
     }
 
     /// Whether a subscription writes to one of the tables.
-    pub(in crate::sources) async fn has_subscribed_table(
+    pub(in crate::sources) async fn is_any_subscription_target(
         &self,
         tables: &[TableDescription],
     ) -> Result<bool, PostgresError> {
@@ -184,7 +184,7 @@ impl PostgresTableConnection {
         }
     }
 
-    pub(in crate::sources) async fn recover_snapshot_after_error(&self, error: &PostgresError) -> bool {
+    pub(in crate::sources) async fn try_recover_snapshot(&self, error: &PostgresError) -> bool {
         matches!(error, PostgresError::Client(PostgresClientError::Server { .. }))
             && self.control.execute(READ, "ROLLBACK TO unlocked").await.is_ok()
     }

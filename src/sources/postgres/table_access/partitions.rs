@@ -58,14 +58,14 @@ impl OldPartition {
         self.name.to_string()
     }
 
-    pub(in crate::sources) fn quoted(&self) -> String {
+    pub(in crate::sources) fn quoted_name(&self) -> String {
         self.name.quoted()
     }
 
     fn digest_query(&self) -> String {
         format!(
             "SELECT concat(count(*), ' ', sum(xmin::text::int8)) FROM {}",
-            self.quoted()
+            self.quoted_name()
         )
     }
 }
@@ -204,7 +204,7 @@ impl PostgresTableConnection {
         partition: &mut OldPartition,
     ) -> Result<(), PostgresError> {
         const ACTION: &str = "detach an old partition";
-        let (control, starter, name) = (&self.control, &self.starter, partition.quoted());
+        let (control, starter, name) = (&self.control, &self.starter, partition.quoted_name());
         if control.is_behind_pooler() {
             pooler::check_session_not_shared(control, &starter.config.dsn, &starter.endpoint, &starter.tls).await?;
         }
@@ -260,7 +260,7 @@ impl PostgresTableConnection {
         partition: &OldPartition,
         digest: &str,
     ) -> Result<(), PostgresError> {
-        let (name, query, digest) = (partition.quoted(), partition.digest_query(), quote_literal(digest));
+        let (name, query, digest) = (partition.quoted_name(), partition.digest_query(), quote_literal(digest));
         let block = format!(
             "BEGIN LOCK TABLE {name}; \
              IF (SELECT relispartition FROM pg_class WHERE oid = {}::regclass) THEN RAISE 'it was attached again'; END IF; \

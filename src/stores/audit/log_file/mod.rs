@@ -224,12 +224,12 @@ impl AuditLog {
             self.open = None;
         }
         if self.lock.is_none() {
-            self.lock = Some(lock(&self.settings.path)?);
+            self.lock = Some(lock_audit_log(&self.settings.path)?);
         }
         match self.open {
             Some(ref mut open) => Ok(open),
             None => {
-                let open = open(&self.settings.path, last)?;
+                let open = open_current_file(&self.settings.path, last)?;
                 Ok(self.open.insert(open))
             }
         }
@@ -247,7 +247,7 @@ impl AuditLog {
         let number = full.last().map_or(0, |(number, _)| *number) + 1;
         fs::rename(&path, rotated_file_path(&path, number)).map_err(failed)?;
         let last = self.open.take().map(|open| open.head);
-        self.open = Some(open(&path, last)?);
+        self.open = Some(open_current_file(&path, last)?);
         if let Some(keep) = self.settings.keep {
             let surplus = (full.len() + 1).saturating_sub(keep);
             for (_, old) in full.iter().take(surplus) {
@@ -287,7 +287,7 @@ impl OpenFile {
 }
 
 /// Locks the audit log against other processes, and creates its folder if that is missing.
-fn lock(path: &Path) -> Result<File, AuditLogError> {
+fn lock_audit_log(path: &Path) -> Result<File, AuditLogError> {
     let failed = |source| AuditLogError::Open {
         path: path.to_owned(),
         source,
@@ -305,7 +305,7 @@ fn lock(path: &Path) -> Result<File, AuditLogError> {
 
 /// Opens the audit log's current file. A new file that continues an earlier one gets a first line that names the
 /// earlier file. `last` is the end of the hash chain, if the caller knows it.
-fn open(path: &Path, last: Option<HashChainHead>) -> Result<OpenFile, AuditLogError> {
+fn open_current_file(path: &Path, last: Option<HashChainHead>) -> Result<OpenFile, AuditLogError> {
     let failed = |source| AuditLogError::Open {
         path: path.to_owned(),
         source,

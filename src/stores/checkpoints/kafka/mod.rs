@@ -258,7 +258,7 @@ impl CheckpointStore for KafkaStore {
         if let Err(KafkaStoreError::HeldBack { .. }) = read {
             self.abort_hanging_transaction().await?;
         }
-        let position = self.gap.observe_loaded_checkpoint(read?);
+        let position = self.gap.record_gap_and_return_position(read?);
         if self.is_saved && position.is_none() {
             return Err(CheckpointError::from(KafkaStoreError::Vanished {
                 topic: self.topic.name.clone(),
@@ -274,7 +274,7 @@ impl CheckpointStore for KafkaStore {
     }
 
     fn take_gap_accepted_flag(&mut self) -> bool {
-        self.gap.take_unreported()
+        self.gap.take_unreported_flag()
     }
 }
 

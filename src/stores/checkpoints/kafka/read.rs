@@ -54,11 +54,11 @@ pub(super) fn read_last_committed(
 ) -> Result<Option<Vec<u8>>, KafkaStoreError> {
     let plain = create_consumer(kafka, topic, "read_uncommitted")?;
     let (low, end) = query_watermarks(kafka, &plain, topic)?;
-    close(plain);
+    close_consumer(plain);
     let committed = create_consumer(kafka, topic, "read_committed")?;
     let stable = wait_for_stable_offset(kafka, &committed, topic, end);
     let value = stable.and_then(|()| read_last_in_range(kafka, &committed, topic, key, low..end));
-    close(committed);
+    close_consumer(committed);
     value
 }
 
@@ -77,7 +77,7 @@ pub(super) fn read_last_written(
         read_last_in_range(kafka, &plain, topic, key, low..end)
     };
     let value = read();
-    close(plain);
+    close_consumer(plain);
     value
 }
 
@@ -111,7 +111,7 @@ pub(in crate::stores) fn for_each_record(
             .map(|()| end)
     };
     let end = read();
-    close(plain);
+    close_consumer(plain);
     end
 }
 
@@ -126,12 +126,12 @@ pub(super) fn read_latest_values(kafka: &config::KafkaConfig, topic: &str) -> Re
             }
         })
     });
-    close(committed);
+    close_consumer(committed);
     read.map(|()| values.into_values().flatten().collect())
 }
 
 /// Closes a consumer in the background, because closing takes a tenth of a second.
-fn close(reader: CheckpointConsumer) {
+fn close_consumer(reader: CheckpointConsumer) {
     // If no thread can be started, the consumer is closed on this thread.
     drop(std::thread::Builder::new().spawn(|| drop(reader)));
 }

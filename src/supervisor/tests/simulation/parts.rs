@@ -211,7 +211,7 @@ impl Sink for SimulatedSink {
         send_as_plain_record(outgoing, |record| self.place.world().send(self.producer, seq, record))
     }
 
-    fn exactly_once(&mut self) -> Option<&mut dyn ExactlyOnce> {
+    fn as_exactly_once(&mut self) -> Option<&mut dyn ExactlyOnce> {
         self.commits.then_some(self)
     }
 

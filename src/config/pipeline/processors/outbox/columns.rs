@@ -11,19 +11,19 @@ keys! {
     #[derive(Debug, Clone, PartialEq, Eq)]
     pub struct OutboxColumns from ColumnKeys {
         /// The field with the payload.
-        payload: String = non_empty_text().default("payload"),
+        payload: String = non_empty_text().with_default("payload"),
         /// The field with the aggregate type.
-        aggregate_type: String = non_empty_text().default("aggregate_type"),
+        aggregate_type: String = non_empty_text().with_default("aggregate_type"),
         /// The field with the aggregate id.
-        aggregate_id: String = non_empty_text().default("aggregate_id"),
+        aggregate_id: String = non_empty_text().with_default("aggregate_id"),
         /// The field with the event type.
-        event_type: String = non_empty_text().default("event_type"),
+        event_type: String = non_empty_text().with_default("event_type"),
         /// The field with the event's own topic.
         topic: Option<String> =
             non_empty_text().optional().with_documented_default(format!("`{}`, or none with a `route`", OutboxColumns::TOPIC)),
         /// The field with the [event id](#event-id). With `null`, each id is derived from the event's position in the
         /// log.
-        event_id: EventIdField = event_id_field_parser().or_else(|_| EventIdField::Default).with_documented_default("`id`, unless it is a counter that restarts"),
+        event_id: EventIdField = event_id_field_parser().with_computed_default(|_| EventIdField::Default).with_documented_default("`id`, unless it is a counter that restarts"),
         /// The field with the event's own time, which becomes the record's [timestamp](#timestamp). Write the field's
         /// name, or a mapping with `column` and `unit`.
         timestamp: Option<TimestampColumn> = timestamp_column_parser().optional(),
@@ -39,7 +39,7 @@ keys! {
         /// `tracestate`, as in Debezium's `tracingspancontext`. They become headers with these names. Other text is
         /// ignored.
         trace: Option<String> = non_empty_text().optional(),
-        retry: RetryColumns = RetryColumnKeys::section().build(),
+        retry: RetryColumns = RetryColumnKeys::section().map_to_settings(),
     }
 }
 
@@ -52,7 +52,7 @@ impl OutboxColumns {
 
     /// Each standard name whose field has another name, with that name. In a template, the standard name means that
     /// field, unless the event has a field with the standard name too.
-    pub fn renamed_fields(&self) -> impl Iterator<Item = (&'static str, &String)> {
+    pub fn standard_to_custom_names(&self) -> impl Iterator<Item = (&'static str, &String)> {
         let event_id = match &self.event_id {
             EventIdField::Named(name) => Some(name),
             EventIdField::Default | EventIdField::None => None,
@@ -136,7 +136,7 @@ keys! {
 }
 
 pub(super) fn columns_parser() -> ValueType<OutboxColumns> {
-    let columns = ColumnKeys::section().check(|reader, _, keys| {
+    let columns = ColumnKeys::section().with_cross_key_check(|reader, _, keys| {
         let facts = &mut reader.facts;
         facts.topic_keys.extend(
             keys.topic
@@ -151,7 +151,7 @@ pub(super) fn columns_parser() -> ValueType<OutboxColumns> {
             reserve_trace_headers(facts);
         }
     });
-    mapping(columns.build())
+    mapping(columns.map_to_settings())
 }
 
 fn event_id_field_parser() -> ValueType<EventIdField> {
@@ -162,11 +162,13 @@ fn event_id_field_parser() -> ValueType<EventIdField> {
 
 fn timestamp_column_parser() -> ValueType<TimestampColumn> {
     let name = non_empty_text().map(|name| TimestampColumn { name, unit: None });
-    name.or(mapping(TimestampKeys::section().build()), |value| !is_text(value))
+    name.or(mapping(TimestampKeys::section().map_to_settings()), |value| {
+        !is_text(value)
+    })
 }
 
 impl Default for OutboxColumns {
     fn default() -> Self {
-        ColumnKeys::section().build().into_default_settings()
+        ColumnKeys::section().map_to_settings().into_default_settings()
     }
 }

@@ -13,19 +13,19 @@ keys! {
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
     pub struct DebeziumFormats from DebeziumFormatKeys {
         /// Debezium's `time.precision.mode`.
-        times: TimeMode = keyword_enum(TimeMode::NAMED).default("adaptive"),
+        times: TimeMode = keyword_enum(TimeMode::NAMED).with_default("adaptive"),
         /// Debezium's `decimal.handling.mode`. `numeric` is `precise` with the converter's `decimal.format: NUMERIC`.
-        decimals: DecimalMode = keyword_enum(DecimalMode::NAMED).default("precise"),
+        decimals: DecimalMode = keyword_enum(DecimalMode::NAMED).with_default("precise"),
         /// Debezium's `binary.handling.mode`. It also applies to a binary payload.
-        bytes: BinaryMode = keyword_enum(BinaryMode::NAMED).default("bytes"),
+        bytes: BinaryMode = keyword_enum(BinaryMode::NAMED).with_default("bytes"),
         /// Debezium's `interval.handling.mode`.
-        intervals: IntervalMode = keyword_enum(IntervalMode::NAMED).default("numeric"),
+        intervals: IntervalMode = keyword_enum(IntervalMode::NAMED).with_default("numeric"),
     }
 }
 
 impl Default for DebeziumFormats {
     fn default() -> Self {
-        DebeziumFormatKeys::section().build().into_default_settings()
+        DebeziumFormatKeys::section().map_to_settings().into_default_settings()
     }
 }
 
@@ -103,14 +103,14 @@ keys! {
     #[derive(Debug, Clone)]
     pub struct DebeziumCloudEvent from DebeziumCloudEventKeys {
         /// With `true`, the attribute `id` is the event's place in the log instead of the event id.
-        id_from_position: bool = boolean().default(false),
+        id_from_position: bool = boolean().with_default(false),
         /// The attribute `type`. The default also applies if a field has no text.
         event_type: Option<Template> = template_parser()
             .optional()
             .named("type")
             .with_documented_default("`io.debezium.connector.….DataChangeEvent`"),
         /// With `false`, the attributes `iodebezium…` are left out.
-        extensions: bool = boolean().default(true),
+        extensions: bool = boolean().with_default(true),
     }
 }
 
@@ -136,11 +136,14 @@ impl ConnectSchemaSource {
 pub(super) fn column_formats_parser() -> ValueType<Option<DebeziumFormats>> {
     let by_name =
         keyword_enum([("server", false), ("debezium", true)]).map(|is_set| is_set.then(DebeziumFormats::default));
-    by_name.or(mapping(DebeziumFormatKeys::section().build()).map(Some), is_mapping)
+    by_name.or(
+        mapping(DebeziumFormatKeys::section().map_to_settings()).map(Some),
+        is_mapping,
+    )
 }
 
 pub(super) fn cloudevent_parser() -> ValueType<DebeziumCloudEvent> {
-    mapping(DebeziumCloudEventKeys::section().build())
+    mapping(DebeziumCloudEventKeys::section().map_to_settings())
 }
 
 /// A fixed schema is given as a string, so that its members keep their order. Only its `type` is checked; the rest is

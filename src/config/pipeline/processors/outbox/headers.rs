@@ -17,13 +17,13 @@ keys! {
     #[derive(Debug, Clone, PartialEq, Eq)]
     pub struct HeaderNames from HeaderNameKeys {
         /// The header with the event id.
-        event_id: Option<String> = header_name_parser().default("df-event-id"),
+        event_id: Option<String> = header_name_parser().with_default("df-event-id"),
         /// The header with the aggregate type.
-        aggregate_type: Option<String> = header_name_parser().default("df-aggregate-type"),
+        aggregate_type: Option<String> = header_name_parser().with_default("df-aggregate-type"),
         /// The header with the aggregate id.
-        aggregate_id: Option<String> = header_name_parser().default("df-aggregate-id"),
+        aggregate_id: Option<String> = header_name_parser().with_default("df-aggregate-id"),
         /// The header with the event type.
-        event_type: Option<String> = header_name_parser().default("df-event-type"),
+        event_type: Option<String> = header_name_parser().with_default("df-event-type"),
     }
 }
 
@@ -58,7 +58,7 @@ pub enum IdempotencyKey {
 
 impl IdempotencyKey {
     /// Returns the event fields that the idempotency key is built from.
-    pub fn fields(&self) -> impl Iterator<Item = &String> {
+    pub fn input_fields(&self) -> impl Iterator<Item = &String> {
         let (column, parts) = match self {
             Self::Column(name) => (Some(name), &[][..]),
             Self::Sha256 { parts, .. } => (None, &parts[..]),
@@ -74,7 +74,7 @@ keys! {
         /// has the value, or a mapping with the texts to hash. The header is left out if one of its fields has no text.
         idempotency_key: Option<IdempotencyKey> = idempotency_key_parser().optional(),
         /// The name of the header that `idempotency_key` adds.
-        idempotency_header: String = non_empty_text().default("idempotency-key"),
+        idempotency_header: String = non_empty_text().with_default("idempotency-key"),
     }
 }
 
@@ -83,7 +83,7 @@ keys! {
         /// The texts to hash. The header's value is their SHA-256, in hexadecimal digits.
         sha256: Vec<Template> = list("list of templates", template_parser()).reject_empty_list("at least one template").required(),
         /// The separator that is put between the texts before hashing.
-        separator: String = text().default("|"),
+        separator: String = text().with_default("|"),
     }
 }
 
@@ -114,7 +114,7 @@ fn header_conflict_message(facts: &FileFacts, name: &str) -> Option<&'static str
 }
 
 pub(super) fn header_names_parser() -> ValueType<HeaderNames> {
-    mapping(HeaderNameKeys::section().build()).then(|reader, field, names| {
+    mapping(HeaderNameKeys::section().map_to_settings()).and_then(|reader, field, names| {
         let distinct: HashSet<&str> = names.iter().collect();
         if distinct.len() < names.iter().count() {
             return Err(reader.refuse_value(
@@ -129,7 +129,7 @@ pub(super) fn header_names_parser() -> ValueType<HeaderNames> {
 
 /// The name of a standard header. A null disables that header.
 fn header_name_parser() -> ValueType<Option<String>> {
-    let name = non_empty_text().then(
+    let name = non_empty_text().and_then(
         |reader, field, name| match header_conflict_message(&reader.facts, &name) {
             Some(message) => Err(reader.refuse_value(field, message)),
             None => Ok(Some(name)),
@@ -141,7 +141,7 @@ fn header_name_parser() -> ValueType<Option<String>> {
 
 impl Default for HeaderNames {
     fn default() -> Self {
-        HeaderNameKeys::section().build().into_default_settings()
+        HeaderNameKeys::section().map_to_settings().into_default_settings()
     }
 }
 
@@ -162,14 +162,14 @@ fn header_mapping_parser(type_name: &'static str, values: ValueType<String>) -> 
             None => Ok((name.to_owned(), value?)),
         }
     });
-    headers.then(|reader, field, headers| {
+    headers.and_then(|reader, field, headers| {
         reserve_header_names(&mut reader.facts, field, headers.iter().map(|(name, _)| name.as_str()));
         Ok(headers)
     })
 }
 
 pub(super) fn idempotency_section() -> Section<Option<IdempotencyConfig>> {
-    IdempotencyKeys::section().then(build_idempotency_config)
+    IdempotencyKeys::section().and_then(build_idempotency_config)
 }
 
 fn build_idempotency_config(
@@ -193,7 +193,7 @@ fn build_idempotency_config(
 
 /// A field name, or a mapping with the templates to hash.
 fn idempotency_key_parser() -> ValueType<IdempotencyKey> {
-    let hash = HashKeys::section().then(|_, _, keys| {
+    let hash = HashKeys::section().and_then(|_, _, keys| {
         let (parts, separator) = (keys.sha256.value?, keys.separator.value?);
         Ok(IdempotencyKey::Sha256 { parts, separator })
     });

@@ -40,7 +40,7 @@ keys! {
         layout: Option<TableLayout> = keyword_enum(TableLayout::NAMED).optional(),
         /// With `true` and `layout: masstransit`, a record has the envelope, content type and destination that
         /// [MassTransit's own consumers](../migrate/libraries.md#masstransit) expect.
-        keep_envelope: bool = boolean().default(false),
+        keep_envelope: bool = boolean().with_default(false),
         /// With `layout: wolverine`: the names of the further Kafka brokers whose messages tailpost publishes too.
         named_brokers: Vec<String> = list("list of names", non_empty_text()).or_empty(),
         /// The zone in which the application writes times that have no offset, such as `Asia/Shanghai`. It applies to
@@ -58,11 +58,11 @@ keys! {
         key: Option<Template> = template_parser().optional().with_documented_default("the aggregate id"),
         /// How the key is encoded. With `json`, numbers and booleans are unquoted, other text is a JSON string, and a
         /// missing key is `null`.
-        key_as: KeyEncoding = keyword_enum([("text", KeyEncoding::Text), ("json", KeyEncoding::Json)]).default("text"),
+        key_as: KeyEncoding = keyword_enum([("text", KeyEncoding::Text), ("json", KeyEncoding::Json)]).with_default("text"),
         /// A Kafka Connect schema for the key. The key becomes `{"schema":…,"payload":…}`. Needs `key_as: json`.
         key_schema: Option<ConnectSchemaSource> = debezium::connect_schema_parser().optional(),
         /// With `true`, an empty aggregate id gives an empty key instead of no key. Cannot be combined with `key`.
-        keep_empty_key: bool = boolean().default(false),
+        keep_empty_key: bool = boolean().with_default(false),
         /// The names of the event's fields, which are JSON members of a message or columns of a row.
         columns: OutboxColumns = columns::columns_parser().or_empty_mapping(),
         /// Renames the four standard headers. `null` leaves a header out.
@@ -75,20 +75,20 @@ keys! {
         idempotency: Option<IdempotencyConfig> = headers::idempotency_section(),
         /// How all header values are encoded, including those from `columns.headers` and `columns.trace`. With `json`,
         /// numbers and booleans are unquoted, other text is a JSON string, and a null that `on_null` keeps is `null`.
-        headers_as: HeaderEncoding = keyword_enum([("text", HeaderEncoding::Text), ("json", HeaderEncoding::Json)]).default("text"),
+        headers_as: HeaderEncoding = keyword_enum([("text", HeaderEncoding::Text), ("json", HeaderEncoding::Json)]).with_default("text"),
         /// [How JSON values are written](#json-as) in `additional_headers`, `columns.headers` and `envelope_fields`.
         json_as: JsonFieldEncoding =
-            keyword_enum([("value", JsonFieldEncoding::Value), ("text", JsonFieldEncoding::Text), ("compact", JsonFieldEncoding::Compact)]).default("value"),
+            keyword_enum([("value", JsonFieldEncoding::Value), ("text", JsonFieldEncoding::Text), ("compact", JsonFieldEncoding::Compact)]).with_default("value"),
         /// With `reject`, an event is `invalid` if it lacks a field that `additional_headers`, `envelope_fields`,
         /// `columns.timestamp`, `columns.partition`, `columns.headers` or `idempotency_key` names. A null field does
         /// not count as missing.
-        on_missing: OnMissing = keyword_enum([("skip", OnMissing::Skip), ("reject", OnMissing::Reject)]).default("skip"),
+        on_missing: OnMissing = keyword_enum([("skip", OnMissing::Skip), ("reject", OnMissing::Reject)]).with_default("skip"),
         /// This key applies when the field of an additional header is null. `skip` leaves the header out, and `keep`
         /// sends it with a null value.
-        on_null: OnNull = keyword_enum([("skip", OnNull::Skip), ("keep", OnNull::Keep)]).default("skip"),
+        on_null: OnNull = keyword_enum([("skip", OnNull::Skip), ("keep", OnNull::Keep)]).with_default("skip"),
         /// With `true`, the record's value is the payload's bytes. With `false`, the value is the sink's envelope, with
         /// the payload in `after`.
-        raw_payload: bool = boolean().default(false),
+        raw_payload: bool = boolean().with_default(false),
         /// How the payload is written. Needs `raw_payload`. `text` removes the quotes and escapes of a JSON string.
         /// `json_string` encodes the payload's text as a JSON string, unless it is already a string in a message, and
         /// writes a null payload as `null`. `compact` removes the whitespace from the JSON of a message or a JSON
@@ -101,17 +101,17 @@ keys! {
             ("compact", PayloadEncoding::Compact),
             ("expanded", PayloadEncoding::Expanded),
         ])
-        .default("raw"),
+        .with_default("raw"),
         // The JSON members to drop from the payload. Used only with [`PayloadEncoding::Compact`] and [`PayloadEncoding::Expanded`].
-        left_out: OmittedMembers = LeftOutKeys::section().build(),
+        left_out: OmittedMembers = LeftOutKeys::section().map_to_settings(),
         /// A Kafka Connect schema for the value. The value becomes `{"schema":…,"payload":…}`, even for a null payload.
         /// Needs `payload_as: json_string`. A [derived](debezium-formats.md#schemas) schema also works with `expanded`.
         payload_schema: Option<ConnectSchemaSource> = debezium::connect_schema_parser().optional(),
         /// With `derived`, each header becomes `{"schema":…,"payload":…}`. Needs `headers_as: json`.
-        has_header_schemas: bool = keyword_enum([("none", false), ("derived", true)]).default("none").named("header_schema"),
+        has_header_schemas: bool = keyword_enum([("none", false), ("derived", true)]).with_default("none").named("header_schema"),
         /// How times, decimals, bytes and arrays are written in headers, the key and `envelope_fields`: as the server
         /// prints them, or [as Debezium does](debezium-formats.md). A mapping sets Debezium's options.
-        column_formats: Option<DebeziumFormats> = debezium::column_formats_parser().default("server"),
+        column_formats: Option<DebeziumFormats> = debezium::column_formats_parser().with_default("server"),
         /// The columns that are not optional in a derived schema, besides the primary key.
         not_null_columns: Vec<String> = list("list of names", non_empty_text()).or_empty(),
         /// Makes the value the data of [Debezium's CloudEvent](debezium-formats.md#cloudevents). Needs
@@ -123,13 +123,13 @@ keys! {
         /// With `true`, a payload that is empty or blank text becomes a null value (a tombstone). This never applies to
         /// binary payloads (`bytea`, `BLOB`, or a message that is not a JSON object), because zero bytes can be a valid
         /// message in their format. Needs `raw_payload`.
-        tombstone_on_empty: bool = boolean().default(false),
+        tombstone_on_empty: bool = boolean().with_default(false),
         /// With `true`, an event is `invalid` if it lacks its topic, aggregate type, aggregate id or event type.
-        strict: bool = boolean().default(false),
+        strict: bool = boolean().with_default(false),
         /// This key applies to an [UPDATE](#update) of an outbox row, which is not an event. `skip` counts the update,
         /// and `warn` also logs a warning. `halt` stops the pipeline, regardless of `spec.errors`.
         on_update: OnUpdate =
-            keyword_enum([("skip", OnUpdate::Skip), ("warn", OnUpdate::Warn), ("halt", OnUpdate::Halt)]).default("skip"),
+            keyword_enum([("skip", OnUpdate::Skip), ("warn", OnUpdate::Warn), ("halt", OnUpdate::Halt)]).with_default("skip"),
     }
 }
 
@@ -158,30 +158,30 @@ keys! {
     pub struct OmittedMembers from LeftOutKeys {
         /// With `true`, members that are null are removed from the payload, at every depth. Null items of arrays stay.
         /// Needs `payload_as: compact` or `expanded`.
-        null_members: bool = boolean().default(false).named("drop_null_members"),
+        null_members: bool = boolean().with_default(false).named("drop_null_members"),
         /// With `true`, members that are empty arrays are removed from the payload, at every depth. Needs
         /// `payload_as: compact` or `expanded`.
-        empty_arrays: bool = boolean().default(false).named("drop_empty_arrays"),
+        empty_arrays: bool = boolean().with_default(false).named("drop_empty_arrays"),
     }
 }
 
 pub(crate) fn outbox_section() -> Section<OutboxConfig> {
     OutboxKeys::section()
-        .check(apply_table_layout_to_keys)
-        .check(reject_keys_without_effect)
-        .check(reject_keys_needing_connect_json)
-        .check(remember_keys_for_later_checks)
-        .build()
+        .with_cross_key_check(check_layout_and_set_defaults)
+        .with_cross_key_check(reject_keys_without_effect)
+        .with_cross_key_check(reject_keys_needing_connect_json)
+        .with_cross_key_check(remember_keys_for_later_checks)
+        .map_to_settings()
 }
 
 fn time_zone_parser() -> ValueType<TimeZone> {
-    non_empty_text().then(|reader, field, name| {
+    non_empty_text().and_then(|reader, field, name| {
         TimeZone::get(&name)
             .map_err(|_| reader.refuse_value(field, "expected the name of a time zone, such as `Europe/Berlin`"))
     })
 }
 
-fn apply_table_layout_to_keys(reader: &mut ConfigReader<'_>, _: &ConfigField<'_>, keys: &mut OutboxKeys) {
+fn check_layout_and_set_defaults(reader: &mut ConfigReader<'_>, _: &ConfigField<'_>, keys: &mut OutboxKeys) {
     let may_be = |layout| keys.layout.value.ok().is_none_or(|named| named == Some(layout));
     keys.keep_envelope.reject_if_set_unless(
         may_be(TableLayout::MassTransit),
@@ -287,7 +287,7 @@ fn remember_keys_for_later_checks(reader: &mut ConfigReader<'_>, _: &ConfigField
 }
 
 fn outbox_patterns_parser() -> ValueType<Vec<OutboxPattern>> {
-    name_pattern_list(OutboxPattern::parse).then(|reader, field, patterns| {
+    name_pattern_list(OutboxPattern::parse).and_then(|reader, field, patterns| {
         let locations = reader.read_list(field)?.into_iter().map(|item| item.at);
         reader
             .facts

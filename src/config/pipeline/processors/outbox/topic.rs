@@ -27,9 +27,9 @@ impl TopicRule {
 keys! {
     struct TopicKeys {
         /// The topic that events go to. See [how the topic is chosen](#topic).
-        topic: Option<Template> = topic_template_parser().then(remember_topic_if_constant).optional(),
+        topic: Option<Template> = topic_template_parser().and_then(remember_topic_if_constant).optional(),
         /// Builds the topic from one field with a [regular expression](#route). Use it instead of `topic`.
-        route: Option<Route> = mapping(RouteKeys::section().then(build_topic_route)).optional(),
+        route: Option<Route> = mapping(RouteKeys::section().and_then(build_topic_route)).optional(),
     }
 }
 
@@ -42,7 +42,7 @@ keys! {
         /// The topic. It can contain the expression's groups as `${name}` or `${1}`.
         replacement: Template = topic_replacement_parser().required(),
         /// Rules that rename the route's topic, one after the other. A rule that does not match changes nothing.
-        renames: Vec<RegexRewrite> = list("list of mappings", mapping(RenameKeys::section().then(build_topic_rename))).or_empty(),
+        renames: Vec<RegexRewrite> = list("list of mappings", mapping(RenameKeys::section().and_then(build_topic_rename))).or_empty(),
     }
 }
 
@@ -56,7 +56,7 @@ keys! {
 }
 
 pub(super) fn topic_rule_section() -> Section<Option<TopicRule>> {
-    TopicKeys::section().then(|reader, _, keys| {
+    TopicKeys::section().and_then(|reader, _, keys| {
         if let Some(at) = keys.route.location().filter(|_| keys.topic.is_set()) {
             return Err(reader.refuse_value(at, "`route` cannot be combined with `topic`: set only one of the two"));
         }

@@ -38,17 +38,17 @@ keys! {
     struct EncodingKeys(defaults: PartDefaults) {
         /// The schema's subject in the registry. `${topic}` is the record's topic, and other placeholders are fields of
         /// the event.
-        subject: Template = non_empty_template_parser().default(defaults.subject),
+        subject: Template = non_empty_template_parser().with_default(defaults.subject),
         /// The schema's version: a number, `latest`, or a template of the event's fields. A key needs a number.
-        version: SchemaChoice = schema_version_parser().default(defaults.version),
+        version: SchemaChoice = schema_version_parser().with_default(defaults.version),
         /// The full name of the Protobuf message, or of the branch if the Avro schema is a union.
         message: Option<Template> = non_empty_template_parser().optional(),
         /// `json` reads a JSON document. `text` takes the whole text as one value.
-        input: EncodingInput = keyword_enum([("json", EncodingInput::Json), ("text", EncodingInput::Text)]).default(defaults.input),
+        input: EncodingInput = keyword_enum([("json", EncodingInput::Json), ("text", EncodingInput::Text)]).with_default(defaults.input),
         /// The schema's text, instead of `version`. tailpost looks it up in the subject.
         schema: Option<String> = non_empty_text().optional(),
         /// With `true`, tailpost registers `schema` if the subject lacks it.
-        register: bool = boolean().default(false),
+        register: bool = boolean().with_default(false),
         deltaforge: DeltaforgeEncoding = defaults.deltaforge,
     }
 }
@@ -89,7 +89,7 @@ impl DeltaforgeEncoding {
 
 /// The keys `encoding` and `key_encoding`, which each sink type must declare.
 pub(in crate::config::pipeline::sink) fn encoding_section(parts: EncodableParts) -> Section<SinkEncoding> {
-    SinkEncodingKeys::section(parts).then(|_, _, keys| {
+    SinkEncodingKeys::section(parts).and_then(|_, _, keys| {
         Ok(SinkEncoding {
             value: keys.value.value?,
             key: keys.key.value?,
@@ -154,9 +154,11 @@ fn schema_format_section(part: RecordPart, format: SchemaFormat) -> Section<Opti
         RecordPart::Value => ("${topic}-value", "latest".into(), "json"),
     };
     let deltaforge = match (part, format) {
-        (RecordPart::Value, SchemaFormat::Avro) => DeltaforgeKeys::section().build().with_validation_only_keys(
-            ["unsigned_bigint_mode", "enum_mode", "naive_timestamp_mode"].map(define_ignored_deltaforge_key),
-        ),
+        (RecordPart::Value, SchemaFormat::Avro) => {
+            DeltaforgeKeys::section().map_to_settings().with_validation_only_keys(
+                ["unsigned_bigint_mode", "enum_mode", "naive_timestamp_mode"].map(define_ignored_deltaforge_key),
+            )
+        }
         _ => constant_section(DeltaforgeEncoding::default()),
     };
     EncodingKeys::section(PartDefaults {
@@ -165,8 +167,8 @@ fn schema_format_section(part: RecordPart, format: SchemaFormat) -> Section<Opti
         input,
         deltaforge,
     })
-    .check(move |reader, _, keys| reject_conflicting_settings(reader, keys, part, format))
-    .then(move |reader, whole, keys| build_encoding(reader, whole, keys, part, format))
+    .with_cross_key_check(move |reader, _, keys| reject_conflicting_settings(reader, keys, part, format))
+    .and_then(move |reader, whole, keys| build_encoding(reader, whole, keys, part, format))
 }
 
 fn reject_conflicting_settings(
@@ -238,15 +240,16 @@ fn build_encoding(
 }
 
 fn non_empty_template_parser() -> ValueType<Template> {
-    template_with_metadata_parser().then(|reader, field, template| match template.parts().is_empty() {
+    template_with_metadata_parser().and_then(|reader, field, template| match template.parts().is_empty() {
         true => Err(reader.report_unexpected_value(field, "a name", "an empty text".to_owned())),
         false => Ok(template),
     })
 }
 
 fn schema_version_parser() -> ValueType<SchemaChoice> {
-    let text =
-        template_with_metadata_parser().with_dummy_value("1").then(
+    let text = template_with_metadata_parser()
+        .with_dummy_value("1")
+        .and_then(
             |reader, field, template| match SchemaVersion::parse(&template.render_with_all_fields_as("1")) {
                 Some(version) if template.is_constant() => Ok(SchemaChoice::Version(version)),
                 Some(_) => Ok(SchemaChoice::VersionOfEvent(template)),

@@ -25,7 +25,7 @@ pub enum SchemaFormat {
 
 impl SchemaFormat {
     /// The format's word in the pipeline file.
-    pub fn label(self) -> &'static str {
+    pub fn config_keyword(self) -> &'static str {
         match self {
             Self::Avro => "avro",
             Self::Protobuf => "protobuf",
@@ -53,10 +53,10 @@ pub struct SinkEncoding {
 
 impl SinkEncoding {
     pub fn is_set(&self) -> bool {
-        self.parts().next().is_some()
+        self.encodings_by_part().next().is_some()
     }
 
-    pub(crate) fn parts(&self) -> impl Iterator<Item = (RecordPart, &Arc<EncodingConfig>)> {
+    pub(crate) fn encodings_by_part(&self) -> impl Iterator<Item = (RecordPart, &Arc<EncodingConfig>)> {
         let parts = [(RecordPart::Value, &self.value), (RecordPart::Key, &self.key)];
         parts
             .into_iter()
@@ -65,13 +65,13 @@ impl SinkEncoding {
 
     /// Whether the records of this processor are encoded.
     pub(crate) fn applies_to(&self, outbox: &OutboxConfig) -> bool {
-        self.parts()
+        self.encodings_by_part()
             .any(|(_, config)| !(config.follows_deltaforge && outbox.raw_payload))
     }
 
     /// The paths of the event's fields that choose a schema.
     pub(crate) fn schema_selecting_fields(&self) -> BTreeSet<&[String]> {
-        let templates = self.parts().flat_map(|(_, config)| config.templates());
+        let templates = self.encodings_by_part().flat_map(|(_, config)| config.templates());
         templates
             .flat_map(Template::fields)
             .filter(|path| **path != [EncodingConfig::TOPIC])

@@ -51,7 +51,11 @@ pub(in crate::config::pipeline) fn check_and_prune_encodings(
                 continue;
             }
         }
-        let Some((part, config)) = sink.encoding().parts().find(|(part, _)| *part == written.part) else {
+        let Some((part, config)) = sink
+            .encoding()
+            .encodings_by_part()
+            .find(|(part, _)| *part == written.part)
+        else {
             if !has_registry {
                 let key = if written.follows_deltaforge {
                     "schema_registry_url"
@@ -83,8 +87,13 @@ pub(in crate::config::pipeline) fn check_one_format_per_topic(
     let mut outboxes = processors.iter().filter_map(ProcessorConfig::as_outbox);
     let processor_names_topic = outboxes.any(|outbox| outbox.topic.is_some() || outbox.default_topic.is_some());
     let topic = |sink: &SinkConfig| sink.topic().map(ToString::to_string);
-    let formats =
-        |sink: &SinkConfig| Vec::from_iter(sink.encoding().parts().map(|(part, config)| (part, config.format)));
+    let formats = |sink: &SinkConfig| {
+        Vec::from_iter(
+            sink.encoding()
+                .encodings_by_part()
+                .map(|(part, config)| (part, config.format)),
+        )
+    };
     for (index, parsed) in sinks.iter().enumerate() {
         let Ok(sink) = &parsed.sink else { continue };
         let addresses = sink.broker_addresses();
@@ -139,7 +148,7 @@ fn describe_likely_mistake(
         .filter_map(<[String]>::first);
     let has_native_envelope = !outbox.raw_payload
         && *sink.envelope() == Envelope::Native
-        && !matches!(sink.payload(), SinkPayload::Template(_));
+        && !matches!(sink.payload_source(), SinkPayload::Template(_));
     match part {
         RecordPart::Key if fields.any(|name| !same_for_aggregate.contains(&name.as_str())) => Some(
             "the schema's id is part of the key: if two events of one aggregate choose different schemas, they can reach \

@@ -11,7 +11,7 @@ mod tests;
 use std::fmt;
 use std::str::FromStr;
 
-use super::excerpt;
+use super::excerpt_for_error;
 
 pub use encoding::DecodeGtidSetError;
 pub use set::GtidSet;
@@ -86,7 +86,9 @@ impl FromStr for SourceId {
             }
             rest.is_empty().then_some(Self(bytes))
         };
-        parsed().ok_or_else(|| ParseGtidError::Source { text: excerpt(text) })
+        parsed().ok_or_else(|| ParseGtidError::Source {
+            text: excerpt_for_error(text),
+        })
     }
 }
 
@@ -136,7 +138,7 @@ impl TryFrom<&[u8]> for GtidTag {
             (word && !bytes[0].is_ascii_digit()).then_some(Self(bytes))
         };
         parsed().ok_or_else(|| ParseGtidError::Tag {
-            text: excerpt(&String::from_utf8_lossy(text)),
+            text: excerpt_for_error(&String::from_utf8_lossy(text)),
         })
     }
 }
@@ -226,7 +228,11 @@ impl FromStr for Gtid {
         let (source, tag, number) = match *parts {
             [source, number] => (source, GtidTag::NONE, number),
             [source, tag, number] if !tag.is_empty() => (source, tag.parse()?, number),
-            _ => return Err(ParseGtidError::Form { text: excerpt(text) }),
+            _ => {
+                return Err(ParseGtidError::Form {
+                    text: excerpt_for_error(text),
+                });
+            }
         };
         Self::new(source.parse()?, tag, parse_number(number)?)
     }
@@ -241,5 +247,7 @@ fn parse_number(text: &str) -> Result<u64, ParseGtidError> {
     let number = digits.then(|| text.parse().ok()).flatten();
     number
         .filter(|number| *number <= MAX_NUMBER)
-        .ok_or_else(|| ParseGtidError::Number { text: excerpt(text) })
+        .ok_or_else(|| ParseGtidError::Number {
+            text: excerpt_for_error(text),
+        })
 }

@@ -8,7 +8,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::{Gtid, GtidTag, ParseGtidError, Tsid, parse_number};
-use crate::model::position::gtid::excerpt;
+use crate::model::position::gtid::excerpt_for_error;
 
 /// A set of MySQL transactions. It prints like the server's `gtid_executed`, without line feeds.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -207,7 +207,9 @@ impl FromStr for GtidSet {
 
 /// Parses the intervals of one UUID, such as `uuid:1-3:5:tag:1`. A tag applies to the intervals after it.
 fn parse_intervals_of_uuid(text: &str, intervals: &mut Vec<GtidInterval>) -> Result<(), ParseGtidError> {
-    let missing = || ParseGtidError::NumberMissing { text: excerpt(text) };
+    let missing = || ParseGtidError::NumberMissing {
+        text: excerpt_for_error(text),
+    };
     let (source, pieces) = text.split_once(':').ok_or_else(missing)?;
     let mut tsid = Tsid {
         source: source.trim_end().parse()?,
@@ -236,6 +238,8 @@ fn parse_interval(text: &str) -> Result<(u64, u64), ParseGtidError> {
     if first <= last {
         Ok((first, last))
     } else {
-        Err(ParseGtidError::Reversed { text: excerpt(text) })
+        Err(ParseGtidError::Reversed {
+            text: excerpt_for_error(text),
+        })
     }
 }

@@ -186,7 +186,7 @@ impl JetstreamClient {
         let (method, stream) = (support.method, &*stream);
         if self
             .lock_known_streams()
-            .store_lookup_result(stream, support, next_after)
+            .store_ordered_batch_support(stream, support, next_after)
         {
             match method {
                 Ok(_) => tracing::info!(stream, "a busy key is sent in runs"),

@@ -118,7 +118,7 @@ impl KnownStreams {
     }
 
     /// Returns whether the stream's method has changed.
-    pub(super) fn store_lookup_result(
+    pub(super) fn store_ordered_batch_support(
         &mut self,
         name: &str,
         support: OrderedBatchSupport,

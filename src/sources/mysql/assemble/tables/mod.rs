@@ -194,7 +194,7 @@ impl BinlogTables {
         let (schema, table) = TableMap::parse_table_name(body)?;
         let name: Arc<str> = format!("{schema}.{table}").into();
         let selection = self.table_role(schema, table);
-        if selection.is_none() && self.selector.is_unlisted_outbox(schema, table) {
+        if selection.is_none() && self.selector.is_unselected_outbox(schema, table) {
             self.warn_of_unlisted_table(&name);
         }
         let described = LoggedTable {

@@ -35,8 +35,8 @@ fn assembler(from: &MysqlPosition, options: AssemblerOptions) -> BinlogAssembler
 
 /// Applies one event in the same way as the stream does.
 fn apply(assembler: &mut BinlogAssembler, event: Bytes) -> Result<(), MysqlError> {
-    assembler.apply_raw_event(event)?;
-    while assembler.advance_large_or_compressed_event()? {}
+    assembler.process_raw_event(event)?;
+    while assembler.try_advance_unfinished_event()? {}
     Ok(())
 }
 

@@ -121,7 +121,7 @@ impl EventDecoder {
         } else {
             match self.require_format_description(header)?.checksum {
                 Checksum::None => event.len(),
-                Checksum::Crc32 => verify_checksum(header, event)?,
+                Checksum::Crc32 => verify_checksum_and_find_end(header, event)?,
             }
         };
         Ok(event.slice(EventHeader::LEN..end))
@@ -161,12 +161,12 @@ impl EventDecoder {
             }
             EventKind::XA_PREPARE => {
                 reader.skip("post-header", u64::from(format.post_header_len(header.kind)?))?;
-                let prepare = XaPrepareEvent::parse(reader.peek());
+                let prepare = XaPrepareEvent::parse(reader.peek_rest());
                 BinlogEvent::XaPrepare(prepare.map_err(|source| reader.malformed_xid_error(source))?)
             }
             EventKind::GTID | EventKind::ANONYMOUS_GTID => BinlogEvent::Gtid(GtidEvent::parse(reader)?),
             EventKind::GTID_TAGGED => BinlogEvent::Gtid(GtidEvent::parse_tagged(reader)?),
-            EventKind::PREVIOUS_GTIDS => BinlogEvent::PreviousGtids(reader.take_rest()),
+            EventKind::PREVIOUS_GTIDS => BinlogEvent::PreviousGtids(reader.read_rest()),
             EventKind::MARIADB_GTID => BinlogEvent::MariadbGtid(MariadbGtidEvent::parse(header, reader)?),
             EventKind::MARIADB_GTID_LIST => BinlogEvent::MariadbGtidList(mariadb::parse_gtid_list(reader)?),
             EventKind::TABLE_MAP => BinlogEvent::TableMap(TableMapEvent::parse(format, reader)?),
@@ -226,7 +226,7 @@ fn stored_and_computed_checksum(header: &EventHeader, event: &[u8]) -> Result<(u
 }
 
 /// Verifies the event's checksum, and returns the event's length without the checksum.
-fn verify_checksum(header: &EventHeader, event: &Bytes) -> Result<usize, BinlogError> {
+fn verify_checksum_and_find_end(header: &EventHeader, event: &Bytes) -> Result<usize, BinlogError> {
     let (end, found, expected) = stored_and_computed_checksum(header, event)?;
     if found == expected {
         return Ok(end);
@@ -248,7 +248,7 @@ fn parse_format_description(header: &EventHeader, event: &Bytes) -> Result<Forma
         .max(EventHeader::LEN);
     let format = FormatDescription::parse(&event.slice(EventHeader::LEN..end))?;
     match format.checksum {
-        Checksum::Crc32 => verify_checksum(header, event).map(drop)?,
+        Checksum::Crc32 => verify_checksum_and_find_end(header, event).map(drop)?,
         // This event has a checksum even when checksums are off, but it may be stale: the server does not recompute it
         // after it changes the event for a stream that starts mid-file. So only check that the algorithm byte is not a
         // damaged "CRC32". Otherwise the checksums of later events would be read as data.
@@ -259,7 +259,7 @@ fn parse_format_description(header: &EventHeader, event: &Bytes) -> Result<Forma
             }
             let (_, found, expected) = stored_and_computed_checksum(header, &with_checksums)?;
             if found == expected {
-                verify_checksum(header, event)?;
+                verify_checksum_and_find_end(header, event)?;
             }
         }
     }

@@ -140,7 +140,7 @@ impl GtidEvent {
                 field::NUMBER => number = Some(varlen::read_signed_varint(reader, "transaction number")?),
                 field::TAG => {
                     let length = varlen::read_unsigned_varint(reader, "tag length")?;
-                    let text = reader.take_slice("tag", length)?;
+                    let text = reader.read_slice("tag", length)?;
                     tag = GtidTag::try_from(text).map_err(|source| BinlogError::Gtid { kind, source })?;
                 }
                 field::LAST_COMMITTED | field::SEQUENCE_NUMBER => {
@@ -156,7 +156,7 @@ impl GtidEvent {
                 // Skip the remaining fields: server versions, a commit ticket and unknown fields. tailpost needs none
                 // of them.
                 _ => {
-                    reader.take_rest();
+                    reader.read_rest();
                 }
             }
             next = id.saturating_add(1);

@@ -144,10 +144,10 @@ impl PayloadReader {
         let input = match payload.compression {
             Compression::None => PayloadInput::Plain(payload.bytes),
             Compression::Zstd => {
-                let mut decoder = Decoder::new().map_err(decompress_error)?;
+                let mut decoder = Decoder::new().map_err(decompression_error)?;
                 decoder
                     .set_parameter(DParameter::WindowLogMax(WINDOW_LOG_MAX))
-                    .map_err(decompress_error)?;
+                    .map_err(decompression_error)?;
                 PayloadInput::Zstd {
                     decoder,
                     compressed: payload.bytes,
@@ -222,7 +222,7 @@ impl PayloadReader {
         }
         let mut piece = vec![0; self.unread_len.min(CHUNK_LEN)];
         if self.read_uncompressed(&mut piece)? < piece.len() {
-            return Err(decompress_error(io::ErrorKind::UnexpectedEof.into()));
+            return Err(decompression_error(io::ErrorKind::UnexpectedEof.into()));
         }
         self.unread_len -= piece.len();
         Ok(Some(piece))
@@ -245,7 +245,7 @@ impl PayloadReader {
 
     /// Fills `out` with as many uncompressed bytes as are available, and returns their number.
     fn read_uncompressed(&mut self, out: &mut [u8]) -> Result<usize, BinlogError> {
-        let filled = self.input.read_uncompressed(out).map_err(decompress_error)?;
+        let filled = self.input.read_uncompressed(out).map_err(decompression_error)?;
         self.given = self.given.saturating_add(filled as u64);
         match self.uncompressed_size {
             Some(expected) if self.given > expected => Err(self.decompressed_size_error(expected)),
@@ -256,7 +256,7 @@ impl PayloadReader {
     /// Checks at the end of the payload that all input was consumed and that the uncompressed size is as stated.
     fn finish(&self) -> Result<(), BinlogError> {
         if !self.input.is_at_end() {
-            return Err(decompress_error(io::ErrorKind::UnexpectedEof.into()));
+            return Err(decompression_error(io::ErrorKind::UnexpectedEof.into()));
         }
         match self.uncompressed_size {
             Some(expected) if self.given != expected => Err(self.decompressed_size_error(expected)),
@@ -343,7 +343,7 @@ pub(super) fn check_allowed_in_payload(kind: EventKind) -> Result<(), BinlogErro
     }
 }
 
-fn decompress_error(source: io::Error) -> BinlogError {
+fn decompression_error(source: io::Error) -> BinlogError {
     BinlogError::Decompress { kind: KIND, source }
 }
 

@@ -101,7 +101,7 @@ impl Heartbeat {
 /// The check catches damaged artificial events. Their checksum is recognized only if it matches, so a wrong checksum
 /// looks like four more bytes of the name. A position with such a name would point to no file.
 fn read_binlog_file_name(reader: &mut EventReader<'_>) -> Result<String, BinlogError> {
-    let name = reader.take_rest();
+    let name = reader.read_rest();
     let text = str::from_utf8(&name).ok().filter(|text| is_binlog_file_name(text));
     text.map(str::to_owned).ok_or_else(|| BinlogError::FileName {
         kind: reader.kind(),

@@ -136,7 +136,7 @@ impl RowsEvent {
         let body = if is_compressed(kind) {
             decompress_body(head, max_event_bytes, reader)?
         } else {
-            reader.take_rest()
+            reader.read_rest()
         };
         Ok(Some(Self { head, body }))
     }
@@ -152,7 +152,7 @@ impl TableMapEvent {
         reader.skip("flags", 2)?;
         Ok(Self {
             table_id,
-            body: reader.take_rest(),
+            body: reader.read_rest(),
         })
     }
 }
@@ -190,7 +190,7 @@ fn decompress_body(
     reader: &mut EventReader<'_>,
 ) -> Result<Bytes, BinlogError> {
     let kind = reader.kind();
-    let from = reader.peek();
+    let from = reader.peek_rest();
     let column_count = reader.read_length_encoded("column count")?;
     for _ in 0..head.kind.column_bitmap_count() {
         reader.skip("columns", column_count.div_ceil(8))?;
@@ -198,7 +198,7 @@ fn decompress_body(
     let columns_len = from.len() - reader.remaining_byte_count();
     let columns = from.get(..columns_len).unwrap_or_default().to_vec();
     let compressed = CompressedBody::parse(reader)?;
-    let size = compressed.len().saturating_add(columns_len as u64);
+    let size = compressed.stated_uncompressed_len().saturating_add(columns_len as u64);
     if size > max_event_bytes as u64 {
         return Err(BinlogError::Expands {
             kind,

@@ -31,13 +31,14 @@ impl ReplicationFilters {
         // running channels.
         let (mut binlog, channels) = match flavor_from_version(client.version())? {
             Flavor::Mysql => {
-                let mut channels = query_first_supported(client, &["SHOW REPLICA STATUS", "SHOW SLAVE STATUS"]).await?;
+                let mut channels =
+                    run_first_supported_query(client, &["SHOW REPLICA STATUS", "SHOW SLAVE STATUS"]).await?;
                 channels.retain(|channel| {
                     !takes_writes
                         || channel.get("replica_sql_running").or(channel.get("slave_sql_running")) == Some("Yes")
                 });
                 (
-                    query_first_supported(client, &["SHOW BINARY LOG STATUS", "SHOW MASTER STATUS"]).await?,
+                    run_first_supported_query(client, &["SHOW BINARY LOG STATUS", "SHOW MASTER STATUS"]).await?,
                     channels,
                 )
             }
@@ -49,7 +50,7 @@ impl ReplicationFilters {
                 let is_replica =
                     status.get("slaves_running").is_some_and(|count| count != "0") || (has_replicated && !takes_writes);
                 (
-                    query_first_supported(client, &["SHOW MASTER STATUS"]).await?,
+                    run_first_supported_query(client, &["SHOW MASTER STATUS"]).await?,
                     Vec::from_iter(is_replica.then(|| variables.clone())),
                 )
             }
@@ -91,7 +92,7 @@ impl ReplicationFilters {
         ))
     }
 
-    pub(super) fn add_server_findings(
+    pub(super) fn add_binlog_setting_findings(
         &self,
         selector: &ChangeSelector,
         variables: &ServerVariables,
@@ -125,8 +126,8 @@ impl ReplicationFilters {
     fn setting_excluding_schema(&self, settings: &ServerVariables, family: &str, schema: &str) -> Option<String> {
         let (wanted, ignored) = (format!("{family}_do_db"), format!("{family}_ignore_db"));
         match filter_list_entries(settings, &wanted).is_empty() {
-            true => self.list_contains(settings, &ignored, schema).then_some(ignored),
-            false => (!self.list_contains(settings, &wanted, schema)).then_some(wanted),
+            true => self.filter_list_contains(settings, &ignored, schema).then_some(ignored),
+            false => (!self.filter_list_contains(settings, &wanted, schema)).then_some(wanted),
         }
     }
 
@@ -145,7 +146,7 @@ impl ReplicationFilters {
         };
         let has_table = |list: &str| match list.contains("wild") {
             true => filter_list_entries(settings, list).iter().any(is_like),
-            false => self.list_contains(settings, list, &format!("{schema}.{name}")),
+            false => self.filter_list_contains(settings, list, &format!("{schema}.{name}")),
         };
         let excluding = match LISTS.iter().find(|(list, _)| has_table(list)) {
             Some((_, true)) => None,
@@ -157,7 +158,7 @@ impl ReplicationFilters {
         excluding.map(|(list, _)| (*list).to_owned())
     }
 
-    fn list_contains(&self, settings: &ServerVariables, list: &str, name: &str) -> bool {
+    fn filter_list_contains(&self, settings: &ServerVariables, list: &str, name: &str) -> bool {
         filter_list_entries(settings, list)
             .iter()
             .any(|entry| fold_name_case(entry, self.name_case) == fold_name_case(name, self.name_case))
@@ -169,7 +170,7 @@ fn filter_list_entries<'a>(settings: &'a ServerVariables, list: &str) -> Vec<&'a
 }
 
 /// Tries the statements in order and returns the rows of the first one that the server accepts.
-pub(crate) async fn query_first_supported(
+pub(crate) async fn run_first_supported_query(
     client: &mut MysqlClient,
     statements: &[&str],
 ) -> Result<Vec<ServerVariables>, MysqlError> {

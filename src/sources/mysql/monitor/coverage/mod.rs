@@ -3,7 +3,7 @@
 mod filters;
 mod outbox_columns;
 
-pub(crate) use filters::query_first_supported;
+pub(crate) use filters::run_first_supported_query;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use crate::sources::TableCoverageReport;
 use crate::sources::capture::TableCoverageResult;
 use crate::sources::mysql::assemble::tables::{SYSTEM_SCHEMAS, TABLE_TYPES};
 use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
-use crate::sources::mysql::connection::server::{ServerVariables, quote_literal, table_patterns_condition};
+use crate::sources::mysql::connection::server::{ServerVariables, quote_literal, table_patterns_to_sql_condition};
 use crate::sources::mysql::error::MysqlError;
 use crate::sources::mysql::history::schema::{self, TablePresence};
 use crate::sources::select::ChangeSelector;
@@ -75,7 +75,7 @@ pub(crate) async fn watch_selected_tables(
             compared
         };
         match compared.await {
-            Ok((comparison, _)) => report.update_table_problems(&view, comparison),
+            Ok((comparison, _)) => report.report_coverage_changes(&view, comparison),
             Err(error) => {
                 tracing::debug!(error = %error_chain(&error), "cannot check whether the selected tables are captured")
             }
@@ -121,7 +121,7 @@ pub(crate) async fn check_selected_tables(
             comparison.add_column_problems(problems);
         }
     }
-    filters.add_server_findings(&selector, variables, &mut comparison);
+    filters.add_binlog_setting_findings(&selector, variables, &mut comparison);
     Ok((comparison, tables))
 }
 
@@ -165,7 +165,7 @@ async fn list_matching_tables(
         "SELECT TABLE_SCHEMA, TABLE_NAME, IF(TABLE_TYPE IN ({TABLE_TYPES}), COALESCE(ENGINE, ''), NULL) \
          FROM information_schema.TABLES WHERE TABLE_SCHEMA NOT IN ({}) AND ({}) ORDER BY 1, 2",
         SYSTEM_SCHEMAS.map(quote_literal).join(", "),
-        table_patterns_condition(selector.table_patterns())
+        table_patterns_to_sql_condition(selector.table_patterns())
     );
     let tables = client
         .query("list the tables", &statement)

@@ -103,7 +103,7 @@ impl CellWidth {
 }
 
 impl StringEncoding {
-    pub(super) fn kind(self) -> ColumnKind {
+    pub(super) fn column_kind(self) -> ColumnKind {
         match self {
             Self::Bytes => ColumnKind::Binary,
             Self::Utf8 | Self::Coded(_) => ColumnKind::Text,
@@ -120,7 +120,7 @@ impl CellPlan {
     /// Reads the bytes of one cell from a row, without decoding them.
     pub(super) fn read_raw_cell<'b>(self, reader: &mut ByteReader<'b>) -> Result<&'b [u8], ReadError> {
         match self.width {
-            CellWidth::Fixed(bytes) => reader.take_slice("value", usize::from(bytes)),
+            CellWidth::Fixed(bytes) => reader.read_slice("value", usize::from(bytes)),
             CellWidth::Counted(length_bytes) => reader.read_length_prefixed("value", usize::from(length_bytes)),
         }
     }
@@ -250,7 +250,7 @@ impl<'p> CellDecoder<'p> {
 
     fn decode_compressed(&mut self, raw: &[u8], limit: u32, content: StringEncoding) -> Result<CellValue, CellError> {
         self.scratch.clear();
-        let bytes = match self.inflater.inflate(raw, limit, &mut self.scratch)? {
+        let bytes = match self.inflater.inflate_or_borrow_plain(raw, limit, &mut self.scratch)? {
             Some(plain) => self.body.slice_ref(plain),
             None => self.copy_scratch_buffer(),
         };

@@ -36,7 +36,7 @@ impl Inflater {
 
     /// Decompresses a value of at most `limit` bytes into `out`, and returns `None`. If the value is stored
     /// uncompressed, returns it as a slice of `raw` instead.
-    pub(super) fn inflate<'r>(
+    pub(super) fn inflate_or_borrow_plain<'r>(
         &mut self,
         raw: &'r [u8],
         limit: u32,
@@ -51,7 +51,7 @@ impl Inflater {
             found => return Err(CompressedError::Method { found }),
         }
         let mut reader = ByteReader::new(rest);
-        let length = uint_be(reader.take_slice("uncompressed length", usize::from(header & 0x7))?);
+        let length = uint_be(reader.read_slice("uncompressed length", usize::from(header & 0x7))?);
         let stream = reader.rest();
         // Check the stated length against what the stream can expand to, because that length is allocated next.
         let expected = u64::from(limit).min(MAX_GROWTH.saturating_mul(stream.len() as u64));

@@ -16,7 +16,7 @@ fn compress(value: &[u8], with_header: bool) -> Vec<u8> {
 
 fn inflate(raw: &[u8], limit: u32) -> Result<Vec<u8>, String> {
     let mut out = Vec::new();
-    match Inflater::new().inflate(raw, limit, &mut out) {
+    match Inflater::new().inflate_or_borrow_plain(raw, limit, &mut out) {
         Ok(Some(plain)) => Ok(plain.to_vec()),
         Ok(None) => Ok(out),
         Err(error) => Err(error.to_string()),
@@ -30,7 +30,10 @@ fn an_uncompressed_value_is_returned_without_a_copy() {
     assert_eq!(inflate(b"\0short", 9).unwrap(), b"short");
     let mut out = Vec::new();
     let raw = b"\0short";
-    let plain = Inflater::new().inflate(raw, 9, &mut out).unwrap().unwrap();
+    let plain = Inflater::new()
+        .inflate_or_borrow_plain(raw, 9, &mut out)
+        .unwrap()
+        .unwrap();
     assert_eq!(plain.as_ptr(), raw[1..].as_ptr());
 }
 
@@ -73,7 +76,7 @@ proptest! {
         let mut inflater = Inflater::new();
         for (value, with_header) in values {
             let (raw, mut out) = (compress(&value, with_header), Vec::new());
-            prop_assert_eq!(inflater.inflate(&raw, 1000, &mut out), Ok(None));
+            prop_assert_eq!(inflater.inflate_or_borrow_plain(&raw, 1000, &mut out), Ok(None));
             prop_assert_eq!(out, value);
         }
     }

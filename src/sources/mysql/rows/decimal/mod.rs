@@ -101,7 +101,7 @@ pub(super) fn write_decimal(bytes: &[u8], precision: u8, scale: u8, out: &mut Ve
         match group(digits)? {
             0 if out.len() == start => {}
             value if out.len() == start => out.extend_from_slice(itoa::Buffer::new().format(value).as_bytes()),
-            value => write_padded(value, digits, out),
+            value => write_zero_padded(value, digits, out),
         }
     }
     if out.len() == start {
@@ -110,14 +110,14 @@ pub(super) fn write_decimal(bytes: &[u8], precision: u8, scale: u8, out: &mut Ve
     if fraction > 0 {
         out.push(b'.');
         for digits in repeat_n(GROUP_DIGITS, fraction / GROUP_DIGITS).chain(once(fraction % GROUP_DIGITS)) {
-            write_padded(group(digits)?, digits, out);
+            write_zero_padded(group(digits)?, digits, out);
         }
     }
     Ok(())
 }
 
 /// Appends a number padded with leading zeros to `digits` digits.
-pub(super) fn write_padded(mut value: u32, digits: usize, out: &mut Vec<u8>) {
+pub(super) fn write_zero_padded(mut value: u32, digits: usize, out: &mut Vec<u8>) {
     out.resize(out.len() + digits, b'0');
     for place in out.iter_mut().rev().take(digits) {
         *place = b"0123456789"[(value % 10) as usize];

@@ -258,7 +258,7 @@ impl JsonbRenderer<'_> {
     }
 
     /// Counts `len` bytes as read. Fails if the total exceeds the document's size, which means that values overlap.
-    fn consume_unread_byte_budget(&mut self, len: usize, span: DocumentSlice<'_>) -> Result<(), JsonbError> {
+    fn count_bytes_and_reject_overlap(&mut self, len: usize, span: DocumentSlice<'_>) -> Result<(), JsonbError> {
         self.unread = self.unread.checked_sub(len).ok_or(JsonbError::Shared { at: span.at })?;
         Ok(())
     }
@@ -272,7 +272,7 @@ impl JsonbRenderer<'_> {
             LARGE_ARRAY => self.write_array::<LargeFormat>(span),
             _ => {
                 let len = self.write_scalar(tag, span)?;
-                self.consume_unread_byte_budget(len, span)
+                self.count_bytes_and_reject_overlap(len, span)
             }
         }
     }
@@ -287,7 +287,7 @@ impl JsonbRenderer<'_> {
         }
         self.depth += 1;
         let container = JsonbContainer::parse::<F>(span, key_entry_len)?;
-        self.consume_unread_byte_budget(container.head_len, span)?;
+        self.count_bytes_and_reject_overlap(container.head_len, span)?;
         Ok(container)
     }
 
@@ -332,7 +332,7 @@ impl JsonbRenderer<'_> {
             .unwrap_or_default();
         let span = object.slice_at(place, "key")?;
         let key = span.first_bytes(len, "key")?;
-        self.consume_unread_byte_budget(len, span)?;
+        self.count_bytes_and_reject_overlap(len, span)?;
         write_quoted_json_string(key, self.out);
         Ok(())
     }
@@ -385,7 +385,7 @@ impl JsonbRenderer<'_> {
                 .map(|value| self.write_integer(value)),
             DOUBLE => self.write_double(span),
             STRING => {
-                let (len, length_len) = read_length_prefix(span)?;
+                let (len, length_len) = read_length_and_prefix_size(span)?;
                 write_quoted_json_string(
                     span.slice_after(length_len, "string")?.first_bytes(len, "string")?,
                     self.out,
@@ -432,7 +432,7 @@ impl JsonbRenderer<'_> {
         const PART: &str = "opaque value";
         let [column_type] = span.first_chunk(PART)?;
         let after_type = span.slice_after(TAG_LEN, PART)?;
-        let (len, length_len) = read_length_prefix(after_type)?;
+        let (len, length_len) = read_length_and_prefix_size(after_type)?;
         let value = after_type.slice_after(length_len, PART)?;
         let bytes = value.first_bytes(len, PART)?;
         opaque::write(column_type, bytes, self.out).map_err(|source| JsonbError::Opaque { at: value.at, source })?;
@@ -442,7 +442,7 @@ impl JsonbRenderer<'_> {
 
 /// Reads a string's length prefix, and returns the length and the prefix's size. Each byte holds seven bits, least
 /// significant first, and all bytes but the last have their top bit set.
-fn read_length_prefix(span: DocumentSlice<'_>) -> Result<(usize, usize), JsonbError> {
+fn read_length_and_prefix_size(span: DocumentSlice<'_>) -> Result<(usize, usize), JsonbError> {
     let mut len = 0_u64;
     for (&byte, place) in span.bytes.iter().zip(0..MAX_LENGTH_LEN) {
         len |= u64::from(byte & 0x7F) << (7 * place);

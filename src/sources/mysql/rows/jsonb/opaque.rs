@@ -91,7 +91,7 @@ struct JsonbTime {
 }
 
 /// Removes the lowest `count` bits from a packed number, and returns them.
-fn take_bits(packed: &mut u64, count: u32) -> u32 {
+fn pop_low_bits(packed: &mut u64, count: u32) -> u32 {
     let low = *packed & ((1 << count) - 1);
     *packed >>= count;
     u32::try_from(low).unwrap_or(u32::MAX)
@@ -105,11 +105,11 @@ impl Temporal {
         let negative = packed < 0;
         let mut rest = packed.unsigned_abs();
         let (microsecond, second, minute) = (
-            take_bits(&mut rest, 24),
-            take_bits(&mut rest, 6),
-            take_bits(&mut rest, 6),
+            pop_low_bits(&mut rest, 24),
+            pop_low_bits(&mut rest, 6),
+            pop_low_bits(&mut rest, 6),
         );
-        let hour = take_bits(&mut rest, if column_type == TIME { 10 } else { 5 });
+        let hour = pop_low_bits(&mut rest, if column_type == TIME { 10 } else { 5 });
         let time = JsonbTime {
             hour,
             minute,
@@ -123,7 +123,7 @@ impl Temporal {
             // A TIME ranges from -838:59:59 to 838:59:59.
             return (hour <= 838 && rest == 0).then_some(Self::Time { negative, time });
         }
-        let day = take_bits(&mut rest, 5);
+        let day = pop_low_bits(&mut rest, 5);
         let months = u32::try_from(rest).ok()?;
         let (year, month) = (months / 13, months % 13);
         if negative || hour > 23 || year > 9999 {
@@ -156,23 +156,23 @@ impl Temporal {
 
 impl JsonbDate {
     fn write(&self, out: &mut Vec<u8>) {
-        decimal::write_padded(self.year, 4, out);
+        decimal::write_zero_padded(self.year, 4, out);
         out.push(b'-');
-        decimal::write_padded(self.month, 2, out);
+        decimal::write_zero_padded(self.month, 2, out);
         out.push(b'-');
-        decimal::write_padded(self.day, 2, out);
+        decimal::write_zero_padded(self.day, 2, out);
     }
 }
 
 impl JsonbTime {
     fn write(&self, out: &mut Vec<u8>) {
-        decimal::write_padded(self.hour, if self.hour < 100 { 2 } else { 3 }, out);
+        decimal::write_zero_padded(self.hour, if self.hour < 100 { 2 } else { 3 }, out);
         out.push(b':');
-        decimal::write_padded(self.minute, 2, out);
+        decimal::write_zero_padded(self.minute, 2, out);
         out.push(b':');
-        decimal::write_padded(self.second, 2, out);
+        decimal::write_zero_padded(self.second, 2, out);
         out.push(b'.');
-        decimal::write_padded(self.microsecond, 6, out);
+        decimal::write_zero_padded(self.microsecond, 6, out);
     }
 }
 

@@ -188,7 +188,7 @@ impl TablePlan {
                     cell_plan_with_kind(CellWidth::Fixed(bytes), CellDecoding::Unknown, ColumnKind::Text)
                 }
                 ColumnType::Integer { bytes } if column.lacks_type() && mapped.unsigned.is_none() => {
-                    formatted_cell_plan(bytes, TextFormat::EitherSign, ColumnKind::Integer)
+                    fixed_width_text_cell_plan(bytes, TextFormat::EitherSign, ColumnKind::Integer)
                 }
                 _ => planner.plan_column_decoding(&ColumnFacts {
                     name: &column.name,
@@ -206,7 +206,7 @@ impl TablePlan {
         }
         cells.resize(
             map.columns.len(),
-            formatted_cell_plan(8, TextFormat::Unsigned, ColumnKind::Integer).0,
+            fixed_width_text_cell_plan(8, TextFormat::Unsigned, ColumnKind::Integer).0,
         );
         Ok(planner.finish(columns, cells))
     }
@@ -223,7 +223,7 @@ impl TablePlan {
 
     /// Whether this is a history row, which MariaDB's system versioning inserts to keep the old version of an updated
     /// row.
-    pub(crate) fn is_old_row_version(&self, row: &Row) -> bool {
+    pub(crate) fn is_versioning_history_row(&self, row: &Row) -> bool {
         let end = self.row_end.and_then(|index| row.values.get(index));
         matches!(end, Some(CellValue::Text(end)) if !CURRENT.contains(&&end[..]))
     }
@@ -234,7 +234,7 @@ impl TablePlan {
     }
 
     /// Whether `row` is the history row for this update: the old row, with a period that ends where the new one begins.
-    pub(crate) fn is_old_row_version_of_update(&self, row: &Row, update: &RowPair) -> bool {
+    pub(crate) fn is_history_row_of_update(&self, row: &Row, update: &RowPair) -> bool {
         let (Some(old), Some(new)) = (&update.before, &update.after) else {
             return false;
         };
@@ -363,16 +363,16 @@ impl TablePlanner<'_> {
                 } else {
                     TextFormat::Signed
                 };
-                formatted_cell_plan(bytes, format, ColumnKind::Integer)
+                fixed_width_text_cell_plan(bytes, format, ColumnKind::Integer)
             }
-            ColumnType::Year => formatted_cell_plan(1, TextFormat::Year, ColumnKind::Integer),
-            ColumnType::Float => formatted_cell_plan(4, TextFormat::Float, ColumnKind::Float),
-            ColumnType::Double => formatted_cell_plan(8, TextFormat::Double, ColumnKind::Float),
+            ColumnType::Year => fixed_width_text_cell_plan(1, TextFormat::Year, ColumnKind::Integer),
+            ColumnType::Float => fixed_width_text_cell_plan(4, TextFormat::Float, ColumnKind::Float),
+            ColumnType::Double => fixed_width_text_cell_plan(8, TextFormat::Double, ColumnKind::Float),
             ColumnType::Decimal {
                 precision,
                 scale,
                 bytes,
-            } => formatted_cell_plan(bytes, TextFormat::Decimal { precision, scale }, ColumnKind::Numeric),
+            } => fixed_width_text_cell_plan(bytes, TextFormat::Decimal { precision, scale }, ColumnKind::Numeric),
             ColumnType::Bit { bits } => {
                 // A BIT column takes at most 8 bytes, so the conversion cannot fail.
                 let width = CellWidth::Fixed(u8::try_from(bits.div_ceil(8)).unwrap_or(u8::MAX));
@@ -386,7 +386,7 @@ impl TablePlanner<'_> {
             | ColumnType::OldDateTime
             | ColumnType::OldTimestamp => {
                 let (bytes, format) = self.temporal_size_and_format(facts)?;
-                formatted_cell_plan(bytes, format, ColumnKind::Text)
+                fixed_width_text_cell_plan(bytes, format, ColumnKind::Text)
             }
             ColumnType::Char { .. }
             | ColumnType::VarChar { .. }
@@ -467,7 +467,7 @@ impl TablePlanner<'_> {
         if facts.described.is_none() && self.map.has_ambiguous_type(facts.mapped) {
             return Err(self.missing_metadata_error(facts, "type (BINARY, UUID, INET4 or INET6)"));
         }
-        let content = self.content_encoding(facts)?;
+        let content = self.string_encoding(facts)?;
         let (width, reading) = match facts.mapped.kind {
             ColumnType::Char { bytes } if matches!(content, StringEncoding::Bytes) => (
                 CellWidth::for_string_of_max_bytes(bytes),
@@ -494,7 +494,7 @@ impl TablePlanner<'_> {
             ColumnType::Blob { length_bytes } => (CellWidth::Counted(length_bytes), CellDecoding::Content(content)),
             _ => return Err(self.missing_metadata_error(facts, "length")),
         };
-        Ok(cell_plan_with_kind(width, reading, content.kind()))
+        Ok(cell_plan_with_kind(width, reading, content.column_kind()))
     }
 
     fn table_and_column_names(&self, facts: &ColumnFacts<'_>) -> (String, String) {
@@ -517,7 +517,7 @@ impl TablePlanner<'_> {
         digits.ok_or_else(|| self.missing_metadata_error(facts, "number of fractional digits"))
     }
 
-    fn content_encoding(&self, facts: &ColumnFacts<'_>) -> Result<StringEncoding, PlanError> {
+    fn string_encoding(&self, facts: &ColumnFacts<'_>) -> Result<StringEncoding, PlanError> {
         let charset = match (facts.mapped.collation, facts.described) {
             (Some(collation), _) => {
                 let charset = u16::try_from(collation).ok().and_then(Charset::from_collation);
@@ -558,7 +558,7 @@ impl TablePlanner<'_> {
     fn store_enum_or_set_members(&mut self, facts: &ColumnFacts<'_>) -> Result<u16, PlanError> {
         let strings = match (&facts.mapped.strings, facts.described) {
             (Some(strings), _) => {
-                let content = self.content_encoding(facts)?;
+                let content = self.string_encoding(facts)?;
                 let in_utf8 = strings.iter().map(|string| match content {
                     // An ENUM can also have the `binary` character set. Its strings are then read as UTF-8.
                     StringEncoding::Utf8 | StringEncoding::Bytes => {
@@ -591,7 +591,7 @@ fn cell_plan_with_kind(width: CellWidth, reading: CellDecoding, kind: ColumnKind
     (CellPlan { width, reading }, kind)
 }
 
-fn formatted_cell_plan(bytes: u8, format: TextFormat, kind: ColumnKind) -> (CellPlan, ColumnKind) {
+fn fixed_width_text_cell_plan(bytes: u8, format: TextFormat, kind: ColumnKind) -> (CellPlan, ColumnKind) {
     cell_plan_with_kind(CellWidth::Fixed(bytes), CellDecoding::Printed(format), kind)
 }
 

@@ -135,7 +135,7 @@ impl TableMap {
                 });
             }
         };
-        let codes = reader.take_slice("column types", count)?;
+        let codes = reader.read_slice("column types", count)?;
         let mut metadata = ByteReader::new(reader.read_length_encoded_bytes("column metadata")?);
         let mut columns = Vec::with_capacity(count);
         for (index, code) in codes.iter().enumerate() {
@@ -152,7 +152,7 @@ impl TableMap {
                 found: metadata.rest().len(),
             });
         }
-        reader.take_slice("bitmap of nullable columns", count.div_ceil(8))?;
+        reader.read_slice("bitmap of nullable columns", count.div_ceil(8))?;
         let has_key = optional_metadata::apply_optional_metadata_to_columns(reader, flavor, body, &mut columns)
             .map_err(|source| {
                 let table = full_name();

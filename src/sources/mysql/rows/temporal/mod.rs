@@ -179,31 +179,31 @@ impl Time {
 }
 
 fn write_year_month_day(year: u64, month: u64, day: u64, out: &mut Vec<u8>) {
-    write_padded(year, 4, out);
+    write_zero_padded(year, 4, out);
     out.push(b'-');
-    write_padded(month, 2, out);
+    write_zero_padded(month, 2, out);
     out.push(b'-');
-    write_padded(day, 2, out);
+    write_zero_padded(day, 2, out);
 }
 
 fn write_hour_minute_second(hour: u64, minute: u64, second: u64, out: &mut Vec<u8>) {
-    write_padded(hour, if hour > 99 { 3 } else { 2 }, out);
+    write_zero_padded(hour, if hour > 99 { 3 } else { 2 }, out);
     out.push(b':');
-    write_padded(minute, 2, out);
+    write_zero_padded(minute, 2, out);
     out.push(b':');
-    write_padded(second, 2, out);
+    write_zero_padded(second, 2, out);
 }
 
 /// Appends the first `digits` digits of the microseconds. Like the server, it truncates and does not round.
 fn write_fractional_seconds(microsecond: u64, digits: u8, out: &mut Vec<u8>) {
     if digits > 0 {
         out.push(b'.');
-        write_padded(microsecond / 10_u64.pow(6 - u32::from(digits.min(6))), digits, out);
+        write_zero_padded(microsecond / 10_u64.pow(6 - u32::from(digits.min(6))), digits, out);
     }
 }
 
 /// Appends the last `digits` decimal digits of a number, padded with leading zeros.
-pub(super) fn write_padded(number: u64, digits: u8, out: &mut Vec<u8>) {
+pub(super) fn write_zero_padded(number: u64, digits: u8, out: &mut Vec<u8>) {
     let mut rest = number;
     let start = out.len();
     out.resize(start + usize::from(digits), b'0');

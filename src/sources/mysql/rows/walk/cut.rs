@@ -123,9 +123,9 @@ impl RowSplitter {
             };
             let mut reader = ByteReader::new(rest);
             if self.images == 1 {
-                walk.read_value_options(&mut reader).ok()?;
+                walk.read_json_diff_bitmap(&mut reader).ok()?;
             }
-            let nulls = reader.take_slice("bitmap of NULLs", image.null_bytes).ok()?;
+            let nulls = reader.read_slice("bitmap of NULLs", image.null_bytes).ok()?;
             let present = walk
                 .plan
                 .column_decode_plans()
@@ -144,7 +144,7 @@ impl RowSplitter {
 fn decode_leading_cells(walk: &RowLayout<'_>, head: &Bytes) -> Option<Row> {
     let (image, mut reader) = (walk.after.as_ref()?, ByteReader::new(head));
     let mut printer = CellDecoder::new(walk.plan, head.clone());
-    let nulls = reader.take_slice("bitmap of NULLs", image.null_bytes).ok()?;
+    let nulls = reader.read_slice("bitmap of NULLs", image.null_bytes).ok()?;
     let cells = walk.plan.column_decode_plans().iter().enumerate();
     let values = cells.map_while(
         |(index, cell)| match (is_bit_set(&image.present, index), is_bit_set(nulls, index)) {

@@ -221,18 +221,18 @@ impl<'p> RowLayout<'p> {
     fn new(plan: &'p TablePlan, kind: RowsKind, body: &Bytes) -> Result<(Self, usize), RowError> {
         let mut reader = ByteReader::new(body);
         let in_event = |source| RowError::Event {
-            table: full_name(plan),
+            table: qualified_table_name(plan),
             source,
         };
         let expected = plan.column_decode_plans().len();
         let found = reader.read_length_encoded("column count").map_err(in_event)?;
         if usize::try_from(found) != Ok(expected) {
-            let table = full_name(plan);
+            let table = qualified_table_name(plan);
             return Err(RowError::ColumnCount { table, found, expected });
         }
         let mut image = || -> Result<ImageColumns, RowError> {
             let present = reader
-                .take_slice("bitmap of columns", expected.div_ceil(8))
+                .read_slice("bitmap of columns", expected.div_ceil(8))
                 .map_err(in_event)?;
             let count = (0..expected).filter(|index| is_bit_set(present, *index)).count();
             Ok(ImageColumns {
@@ -253,7 +253,7 @@ impl<'p> RowLayout<'p> {
         };
         // Rows without columns take no bytes, so reading them would never consume the remaining bytes.
         if walk.has_no_columns() && !reader.is_empty() {
-            let (table, found) = (full_name(plan), reader.rest().len());
+            let (table, found) = (qualified_table_name(plan), reader.rest().len());
             return Err(RowError::BareRows { table, found });
         }
         let at = body.len() - reader.rest().len();
@@ -277,7 +277,7 @@ impl<'p> RowLayout<'p> {
         let after = match &self.after {
             Some(image) => {
                 let differences = JsonDiffColumns {
-                    documents: self.read_value_options(reader)?,
+                    documents: self.read_json_diff_bitmap(reader)?,
                     before: before.as_ref().ok().and_then(Option::as_ref),
                 };
                 self.decode_row_image(image, differences, reader, printer)?.map(Some)
@@ -300,8 +300,8 @@ impl<'p> RowLayout<'p> {
         printer: &mut CellDecoder<'_>,
     ) -> Result<Result<Row, RowError>, RowError> {
         let nulls = reader
-            .take_slice("bitmap of NULLs", image.null_bytes)
-            .map_err(|source| self.event_error(source))?;
+            .read_slice("bitmap of NULLs", image.null_bytes)
+            .map_err(|source| self.malformed_event_error(source))?;
         let mut values = Vec::with_capacity(self.plan.column_decode_plans().len());
         let (mut present_count, mut document_count, mut fault) = (0, 0, None);
         for (index, cell) in self.plan.column_decode_plans().iter().enumerate() {
@@ -356,7 +356,7 @@ impl<'p> RowLayout<'p> {
             self.skip_row_image(before, reader)?;
         }
         if let Some(after) = &self.after {
-            self.read_value_options(reader)?;
+            self.read_json_diff_bitmap(reader)?;
             self.skip_row_image(after, reader)?;
         }
         Ok(())
@@ -364,13 +364,13 @@ impl<'p> RowLayout<'p> {
 
     /// Reads the value options before a new row image. Returns a bitmap of the table's JSON columns that hold diffs, or
     /// an empty slice if none does. A diff has a length prefix, just like a full document.
-    fn read_value_options<'b>(&self, reader: &mut ByteReader<'b>) -> Result<&'b [u8], RowError> {
+    fn read_json_diff_bitmap<'b>(&self, reader: &mut ByteReader<'b>) -> Result<&'b [u8], RowError> {
         const PARTIAL_JSON_UPDATES: u64 = 1;
         if !self.has_value_options {
             return Ok(&[]);
         }
         let options = reader.read_length_encoded("value options");
-        if options.map_err(|source| self.event_error(source))? & PARTIAL_JSON_UPDATES == 0 {
+        if options.map_err(|source| self.malformed_event_error(source))? & PARTIAL_JSON_UPDATES == 0 {
             return Ok(&[]);
         }
         let documents = self
@@ -379,14 +379,14 @@ impl<'p> RowLayout<'p> {
             .iter()
             .filter(|cell| cell.is_binary_json())
             .count();
-        let differences = reader.take_slice("bitmap of partial JSON updates", documents.div_ceil(8));
-        differences.map_err(|source| self.event_error(source))
+        let differences = reader.read_slice("bitmap of partial JSON updates", documents.div_ceil(8));
+        differences.map_err(|source| self.malformed_event_error(source))
     }
 
     fn skip_row_image(&self, image: &ImageColumns, reader: &mut ByteReader<'_>) -> Result<(), RowError> {
         let nulls = reader
-            .take_slice("bitmap of NULLs", image.null_bytes)
-            .map_err(|source| self.event_error(source))?;
+            .read_slice("bitmap of NULLs", image.null_bytes)
+            .map_err(|source| self.malformed_event_error(source))?;
         let mut present_count = 0;
         for (index, cell) in self.plan.column_decode_plans().iter().enumerate() {
             if !is_bit_set(&image.present, index) {
@@ -401,14 +401,14 @@ impl<'p> RowLayout<'p> {
         Ok(())
     }
 
-    fn event_error(&self, source: ReadError) -> RowError {
-        let table = full_name(self.plan);
+    fn malformed_event_error(&self, source: ReadError) -> RowError {
+        let table = qualified_table_name(self.plan);
         RowError::Event { table, source }
     }
 
     fn truncated_cell_error(&self, index: usize, source: ReadError) -> RowError {
         RowError::Cut {
-            table: full_name(self.plan),
+            table: qualified_table_name(self.plan),
             column: self.column_name(index),
             source,
         }
@@ -416,7 +416,7 @@ impl<'p> RowLayout<'p> {
 
     fn cell_error(&self, index: usize, source: CellError) -> RowError {
         RowError::Cell {
-            table: full_name(self.plan),
+            table: qualified_table_name(self.plan),
             column: self.column_name(index),
             source,
         }
@@ -424,7 +424,7 @@ impl<'p> RowLayout<'p> {
 
     fn json_diff_error(&self, index: usize) -> RowError {
         RowError::Difference {
-            table: full_name(self.plan),
+            table: qualified_table_name(self.plan),
             column: self.column_name(index),
         }
     }
@@ -435,7 +435,7 @@ impl<'p> RowLayout<'p> {
     }
 }
 
-fn full_name(plan: &TablePlan) -> String {
+fn qualified_table_name(plan: &TablePlan) -> String {
     let table = plan.table();
     format!("{}.{}", table.schema, table.name)
 }

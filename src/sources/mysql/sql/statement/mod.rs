@@ -114,7 +114,7 @@ impl Statement {
                     if skip_set_statement_variables(&mut scanner).is_some() {
                         continue;
                     }
-                    return Ok(Self::unknown_change());
+                    return Ok(Self::unknown_write());
                 }
                 b"ANALYZE" if !scanner.accept_any(&["TABLE", "TABLES", "LOCAL", "NO_WRITE_TO_BINLOG"]) => {
                     skip_analyze_format_clause(&mut scanner);
@@ -138,7 +138,7 @@ impl Statement {
         }
     }
 
-    fn unknown_change() -> Self {
+    fn unknown_write() -> Self {
         Self::Change {
             verb: WriteKeyword::Unknown,
             target: None,
@@ -193,12 +193,12 @@ fn classify_statement_without_keyword(scanner: &mut SqlScanner<'_>) -> Statement
             target: None,
         };
     }
-    Statement::unknown_change()
+    Statement::unknown_write()
 }
 
 fn parse_xa(mut scanner: SqlScanner<'_>) -> Result<Statement, XidError> {
     let Some(word) = scanner.read_word() else {
-        return Ok(Statement::unknown_change());
+        return Ok(Statement::unknown_write());
     };
     let keyword = Keyword::new(word);
     let step = match keyword.as_bytes() {
@@ -213,7 +213,7 @@ fn parse_xa(mut scanner: SqlScanner<'_>) -> Result<Statement, XidError> {
             return Ok(Statement::XaCommit { xid, one_phase });
         }
         b"RECOVER" => return Ok(Statement::Other),
-        _ => return Ok(Statement::unknown_change()),
+        _ => return Ok(Statement::unknown_write()),
     };
     let (xid, _) = Xid::parse_prefix(scanner.rest())?;
     Ok(step(xid))

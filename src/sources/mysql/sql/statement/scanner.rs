@@ -158,7 +158,7 @@ impl<'a> SqlScanner<'a> {
                 [b'/', b'*', b'M', b'!', behind @ ..] if !self.runs_mariadb_comments => text_after_comment(behind),
                 [b'/', b'*', b'!', behind @ ..] | [b'/', b'*', b'M', b'!', behind @ ..] => {
                     self.in_executable_comment = true;
-                    text_after_version(behind)
+                    text_after_comment_version(behind)
                 }
                 [b'/', b'*', behind @ ..] => text_after_comment(behind),
                 [b'*', b'/', behind @ ..] if self.in_executable_comment => {
@@ -195,7 +195,7 @@ fn text_after_line(text: &[u8]) -> &[u8] {
 }
 
 /// Skips the minimum server version (five or six digits) at the start of an executable comment.
-fn text_after_version(text: &[u8]) -> &[u8] {
+fn text_after_comment_version(text: &[u8]) -> &[u8] {
     let length = text.iter().take(6).take_while(|byte| byte.is_ascii_digit()).count();
     &text[length..]
 }

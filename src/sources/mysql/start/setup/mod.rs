@@ -54,7 +54,7 @@ pub(crate) fn plan_start(
             gap: aside.then(|| "the checkpoint is set aside because of --from-slot".to_owned()),
         });
     };
-    match resume_position(saved, server) {
+    match resolve_resume_position(saved, server) {
         Ok(position) => Ok(MysqlStartPlan { position, gap: None }),
         Err(StartRefusal {
             error,
@@ -88,7 +88,7 @@ pub(crate) fn plan_start_after_binlog_mismatch(
         None => MysqlStart::Earliest,
     };
     // If a file has only lost its end, the error that names the lost transactions says more.
-    let error = match (&mismatch.unread_from, resume_position(saved, server)) {
+    let error = match (&mismatch.unread_from, resolve_resume_position(saved, server)) {
         (Some(_), Err(refusal)) => *refusal.error,
         _ => mismatch.into_error(saved),
     };
@@ -108,7 +108,7 @@ struct StartRefusal {
     otherwise: Option<Box<MysqlPosition>>,
 }
 
-fn resume_position(saved: &MysqlPosition, server: &MysqlServerInfo) -> Result<MysqlPosition, StartRefusal> {
+fn resolve_resume_position(saved: &MysqlPosition, server: &MysqlServerInfo) -> Result<MysqlPosition, StartRefusal> {
     let refuse = |error: MysqlError, base: MysqlBase, place: BinlogCoordinates| {
         Err(StartRefusal {
             error: Box::new(error),
@@ -144,7 +144,7 @@ fn resume_position(saved: &MysqlPosition, server: &MysqlServerInfo) -> Result<My
                 MysqlBase::Mariadb(begin) => begin,
                 _ => done,
             };
-            let ahead = done.iter().find(|gtid| !can_start_after(&server.gtids, gtid));
+            let ahead = done.iter().find(|gtid| !can_stream_after_gtid(&server.gtids, gtid));
             if let Some(gtid) = ahead {
                 let error = MysqlError::Ahead {
                     saved: Box::new(saved.clone()),
@@ -165,7 +165,7 @@ fn resume_position(saved: &MysqlPosition, server: &MysqlServerInfo) -> Result<My
                 );
             }
         }
-        (MysqlBase::File(_), _) => return resume_position_by_binlog_file(saved, server),
+        (MysqlBase::File(_), _) => return resolve_resume_position_by_file(saved, server),
         (MysqlBase::Gtids(_) | MysqlBase::Mariadb(_), found) => {
             let error = MysqlError::OtherKind {
                 saved: match saved.base {
@@ -208,7 +208,7 @@ fn adapt_position_to_server(server: &MysqlServerInfo, saved: &MysqlPosition) -> 
     }
 }
 
-fn resume_position_by_binlog_file(
+fn resolve_resume_position_by_file(
     saved: &MysqlPosition,
     server: &MysqlServerInfo,
 ) -> Result<MysqlPosition, StartRefusal> {
@@ -261,7 +261,7 @@ fn resume_position_by_binlog_file(
 
 /// Whether MariaDB can start streaming after this GTID. It can if its binlog has reached this GTID for the same domain
 /// and server, or if this is the last GTID that it replicated.
-fn can_start_after(gtids: &LogGtids, gtid: &MariadbGtid) -> bool {
+fn can_stream_after_gtid(gtids: &LogGtids, gtid: &MariadbGtid) -> bool {
     let LogGtids::Mariadb { state, replicated, .. } = gtids else {
         return false;
     };
@@ -291,7 +291,7 @@ fn closest_reachable_gtids(done: &MariadbGtids, server: &MysqlServerInfo) -> Mar
         match newest.get(gtid.domain) {
             // Resume after the last transaction that the checkpoint and the server share. Later transactions were never
             // read, whichever server wrote them.
-            Some(_) if !can_start_after(&server.gtids, &gtid) => {
+            Some(_) if !can_stream_after_gtid(&server.gtids, &gtid) => {
                 if let Some(shared) = last_gtid_of_server(state, &gtid) {
                     reachable.insert(shared);
                 }
@@ -399,7 +399,7 @@ fn check_mariadb_start_gtids(gtids: &MariadbGtids, oldest: &MariadbGtids, log: &
         missing: gtid.to_string(),
         reason,
     };
-    if let Some(unknown) = gtids.iter().find(|gtid| !can_start_after(log, gtid)) {
+    if let Some(unknown) = gtids.iter().find(|gtid| !can_stream_after_gtid(log, gtid)) {
         return Err(missing(unknown, NEVER_HAD));
     }
     match find_needed_purged_gtid(gtids, oldest) {

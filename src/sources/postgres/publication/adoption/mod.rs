@@ -96,7 +96,7 @@ pub(crate) struct CopySnapshot {
 impl CopySnapshot {
     /// Whether the copy includes transaction `xid`. Transaction ids wrap around, so they are compared by their
     /// distance.
-    pub(crate) fn contains(&self, xid: u32) -> bool {
+    pub(crate) fn includes_transaction(&self, xid: u32) -> bool {
         xid.wrapping_sub(self.first_unseen).cast_signed() < 0 && !self.open.contains(&xid)
     }
 }
@@ -183,7 +183,7 @@ impl TableAdopter<'_> {
         let control = ControlConnection::connect(&config.dsn, endpoint, tls).await?;
         if control.is_behind_pooler() {
             pooler::check_session_not_shared(&control, &config.dsn, endpoint, tls).await?;
-            control.configure_exclusive_session().await?;
+            control.disable_jit_and_timeouts().await?;
         }
         // Pipelines that share a publication take turns. The lock ends with the connection.
         let lock = "SELECT pg_advisory_lock(tableoid::int, oid::int) FROM pg_publication WHERE pubname = $1";

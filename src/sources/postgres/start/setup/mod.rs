@@ -126,7 +126,7 @@ pub(crate) fn plan_start(
     let position = match (carried, refused) {
         // The checkpoint does not fit the server's timeline, and the operator accepted the gap.
         (None, _) if saved.is_some() => at(confirmed.max(done)),
-        (None, _) => at(start_without_checkpoint(server, confirmed, wanted)?),
+        (None, _) => at(start_lsn_without_checkpoint(server, confirmed, wanted)?),
         (Some(_), Some(refused)) => {
             gap = Some(refused.to_owned());
             at(confirmed)
@@ -158,7 +158,7 @@ pub(crate) fn log_identity_marker_at_start(base: Lsn, confirmed: Lsn, time_us: i
 }
 
 /// The LSN at which to start reading an existing slot if there is no checkpoint. `confirmed` is the slot's position.
-fn start_without_checkpoint(
+fn start_lsn_without_checkpoint(
     server: &ClusterFacts,
     confirmed: Lsn,
     wanted: StartSettings<'_>,
