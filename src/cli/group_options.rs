@@ -9,7 +9,7 @@ use secrecy::ExposeSecret;
 
 use crate::clients::kafka::group::{GroupCluster, GroupName};
 use crate::config::{
-    CheckpointConfig, DeadLetterStorage, DispatchConfig, KafkaConfig, LoadedPipeline, Pipeline, SinkConfig,
+    CheckpointConfig, DeadLetterStorage, DispatchOutputConfig, KafkaConfig, LoadedPipeline, Pipeline, SinkConfig,
 };
 use crate::model::report::finding::Finding;
 use crate::status::group_view::{FileSummaries, FileSummary};
@@ -126,7 +126,7 @@ pub(super) fn warnings_about_local_state(pipeline: &Pipeline) -> impl Iterator<I
              machines",
         ),
         (
-            matches!(pipeline.dispatches, Some(DispatchConfig::File(_))),
+            matches!(pipeline.dispatches, Some(DispatchOutputConfig::File(_))),
             "dispatch records in a file stay on the machine. Remedy: collect the files of all machines",
         ),
         (

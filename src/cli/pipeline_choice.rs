@@ -7,10 +7,10 @@ use std::process::ExitCode;
 
 use clap::Args;
 
-use crate::config::lookup::{NamedFile, list_files_with_pipeline_names};
+use crate::config::lookup::{NamedPipelineFile, list_files_with_pipeline_names};
 use crate::config::{LoadedPipeline, Pipeline, ProcessEnvironment};
 pub(super) use crate::model::report::shell::quote_for_shell;
-use crate::stores::marks::{StateNote, StateNoteKind};
+use crate::stores::marks::{OneLineStateFile, StateFileKind};
 
 const SEARCH_VARIABLE: &str = "TAILPOST_PIPELINES";
 const DEFAULT_FOLDERS: [&str; 3] = [".", "pipelines", "/etc/tailpost"];
@@ -189,7 +189,7 @@ pub(super) fn resolve_pipeline_path(given: &Path, state_dir: &Path) -> Result<Pa
 
 /// The file that the pipeline last ran from with this state folder, if that file still has the pipeline.
 pub(super) fn pipeline_file_of_last_run(name: &str, state_dir: &Path) -> Option<PathBuf> {
-    let path = PathBuf::from(StateNote::new(state_dir, name, StateNoteKind::PipelineFile).read()?);
+    let path = PathBuf::from(OneLineStateFile::new(state_dir, name, StateFileKind::PipelineFile).read()?);
     list_files_with_pipeline_names(&path, ProcessEnvironment)
         .iter()
         .any(|file| file.name == name)
@@ -208,7 +208,7 @@ fn find_file_by_pipeline_name(name: &str, state_dir: &Path) -> Result<PathBuf, P
     let files = places
         .iter()
         .flat_map(|place| list_files_with_pipeline_names(place, ProcessEnvironment));
-    let (found, others): (Vec<NamedFile>, Vec<NamedFile>) = files
+    let (found, others): (Vec<NamedPipelineFile>, Vec<NamedPipelineFile>) = files
         .filter(|file| seen.insert(file.path.canonicalize().ok()))
         .partition(|file| file.name == name);
     match found.as_slice() {

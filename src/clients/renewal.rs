@@ -12,9 +12,9 @@ type FileChangeStamp = Option<(u64, i64, i64)>;
 
 /// The versions of a client's files at one moment.
 #[derive(Debug, Clone)]
-pub(crate) struct CertificateFiles(Vec<(PathBuf, FileChangeStamp)>);
+pub(crate) struct CertificateFileStamps(Vec<(PathBuf, FileChangeStamp)>);
 
-impl CertificateFiles {
+impl CertificateFileStamps {
     pub(crate) fn from_ssl(ssl: &TlsSettings) -> Self {
         Self::read_change_stamps(
             [&ssl.root_cert, &ssl.client_cert, &ssl.client_key]

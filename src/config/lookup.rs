@@ -8,7 +8,7 @@ use super::environment::{Environment, OptionalSecrets};
 
 /// A pipeline file and its `metadata.name`.
 #[derive(Debug, Clone)]
-pub(crate) struct NamedFile {
+pub(crate) struct NamedPipelineFile {
     pub(crate) name: String,
     pub(crate) path: PathBuf,
 }
@@ -25,7 +25,7 @@ struct HeadingMetadata {
 }
 
 /// Lists the pipelines in a file or folder, also those with invalid files. Other YAML files are left out.
-pub(crate) fn list_files_with_pipeline_names(path: &Path, environment: impl Environment) -> Vec<NamedFile> {
+pub(crate) fn list_files_with_pipeline_names(path: &Path, environment: impl Environment) -> Vec<NamedPipelineFile> {
     let environment = OptionalSecrets(environment);
     let name_file = |path: PathBuf| {
         let text = super::read_text(&path).ok()?;
@@ -33,7 +33,7 @@ pub(crate) fn list_files_with_pipeline_names(path: &Path, environment: impl Envi
         let name = loaded
             .map(|file| file.pipeline.name)
             .or_else(|| pipeline_name_in_invalid_file(&text))?;
-        Some(NamedFile { name, path })
+        Some(NamedPipelineFile { name, path })
     };
     let files = super::list_pipeline_files(path).unwrap_or_default().into_iter();
     files.filter(|file| file.is_file()).filter_map(name_file).collect()

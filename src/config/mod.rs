@@ -46,17 +46,17 @@ pub use outbox_fields::{
 };
 pub use pipeline::{
     AdditionalSink, AuditConfig, AuditFieldNames, AwsConfig, AwsIdentity, AwsService, BackfillConfig, BackoffConfig,
-    BatchFormat, ChangeTypes, CheckpointConfig, CheckpointTopic, CleanupConfig, CloudEvents, CloudEventsMode,
+    BatchFormat, ChangeTypeFormat, CheckpointConfig, CheckpointTopic, CleanupConfig, CloudEvents, CloudEventsMode,
     CommitPolicy, CreateTopics, DeadLetterConfig, DeadLetterFile, DeadLetterStorage, DebeziumSchema, DeliveryConfig,
-    DispatchConfig, Envelope, ErrorPolicies, ErrorPolicy, ExistingRows, FileSinkConfig, FilterConfig, GtidStart,
+    DispatchOutputConfig, Envelope, ErrorPolicies, ErrorPolicy, ExistingRows, FileSinkConfig, FilterConfig, GtidStart,
     HeaderNames, HostPort, HttpAuth, HttpBatch, HttpBodyFormat, HttpMethod, HttpSinkConfig, HttpStatusSet, KafkaConfig,
     KafkaLogin, KeyEncoding, MysqlSourceConfig, MysqlStart, NatsBucket, NatsConfig, NatsLogin, OauthClient, OnFenced,
     OnMissing, OnNull, OnUpdate, OrderingConfig, OutboxColumns, OutboxConfig, OutboxSelection, OversizedDeadLetter,
     PasswordSource, PayloadEncoding, Pipeline, PostgresSourceConfig, PostgresStart, ProcessorConfig, QueueConfig,
-    QueueSendConfig, QueueServers, QueueTarget, RabbitmqConfig, RedisConfig, RedisEntry, RedisSentinel, RedisTopology,
-    RedisTrim, RedisWait, RetryConfig, SchemaFormat, SchemaRegistry, SharedStorage, SinkConfig, SinkEncoding,
-    SinkPayload, SlotKind, SourceConfig, SslMode, StateTable, StdoutSinkConfig, TableLayout, TlsSettings, TopicRule,
-    WebhookConfig, cluster_hash_tag,
+    QueueSendConfig, QueueServers, QueueTarget, RabbitmqConfig, RedisConfig, RedisDurability, RedisEntry,
+    RedisSentinel, RedisTopology, RedisTrim, RetryConfig, SchemaFormat, SchemaRegistry, SharedStorage, SinkConfig,
+    SinkEncoding, SinkPayloadSource, SlotKind, SourceConfig, SslMode, StateTable, StdoutSinkConfig, TableLayout,
+    TlsSettings, TopicRule, WebhookConfig, cluster_hash_tag,
 };
 pub(crate) use pipeline::{EncodingConfig, EncodingInput, RESERVED_HEADERS, SchemaChoice};
 pub use reload::PipelineFiles;

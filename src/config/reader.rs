@@ -12,7 +12,7 @@ use super::document::{DocumentNode, NodeValue};
 use super::environment::Environment;
 use super::error::FileProblem;
 use super::key::DummyValuePattern;
-use super::pipeline::FileFacts;
+use super::pipeline::CrossKeyCheckState;
 use super::shown::{describe_type, describe_value, is_secret_key_path, join_key_path, join_with_or, quote_or_redact};
 use super::suggest::closest_match;
 use super::syntax::placeholder::{self, TextSegment};
@@ -168,7 +168,7 @@ pub(super) struct ConfigReader<'e> {
     pub(super) version: ApiVersion,
     pub(super) violations: Vec<UnlocatedFinding<FileProblem>>,
     pub(super) notes: Vec<UnlocatedFinding<String>>,
-    pub(super) facts: FileFacts,
+    pub(super) facts: CrossKeyCheckState,
     /// The text for missing variables and files, while a value is being read with one.
     pub(super) stand_in: Option<DummyValuePattern>,
 }
@@ -181,7 +181,7 @@ impl<'e> ConfigReader<'e> {
             version: ApiVersion::Tailpost,
             violations: Vec::new(),
             notes: Vec::new(),
-            facts: FileFacts::default(),
+            facts: CrossKeyCheckState::default(),
             stand_in: None,
         }
     }

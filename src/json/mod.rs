@@ -19,7 +19,7 @@ pub(crate) use connect_schema::{ConnectSchema, strip_connect_schema, wrap_with_c
 pub(crate) use double::format_java_double;
 pub(crate) use edit::{EditAction, JsonLookup, NotJson, edit_at_paths};
 pub(crate) use expand::{expand_like_debezium, infer_connect_schema, write_number};
-pub(crate) use reader::{ExpectedMember, JsonReadError, JsonReader, JsonToken};
+pub(crate) use reader::{JsonReadError, JsonReader, JsonToken, MemberNameMatcher};
 pub(crate) use scan::unescaped_prefix_len;
 
 /// The error for text that is not exactly one JSON object.

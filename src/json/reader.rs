@@ -42,14 +42,14 @@ pub(crate) enum JsonReadError {
 
 /// A member's name with its quotes and colon, prepared for a comparison in one step.
 #[derive(Debug)]
-pub(crate) struct ExpectedMember {
+pub(crate) struct MemberNameMatcher {
     written: Vec<u8>,
     /// The first 16 bytes of `written`, and the bits that they occupy.
     head: u128,
     head_mask: u128,
 }
 
-impl ExpectedMember {
+impl MemberNameMatcher {
     pub(crate) fn new(name: &str) -> Self {
         let mut written = Vec::new();
         super::write_string(&mut written, name);
@@ -152,7 +152,7 @@ impl<'a> JsonReader<'a> {
 
     /// A shortcut for [`Self::read_member_name`]. It does not recognise other spellings of the name.
     #[cfg_attr(not(debug_assertions), inline(always))]
-    pub(crate) fn consume_name_if_next(&mut self, expected: &ExpectedMember) -> bool {
+    pub(crate) fn consume_name_if_next(&mut self, expected: &MemberNameMatcher) -> bool {
         let is_next = expected.is_prefix_of(self.scanner.remaining_bytes());
         if is_next {
             self.scanner.advance(expected.written.len());

@@ -35,7 +35,7 @@ impl fmt::Display for RecordPart {
 
 /// Everything that is needed to encode a record again.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct EncodedFrom {
+pub struct ReencodingData {
     /// The name and text of each field of the event that chooses a schema.
     pub fields: Vec<(Arc<str>, String)>,
     /// `None` if the key is null or not encoded.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::model::encoded::EncodedFrom;
+use crate::model::encoded::ReencodingData;
 use crate::model::position::EventPosition;
 
 /// The header that marks a record as a replay. Its value is the time of the replay.
@@ -26,7 +26,7 @@ pub struct Record {
     /// Metadata about the event; `None` unless the sink or the pipeline needs it.
     pub about: Option<Box<EventMetadata>>,
     /// `None` unless the sink's encoding applies to the record.
-    pub encoded_from: Option<Box<EncodedFrom>>,
+    pub encoded_from: Option<Box<ReencodingData>>,
 }
 
 /// Metadata about a record's event. It does not depend on how the record's headers are named.

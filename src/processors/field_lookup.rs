@@ -11,14 +11,14 @@ use crate::model::event::{LogMessage, Operation, RowChange};
 
 /// The part of a change that a field name refers to.
 #[derive(Debug)]
-pub(super) enum RowField {
+pub(super) enum ChangeFieldRef {
     Fact(ChangeProperty),
     Before(FieldPath),
     After(FieldPath),
     Current(FieldPath),
 }
 
-impl RowField {
+impl ChangeFieldRef {
     pub(super) fn new(path: &[String], names: &mut FieldRegistry) -> Self {
         match (ChangeProperty::from_path(path), path.first().map(String::as_str)) {
             (Some(fact), _) => Self::Fact(fact),
@@ -118,13 +118,13 @@ impl OutboxField {
         }
     }
 
-    pub(super) fn find<'a>(&self, fields: &EventFields<'a>, facts: ChangeProperties<'a>) -> FoundField<'a> {
+    pub(super) fn find<'a>(&self, fields: &EventFields<'a>, facts: ChangeProperties<'a>) -> FieldLookupResult<'a> {
         match (
             fields.field_at_path(&self.path),
             self.fact.and_then(|fact| facts.find(fact)),
         ) {
-            (FieldValue::Missing, Some(text)) => FoundField::Constant(text),
-            (field, _) => FoundField::Field(field),
+            (FieldValue::Missing, Some(text)) => FieldLookupResult::Constant(text),
+            (field, _) => FieldLookupResult::Field(field),
         }
     }
 
@@ -144,7 +144,7 @@ impl OutboxField {
 
 /// The result of looking up a field name in a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum FoundField<'a> {
+pub(super) enum FieldLookupResult<'a> {
     /// A property of the whole change, such as its table's name.
     Constant(&'a str),
     Field(FieldValue<'a>),
@@ -187,29 +187,35 @@ impl<'a> FieldLookup<'a> {
         }
     }
 
-    pub(super) fn find(&self, place: &RowField) -> FoundField<'a> {
+    pub(super) fn find(&self, place: &ChangeFieldRef) -> FieldLookupResult<'a> {
         match (place, &self.change) {
-            (RowField::Fact(fact), _) => {
-                let missing = FoundField::Field(FieldValue::Missing);
-                self.facts.find(*fact).map_or(missing, FoundField::Constant)
+            (ChangeFieldRef::Fact(fact), _) => {
+                let missing = FieldLookupResult::Field(FieldValue::Missing);
+                self.facts.find(*fact).map_or(missing, FieldLookupResult::Constant)
             }
-            (RowField::Before(path), ChangeField::Row { names, row }) => find_cell(names, row, path, RowSide::Before),
-            (RowField::After(path), ChangeField::Row { names, row }) => find_cell(names, row, path, RowSide::After),
-            (RowField::Current(path), ChangeField::Row { names, row }) => find_cell(names, row, path, RowSide::Current),
-            (RowField::After(path) | RowField::Current(path), ChangeField::Message { fields }) => {
-                FoundField::Field(fields.field_at_path(path))
+            (ChangeFieldRef::Before(path), ChangeField::Row { names, row }) => {
+                find_cell(names, row, path, RowSide::Before)
             }
-            (RowField::Before(_), ChangeField::Message { .. }) => FoundField::Field(FieldValue::Missing),
+            (ChangeFieldRef::After(path), ChangeField::Row { names, row }) => {
+                find_cell(names, row, path, RowSide::After)
+            }
+            (ChangeFieldRef::Current(path), ChangeField::Row { names, row }) => {
+                find_cell(names, row, path, RowSide::Current)
+            }
+            (ChangeFieldRef::After(path) | ChangeFieldRef::Current(path), ChangeField::Message { fields }) => {
+                FieldLookupResult::Field(fields.field_at_path(path))
+            }
+            (ChangeFieldRef::Before(_), ChangeField::Message { .. }) => FieldLookupResult::Field(FieldValue::Missing),
         }
     }
 
     /// The field's value as text. `name` is the field's name as configured, for errors.
-    pub(super) fn text(&self, place: &RowField, name: &str) -> Result<Option<FieldText<'a>>, EventProblem> {
+    pub(super) fn text(&self, place: &ChangeFieldRef, name: &str) -> Result<Option<FieldText<'a>>, EventProblem> {
         self.find(place).text(name)
     }
 }
 
-impl<'a> FoundField<'a> {
+impl<'a> FieldLookupResult<'a> {
     pub(super) fn text(self, name: &str) -> Result<Option<FieldText<'a>>, EventProblem> {
         match self {
             Self::Constant(text) => Ok(Some(FieldText::Plain(text))),
@@ -237,7 +243,12 @@ fn is_unchanged_key_column(names: &FieldRegistry, change: &RowChange, path: &Fie
     change.operation == Operation::Update && change.before.is_none() && column.is_some_and(|column| column.key)
 }
 
-fn find_cell<'a>(names: &'a FieldRegistry, change: &'a RowChange, path: &FieldPath, side: RowSide) -> FoundField<'a> {
+fn find_cell<'a>(
+    names: &'a FieldRegistry,
+    change: &'a RowChange,
+    path: &FieldPath,
+    side: RowSide,
+) -> FieldLookupResult<'a> {
     let (before, after) = (change.before.as_ref(), change.after.as_ref());
     let (row, old) = match side {
         RowSide::Before if is_unchanged_key_column(names, change, path) => (after, None),
@@ -252,13 +263,13 @@ fn find_cell<'a>(names: &'a FieldRegistry, change: &'a RowChange, path: &FieldPa
             Operation::Insert | Operation::Truncate => false,
         };
         return match was_there {
-            true => FoundField::NotLogged,
-            false => FoundField::Field(FieldValue::Missing),
+            true => FieldLookupResult::NotLogged,
+            false => FieldLookupResult::Field(FieldValue::Missing),
         };
     };
     let fields = names.row_fields(&change.table, row, old);
     match fields.field_at_path(path) {
-        FieldValue::Missing if fields.is_missing_from_log(path) => FoundField::NotLogged,
-        field => FoundField::Field(field),
+        FieldValue::Missing if fields.is_missing_from_log(path) => FieldLookupResult::NotLogged,
+        field => FieldLookupResult::Field(field),
     }
 }

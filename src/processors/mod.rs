@@ -44,12 +44,12 @@ pub(crate) use unknown::UnknownColumn;
 use crate::clients::schema_registry::{RegistryAndFormat, RegistryAnswer, SchemaRequest};
 use crate::config::pipeline::{self, Pipeline};
 use crate::config::syntax::template::Template;
-use crate::config::{QueueTarget, SinkPayload};
+use crate::config::{QueueTarget, SinkPayloadSource};
 use crate::model::event::{Change, ChangeEvent, SelectedAs};
 use crate::model::position::UnprefixedIdOutbox;
 use crate::model::record::Record;
 use crate::model::skip::SkipReason;
-use crate::stores::sequences::Sequences;
+use crate::stores::sequences::PipelineSequenceNumbers;
 use envelope::EnvelopeWriter;
 use filter::FilterProcessor;
 use mask::MaskProcessor;
@@ -105,7 +105,7 @@ pub struct ProcessorChain {
     /// The event that waits for a schema, and the index of the last processor that had it.
     waiting: Option<(usize, WaitingForSchema)>,
     /// The storage for the sequence numbers of the `validate` processors.
-    sequences: Option<Arc<Sequences>>,
+    sequences: Option<Arc<PipelineSequenceNumbers>>,
     /// `None` unless this is the chain of a replay.
     sieve: Option<Box<replay_filter::ReplayEventFilter>>,
 }
@@ -159,7 +159,7 @@ struct SinkRecordSettings<'a> {
     has_tables: bool,
     target: SinkTarget<'a>,
     naming: TopicNaming<'a>,
-    payload: &'a SinkPayload,
+    payload: &'a SinkPayloadSource,
     encoding: &'a pipeline::SinkEncoding,
     /// Whether the sink retries single events, so that an event may bring its own retry settings.
     retries: bool,
@@ -314,7 +314,7 @@ impl ProcessorChain {
     }
 
     /// Loads this sink's stored sequence numbers into the `validate` processors. Reads a file.
-    pub(crate) fn load_sequence_numbers(&mut self, sequences: Arc<Sequences>, sink: &str) {
+    pub(crate) fn load_sequence_numbers(&mut self, sequences: Arc<PipelineSequenceNumbers>, sink: &str) {
         let mut counts: HashMap<String, usize> = HashMap::new();
         // Processors without their own id share a default id, so the second and later ones get a numeric suffix.
         let mut numbered = |name: String| {
@@ -348,7 +348,7 @@ impl ProcessorChain {
     }
 
     /// The store of the sequence numbers; `None` if no processor keeps any.
-    pub(crate) fn sequences(&self) -> Option<Arc<Sequences>> {
+    pub(crate) fn sequences(&self) -> Option<Arc<PipelineSequenceNumbers>> {
         self.sequences.clone()
     }
 

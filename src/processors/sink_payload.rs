@@ -7,26 +7,26 @@ use bytes::Bytes;
 
 use super::error::EventProblem;
 use super::field::{FieldValue, field_text_or_error};
-use super::field_lookup::FoundField;
+use super::field_lookup::FieldLookupResult;
 use super::template::CompiledTemplate;
 use crate::json;
 
 /// `find` looks a placeholder up in the event.
 pub(super) fn render_payload_template<'a, F>(
     template: &CompiledTemplate<F>,
-    find: impl Fn(&F) -> FoundField<'a>,
+    find: impl Fn(&F) -> FieldLookupResult<'a>,
 ) -> Result<Bytes, EventProblem> {
     let mut out = Vec::new();
     template.render_bytes_with(&mut out, |out, place, name| {
         match find(place) {
-            FoundField::Constant(text) => write_json_escaped(out, text),
-            FoundField::NotLogged | FoundField::Field(FieldValue::Missing) => {
+            FieldLookupResult::Constant(text) => write_json_escaped(out, text),
+            FieldLookupResult::NotLogged | FieldLookupResult::Field(FieldValue::Missing) => {
                 return Err(EventProblem::NoSinkPayload {
                     key: "payload_template",
                     field: name.to_owned(),
                 });
             }
-            FoundField::Field(field) => match field_text_or_error(field, name)? {
+            FieldLookupResult::Field(field) => match field_text_or_error(field, name)? {
                 Some(text) => write_json_escaped(out, text.as_str()),
                 // An object, an array or null.
                 None => out.extend_from_slice(field.bytes().as_deref().unwrap_or(b"null")),

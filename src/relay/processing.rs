@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use crate::clients::schema_registry::{RegistryError, SchemaLookups};
+use crate::clients::schema_registry::{RegistryError, SchemaFetcher};
 use crate::model::report::repeats::LogThrottle;
 use crate::processors::{ProcessorChain, UnknownColumn};
 use crate::status::PipelineStatus;
@@ -12,7 +12,7 @@ use crate::status::PipelineStatus;
 #[derive(Debug)]
 pub(super) struct ProcessorRunner {
     pub(super) chain: ProcessorChain,
-    lookups: SchemaLookups,
+    lookups: SchemaFetcher,
     repeats: LogThrottle,
     status: Arc<PipelineStatus>,
 }
@@ -20,7 +20,7 @@ pub(super) struct ProcessorRunner {
 impl ProcessorRunner {
     pub(super) fn new(chain: ProcessorChain, status: &Arc<PipelineStatus>) -> Self {
         Self {
-            lookups: SchemaLookups::with_refresher(chain.schema_registries(), status),
+            lookups: SchemaFetcher::with_refresher(chain.schema_registries(), status),
             chain,
             repeats: LogThrottle::default(),
             status: Arc::clone(status),

@@ -166,24 +166,24 @@ impl RefusalSearch {
     }
 
     /// Decides whether the next record is sent alone, in a limited group, or without a limit.
-    pub(super) fn choose_in_flight_limit(&self, unsent: &UnsentRecord) -> InFlightGrouping {
+    pub(super) fn choose_in_flight_limit(&self, unsent: &UnsentRecord) -> InFlightLimit {
         let is_on = self.suspects > 0 && self.after.is_none();
         // During a search, the replacement for a refused record is sent alone, so that no other record fails with it.
         // The last accepted record is also sent alone: if the first group then fails, the group's start is known.
         let goes_alone = self.group == 1 || self.at_begin || !unsent.refusals.is_empty();
         match self.alone.is_some() || (is_on && goes_alone) {
-            true => InFlightGrouping::Alone { is_searched: is_on },
-            false if is_on => InFlightGrouping::Group(self.group),
+            true => InFlightLimit::Alone { is_searched: is_on },
+            false if is_on => InFlightLimit::Group(self.group),
             // Wait for the last suspect group, or its failure could not be told apart from a failure of later records.
-            false if self.at_end => InFlightGrouping::Group(1),
-            false => InFlightGrouping::Unlimited,
+            false if self.at_end => InFlightLimit::Group(1),
+            false => InFlightLimit::Unlimited,
         }
     }
 
     /// Notes that a suspect record, or the first record after the suspects, was sent.
     pub(super) fn note_record_sent(
         &mut self,
-        grouping: InFlightGrouping,
+        grouping: InFlightLimit,
         at: Option<EventPosition>,
         fate: RecordOutcome,
         refusals: Vec<RecordRefusal>,
@@ -191,7 +191,7 @@ impl RefusalSearch {
         if self.suspects == 0 {
             return;
         }
-        if let InFlightGrouping::Alone { .. } = grouping {
+        if let InFlightLimit::Alone { .. } = grouping {
             self.alone = at.map(|at| IsolatedRecord { at, fate, refusals });
         }
         self.suspects -= 1;
@@ -290,7 +290,7 @@ impl RefusalSearch {
 
 /// How many other records may be in flight together with a record.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum InFlightGrouping {
+pub(super) enum InFlightLimit {
     Unlimited,
     /// At most this many records may be in flight, including this record.
     Group(u64),
@@ -301,7 +301,7 @@ pub(super) enum InFlightGrouping {
     },
 }
 
-impl InFlightGrouping {
+impl InFlightLimit {
     /// Maximum number of records in flight, including this record.
     pub(super) fn max_in_flight(self) -> u64 {
         match self {

@@ -12,7 +12,7 @@ use super::Relay;
 use super::intake::ResumePoint;
 use super::news::{RelayUpdate, SentRecord};
 use super::policy::RecordRefusal;
-use super::search::InFlightGrouping;
+use super::search::InFlightLimit;
 use super::transaction::SinkTransaction;
 
 /// Number of events that the relay handles before it checks for acknowledgements again.
@@ -205,7 +205,7 @@ impl<S: Sink> Relay<S> {
 
     fn note_send_for_refusal_search(
         &mut self,
-        grouping: InFlightGrouping,
+        grouping: InFlightLimit,
         fate: RecordOutcome,
         refusals: Vec<RecordRefusal>,
     ) {

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::dead_letter_store::DeadLetterParts;
+use super::dead_letter_store::DeadLetterStoreSettings;
 use super::engine::EngineSink;
 use super::kafka::{KafkaSink, KafkaSinkParts, UnknownTopicPolicy};
 use super::lines::{FileLineWriter, StdoutLineWriter};
-use super::queues::{self, RedisTransactionParts, RedisTransactions, StreamsToTrim};
-use super::worker::WorkerHandle;
+use super::queues::{self, RedisExactlyOnceSink, RedisTransactionParts, StreamsToTrim};
+use super::worker::WriterThreadHandle;
 use super::{ExactlyOnce, ReturnedRecord, Sink, SinkError, http};
 use crate::config::{self, Pipeline, QueueTarget};
 use crate::model::acks::{Acks, Seq};
@@ -21,9 +21,9 @@ use crate::sinks::kafka::parts::build_kafka_sink_parts;
 use crate::status::PipelineStatus;
 
 /// The settings from which a pipeline's sink is created for each session.
-pub(crate) struct SinkParts {
+pub(crate) struct SinkFactory {
     target: TargetParts,
-    letters: Option<DeadLetterParts>,
+    letters: Option<DeadLetterStoreSettings>,
 }
 
 enum TargetParts {
@@ -37,7 +37,7 @@ enum TargetParts {
     Shown(CancellationToken),
 }
 
-impl SinkParts {
+impl SinkFactory {
     /// Collects the sink's settings. The path of the dead letter file is relative to the state directory; all other
     /// paths are relative to the working directory.
     pub(crate) fn new(pipeline: &Pipeline, state_dir: &Path) -> Self {
@@ -54,7 +54,7 @@ impl SinkParts {
             config::SinkConfig::File(file) => TargetParts::File(file.path.clone()),
             config::SinkConfig::Stdout(_) => TargetParts::Stdout,
         };
-        let letters = DeadLetterParts::new(pipeline, state_dir);
+        let letters = DeadLetterStoreSettings::new(pipeline, state_dir);
         Self { target, letters }
     }
 
@@ -91,34 +91,33 @@ impl SinkParts {
         // Clear the previous sink's error from the status, because the problem may be over.
         status.set_sink_problem(None);
         let (of_target, shown) = (acks.clone(), Arc::clone(status));
-        let mut store = self.letters.as_ref().map(DeadLetterParts::open).transpose()?;
-        let target = match &self.target {
-            TargetParts::Kafka(parts) => {
-                AnyTarget::Kafka(Box::new(KafkaSink::new(parts.as_ref().clone(), of_target, shown)?))
-            }
-            TargetParts::Http(config) => AnyTarget::Engine(http::start(config, of_target, shown)?),
-            TargetParts::Queue(config, aged) => AnyTarget::Engine(queues::start(config, aged, of_target, shown)),
-            // This sink stores its dead letters itself, so that it can do so before each commit.
-            TargetParts::RedisExactlyOnce(parts) => AnyTarget::RedisExactlyOnce(Box::new(RedisTransactions::new(
-                Arc::clone(parts),
-                store.take(),
-                of_target,
-            ))),
-            TargetParts::File(path) => {
-                AnyTarget::Thread(WorkerHandle::start(FileLineWriter::open(path)?, of_target, shown))
-            }
-            TargetParts::Stdout => {
-                AnyTarget::Thread(WorkerHandle::start(StdoutLineWriter::default(), of_target, shown))
-            }
-            TargetParts::Shown(closed) => AnyTarget::Thread(WorkerHandle::start(
-                StdoutLineWriter::for_tail_command(closed.clone()),
-                of_target,
-                shown,
-            )),
-        };
+        let mut store = self.letters.as_ref().map(DeadLetterStoreSettings::open).transpose()?;
+        let target =
+            match &self.target {
+                TargetParts::Kafka(parts) => {
+                    AnyTarget::Kafka(Box::new(KafkaSink::new(parts.as_ref().clone(), of_target, shown)?))
+                }
+                TargetParts::Http(config) => AnyTarget::Engine(http::start(config, of_target, shown)?),
+                TargetParts::Queue(config, aged) => AnyTarget::Engine(queues::start(config, aged, of_target, shown)),
+                // This sink stores its dead letters itself, so that it can do so before each commit.
+                TargetParts::RedisExactlyOnce(parts) => AnyTarget::RedisExactlyOnce(Box::new(
+                    RedisExactlyOnceSink::new(Arc::clone(parts), store.take(), of_target),
+                )),
+                TargetParts::File(path) => {
+                    AnyTarget::Thread(WriterThreadHandle::start(FileLineWriter::open(path)?, of_target, shown))
+                }
+                TargetParts::Stdout => {
+                    AnyTarget::Thread(WriterThreadHandle::start(StdoutLineWriter::default(), of_target, shown))
+                }
+                TargetParts::Shown(closed) => AnyTarget::Thread(WriterThreadHandle::start(
+                    StdoutLineWriter::for_tail_command(closed.clone()),
+                    of_target,
+                    shown,
+                )),
+            };
         Ok(AnySink {
             target,
-            dead_letter_store: store.map(|store| WorkerHandle::start(store, acks, Arc::clone(status))),
+            dead_letter_store: store.map(|store| WriterThreadHandle::start(store, acks, Arc::clone(status))),
         })
     }
 }
@@ -127,16 +126,16 @@ impl SinkParts {
 pub(crate) struct AnySink {
     target: AnyTarget,
     /// `None` if dead letters go to the sink's own target.
-    dead_letter_store: Option<WorkerHandle<DeadLetter>>,
+    dead_letter_store: Option<WriterThreadHandle<DeadLetter>>,
 }
 
 enum AnyTarget {
     Kafka(Box<KafkaSink>),
     /// A target that answers each request, behind the delivery engine.
     Engine(EngineSink),
-    RedisExactlyOnce(Box<RedisTransactions>),
+    RedisExactlyOnce(Box<RedisExactlyOnceSink>),
     /// A target with blocking writes, behind a writer thread.
-    Thread(WorkerHandle),
+    Thread(WriterThreadHandle),
 }
 
 /// Evaluates `$call` with `$sink` bound to the target, whatever its type is.

@@ -17,7 +17,7 @@ const LONGEST_IDLE: Duration = Duration::from_secs(30);
 
 /// The settings of a store for dead letters that is not the sink's own target.
 #[derive(Debug, Clone)]
-pub(super) enum DeadLetterParts {
+pub(super) enum DeadLetterStoreSettings {
     File {
         file: DeadLetterFile,
         pipeline: String,
@@ -28,7 +28,7 @@ pub(super) enum DeadLetterParts {
     },
 }
 
-impl DeadLetterParts {
+impl DeadLetterStoreSettings {
     pub(super) fn new(pipeline: &Pipeline, state_dir: &Path) -> Option<Self> {
         match &pipeline.dead_letter.as_ref()?.place {
             DeadLetterStorage::File(file) => Some(Self::File {

@@ -12,7 +12,7 @@ use crate::config;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::record::Record;
 use crate::model::report::finding::Finding;
-use crate::stores::disk::{PathRequirement, WrittenPath};
+use crate::stores::disk::{PathRequirement, RequiredWritablePath};
 use crate::stores::line_end::complete_lines_len;
 
 /// Writes records to standard output.
@@ -121,7 +121,7 @@ impl FileLineWriter {
 
 /// Checks that the sink's file can be appended to, without creating it.
 pub(super) fn check_output_file(file: &config::FileSinkConfig) -> Finding {
-    let place = WrittenPath {
+    let place = RequiredWritablePath {
         what: "file",
         path: file.path.clone(),
         key: "`path` of the sink",

@@ -21,7 +21,7 @@ use crate::model::report::finding::Finding;
 use crate::stores::dead_letters::DeadLetterStoreError;
 
 pub use crate::clients::http::HttpClientError;
-pub(crate) use any::{AnySink, SinkParts};
+pub(crate) use any::{AnySink, SinkFactory};
 pub use contract::{ExactlyOnce, FenceFuture, ReturnReason, ReturnedRecord, Sink};
 pub(crate) use contract::{poll_reports_once, send_as_plain_record};
 pub use kafka::KafkaSinkError;

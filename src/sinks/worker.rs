@@ -35,13 +35,13 @@ pub(super) trait BlockingWriter<T = Record>: Send + 'static {
 
 /// The handle to a writer thread.
 #[derive(Debug)]
-pub(super) struct WorkerHandle<T = Record> {
+pub(super) struct WriterThreadHandle<T = Record> {
     queue: Sender<(Seq, T)>,
     stop: Arc<AtomicBool>,
     thread: JoinHandle<()>,
 }
 
-impl Sink for WorkerHandle {
+impl Sink for WriterThreadHandle {
     fn send(&mut self, seq: Seq, outgoing: OutgoingRecord) -> Result<(), ReturnedRecord> {
         self.enqueue_record(seq, outgoing.into_record());
         Ok(())
@@ -53,13 +53,13 @@ impl Sink for WorkerHandle {
     }
 }
 
-impl<T: Send + 'static> WorkerHandle<T> {
+impl<T: Send + 'static> WriterThreadHandle<T> {
     pub(super) fn start(medium: impl BlockingWriter<T>, acks: Acks, status: Arc<PipelineStatus>) -> Self {
         #[expect(clippy::disallowed_methods, reason = "the in-flight window bounds this queue")]
         let (queue, given) = channel();
         let stop = Arc::new(AtomicBool::new(false));
         status.clear_access_denied(RequiredAccess::DeadLetters);
-        let job = WorkerThread {
+        let job = WriterThread {
             acks,
             status,
             stop: Arc::clone(&stop),
@@ -92,13 +92,13 @@ impl<T: Send + 'static> WorkerHandle<T> {
     }
 }
 
-struct WorkerThread {
+struct WriterThread {
     acks: Acks,
     status: Arc<PipelineStatus>,
     stop: Arc<AtomicBool>,
 }
 
-impl WorkerThread {
+impl WriterThread {
     fn run<T>(self, mut medium: impl BlockingWriter<T>, given: &Receiver<(Seq, T)>) {
         let (mut seqs, mut records) = (Vec::new(), Vec::new());
         while let Ok((seq, record)) = given.recv() {
@@ -164,7 +164,7 @@ impl WorkerThread {
     }
 }
 
-impl Drop for WorkerThread {
+impl Drop for WriterThread {
     fn drop(&mut self) {
         if thread::panicking() {
             self.acks.report_sink_broken(DeliveryError {

@@ -8,7 +8,7 @@ use super::chronicle::RunHistoryRecorder;
 use super::cleanup::RowFingerprinter;
 use super::echo::CheckpointEchoFilter;
 use super::layouts::LayoutUnpacker;
-use super::read_ahead::{ReadAhead, ReadShare};
+use super::read_ahead::{ReadAhead, ReadAheadShare};
 use super::replay::ReplayFilter;
 use crate::config::OutboxFields;
 use crate::model::batch::LogBatch;
@@ -23,7 +23,7 @@ pub struct BatchSender {
     pub(super) last: Option<Position>,
     status: Option<Arc<PipelineStatus>>,
     echo: CheckpointEchoFilter,
-    share: ReadShare,
+    share: ReadAheadShare,
     /// `None` unless an outbox processor has a layout.
     unpacker: Option<LayoutUnpacker>,
     /// `None` unless the pipeline has a clean-up.
@@ -45,7 +45,7 @@ impl BatchSender {
             last: from,
             status: None,
             echo: CheckpointEchoFilter::Off,
-            share: ReadShare::from_read_ahead(ReadAhead::default()),
+            share: ReadAheadShare::from_read_ahead(ReadAhead::default()),
             unpacker: None,
             receipts: None,
             replayed: None,
@@ -63,7 +63,7 @@ impl BatchSender {
 
     /// Shares the read-ahead with the other pipelines of the process.
     pub fn with_shared_read_ahead(mut self, read_ahead: ReadAhead) -> Self {
-        self.share = ReadShare::from_read_ahead(read_ahead);
+        self.share = ReadAheadShare::from_read_ahead(read_ahead);
         self
     }
 

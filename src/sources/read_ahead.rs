@@ -45,14 +45,14 @@ impl Default for ReadAhead {
 
 /// One source's part of the read-ahead.
 #[derive(Debug)]
-pub(super) struct ReadShare {
+pub(super) struct ReadAheadShare {
     all: ReadAhead,
     /// The start of the period in which this source was last counted.
     counted: Option<Instant>,
     bytes: usize,
 }
 
-impl ReadShare {
+impl ReadAheadShare {
     pub(super) fn from_read_ahead(all: ReadAhead) -> Self {
         Self {
             all,
@@ -99,8 +99,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_read_size_shrinks_while_many_sources_are_busy_and_grows_when_the_others_go_idle() {
         let all = ReadAhead::default();
-        let mut shares: Vec<ReadShare> = (0..100).map(|_| ReadShare::from_read_ahead(all.clone())).collect();
-        shares.iter_mut().for_each(ReadShare::mark_busy_and_adapt_read_size);
+        let mut shares: Vec<ReadAheadShare> = (0..100).map(|_| ReadAheadShare::from_read_ahead(all.clone())).collect();
+        shares
+            .iter_mut()
+            .for_each(ReadAheadShare::mark_busy_and_adapt_read_size);
         let sizes = [0, 3, 7, 99].map(|at| shares[at].read_size_bytes());
         assert_eq!(sizes, [LARGE_READ, LARGE_READ, LARGE_READ / 2, SMALL_READ]);
         let mut alone = Vec::new();

@@ -14,7 +14,7 @@ const LITTLE_ROOM: u64 = 64 << 20;
 
 /// A file or folder that a running pipeline writes to.
 #[derive(Debug)]
-pub(crate) struct WrittenPath {
+pub(crate) struct RequiredWritablePath {
     /// The purpose of the file or folder, as shown in the report.
     pub(crate) what: &'static str,
     pub(crate) path: PathBuf,
@@ -37,7 +37,7 @@ pub(crate) enum PathRequirement {
     Folder,
 }
 
-impl WrittenPath {
+impl RequiredWritablePath {
     pub(crate) fn check_access_and_space(&self) -> Finding {
         let subject = format!("{} {}", self.what, self.path.display());
         match self.check_access() {
@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     fn told(path: &Path, needs: PathRequirement) -> String {
-        let place = WrittenPath {
+        let place = RequiredWritablePath {
             what: "audit log",
             path: path.to_owned(),
             key: "`path`",

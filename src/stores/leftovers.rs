@@ -9,9 +9,9 @@ use super::checkpoints::kafka::{KafkaStore, WrittenBy};
 use super::checkpoints::{CheckpointError, CheckpointOwner, Document};
 use super::delivered::storage::NoteStorage;
 use super::marks::folder::{CHECKPOINT_ENDINGS, try_read_checkpoint};
-use super::marks::{StateNote, StateNoteKind};
+use super::marks::{OneLineStateFile, StateFileKind};
 use super::sequences::sequences_file_path;
-use super::shared::SharedState;
+use super::shared::SharedStoreClient;
 use crate::config::{CheckpointConfig, Pipeline};
 use crate::model::delivery::DeliveryError;
 use crate::model::report::leftover::{Leftover, LeftoverKind, ReasonToKeep};
@@ -20,7 +20,7 @@ pub(crate) enum StoreRemoval {
     File(PathBuf),
     Notes(Box<NoteStorage>),
     KafkaCheckpoint(Box<KafkaStore>),
-    SharedCheckpoint(SharedState),
+    SharedCheckpoint(SharedStoreClient),
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -88,7 +88,7 @@ pub(crate) fn plan_remote_checkpoint_removal(pipeline: &Pipeline) -> Option<Left
         CheckpointConfig::File => return None,
         CheckpointConfig::Shared(place) => (
             place.to_string(),
-            StoreRemoval::SharedCheckpoint(SharedState::new(place, &pipeline.name)),
+            StoreRemoval::SharedCheckpoint(SharedStoreClient::new(place, &pipeline.name)),
         ),
         CheckpointConfig::Kafka(topic) => {
             let (cluster, owner) = (
@@ -133,7 +133,7 @@ fn list_file_names(state_dir: &Path) -> Vec<String> {
 /// The pipeline's files in the state folder, with the checkpoint last. Names are compared whole, because `orders.*` would
 /// also match the files of `orders.eu`.
 pub(crate) fn find_state_files(pipeline: &str, state_dir: &Path) -> Vec<Leftover<StoreRemoval>> {
-    let mut paths = Vec::from(StateNoteKind::ALL.map(|kind| StateNote::new(state_dir, pipeline, kind).path));
+    let mut paths = Vec::from(StateFileKind::ALL.map(|kind| OneLineStateFile::new(state_dir, pipeline, kind).path));
     // The sink's id has no dot in this name.
     let is_settled_file = |name: &&String| {
         name.strip_suffix(".settled")
@@ -180,7 +180,7 @@ pub(crate) fn read_checkpoint_copies(state_dir: &Path) -> impl Iterator<Item = D
 
 /// Whether the pipeline has run with this state folder. A checkpoint on a server is found from any folder.
 pub(crate) fn is_own_state_folder(pipeline: &str, state_dir: &Path) -> bool {
-    StateNote::new(state_dir, pipeline, StateNoteKind::PipelineFile)
+    OneLineStateFile::new(state_dir, pipeline, StateFileKind::PipelineFile)
         .path
         .is_file()
         || CHECKPOINT_ENDINGS

@@ -18,7 +18,7 @@ use crate::model::report::error_text::error_chain;
 use crate::sources::database;
 use crate::status::{PipelineStatus, State};
 use crate::stores::dead_letters::DeadLetterCounter;
-use crate::stores::marks::{StateNote, StateNoteKind};
+use crate::stores::marks::{OneLineStateFile, StateFileKind};
 
 /// Minimum time between two counts of a local file. `REMOTE_PACE` applies to counts that query a server.
 const LOCAL_PACE: Duration = Duration::from_secs(1);
@@ -34,7 +34,7 @@ pub(super) fn start_metric_tasks(pipeline: &Pipeline, state_dir: &Path, status: 
     if let Some(census) = DeadLetterCounter::new(pipeline, state_dir).or_else(given_up) {
         tasks.spawn(count_dead_letters(census, MetricTaskState::new(status)).in_current_span());
     }
-    let note = StateNote::new(state_dir, &pipeline.name, StateNoteKind::GivenUp);
+    let note = OneLineStateFile::new(state_dir, &pipeline.name, StateFileKind::GivenUp);
     if note.read().is_some() {
         let stores = DeadLetterCounter::new(pipeline, state_dir)
             .into_iter()
@@ -62,7 +62,7 @@ async fn warn_of_given_up_events(mut census: DeadLetterCounter) {
 /// The counters of this process lack an event that another process has given up. Deletes the `note` at the end.
 async fn count_until_no_dead_letter_is_open(
     mut stores: Vec<DeadLetterCounter>,
-    note: StateNote,
+    note: OneLineStateFile,
     mut counter: MetricTaskState,
 ) {
     let pace = if stores.iter().any(DeadLetterCounter::is_remote) {

@@ -5,18 +5,18 @@ use std::path::Path;
 
 use crate::config::{Pipeline, QueueTarget, SinkConfig};
 use crate::status::{LastRun, PipelineStatus};
-use crate::stores::marks::{StateNote, StateNoteKind};
+use crate::stores::marks::{OneLineStateFile, StateFileKind};
 
 const RUNNING: &str = "not yet";
 
-pub(super) struct CleanStop(StateNote);
+pub(super) struct CleanStopMarker(OneLineStateFile);
 
-impl CleanStop {
+impl CleanStopMarker {
     /// Gives the last run's note to `status`. Returns `None` if no target of the pipeline says what it drops.
     pub(super) fn record_run_start(pipeline: &Pipeline, state_dir: &Path, status: &PipelineStatus) -> Option<Self> {
         let mut targets = pipeline.sinks().filter_map(SinkConfig::queue_target);
         targets.find(|target| matches!(target, QueueTarget::Nats(_)))?;
-        let note = StateNote::new(state_dir, &pipeline.name, StateNoteKind::Drained);
+        let note = OneLineStateFile::new(state_dir, &pipeline.name, StateFileKind::Drained);
         status.set_last_run(match note.read() {
             None => LastRun::Unknown,
             Some(line) if line == RUNNING => LastRun::Interrupted,

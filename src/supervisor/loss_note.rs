@@ -8,13 +8,13 @@ use std::time::Duration;
 use super::PipelineSink;
 use crate::config::{Pipeline, QueueTarget, RedisTopology};
 use crate::status::{PipelineStatus, TargetLoss, TargetLossState, TargetLossStore};
-use crate::stores::marks::{StateNote, StateNoteKind};
+use crate::stores::marks::{OneLineStateFile, StateFileKind};
 
 const SAVE_EVERY: Duration = Duration::from_millis(500);
 
 /// Saves once more when it is dropped.
 pub(super) struct TargetLossNote {
-    note: Mutex<StateNote>,
+    note: Mutex<OneLineStateFile>,
     is_failing: AtomicBool,
     /// The sinks that watch their target's replicas, or their schemas' ids.
     sinks: Vec<Arc<PipelineStatus>>,
@@ -29,7 +29,7 @@ impl TargetLossNote {
             .map(|sink| Arc::clone(&sink.status))
             .collect();
         let first = sinks.first()?;
-        let note = StateNote::new(state_dir, &pipeline.name, StateNoteKind::Failover);
+        let note = OneLineStateFile::new(state_dir, &pipeline.name, StateFileKind::Failover);
         let saved = note
             .read()
             .and_then(|text| serde_json::from_str::<Vec<TargetLossState>>(&text).ok());

@@ -46,7 +46,7 @@ use crate::status::{PipelineStatus, RequiredAccess, State};
 use crate::stores::audit::AuditHandle;
 use crate::stores::checkpoints::CheckpointStore;
 use crate::stores::dead_letters::notifier::WebhookNotifier;
-use clean_stop::CleanStop;
+use clean_stop::CleanStopMarker;
 use connect::{enter_stand_by, report_restart};
 use errors::SessionError;
 use parts::{PartsFactory, PipelineParts};
@@ -93,7 +93,7 @@ pub async fn run(
     let journal = span.in_scope(|| AuditHandle::start(&pipeline, &options.state_dir, &status));
     let mut census = span.in_scope(|| census::start_metric_tasks(&pipeline, &options.state_dir, &status));
     let mut upkeep = span.in_scope(|| MaintenanceTasks::start(&pipeline, &file, &options, &status));
-    let clean_stop = CleanStop::record_run_start(&pipeline, &options.state_dir, &status);
+    let clean_stop = CleanStopMarker::record_run_start(&pipeline, &options.state_dir, &status);
     let sinks = PipelineSink::all_from_pipeline(&pipeline, &status);
     let parts = PipelineParts::new(&pipeline, &sinks, file, options.clone(), &mut upkeep);
     let journal_ended = journal.wait_for_writer_exit();

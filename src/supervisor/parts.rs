@@ -12,15 +12,15 @@ use crate::config::Pipeline;
 use crate::model::acks::Acks;
 use crate::model::position::Position;
 use crate::processors::ProcessorChain;
-use crate::sinks::{AnySink, Sink, SinkError, SinkParts};
+use crate::sinks::{AnySink, Sink, SinkError, SinkFactory};
 use crate::sources::backfill::BackfillPurpose;
 use crate::sources::database::SourceFactory;
 use crate::sources::{LogChannel, PipelineIdentity, ReadAhead, SourceError, SourceOptions};
 use crate::status::PipelineStatus;
 use crate::stores::checkpoints::{AnyCheckpointStore, CheckpointError, CheckpointStore};
 use crate::stores::delivered::{DeliveryNotes, StoreWithNotes};
-use crate::stores::marks::{MarkSearch, StoreWithLocalCopy};
-use crate::stores::sequences::{Sequences, StoreWithSequences};
+use crate::stores::marks::{EarlierRunSearch, StoreWithLocalCopy};
+use crate::stores::sequences::{PipelineSequenceNumbers, StoreWithSequences};
 
 /// Creates the checkpoint store, source, processors and sinks for the supervisor.
 pub(crate) trait PartsFactory: Send + Sync + 'static {
@@ -64,9 +64,9 @@ pub(super) struct PipelineParts {
     pipeline: Pipeline,
     source: SourceFactory,
     /// For each sink, its settings and the status that it reports to.
-    sinks: Vec<(SinkParts, Arc<PipelineStatus>)>,
+    sinks: Vec<(SinkFactory, Arc<PipelineStatus>)>,
     /// The stored per-aggregate sequence numbers; `None` if no processor needs them.
-    sequences: Option<Arc<Sequences>>,
+    sequences: Option<Arc<PipelineSequenceNumbers>>,
     notes: Option<Arc<DeliveryNotes>>,
     state_dir: PathBuf,
     read_ahead: ReadAhead,
@@ -81,7 +81,7 @@ impl PipelineParts {
         upkeep: &mut MaintenanceTasks,
     ) -> Self {
         let (state_dir, read_ahead) = (options.state_dir, options.read_ahead);
-        let marks = MarkSearch {
+        let marks = EarlierRunSearch {
             pipeline: pipeline.clone(),
             state_dir: state_dir.clone(),
             neighbours: options.neighbours,
@@ -90,7 +90,7 @@ impl PipelineParts {
             PipelineIdentity::for_run(marks, file, options.flag).with_delete_unpublished_trigger(upkeep.give_up.take());
         let sinks = sinks.iter().map(|configured| {
             (
-                SinkParts::new(&configured.pipeline, &state_dir),
+                SinkFactory::new(&configured.pipeline, &state_dir),
                 Arc::clone(&configured.status),
             )
         });
@@ -104,7 +104,7 @@ impl PipelineParts {
             ),
             sequences: pipeline
                 .has_stateful_validation_rules()
-                .then(|| Arc::new(Sequences::new(&state_dir, &pipeline.name))),
+                .then(|| Arc::new(PipelineSequenceNumbers::new(&state_dir, &pipeline.name))),
             notes: upkeep.notes.clone(),
             state_dir,
             read_ahead,

@@ -15,7 +15,7 @@ use crate::config::{
 };
 use crate::model::acks::Acks;
 use crate::model::position::Position;
-use crate::sinks::{AnySink, SinkError, SinkParts};
+use crate::sinks::{AnySink, SinkError, SinkFactory};
 use crate::sources::backfill::BackfillPurpose;
 use crate::sources::database::{self, SourceFactory, TemporaryReaderStart};
 use crate::sources::{LogChannel, PipelineIdentity, RecoveryOverride, SourceError, SourceOptions};
@@ -49,7 +49,7 @@ pub(crate) async fn tail(
             &pipeline.source,
             BackfillPurpose::None,
         ),
-        sink: SinkParts::for_tail_command(closed),
+        sink: SinkFactory::for_tail_command(closed),
         status: Arc::clone(&status),
     };
     let ended = run_without_checkpoint(parts, pipeline, &status, false, stop)
@@ -159,7 +159,7 @@ pub(crate) async fn print_pending_events(
     let parts = TailParts {
         from: Some(checkpoint),
         source: SourceFactory::new(identity, &pipeline.source, BackfillPurpose::None),
-        sink: SinkParts::for_tail_command(closed),
+        sink: SinkFactory::for_tail_command(closed),
         status: Arc::clone(&status),
     };
     run_without_checkpoint(parts, pipeline, &status, true, stop)
@@ -171,7 +171,7 @@ struct TailParts {
     /// `None` if the source's settings say where to start.
     from: Option<Position>,
     source: SourceFactory,
-    sink: SinkParts,
+    sink: SinkFactory,
     status: Arc<PipelineStatus>,
 }
 

@@ -28,7 +28,7 @@ use crate::sinks;
 use crate::sources;
 use crate::sources::database::{self, FirstStart};
 use crate::sources::{PipelineIdentity, PositionOrMarks};
-use crate::stores::marks::MarkSearch;
+use crate::stores::marks::EarlierRunSearch;
 use crate::stores::{audit, checkpoints, dead_letters, delivered, sequences, shared};
 
 /// How long `check` waits for a checkpoint on a server.
@@ -66,7 +66,7 @@ pub(super) fn run(arguments: &CheckArguments) -> ExitCode {
     let neighbours: Arc<[String]> = loaded.iter().map(|file| file.pipeline.name.clone()).collect();
     for file in &loaded {
         report.print_line(&format!("{} ({})", file.pipeline.name, file.path.display()));
-        let marks = MarkSearch {
+        let marks = EarlierRunSearch {
             pipeline: file.pipeline.clone(),
             state_dir: arguments.pipelines.state_dir().to_owned(),
             neighbours: Arc::clone(&neighbours),

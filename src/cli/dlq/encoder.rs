@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::remake::{RebuildOutcome, fetch_schema};
-use crate::clients::schema_registry::SchemaLookups;
+use crate::clients::schema_registry::SchemaFetcher;
 use crate::config::Pipeline;
 use crate::model::record::Record;
 use crate::processors::{EncodingFailure, EncodingStep};
@@ -14,7 +14,7 @@ use crate::status::PipelineStatus;
 pub(super) struct ReplayEncoder {
     /// `None` if the sink encodes nothing.
     step: Option<EncodingStep>,
-    lookups: SchemaLookups,
+    lookups: SchemaFetcher,
     status: Arc<PipelineStatus>,
     patience: Duration,
 }
@@ -24,7 +24,7 @@ impl ReplayEncoder {
     pub(super) fn new(pipeline: &Pipeline, patience: Duration) -> Self {
         Self {
             step: EncodingStep::new(&pipeline.sink),
-            lookups: SchemaLookups::without_refresher(),
+            lookups: SchemaFetcher::without_refresher(),
             status: crate::supervisor::new_pipeline_status(pipeline),
             patience,
         }

@@ -12,7 +12,7 @@ use crate::stores::dead_letters::{ListedDeadLetter, StoredDeadLetter};
 /// The filters that select dead letters. A dead letter must match all of them.
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Filters")]
-pub(super) struct FilterArguments {
+pub(super) struct DlqFilterArguments {
     /// Select dead letters stored at this time or later: an RFC 3339 time, or an age such as 2h.
     #[arg(long, value_name = "TIME", value_parser = parse_time_argument)]
     pub(super) since: Option<SystemTime>,
@@ -51,7 +51,7 @@ pub(super) enum YesNo {
     No,
 }
 
-impl FilterArguments {
+impl DlqFilterArguments {
     pub(super) fn is_empty(&self) -> bool {
         self.filters_only_by_end_time() && self.until.is_none()
     }
@@ -151,24 +151,24 @@ mod tests {
     fn a_dead_letter_matches_only_if_it_meets_every_filter_option() {
         let text = |text: &str| Some(text.to_owned());
         let at = |millis| Some(UNIX_EPOCH + Duration::from_millis(millis));
-        let none = FilterArguments::default;
+        let none = DlqFilterArguments::default;
         let cases = [
             (
-                FilterArguments {
+                DlqFilterArguments {
                     reason: text("permanent_failure"),
                     ..none()
                 },
                 true,
             ),
             (
-                FilterArguments {
+                DlqFilterArguments {
                     reason: text("poison_message"),
                     ..none()
                 },
                 false,
             ),
             (
-                FilterArguments {
+                DlqFilterArguments {
                     event_type: text("created"),
                     aggregate_id: text("7"),
                     ..none()
@@ -176,7 +176,7 @@ mod tests {
                 true,
             ),
             (
-                FilterArguments {
+                DlqFilterArguments {
                     event_type: text("created"),
                     aggregate_id: text("8"),
                     ..none()
@@ -184,42 +184,42 @@ mod tests {
                 false,
             ),
             (
-                FilterArguments {
+                DlqFilterArguments {
                     aggregate_type: text("Order"),
                     ..none()
                 },
                 false,
             ),
             (
-                FilterArguments {
+                DlqFilterArguments {
                     event_id: text("7f"),
                     ..none()
                 },
                 true,
             ),
             (
-                FilterArguments {
+                DlqFilterArguments {
                     since: at(1_700_000_000_500),
                     ..none()
                 },
                 true,
             ),
             (
-                FilterArguments {
+                DlqFilterArguments {
                     since: at(1_700_000_000_501),
                     ..none()
                 },
                 false,
             ),
             (
-                FilterArguments {
+                DlqFilterArguments {
                     until: at(1_700_000_000_501),
                     ..none()
                 },
                 true,
             ),
             (
-                FilterArguments {
+                DlqFilterArguments {
                     until: at(1_700_000_000_500),
                     ..none()
                 },
@@ -251,10 +251,10 @@ mod tests {
         ];
         let chosen = |replayed, limit| {
             let mut letters = all.to_vec();
-            FilterArguments {
+            DlqFilterArguments {
                 replayed,
                 limit,
-                ..FilterArguments::default()
+                ..DlqFilterArguments::default()
             }
             .apply_replayed_filter_and_limit(&mut letters);
             letters.iter().map(|listed| listed.id.to_string()).collect::<String>()

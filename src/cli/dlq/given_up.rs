@@ -17,7 +17,7 @@ use crate::sources::{ReadAhead, RecoveryOverride};
 use crate::status::{PipelineStatus, PlannedGiveUp, State};
 use crate::stores::dead_letters::given_up_events_file_name;
 use crate::stores::leftovers::is_own_state_folder;
-use crate::stores::marks::{StateNote, StateNoteKind};
+use crate::stores::marks::{OneLineStateFile, StateFileKind};
 use crate::supervisor::{self, RunOptions};
 
 const STATE_POLL: Duration = Duration::from_millis(50);
@@ -125,7 +125,7 @@ pub(in crate::cli) async fn run_pipeline_to_give_up_event(
     if given_up.is_empty() {
         Err(StoppedGiveUpError::Skipped)
     } else {
-        StateNote::new(state_dir, &status.name, StateNoteKind::GivenUp).write_best_effort(&plan.event);
+        OneLineStateFile::new(state_dir, &status.name, StateFileKind::GivenUp).write_best_effort(&plan.event);
         Ok(given_up)
     }
 }

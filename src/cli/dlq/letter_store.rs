@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::SystemTime;
 
-use super::DlqTarget;
+use super::DlqStoreArguments;
 use super::error::DlqError;
-use super::filter::FilterArguments;
+use super::filter::DlqFilterArguments;
 use super::given_up::{has_given_up_events_file, with_given_up_events_store};
 use crate::config::{DeadLetterStorage, KafkaConfig, Pipeline};
 use crate::processors::DeadLetteredEvents;
@@ -19,13 +19,13 @@ use crate::stores::dead_letters::{
 pub(super) struct OpenedDeadLetters<'p> {
     /// The name of the pipeline whose dead letters these are.
     pub(super) owner: String,
-    pub(super) store: OpenedStore<'p>,
+    pub(super) store: OpenedDeadLetterStore<'p>,
     /// The other pipelines whose dead letters [`Self::read_matching`] has passed over.
     others: BTreeSet<String>,
 }
 
 /// The file, Kafka topic or shared store that holds dead letters.
-pub(super) enum OpenedStore<'p> {
+pub(super) enum OpenedDeadLetterStore<'p> {
     File {
         store: DeadLetterStore,
         path: String,
@@ -39,17 +39,20 @@ pub(super) enum OpenedStore<'p> {
 }
 
 impl<'p> OpenedDeadLetters<'p> {
-    pub(super) fn open(pipeline: &'p Pipeline, target: &DlqTarget) -> Result<Self, DlqError> {
+    pub(super) fn open(pipeline: &'p Pipeline, target: &DlqStoreArguments) -> Result<Self, DlqError> {
         let owner = target.pipeline.as_ref().unwrap_or(&pipeline.name).clone();
         Ok(Self {
-            store: OpenedStore::open(pipeline, &owner, target.chosen.state_dir())?,
+            store: OpenedDeadLetterStore::open(pipeline, &owner, target.chosen.state_dir())?,
             owner,
             others: BTreeSet::new(),
         })
     }
 
     /// The owner's dead letters that match the filter, in the order in which they were stored.
-    pub(super) async fn read_matching(&mut self, filter: &FilterArguments) -> Result<Vec<ListedDeadLetter>, DlqError> {
+    pub(super) async fn read_matching(
+        &mut self,
+        filter: &DlqFilterArguments,
+    ) -> Result<Vec<ListedDeadLetter>, DlqError> {
         let (owner, wanted) = (self.owner.clone(), filter.clone());
         // One dead letter of each other pipeline is enough to name it.
         let mut others = BTreeSet::new();
@@ -93,7 +96,7 @@ impl<'p> OpenedDeadLetters<'p> {
     }
 }
 
-impl<'p> OpenedStore<'p> {
+impl<'p> OpenedDeadLetterStore<'p> {
     /// A shared store keeps pipelines apart by itself, and is opened for `owner` only.
     fn open(pipeline: &'p Pipeline, owner: &str, state_dir: &Path) -> Result<Self, DlqError> {
         let place = pipeline.dead_letter.as_ref().map(|dead_letter| &dead_letter.place);
@@ -240,7 +243,7 @@ pub(in crate::cli) async fn read_unreplayed_from_store(
         Some(_) => {}
     }
     let (owner, sink) = (pipeline.name.clone(), sink.to_owned());
-    let mut store = OpenedStore::open(pipeline, &owner, state_dir)?;
+    let mut store = OpenedDeadLetterStore::open(pipeline, &owner, state_dir)?;
     let is_own =
         move |_, letter: &StoredDeadLetter| letter.pipeline == owner && (letter.sink == sink || letter.sink.is_empty());
     let letters = match store.read_dead_letters(is_own).await {
@@ -253,7 +256,7 @@ pub(in crate::cli) async fn read_unreplayed_from_store(
 /// Deletes the pipeline's dead letters, unless they are in a topic.
 pub(in crate::cli) async fn delete_all_dead_letters(pipeline: &Pipeline, state_dir: &Path) -> Result<(), DlqError> {
     let owner = pipeline.name.clone();
-    let mut store = OpenedStore::open(pipeline, &owner, state_dir)?;
+    let mut store = OpenedDeadLetterStore::open(pipeline, &owner, state_dir)?;
     let own = store
         .read_dead_letters(move |_, letter| letter.pipeline == owner)
         .await?;

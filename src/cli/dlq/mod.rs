@@ -31,7 +31,7 @@ use crate::stores::dead_letters::{DeadLetterId, given_up_events_file_name};
 pub(super) use filter::parse_time_argument;
 
 pub(super) use error::DlqError;
-use filter::FilterArguments;
+use filter::DlqFilterArguments;
 use letter_store::OpenedDeadLetters;
 pub(super) use letter_store::{delete_all_dead_letters, read_dead_lettered_events, read_unreplayed_from_store};
 use purge::PurgeArguments;
@@ -80,7 +80,7 @@ enum DlqCommand {
 
 /// The arguments that locate a pipeline's dead letters.
 #[derive(Debug, Args)]
-struct DlqTarget {
+struct DlqStoreArguments {
     #[command(flatten)]
     chosen: OnePipelineArguments,
     /// Work on the dead letters that were stored under this name, such as the pipeline's name before a renaming. The
@@ -93,7 +93,7 @@ struct DlqTarget {
     given_up: bool,
 }
 
-impl DlqTarget {
+impl DlqStoreArguments {
     fn with_chosen_dead_letter_store(&self, pipeline: Pipeline) -> Pipeline {
         let owner = self.pipeline.as_ref().unwrap_or(&pipeline.name).clone();
         let has_file = self.chosen.state_dir().join(given_up_events_file_name(&owner)).exists();
@@ -110,26 +110,26 @@ impl DlqTarget {
 #[derive(Debug, Args)]
 struct ListArguments {
     #[command(flatten)]
-    target: DlqTarget,
+    target: DlqStoreArguments,
     /// Print JSON instead of text.
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    filter: FilterArguments,
+    filter: DlqFilterArguments,
 }
 
 #[derive(Debug, Args)]
 struct DlqExportArguments {
     #[command(flatten)]
-    target: DlqTarget,
+    target: DlqStoreArguments,
     #[command(flatten)]
-    filter: FilterArguments,
+    filter: DlqFilterArguments,
 }
 
 #[derive(Debug, Args)]
 struct DlqShowArguments {
     #[command(flatten)]
-    target: DlqTarget,
+    target: DlqStoreArguments,
     /// The ID of the dead letter, as `tailpost dlq list` shows it.
     #[arg(value_name = "ID")]
     id: DeadLetterId,
@@ -139,7 +139,7 @@ struct DlqShowArguments {
 }
 
 impl DlqCommand {
-    fn target(&self) -> &DlqTarget {
+    fn target(&self) -> &DlqStoreArguments {
         match self {
             Self::List(arguments) | Self::Stats(arguments) => &arguments.target,
             Self::Show(arguments) => &arguments.target,

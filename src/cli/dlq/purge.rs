@@ -7,9 +7,9 @@ use clap::Args;
 use serde_json::json;
 
 use super::error::DlqError;
-use super::filter::FilterArguments;
-use super::letter_store::{OpenedDeadLetters, OpenedStore};
-use super::{DlqTarget, print};
+use super::filter::DlqFilterArguments;
+use super::letter_store::{OpenedDeadLetterStore, OpenedDeadLetters};
+use super::{DlqStoreArguments, print};
 use crate::clients::kafka::admin::KafkaAdmin;
 use crate::config::KafkaConfig;
 use crate::model::time::calendar::format_rfc3339_millis;
@@ -18,7 +18,7 @@ use crate::stores::dead_letters::{DeadLetterId, ListedDeadLetter, StoredDeadLett
 #[derive(Debug, Args)]
 pub(super) struct PurgeArguments {
     #[command(flatten)]
-    pub(super) target: DlqTarget,
+    pub(super) target: DlqStoreArguments,
     /// The IDs of dead letters, as `tailpost dlq list` shows them.
     #[arg(value_name = "ID", conflicts_with_all = ["all", "all_pipelines"])]
     ids: Vec<DeadLetterId>,
@@ -39,7 +39,7 @@ pub(super) struct PurgeArguments {
     json: bool,
     // Keep this field last: its help heading would also apply to any options after it.
     #[command(flatten)]
-    filter: FilterArguments,
+    filter: DlqFilterArguments,
 }
 
 pub(super) async fn run(stored: &mut OpenedDeadLetters<'_>, arguments: &PurgeArguments) -> Result<(), DlqError> {
@@ -50,7 +50,7 @@ pub(super) async fn run(stored: &mut OpenedDeadLetters<'_>, arguments: &PurgeArg
     {
         return Err(DlqError::NothingChosen);
     }
-    if let OpenedStore::Topic { cluster, name, .. } = stored.store {
+    if let OpenedDeadLetterStore::Topic { cluster, name, .. } = stored.store {
         return purge_topic(stored, cluster, name, arguments).await;
     }
     if arguments.all_pipelines {

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::clients::schema_registry::{RegistryAnswer, SchemaLookups, SchemaRequest};
+use crate::clients::schema_registry::{RegistryAnswer, SchemaFetcher, SchemaRequest};
 use crate::config::Pipeline;
 use crate::model::record::Record;
 use crate::model::report::error_text::error_chain;
@@ -79,7 +79,7 @@ pub(super) async fn rebuild_record(
     let mut chain = ProcessorChain::new(&pipeline).without_encoding_step();
     let mut outcome = chain.process(event);
     let (mut lookups, status) = (
-        SchemaLookups::without_refresher(),
+        SchemaFetcher::without_refresher(),
         crate::supervisor::new_pipeline_status(&pipeline),
     );
     loop {
@@ -127,7 +127,7 @@ fn reuse_stored_record(letter: &StoredDeadLetter, to: Option<&str>) -> RebuildOu
 /// Fetches the schema that the chain's event waits for, and goes on with the event.
 pub(in crate::cli) async fn fetch_schema_and_resume_event(
     chain: &mut ProcessorChain,
-    lookups: &mut SchemaLookups,
+    lookups: &mut SchemaFetcher,
     status: &PipelineStatus,
     patience: Duration,
 ) -> Result<Result<ProcessOutcome, ProcessError>, String> {
@@ -139,11 +139,11 @@ pub(in crate::cli) async fn fetch_schema_and_resume_event(
     })
 }
 
-/// Like [`SchemaLookups::wait_for_answer`], but gives up after `patience`.
+/// Like [`SchemaFetcher::wait_for_answer`], but gives up after `patience`.
 pub(super) async fn fetch_schema(
     request: Option<&SchemaRequest>,
     committed_us: i64,
-    lookups: &mut SchemaLookups,
+    lookups: &mut SchemaFetcher,
     status: &PipelineStatus,
     patience: Duration,
 ) -> Result<RegistryAnswer, String> {

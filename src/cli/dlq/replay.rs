@@ -13,17 +13,17 @@ use clap::Args;
 use serde_json::json;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
-use super::DlqTarget;
+use super::DlqStoreArguments;
 use super::encoder::ReplayEncoder;
 use super::error::DlqError;
-use super::filter::{FilterArguments, YesNo};
-use super::letter_store::{OpenedDeadLetters, OpenedStore};
+use super::filter::{DlqFilterArguments, YesNo};
+use super::letter_store::{OpenedDeadLetterStore, OpenedDeadLetters};
 use super::remake::{RebuildOptions, RebuildOutcome, rebuild_record};
 use super::sender::{ReplayDelivery, ReplaySender};
 use crate::cli::progress::ProgressBar;
 use crate::cli::{self, output};
 use crate::config::syntax::quantity::{DURATION, parse_duration};
-use crate::config::{DispatchConfig, Pipeline, SinkConfig};
+use crate::config::{DispatchOutputConfig, Pipeline, SinkConfig};
 use crate::model::record::{Header, OrderingKey, REPLAYED_AT, Record};
 use crate::model::time::calendar::format_rfc3339_millis;
 use crate::processors::with_remedy_for_masked_event;
@@ -36,7 +36,7 @@ const REPLAY_OF: &str = "tailpost-replay-of";
 #[derive(Debug, Args)]
 pub(super) struct DlqReplayArguments {
     #[command(flatten)]
-    pub(super) target: DlqTarget,
+    pub(super) target: DlqStoreArguments,
     /// The ID of one dead letter, as `tailpost dlq list` shows it.
     #[arg(value_name = "ID", conflicts_with = "all")]
     id: Option<DeadLetterId>,
@@ -79,7 +79,7 @@ pub(super) struct DlqReplayArguments {
     json: bool,
     // Keep this field last: its help heading would also apply to any options after it.
     #[command(flatten)]
-    filter: FilterArguments,
+    filter: DlqFilterArguments,
 }
 
 /// The error for an invalid value of `--set-header` or `--timeout`.
@@ -125,7 +125,7 @@ pub(super) async fn run(
         return Err(DlqError::NoUrl { to: to.clone() });
     }
     let letters = select_dead_letters(stored, arguments).await?;
-    let mut replayer = Replayer::new(pipeline, stored, arguments)?;
+    let mut replayer = DeadLetterReplayer::new(pipeline, stored, arguments)?;
     let mut result = Ok(());
     // The lines for the single dead letters show the progress, unless they go to a file or a pipe.
     let mut bar = (!replayer.is_stdout_taken && !io::stdout().is_terminal()).then(|| ProgressBar::new("dead letters"));
@@ -175,7 +175,7 @@ struct SinkForReplay {
 }
 
 /// The state of one run of `tailpost dlq replay`.
-struct Replayer<'a, 'p> {
+struct DeadLetterReplayer<'a, 'p> {
     stored: &'a mut OpenedDeadLetters<'p>,
     arguments: &'a DlqReplayArguments,
     /// The leading sink comes first.
@@ -187,7 +187,7 @@ struct Replayer<'a, 'p> {
     counts: ReplayCounts,
 }
 
-impl<'a, 'p> Replayer<'a, 'p> {
+impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
     fn new(
         pipeline: &Pipeline,
         stored: &'a mut OpenedDeadLetters<'p>,
@@ -218,7 +218,7 @@ impl<'a, 'p> Replayer<'a, 'p> {
             }),
             is_stdout_taken: arguments.json
                 || pipeline.sinks().any(|sink| matches!(sink, SinkConfig::Stdout(_)))
-                || matches!(pipeline.dispatches, Some(DispatchConfig::Stdout)),
+                || matches!(pipeline.dispatches, Some(DispatchOutputConfig::Stdout)),
             counts: ReplayCounts::default(),
         })
     }
@@ -439,7 +439,8 @@ async fn store_replay_outcome(
         None => PUBLISHED.to_owned(),
         Some(why) => format!("failed: {why}"),
     };
-    let (OpenedStore::Topic { name, .. }, DeadLetterId::Record { partition, offset }) = (&stored.store, id) else {
+    let (OpenedDeadLetterStore::Topic { name, .. }, DeadLetterId::Record { partition, offset }) = (&stored.store, id)
+    else {
         return stored.store.record_replay_outcome(id, now, &outcome).await;
     };
     let unmarked = |why: String| DlqError::Mark {

@@ -9,7 +9,7 @@ use crate::model::outgoing::OutgoingRecord;
 use crate::model::progress::{RecordOutcome, WatermarkProgress};
 use crate::model::record::Record;
 use crate::relay::window::{InFlightWindow, WindowLimits};
-use crate::sinks::{AnySink, ReturnReason, ReturnedRecord, Sink, SinkError, SinkParts, poll_reports_once};
+use crate::sinks::{AnySink, ReturnReason, ReturnedRecord, Sink, SinkError, SinkFactory, poll_reports_once};
 use crate::status::PipelineStatus;
 
 /// The outcome of sending one record.
@@ -24,7 +24,7 @@ pub(super) enum ReplayDelivery {
 
 /// Sends replayed records to one sink, which it creates on demand.
 pub(super) struct ReplaySender {
-    parts: SinkParts,
+    parts: SinkFactory,
     status: Arc<PipelineStatus>,
     patience: Duration,
     session: Option<SinkSession>,
@@ -40,7 +40,7 @@ impl ReplaySender {
     /// `patience` is the time limit for delivering one record.
     pub(super) fn new(pipeline: &Pipeline, patience: Duration) -> Self {
         Self {
-            parts: SinkParts::for_replay(pipeline),
+            parts: SinkFactory::for_replay(pipeline),
             status: crate::supervisor::new_pipeline_status(pipeline),
             patience,
             session: None,
@@ -92,7 +92,7 @@ impl ReplaySender {
 }
 
 impl SinkSession {
-    fn new(parts: &SinkParts, status: &Arc<PipelineStatus>) -> Result<Self, SinkError> {
+    fn new(parts: &SinkFactory, status: &Arc<PipelineStatus>) -> Result<Self, SinkError> {
         let window = InFlightWindow::new(WindowLimits {
             events: 1,
             bytes: u64::MAX,

@@ -10,7 +10,7 @@ use super::target::{SinkTarget, SinkType};
 use super::variable::SecretVariable;
 use crate::config::{self, Pipeline};
 use crate::convert::yaml::{YamlMapping, YamlNode};
-use crate::sources::discovery::{FirstStart, OutboxPlan, SourceKeys};
+use crate::sources::discovery::{DiscoveredSourceSettings, FirstStart, OutboxPlan};
 
 /// Leaves room for a checksum within the 63 characters of a pipeline's name.
 const MAX_NAME_LENGTH: usize = 44;
@@ -21,7 +21,7 @@ pub(super) struct PipelineFileDraft {
     pub(super) id_prefix: String,
     pub(super) source_type: &'static str,
     pub(super) dsn: SecretVariable,
-    pub(super) source: SourceKeys,
+    pub(super) source: DiscoveredSourceSettings,
     /// The SQL condition for the present rows that are sent.
     pub(super) backfill: Option<String>,
     pub(super) processor: ProcessorPlan,

@@ -26,7 +26,7 @@ use clap::builder::PossibleValuesParser;
 use crate::config::dsn::DatabaseDsn;
 use crate::config::{ProcessEnvironment, TableLayout};
 use crate::model::report::error_text::error_chain;
-use crate::sources::discovery::{Discovery, FoundTable, NewOutbox, OutboxPlan};
+use crate::sources::discovery::{DatabaseDiscovery, FoundTable, NewOutbox, OutboxPlan};
 use dialogue::UserDialogue;
 use error::InitError;
 use field::ColumnChoice;
@@ -105,7 +105,7 @@ async fn generate_pipeline_file_and_sql(arguments: &InitArguments) -> Result<Exi
     let target = SinkTarget::parse(&arguments.to)?
         .with_topic_and_exchange(arguments.topic.as_deref(), arguments.exchange.as_deref())?;
     let dsn = DatabaseDsn::parse(&arguments.dsn, &ProcessEnvironment).map_err(InitError::Dsn)?;
-    let mut database = Discovery::connect(&dsn).await?;
+    let mut database = DatabaseDiscovery::connect(&dsn).await?;
     let mut dialogue = UserDialogue::interactive_if_terminal();
     let outbox = match find_outbox_table(arguments, &mut database, &mut dialogue).await? {
         Some(table) => OutboxPlan::Table(table),
@@ -164,7 +164,7 @@ async fn generate_pipeline_file_and_sql(arguments: &InitArguments) -> Result<Exi
 /// The outbox table with a few of its rows; `None` if a new outbox is to be offered.
 async fn find_outbox_table(
     arguments: &InitArguments,
-    database: &mut Discovery,
+    database: &mut DatabaseDiscovery,
     dialogue: &mut UserDialogue,
 ) -> Result<Option<FoundTable>, InitError> {
     if arguments.new_outbox {

@@ -11,7 +11,7 @@ use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
 use crate::stores::checkpoints::file::FileStore;
 use crate::stores::checkpoints::kafka::{KafkaStore, WrittenBy};
-use crate::stores::checkpoints::shared::SharedStore;
+use crate::stores::checkpoints::shared::SharedCheckpointStore;
 use crate::stores::checkpoints::{AnyCheckpointStore, CheckpointError, CheckpointOwner, CheckpointStore, Document};
 
 /// A pipeline and the checkpoint store to use: the store in the pipeline file, unless `--store` names another.
@@ -119,9 +119,9 @@ impl<'p> PipelineCheckpoint<'p> {
                     .peek_position()
                     .await
             }
-            CheckpointLocation::Shared(place) => {
-                Ok(SharedStore::new(place, self.checkpoint_owner()).peek_position().await?)
-            }
+            CheckpointLocation::Shared(place) => Ok(SharedCheckpointStore::new(place, self.checkpoint_owner())
+                .peek_position()
+                .await?),
         }
     }
 
@@ -132,7 +132,7 @@ impl<'p> PipelineCheckpoint<'p> {
             CheckpointLocation::Topic(cluster, topic) => {
                 AnyCheckpointStore::Kafka(self.kafka_store(cluster, topic, heading))
             }
-            CheckpointLocation::Shared(place) => AnyCheckpointStore::Shared(SharedStore::new(place, heading)),
+            CheckpointLocation::Shared(place) => AnyCheckpointStore::Shared(SharedCheckpointStore::new(place, heading)),
         })
     }
 

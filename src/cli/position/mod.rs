@@ -28,7 +28,7 @@ use crate::stores::checkpoints::file::FileStore;
 use crate::stores::checkpoints::{CheckpointError, Document};
 use checkpoint_store::{CheckpointChange, CheckpointLocation, PipelineCheckpoint, SavedCheckpoint};
 pub(super) use error::PositionError;
-use set::SetArguments;
+use set::PositionSetArguments;
 
 /// The size limit for an imported checkpoint. A typical one has a few hundred bytes, or some kilobytes with a large
 /// GTID set.
@@ -68,7 +68,7 @@ enum PositionCommand {
              --accept-gap\n\nThe command connects to the database server, to check that its log contains the \
              position and to read the server's identity."
     )]
-    Set(SetArguments),
+    Set(PositionSetArguments),
 }
 
 /// The arguments that select a pipeline and its checkpoint store.

@@ -12,7 +12,7 @@ use crate::model::position::{BackfillPosition, Lsn, Position};
 use crate::sources::database::{self, GivenPosition};
 
 #[derive(Debug, Args)]
-pub(super) struct SetArguments {
+pub(super) struct PositionSetArguments {
     #[command(flatten)]
     pub(super) target: CheckpointArguments,
     #[command(flatten)]
@@ -47,7 +47,10 @@ struct PositionFlags {
     selection: bool,
 }
 
-pub(super) async fn run(stored: &PipelineCheckpoint<'_>, arguments: &SetArguments) -> Result<(), PositionError> {
+pub(super) async fn run(
+    stored: &PipelineCheckpoint<'_>,
+    arguments: &PositionSetArguments,
+) -> Result<(), PositionError> {
     if !arguments.accept_gap {
         return Err(PositionError::GapNotAccepted);
     }

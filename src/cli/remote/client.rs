@@ -32,7 +32,7 @@ pub(crate) struct ServerArguments {
         env = "TAILPOST_HTTP",
         default_value = "127.0.0.1:9095"
     )]
-    pub(crate) http: ProcessUrl,
+    pub(crate) http: TailpostApiUrl,
 }
 
 /// The token for commands that change a running process.
@@ -45,9 +45,9 @@ pub(crate) struct TokenArgument {
 
 /// The base URL of a running tailpost process's HTTP endpoints.
 #[derive(Debug, Clone)]
-pub(crate) struct ProcessUrl(Url);
+pub(crate) struct TailpostApiUrl(Url);
 
-impl FromStr for ProcessUrl {
+impl FromStr for TailpostApiUrl {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
@@ -67,7 +67,7 @@ impl FromStr for ProcessUrl {
     }
 }
 
-impl ProcessUrl {
+impl TailpostApiUrl {
     fn endpoint(&self, segments: &[&str]) -> Url {
         let mut url = self.0.clone();
         if let Ok(mut path) = url.path_segments_mut() {
@@ -115,11 +115,11 @@ pub(crate) enum ClientError {
 #[derive(Debug)]
 pub(crate) struct TailpostApiClient {
     http: reqwest::Client,
-    server: ProcessUrl,
+    server: TailpostApiUrl,
 }
 
 impl TailpostApiClient {
-    pub(crate) fn new(server: ProcessUrl) -> Result<Self, ClientError> {
+    pub(crate) fn new(server: TailpostApiUrl) -> Result<Self, ClientError> {
         // Ignore proxy settings: they are meant for outbound traffic, and the tailpost process runs on this machine or
         // nearby.
         let http = http_client_builder().no_proxy().build().map_err(ClientError::SetUp)?;
@@ -281,10 +281,10 @@ mod tests {
             ("https://ops.example/tailpost", "https://ops.example/tailpost/status"),
             ("https://ops.example/tailpost/", "https://ops.example/tailpost/status"),
         ] {
-            let server: ProcessUrl = text.parse().unwrap();
+            let server: TailpostApiUrl = text.parse().unwrap();
             assert_eq!(server.endpoint(&["status"]).as_str(), status);
         }
-        let server: ProcessUrl = "h:1".parse().unwrap();
+        let server: TailpostApiUrl = "h:1".parse().unwrap();
         let url = server.endpoint(&["pipelines", "a/../b?", "pause"]);
         assert_eq!(url.as_str(), "http://h:1/pipelines/a%2F..%2Fb%3F/pause");
         for text in [
@@ -298,7 +298,7 @@ mod tests {
             "9095/",
             "90950",
         ] {
-            assert!(text.parse::<ProcessUrl>().is_err(), "{text}");
+            assert!(text.parse::<TailpostApiUrl>().is_err(), "{text}");
         }
     }
 }

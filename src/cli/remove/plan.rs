@@ -27,19 +27,19 @@ use crate::model::report::diagnosis::Diagnosis;
 use crate::model::report::error_text::error_chain;
 use crate::model::report::leftover::{Leftover, LeftoverKind, ReasonToKeep};
 use crate::sources::database::leftovers::{
-    DatabaseRemoval, NeighbourPipeline, RemovalEvidence, find_database_objects_to_remove,
+    DatabaseRemovalStep, NeighbourPipeline, OwnershipEvidence, find_database_objects_to_remove,
 };
 use crate::sources::{PipelineIdentity, SourceError};
 use crate::stores::dead_letters::{DeadLetterCounter, given_up_events_file_name};
 use crate::stores::leftovers::{self, StoreRemoval};
-use crate::stores::marks::{MarkSearch, PipelinePresence};
+use crate::stores::marks::{EarlierRunSearch, PipelinePresence};
 use crate::supervisor::unpublished::read_batches_to_log_end;
 
 /// The search for waiting events ends at this number.
 const MOST_COUNTED_EVENTS: usize = 10_000;
 
 pub(super) enum RemovalStep {
-    Database(DatabaseRemoval),
+    Database(DatabaseRemovalStep),
     ControlTopic(ControlTopic),
     /// The dead letters in this pipeline's store.
     DeadLetters(Box<Pipeline>),
@@ -226,13 +226,13 @@ impl<'a> RemovalPlan<'a> {
 
     async fn plan_database_object_removal(&mut self, saved: Option<&Position>) -> Result<(), SourceError> {
         let (pipeline, state_dir) = (&self.file.pipeline, self.arguments.pipeline.state_dir());
-        let search = MarkSearch {
+        let search = EarlierRunSearch {
             pipeline: pipeline.clone(),
             state_dir: state_dir.to_owned(),
             neighbours: [].into(),
         };
         let marks = Box::pin(search.find_marks()).await;
-        let evidence = RemovalEvidence {
+        let evidence = OwnershipEvidence {
             identity: &PipelineIdentity::for_check(search, self.file.path.clone()),
             saved,
             marks: &marks.found,

@@ -12,14 +12,14 @@ const MOST_NAMED_IDS: usize = 10;
 
 /// The words for a command's work in messages, such as "replay", "replayed" and "sends".
 #[derive(Clone, Copy)]
-pub(in crate::cli) struct CommandWords {
+pub(in crate::cli) struct CommandVerbForms {
     pub(in crate::cli) verb: &'static str,
     pub(in crate::cli) done: &'static str,
     pub(in crate::cli) takes: &'static str,
 }
 
 pub(in crate::cli) struct RangeCoverageGaps {
-    pub(super) words: CommandWords,
+    pub(super) words: CommandVerbForms,
     pub(super) times: TimeRange,
     pub(super) ids: Option<Arc<WantedEventIds>>,
     pub(super) tally: SharedReplayFindings,
@@ -29,7 +29,7 @@ pub(in crate::cli) struct RangeCoverageGaps {
 }
 
 impl RangeCoverageGaps {
-    pub(in crate::cli) fn new(words: CommandWords, times: TimeRange, ids: Option<Arc<WantedEventIds>>) -> Self {
+    pub(in crate::cli) fn new(words: CommandVerbForms, times: TimeRange, ids: Option<Arc<WantedEventIds>>) -> Self {
         Self {
             words,
             times,
@@ -97,7 +97,7 @@ impl RangeCoverageGaps {
 
     fn report_source_read_problems(&mut self) {
         const NAME_THE_ZONE: &str = "if the application writes local times, set `time_zone` of the outbox processor";
-        let CommandWords { verb, done, takes } = self.words;
+        let CommandVerbForms { verb, done, takes } = self.words;
         let found = self.tally.lock_findings().clone();
         if let count @ 1.. = found.unpublished {
             complain!("note: {count} events are left out, because the pipeline has not published them yet");

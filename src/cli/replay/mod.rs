@@ -29,11 +29,11 @@ use crate::sources::replay::PublishHistory;
 use crate::sources::{LogEnd, SourceError};
 use crate::supervisor::replay::{ReplayProgress, ReplayRequest, replay};
 use crate::supervisor::{PipelineError, new_pipeline_status};
-use gaps::{CommandWords, RangeCoverageGaps};
+use gaps::{CommandVerbForms, RangeCoverageGaps};
 use selection::{EventSelection, ReplayFrom};
 use verdict::ReplaySummary;
 
-const WORDS: CommandWords = CommandWords {
+const WORDS: CommandVerbForms = CommandVerbForms {
     verb: "replay",
     done: "replayed",
     takes: "sends",

@@ -21,7 +21,7 @@ use crate::sources::cleanup::KeptRowSet;
 use crate::sources::database::{self, ReplayableLog};
 use crate::sources::replay::PublishHistory;
 use crate::sources::{SourceError, TimeRange};
-use crate::supervisor::replay::{PastEvents, ReplayOrigin};
+use crate::supervisor::replay::{PastEventSelection, ReplayOrigin};
 
 pub(in crate::cli) const KEEP_THE_LOG: &str = "PostgreSQL keeps no log of published events for this pipeline: add `replay: {keep: 24h}` to \
                             `spec`, so that later events can be read again";
@@ -134,8 +134,8 @@ impl EventSelection {
         published: Position,
         past: PublishHistory,
         gaps: &RangeCoverageGaps,
-    ) -> PastEvents {
-        PastEvents {
+    ) -> PastEventSelection {
+        PastEventSelection {
             times: gaps.times,
             conditions: self.conditions.clone(),
             ids: gaps.ids.clone(),

@@ -16,7 +16,7 @@ use crate::observe::roster::{AbandonedSlot, PipelineRegistry};
 use crate::sources::database::leftovers::{is_slot_idle, slot_name};
 use crate::stores::checkpoints::Document;
 use crate::stores::leftovers::read_checkpoint_copies;
-use crate::stores::marks::{PipelinePresence, StateNote, StateNoteKind};
+use crate::stores::marks::{OneLineStateFile, PipelinePresence, StateFileKind};
 
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
@@ -74,7 +74,7 @@ impl AbandonedSlotSearch {
 
     async fn detect_abandoned_slot(&self, copy: &Document, current: &SourcesByPipeline) -> Option<AbandonedSlot> {
         let (pipeline, slot) = (&copy.pipeline, copy.position.reader_identity()?.slot.as_ref()?);
-        let note = StateNote::new(&self.state_dir, pipeline, StateNoteKind::PipelineFile);
+        let note = OneLineStateFile::new(&self.state_dir, pipeline, StateFileKind::PipelineFile);
         let file = note.read()?;
         let is_renamed = current.values().any(|source| slot_name(source) == Some(&slot.name));
         if is_renamed

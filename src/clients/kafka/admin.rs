@@ -25,7 +25,7 @@ use super::asking::BootstrapState;
 use super::connection::client_config;
 use super::login::TokenRenewingClient;
 use super::metadata::{REQUEST, contains_topic, first_broker_id, unavailable_error};
-use super::obstacle::LookupError;
+use super::obstacle::KafkaLookupError;
 use super::service::KafkaProvider;
 
 /// How long the admin client is kept after its last use. Topic lookups tend to come in bursts.
@@ -68,9 +68,9 @@ impl KafkaAdmin {
     ///
     /// # Errors
     /// When no broker answers.
-    pub(crate) fn fetch_metadata(&self, topic: Option<&str>) -> Result<Metadata, LookupError> {
+    pub(crate) fn fetch_metadata(&self, topic: Option<&str>) -> Result<Metadata, KafkaLookupError> {
         let answer = self.asking.fetch_metadata(self.client.inner(), topic, REQUEST);
-        answer.map_err(|_| LookupError::no_answer(self.brokers()))
+        answer.map_err(|_| KafkaLookupError::no_answer(self.brokers()))
     }
 
     /// Whether the topic exists and is visible to the Kafka user. Fetches all topics, because asking for one may create

@@ -13,7 +13,7 @@ use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use super::admin::KafkaAdmin;
 use super::metadata::{contains_topic, first_broker_id, unavailable_error};
 use super::native::creation::{TopicCreationError, TopicCreationMode, WantedTopic, create_topic};
-use super::obstacle::LookupError;
+use super::obstacle::KafkaLookupError;
 use super::settings::{KafkaSettings, SettingsResource, fetch_settings};
 
 /// Settings for a new checkpoint topic. Small segments are compacted sooner, which keeps reading fast. Only the first
@@ -32,7 +32,7 @@ const WAIT: Duration = Duration::from_millis(200);
 ///
 /// # Errors
 /// `Unavailable` if a retry can succeed, and `Refused` if a person must act.
-pub(crate) fn ensure_checkpoint_topic(admin: &KafkaAdmin, topic: &CheckpointTopic) -> Result<(), LookupError> {
+pub(crate) fn ensure_checkpoint_topic(admin: &KafkaAdmin, topic: &CheckpointTopic) -> Result<(), KafkaLookupError> {
     let name = &topic.name;
     let mut created = false;
     for _ in 0..TRIES {
@@ -89,7 +89,7 @@ fn require_unlimited_retention(name: &str, settings: &KafkaSettings) -> Result<(
 }
 
 /// Reads the topic's settings; `None` if the topic does not exist or is hidden from the Kafka user.
-fn fetch_settings_if_exists(admin: &KafkaAdmin, name: &str) -> Result<Option<KafkaSettings>, LookupError> {
+fn fetch_settings_if_exists(admin: &KafkaAdmin, name: &str) -> Result<Option<KafkaSettings>, KafkaLookupError> {
     use RDKafkaErrorCode as Code;
     // Fetch the metadata of all topics: asking for one may create it.
     let metadata = admin.fetch_metadata(None)?;

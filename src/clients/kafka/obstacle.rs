@@ -51,14 +51,14 @@ pub(crate) fn throttled_message(brokers: &BootstrapBrokers) -> String {
 
 /// Why a request for information about the cluster or a topic failed.
 #[derive(Debug, Clone, thiserror::Error)]
-pub(crate) enum LookupError {
+pub(crate) enum KafkaLookupError {
     #[error("{}", no_answer_message(brokers))]
     NoAnswer { brokers: BootstrapBrokers },
     #[error(transparent)]
     Answered(#[from] DeliveryError),
 }
 
-impl LookupError {
+impl KafkaLookupError {
     pub(crate) fn no_answer(brokers: &BootstrapBrokers) -> Self {
         Self::NoAnswer {
             brokers: brokers.to_owned(),
@@ -80,11 +80,11 @@ impl LookupError {
     }
 }
 
-impl From<LookupError> for DeliveryError {
-    fn from(error: LookupError) -> Self {
+impl From<KafkaLookupError> for DeliveryError {
+    fn from(error: KafkaLookupError) -> Self {
         match error {
-            LookupError::NoAnswer { brokers } => unavailable_error(no_answer_message(&brokers)),
-            LookupError::Answered(error) => error,
+            KafkaLookupError::NoAnswer { brokers } => unavailable_error(no_answer_message(&brokers)),
+            KafkaLookupError::Answered(error) => error,
         }
     }
 }

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{CollectorEndpoint, OtlpError, is_sdk_disabled};
 use crate::config::syntax::url::parse_url;
-use crate::config::{DispatchConfig, Pipeline};
+use crate::config::{DispatchOutputConfig, Pipeline};
 use crate::status::trace::dispatch::{DispatchOrigin, DispatchQueue, DispatchRecord};
 
 /// Capacity of the export queue. It exceeds the default in-flight limit, because all events in flight can settle at
@@ -37,7 +37,7 @@ impl DispatchLogExporter {
         pipeline: &Pipeline,
         otlp: Option<&str>,
     ) -> Result<Option<(Self, DispatchQueue)>, OtlpError> {
-        let Some(DispatchConfig::Otlp { endpoint }) = &pipeline.dispatches else {
+        let Some(DispatchOutputConfig::Otlp { endpoint }) = &pipeline.dispatches else {
             return Ok(None);
         };
         let Some(collector) = choose_collector(pipeline, endpoint.as_ref(), otlp)? else {
@@ -93,7 +93,7 @@ impl DispatchLogExporters {
         pipeline: &Pipeline,
         otlp: Option<&str>,
     ) -> Result<Option<DispatchQueue>, OtlpError> {
-        let Some(DispatchConfig::Otlp { endpoint }) = &pipeline.dispatches else {
+        let Some(DispatchOutputConfig::Otlp { endpoint }) = &pipeline.dispatches else {
             return Ok(None);
         };
         let Some(collector) = choose_collector(pipeline, endpoint.as_ref(), otlp)? else {

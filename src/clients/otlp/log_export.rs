@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use super::batching::fill_batch_from_queue;
 use super::client::CollectorClient;
 use super::export::{build_instrumentation_scope, otel_resource_of_this_process};
-use super::log_record::LogScope;
+use super::log_record::LogResourceAndScope;
 use super::{FLUSH, OtlpError};
 use crate::clients::backoff::Backoff;
 use crate::clients::http::parse_retry_after;
@@ -75,7 +75,7 @@ pub(super) fn start(
         client: CollectorClient::new()?,
         url: logs.ok_or_else(|| OtlpError::Url { url: url.to_owned() })?,
         headers,
-        envelope: LogScope::new(&otel_resource_of_this_process(), &build_instrumentation_scope()),
+        envelope: LogResourceAndScope::new(&otel_resource_of_this_process(), &build_instrumentation_scope()),
         records,
         batch: Vec::with_capacity(MAX_RECORDS),
         in_trouble: false,
@@ -152,7 +152,7 @@ struct LogExportTask {
     client: CollectorClient,
     url: Url,
     headers: HeaderMap,
-    envelope: LogScope,
+    envelope: LogResourceAndScope,
     records: mpsc::Receiver<DispatchRecord>,
     /// Records taken from the queue and not exported yet. They are kept here, so that a cancelled export can count them
     /// as dropped.

@@ -18,12 +18,12 @@ const SAMPLED: u32 = 1;
 
 /// The resource and instrumentation scope that all log records share.
 #[derive(Debug)]
-pub(super) struct LogScope {
+pub(super) struct LogResourceAndScope {
     pub(super) resource: Resource,
     pub(super) scope: InstrumentationScope,
 }
 
-impl LogScope {
+impl LogResourceAndScope {
     pub(super) fn new(resource: &SdkResource, scope: &opentelemetry::InstrumentationScope) -> Self {
         let attributes = resource.iter().map(|(key, value)| KeyValue {
             key: key.to_string(),
@@ -161,7 +161,7 @@ mod tests {
             trace_id: [1; 16],
             span_id: [2; 8],
         });
-        let envelope = LogScope::new(&otel_resource_of_this_process(), &build_instrumentation_scope());
+        let envelope = LogResourceAndScope::new(&otel_resource_of_this_process(), &build_instrumentation_scope());
         let now = UNIX_EPOCH + Duration::from_secs(1_700_000_001);
         let request = envelope.build_export_request(&[dispatch(&origin, "e1"), dead_letter], now);
         let logs = &request.resource_logs[0].scope_logs[0];

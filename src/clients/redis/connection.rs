@@ -15,7 +15,7 @@ use super::info::ServerInfo;
 use super::sentinels::Sentinels;
 use super::socket::RedisSocket;
 use super::wire::{PackedCommands, PackedReply};
-use crate::config::{HostPort, RedisWait};
+use crate::config::{HostPort, RedisDurability};
 use crate::model::delivery::DeliveryError;
 
 /// How long the server waits for its replicas or its disk.
@@ -239,7 +239,7 @@ impl RedisConnection {
     }
 
     /// Waits until this connection's writes have arrived where `wait` asks, and would outlast a planned fail-over.
-    pub(crate) async fn wait_for_durability(&mut self, wait: RedisWait) -> Result<(), RedisFailure> {
+    pub(crate) async fn wait_for_durability(&mut self, wait: RedisDurability) -> Result<(), RedisFailure> {
         if let Some(sentinels) = self.sentinels.clone() {
             // A fail-over may begin right after the sentinels have answered, so the replicas must have the writes first.
             let info = self.wait_for_connected_replicas(&sentinels).await?;
@@ -275,7 +275,7 @@ impl RedisConnection {
         Ok(info)
     }
 
-    async fn wait_for_replicas_and_fsync(&mut self, wait: RedisWait) -> Result<(), RedisFailure> {
+    async fn wait_for_replicas_and_fsync(&mut self, wait: RedisDurability) -> Result<(), RedisFailure> {
         let (wanted, millis) = (i64::from(wait.replicas), WAIT.as_secs() * 1000);
         let answer = match (wait.fsync, wanted) {
             (false, 0) => return Ok(()),

@@ -18,7 +18,7 @@ use super::uncopied::{
     report_writes_lost_in_failover, track_replicated_writes, track_unreplicated_writes, warning_if_info_denied,
 };
 use crate::clients::tls;
-use crate::config::{HostPort, QueueServers, RedisSentinel, RedisWait};
+use crate::config::{HostPort, QueueServers, RedisDurability, RedisSentinel};
 use crate::model::delivery::DeliveryError;
 use crate::status::PipelineStatus;
 
@@ -160,7 +160,7 @@ impl Sentinels {
         server: &HostPort,
         info: &ServerInfo,
         is_on_all_replicas: bool,
-        wait: RedisWait,
+        wait: RedisDurability,
     ) {
         let Some(status) = &self.status else { return };
         match is_on_all_replicas {

@@ -11,7 +11,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::connection::RedisConnection;
 use super::info::ServerInfo;
 use super::nodes::RedisNodes;
-use crate::config::{HostPort, RedisConfig, RedisTopology, RedisWait};
+use crate::config::{HostPort, RedisConfig, RedisDurability, RedisTopology};
 use crate::status::{AcknowledgedWrites, PipelineStatus, ReplicaDoubt, TargetLoss};
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);
@@ -159,6 +159,6 @@ async fn poll_replica_state(
     Some(primary)
 }
 
-pub(super) fn warning_if_info_denied(info: &ServerInfo, wait: RedisWait) -> Option<ReplicaDoubt> {
+pub(super) fn warning_if_info_denied(info: &ServerInfo, wait: RedisDurability) -> Option<ReplicaDoubt> {
     (info.was_info_command_denied() && wait.replicas == 0).then_some(ReplicaDoubt::InfoRefused)
 }

@@ -14,10 +14,10 @@ pub(super) const MOST_ANSWERS: usize = 2000;
 
 /// The answers of one registry. They belong to its settings, so all sinks and all sessions of a pipeline share them.
 #[derive(Debug, Clone)]
-pub(crate) struct RegistryAnswerCache(Arc<Mutex<LruCache<SchemaQuery, KnownAnswer>>>);
+pub(crate) struct RegistryAnswerCache(Arc<Mutex<LruCache<SchemaQuery, CachedRegistryAnswer>>>);
 
 #[derive(Debug, Clone)]
-pub(super) struct KnownAnswer {
+pub(super) struct CachedRegistryAnswer {
     pub(super) answer: RegistryAnswer,
     /// The start of the request. The answer includes every schema that was registered before.
     pub(super) asked_at: Instant,
@@ -36,7 +36,7 @@ impl RegistryAnswerCache {
         registry.memory.with_private_cache(|answers: &mut Self| answers.clone())
     }
 
-    pub(super) fn find(&self, query: &SchemaQuery) -> Option<KnownAnswer> {
+    pub(super) fn find(&self, query: &SchemaQuery) -> Option<CachedRegistryAnswer> {
         let mut answers = self.lock();
         let known = answers.get_mut(query)?;
         known.is_use_unconfirmed = true;
@@ -63,7 +63,7 @@ impl RegistryAnswerCache {
             None => {
                 _ = answers.insert(
                     query.clone(),
-                    KnownAnswer {
+                    CachedRegistryAnswer {
                         answer,
                         asked_at,
                         is_use_unconfirmed: true,
@@ -91,7 +91,7 @@ impl RegistryAnswerCache {
         due.map(|(query, _)| query.clone()).collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, LruCache<SchemaQuery, KnownAnswer>> {
+    fn lock(&self) -> MutexGuard<'_, LruCache<SchemaQuery, CachedRegistryAnswer>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -160,7 +160,7 @@ impl SchemaCache {
         if let Some((_, answer)) = self.awaited.iter().find(|(query, _)| *query == self.last_query) {
             return Some(answer.clone());
         }
-        if let Some(KnownAnswer { answer, .. }) = self.known.find(&self.last_query) {
+        if let Some(CachedRegistryAnswer { answer, .. }) = self.known.find(&self.last_query) {
             self.may_last_answer_be_outdated = can_answer_become_stale(&self.last_query, &answer);
             return Some(answer);
         }

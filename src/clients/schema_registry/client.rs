@@ -31,7 +31,7 @@ pub(crate) struct RegistryClient {
 
 /// The kind of a request, with its body.
 #[derive(Clone, Copy)]
-pub(super) enum ApiCall<'a> {
+pub(super) enum RegistryRequestKind<'a> {
     Read,
     /// Has the name and the value of a query parameter.
     ReadWith(&'a str, &'a str),
@@ -41,12 +41,12 @@ pub(super) enum ApiCall<'a> {
 
 /// The body of an error response from the registry.
 #[derive(Debug, Deserialize)]
-struct RegistryFault {
+struct RegistryErrorBody {
     error_code: u32,
     message: Option<String>,
 }
 
-impl RegistryFault {
+impl RegistryErrorBody {
     /// The subject, version or schema was not found, or the version or subject is invalid. A 404 without one of these
     /// codes comes from a wrong URL or from a proxy.
     fn is_schema_not_found(&self) -> bool {
@@ -54,7 +54,7 @@ impl RegistryFault {
     }
 }
 
-fn describe_denial(path: &[&str], fault: Option<RegistryFault>) -> String {
+fn describe_denial(path: &[&str], fault: Option<RegistryErrorBody>) -> String {
     let subject = match path {
         ["subjects", subject, ..] => format!(" to subject `{}`", one_line_excerpt(subject.as_bytes())),
         _ => String::new(),
@@ -94,7 +94,7 @@ impl RegistryClient {
     pub(super) async fn request_json<T: DeserializeOwned>(
         &self,
         path: &[&str],
-        call: ApiCall<'_>,
+        call: RegistryRequestKind<'_>,
     ) -> Result<Option<T>, RegistryError> {
         let mut response = self.send(path, call).await?;
         if matches!(
@@ -111,12 +111,12 @@ impl RegistryClient {
                 .map(Some)
                 .map_err(|_| self.not_a_registry_error(code));
         }
-        match (code.as_u16(), serde_json::from_slice::<RegistryFault>(&body)) {
+        match (code.as_u16(), serde_json::from_slice::<RegistryErrorBody>(&body)) {
             (404 | 422, Ok(fault)) if fault.is_schema_not_found() => Ok(None),
             (code @ (401 | 403 | 407), fault) => Err(RegistryError::Refused {
                 url: self.config.url.to_string(),
                 key: self.config.key_names.auth,
-                right: if matches!(call, ApiCall::Register(_)) {
+                right: if matches!(call, RegistryRequestKind::Register(_)) {
                     "write"
                 } else {
                     "read"
@@ -125,7 +125,9 @@ impl RegistryClient {
                 // The answer to a failed login may repeat the credentials.
                 details: describe_denial(path, fault.ok().filter(|_| code == 403)),
             }),
-            (code @ (409 | 422), Ok(fault)) if matches!(call, ApiCall::LookUp(_) | ApiCall::Register(_)) => {
+            (code @ (409 | 422), Ok(fault))
+                if matches!(call, RegistryRequestKind::LookUp(_) | RegistryRequestKind::Register(_)) =>
+            {
                 Err(RegistryError::RejectedText {
                     url: self.endpoint(path).to_string(),
                     code,
@@ -137,15 +139,15 @@ impl RegistryClient {
         }
     }
 
-    async fn send(&self, path: &[&str], call: ApiCall<'_>) -> Result<Response, RegistryError> {
+    async fn send(&self, path: &[&str], call: RegistryRequestKind<'_>) -> Result<Response, RegistryError> {
         let mut request = match call {
-            ApiCall::Read => self.http.get(self.endpoint(path)),
-            ApiCall::ReadWith(name, value) => {
+            RegistryRequestKind::Read => self.http.get(self.endpoint(path)),
+            RegistryRequestKind::ReadWith(name, value) => {
                 let mut url = self.endpoint(path);
                 url.query_pairs_mut().append_pair(name, value);
                 self.http.get(url)
             }
-            ApiCall::LookUp(body) | ApiCall::Register(body) => self
+            RegistryRequestKind::LookUp(body) | RegistryRequestKind::Register(body) => self
                 .http
                 .post(self.endpoint(path))
                 .header("content-type", "application/vnd.schemaregistry.v1+json")

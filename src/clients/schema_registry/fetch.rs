@@ -4,7 +4,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::client::{ApiCall, RegistryClient};
+use super::client::{RegistryClient, RegistryRequestKind};
 use super::resolve::{
     MOST_REFERENCED, SchemasByVersion, StoredSchema, SubjectVersion, schema_type_name, too_many_references_error,
 };
@@ -41,7 +41,7 @@ impl RegistryClient {
     /// Checks that the registry answers, allows reading, and supports the format.
     pub(crate) async fn check_format_is_supported(&self, format: SchemaFormat) -> Result<(), RegistryError> {
         match self
-            .request_json::<Vec<String>>(&["schemas", "types"], ApiCall::Read)
+            .request_json::<Vec<String>>(&["schemas", "types"], RegistryRequestKind::Read)
             .await?
         {
             Some(types) if types.iter().any(|found| found == schema_type_name(format)) => Ok(()),
@@ -128,7 +128,10 @@ impl RegistryClient {
         may_register: bool,
     ) -> Result<Option<RegisteredVersion>, RegistryError> {
         match &query.selector {
-            SchemaSelector::Version(version) => self.fetch_version(&query.subject, *version, ApiCall::Read).await,
+            SchemaSelector::Version(version) => {
+                self.fetch_version(&query.subject, *version, RegistryRequestKind::Read)
+                    .await
+            }
             SchemaSelector::Text { text, register } => {
                 self.find_or_register_schema_text(query, text, *register && may_register)
                     .await
@@ -142,7 +145,7 @@ impl RegistryClient {
             return false;
         };
         match (
-            self.request_json::<Vec<u32>>(&["subjects", &query.subject, "versions"], ApiCall::Read)
+            self.request_json::<Vec<u32>>(&["subjects", &query.subject, "versions"], RegistryRequestKind::Read)
                 .await,
             version,
         ) {
@@ -162,7 +165,7 @@ impl RegistryClient {
             return Ok(RegistryAnswer::Missing);
         };
         match self
-            .request_json::<StoredSchema>(&["schemas", "ids", &number.to_string()], ApiCall::Read)
+            .request_json::<StoredSchema>(&["schemas", "ids", &number.to_string()], RegistryRequestKind::Read)
             .await?
         {
             Some(schema) => self.compile_with_references(&schema, format, id, UNKNOWN_VERSION).await,
@@ -176,10 +179,17 @@ impl RegistryClient {
             UNKNOWN_VERSION => SchemaVersion::Latest,
             number => SchemaVersion::Number(number),
         };
-        match self.fetch_version(&target.subject, version, ApiCall::Read).await? {
+        match self
+            .fetch_version(&target.subject, version, RegistryRequestKind::Read)
+            .await?
+        {
             None => {
-                self.fetch_version(&target.subject, version, ApiCall::ReadWith("deleted", "true"))
-                    .await
+                self.fetch_version(
+                    &target.subject,
+                    version,
+                    RegistryRequestKind::ReadWith("deleted", "true"),
+                )
+                .await
             }
             found => Ok(found),
         }
@@ -189,7 +199,7 @@ impl RegistryClient {
         &self,
         subject: &str,
         version: SchemaVersion,
-        call: ApiCall<'_>,
+        call: RegistryRequestKind<'_>,
     ) -> Result<Option<RegisteredVersion>, RegistryError> {
         let path = ["subjects", subject, "versions", &version.to_string()];
         let mut found = self.request_json::<RegisteredVersion>(&path, call).await?;
@@ -212,13 +222,13 @@ impl RegistryClient {
         let subject = query.subject.as_str();
         let body = json!({"schemaType": schema_type_name(query.format), "schema": text});
         let found = self
-            .request_json::<RegisteredVersion>(&["subjects", subject], ApiCall::LookUp(&body))
+            .request_json::<RegisteredVersion>(&["subjects", subject], RegistryRequestKind::LookUp(&body))
             .await?;
         if found.is_some() || !register {
             return Ok(found);
         }
         let Some(RegistrationReply { id, rule_set }) = self
-            .request_json(&["subjects", subject, "versions"], ApiCall::Register(&body))
+            .request_json(&["subjects", subject, "versions"], RegistryRequestKind::Register(&body))
             .await?
         else {
             return Ok(None);
@@ -226,7 +236,7 @@ impl RegistryClient {
         tracing::info!(subject, id, "registered a schema");
         // Only a look-up tells the version. A replica of the registry may not have the new version yet.
         let found = self
-            .request_json::<RegisteredVersion>(&["subjects", subject], ApiCall::LookUp(&body))
+            .request_json::<RegisteredVersion>(&["subjects", subject], RegistryRequestKind::LookUp(&body))
             .await?;
         let schema = StoredSchema::new(query.format, text);
         Ok(found.or(Some(RegisteredVersion {

@@ -8,7 +8,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::cache::MOST_ANSWERS;
-use super::client::{ApiCall, RegistryClient};
+use super::client::{RegistryClient, RegistryRequestKind};
 use super::fetch::RegisteredVersion;
 use super::resolve::StoredSchema;
 use super::{RegistryAnswerCache, SchemaQuery, SchemaSelector};
@@ -17,7 +17,7 @@ use crate::model::report::error_text::one_line_excerpt;
 use crate::status::{PipelineStatus, TargetLoss};
 
 /// The ids of one registry. All sinks and sessions of a pipeline share them.
-struct IdHistory {
+struct SchemaIdHistory {
     /// An id stays here while its subject is missing, because a soft delete leaves the id readable.
     confirmed: LruCache<SchemaQuery, ConfirmedId>,
     changes: VecDeque<IdChange>,
@@ -37,7 +37,7 @@ struct IdChange {
     informed_sinks: BTreeSet<String>,
 }
 
-impl Default for IdHistory {
+impl Default for SchemaIdHistory {
     fn default() -> Self {
         Self {
             confirmed: LruCache::new(MOST_ANSWERS),
@@ -46,7 +46,7 @@ impl Default for IdHistory {
     }
 }
 
-impl IdHistory {
+impl SchemaIdHistory {
     /// Adds nothing if a concurrent request has noticed the same change.
     fn record_change(&mut self, query: &SchemaQuery, old: &ConfirmedId) {
         if self
@@ -84,12 +84,12 @@ impl RegistryClient {
         asked_at: Instant,
     ) {
         let memory = &self.config.memory;
-        let old = memory.with_private_cache(|history: &mut IdHistory| history.confirmed.get(query).cloned());
+        let old = memory.with_private_cache(|history: &mut SchemaIdHistory| history.confirmed.get(query).cloned());
         if let Some(old) = old.filter(|old| old.asked_at <= asked_at)
             && self.has_id_changed(query, &old, found).await
         {
             RegistryAnswerCache::shared_for_registry(&self.config).forget(query);
-            memory.with_private_cache(|history: &mut IdHistory| history.record_change(query, &old));
+            memory.with_private_cache(|history: &mut SchemaIdHistory| history.record_change(query, &old));
         }
         let Some(found) = found else { return };
         let new = ConfirmedId {
@@ -98,7 +98,7 @@ impl RegistryClient {
             schema_text: found.schema.text.clone(),
             asked_at,
         };
-        memory.with_private_cache(|history: &mut IdHistory| {
+        memory.with_private_cache(|history: &mut SchemaIdHistory| {
             if history
                 .confirmed
                 .peek(query)
@@ -122,8 +122,8 @@ impl RegistryClient {
         }
         // Each context has its own ids, and the subject selects the context.
         let call = match query.subject.starts_with(":.") {
-            true => ApiCall::ReadWith("subject", &query.subject),
-            false => ApiCall::Read,
+            true => RegistryRequestKind::ReadWith("subject", &query.subject),
+            false => RegistryRequestKind::Read,
         };
         match self
             .request_json::<StoredSchema>(&["schemas", "ids", &old.id.to_string()], call)
@@ -145,7 +145,7 @@ fn is_same_schema(one: &str, other: &str) -> bool {
 
 /// Reports each change once for each sink that encodes in this format.
 pub(super) fn report_id_changes(registry: &SchemaRegistry, format: SchemaFormat, status: &PipelineStatus) {
-    let losses: Vec<_> = registry.memory.with_private_cache(|history: &mut IdHistory| {
+    let losses: Vec<_> = registry.memory.with_private_cache(|history: &mut SchemaIdHistory| {
         let changes = history.changes.iter_mut().filter(|change| change.format == format);
         changes
             .filter_map(|change| {

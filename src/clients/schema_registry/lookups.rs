@@ -25,7 +25,7 @@ const CLOCK_MARGIN: Duration = Duration::from_secs(10);
 
 /// Fetches schemas for the processors, one request at a time, and retries while a registry is unreachable.
 #[derive(Debug)]
-pub(crate) struct SchemaLookups {
+pub(crate) struct SchemaFetcher {
     clients: Vec<RegistryClient>,
     started_at: Instant,
     running: Option<RunningRequest>,
@@ -43,7 +43,7 @@ struct RunningRequest {
     task: AbortOnDropHandle<Result<RegistryAnswer, RegistryError>>,
 }
 
-impl SchemaLookups {
+impl SchemaFetcher {
     /// For a command that ends by itself: nothing is fetched unless an event waits.
     pub(crate) fn without_refresher() -> Self {
         Self {

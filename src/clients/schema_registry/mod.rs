@@ -1,7 +1,7 @@
 //! Fetches schemas from a registry that implements Confluent's API.
 //!
 //! Validation and encoding do no I/O. They look a schema up in a [`SchemaCache`], which requests an unknown schema. The
-//! relay then holds the event back, as it does for a busy sink, while [`SchemaLookups`] fetches the schema. So each
+//! relay then holds the event back, as it does for a busy sink, while [`SchemaFetcher`] fetches the schema. So each
 //! schema is fetched when its first event arrives, and an unreachable registry never makes an event invalid.
 //!
 //! The `latest` version can change, a missing schema can appear, and a subject that is registered anew gets other ids.
@@ -34,7 +34,7 @@ pub(crate) use cache::{RegistryAnswerCache, SchemaCache};
 pub(crate) use client::RegistryClient;
 pub(crate) use confirmation::SchemaIdConfirmer;
 pub(crate) use folder::{RegistryFolder, RegistryFolderError};
-pub(crate) use lookups::SchemaLookups;
+pub(crate) use lookups::SchemaFetcher;
 
 /// The id of a schema that comes from no registry. A record with this id must never reach a target.
 const MADE_UP_ID: RegistrySchemaId = RegistrySchemaId(0);

@@ -13,9 +13,9 @@ pub(super) struct DsnSetting {
 
 /// The settings that cannot be pieces of a badly quoted password: those with a number below this one.
 #[derive(Clone, Copy, Default)]
-pub(super) struct ShowableSettings(usize);
+pub(super) struct DsnRedactionCutoff(usize);
 
-impl ShowableSettings {
+impl DsnRedactionCutoff {
     pub(super) fn from_settings(settings: &[DsnSetting]) -> Self {
         let mut options = settings.iter().filter(|setting| setting.number > 0);
         // Everything before an `@` may have been meant as the password of a URL.

@@ -12,7 +12,7 @@ use crate::config::syntax::quantity::{format_duration, format_size};
 #[derive(Debug, Clone, PartialEq)]
 pub(in crate::config) struct KeyDescription {
     pub(in crate::config) name: &'static str,
-    pub(in crate::config) takes: AcceptedValue,
+    pub(in crate::config) takes: ValueDescription,
     /// The key's documentation in Markdown, with links relative to docs/reference. Empty only for a mapping that
     /// its name and keys explain fully.
     pub(in crate::config) meaning: &'static str,
@@ -55,7 +55,7 @@ impl KeyDescription {
 
 /// The type of value that a key accepts.
 #[derive(Debug, Clone, PartialEq)]
-pub(in crate::config) enum AcceptedValue {
+pub(in crate::config) enum ValueDescription {
     Text(StringFormat),
     /// Text with placeholders for event fields.
     Template,
@@ -70,9 +70,9 @@ pub(in crate::config) enum AcceptedValue {
     List(ListDescription),
     Mapping(Vec<KeyDescription>),
     Tagged(TaggedMapping),
-    Open(OpenMapping),
+    Open(FreeFormMapping),
     /// A value of any one of these types.
-    Either(Vec<AcceptedValue>),
+    Either(Vec<ValueDescription>),
     /// Any value; the value is not checked.
     Anything,
 }
@@ -91,7 +91,7 @@ pub(in crate::config) enum StringFormat {
 pub(in crate::config) struct ListDescription {
     /// The name of this list type in the documentation.
     pub(in crate::config) name: &'static str,
-    pub(in crate::config) of: Box<AcceptedValue>,
+    pub(in crate::config) of: Box<ValueDescription>,
     pub(in crate::config) count: RangeInclusive<usize>,
 }
 
@@ -113,10 +113,10 @@ pub(in crate::config) struct VariantDescription {
 
 /// A mapping whose keys the user chooses.
 #[derive(Debug, Clone, PartialEq)]
-pub(in crate::config) struct OpenMapping {
+pub(in crate::config) struct FreeFormMapping {
     /// The name of this mapping type in the documentation.
     pub(in crate::config) name: &'static str,
-    pub(in crate::config) values: Box<AcceptedValue>,
+    pub(in crate::config) values: Box<ValueDescription>,
     /// The keys in this mapping that have a special meaning for tailpost.
     pub(in crate::config) known: Vec<KeyDescription>,
 }
@@ -135,7 +135,7 @@ impl TaggedMapping {
     pub(in crate::config) fn type_key(&self) -> KeyDescription {
         KeyDescription {
             name: "type",
-            takes: AcceptedValue::Word(self.type_names()),
+            takes: ValueDescription::Word(self.type_names()),
             meaning: self.meaning,
             absent: WhenAbsent::Refused,
             files: AllowedFormats::All,
@@ -143,9 +143,9 @@ impl TaggedMapping {
     }
 }
 
-impl AcceptedValue {
+impl ValueDescription {
     /// Returns the alternative types as a flat list.
-    pub(in crate::config) fn alternatives(&self) -> Vec<&AcceptedValue> {
+    pub(in crate::config) fn alternatives(&self) -> Vec<&ValueDescription> {
         match self {
             Self::Either(kinds) => kinds.iter().flat_map(Self::alternatives).collect(),
             kind => vec![kind],

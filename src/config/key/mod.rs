@@ -1,6 +1,6 @@
 //! The types with which `file` describes each key once. A description both reads its key and documents it.
 //!
-//! - A [`ValueType`] is the type of a value, with its bounds or words: `integer(1..=1000)`.
+//! - A [`ConfigValueParser`] is the type of a value, with its bounds or words: `integer(1..=1000)`.
 //! - A [`ConfigKey`] adds what happens if the key is absent: `integer(1..=1000).default(8)`.
 //! - A [`Section`] is a list of keys. The macro [`keys!`] declares it, and gives each key its name and text.
 //! - [`mapping`] turns a section into a value type again, so that sections can be nested.
@@ -17,7 +17,7 @@ mod value;
 
 use serde_json::{Value, json};
 
-pub(super) use description::AcceptedValue;
+pub(super) use description::ValueDescription;
 pub(super) use section::{
     BuildSettings, KeyValue, Section, SectionPart, constant_section, keys, mapping, mapping_of_alternatives,
 };
@@ -33,7 +33,7 @@ use description::{AllowedFormats, KeyDescription, WhenAbsent};
 /// One key of a mapping: its description, and how to get its value.
 pub(super) struct ConfigKey<T> {
     description: Box<KeyDescription>,
-    value: ValueType<T>,
+    value: ConfigValueParser<T>,
     fallback: KeyDefault<T>,
 }
 
@@ -46,7 +46,7 @@ enum KeyDefault<T> {
     Computed(Box<dyn Fn(&ConfigReader<'_>) -> T>),
 }
 
-impl<T: 'static> ValueType<T> {
+impl<T: 'static> ConfigValueParser<T> {
     pub(super) fn required(self) -> ConfigKey<T> {
         self.into_key(WhenAbsent::Refused, KeyDefault::Missing)
     }
@@ -61,7 +61,7 @@ impl<T: 'static> ValueType<T> {
         let value = value.into();
         let stand_in = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         // Two names that come from different variables must stay different.
-        let typed = if matches!(self.description.takes, AcceptedValue::Text(_)) {
+        let typed = if matches!(self.description.takes, ValueDescription::Text(_)) {
             self
         } else {
             self.with_dummy_value(stand_in)

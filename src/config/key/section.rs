@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use super::description::{AcceptedValue, KeyDescription, WhenAbsent};
-use super::{ConfigKey, ValueType, default_to_node};
+use super::description::{KeyDescription, ValueDescription, WhenAbsent};
+use super::{ConfigKey, ConfigValueParser, default_to_node};
 use crate::config::environment::ProcessEnvironment;
 use crate::config::reader::{ConfigField, ConfigReader, KeyLocation, Mapping, ReadResult};
 
@@ -259,8 +259,8 @@ pub(in crate::config) fn constant_section<T: Clone + 'static>(value: T) -> Secti
 }
 
 /// A mapping with the keys of this section and no others.
-pub(in crate::config) fn mapping<T: 'static>(section: Section<T>) -> ValueType<T> {
-    ValueType::new(AcceptedValue::Mapping(section.keys.clone()), move |reader, field| {
+pub(in crate::config) fn mapping<T: 'static>(section: Section<T>) -> ConfigValueParser<T> {
+    ConfigValueParser::new(ValueDescription::Mapping(section.keys.clone()), move |reader, field| {
         let mapping = reader.read_mapping(field)?;
         section.read_and_report_unknown_keys(reader, mapping)
     })
@@ -268,13 +268,16 @@ pub(in crate::config) fn mapping<T: 'static>(section: Section<T>) -> ValueType<T
 
 /// Like [`mapping`], for a section whose keys are alternatives. An alternative begins at each key in `first_keys`, and
 /// is documented as requiring that key. The section's own rule must enforce this.
-pub(in crate::config) fn mapping_of_alternatives<T: 'static>(first_keys: &[&str], section: Section<T>) -> ValueType<T> {
+pub(in crate::config) fn mapping_of_alternatives<T: 'static>(
+    first_keys: &[&str],
+    section: Section<T>,
+) -> ConfigValueParser<T> {
     let alternatives = section.keys.chunk_by(|_, next| !first_keys.contains(&next.name));
     let alternatives = alternatives.map(|keys| {
         let mut keys = keys.to_vec();
         keys[0].absent = WhenAbsent::Refused;
-        AcceptedValue::Mapping(keys)
+        ValueDescription::Mapping(keys)
     });
-    let takes = AcceptedValue::Either(alternatives.collect());
+    let takes = ValueDescription::Either(alternatives.collect());
     mapping(section).documented_as(takes)
 }

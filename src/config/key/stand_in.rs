@@ -3,7 +3,7 @@
 //! A made-up text takes the placeholder's place, so that the rules across keys still run. A placeholder can stand for the
 //! whole value or for any part, so several texts are tried.
 
-use super::AcceptedValue;
+use super::ValueDescription;
 use super::value::TypeDescription;
 use crate::config::document::{DocumentNode, NodeValue};
 use crate::config::inputs::truncated_sha256;
@@ -58,15 +58,15 @@ impl DummyValuePattern {
         result
     }
 
-    fn for_type(takes: &AcceptedValue) -> Option<Self> {
+    fn for_type(takes: &ValueDescription) -> Option<Self> {
         Some(Self(match takes {
-            AcceptedValue::Boolean => "false".to_owned(),
-            AcceptedValue::Integer(range) => range.start().to_string(),
-            AcceptedValue::Number(range) => range.end().to_string(),
-            AcceptedValue::Duration(range) => format_duration(*range.end()),
-            AcceptedValue::Size(range) => range.end().to_string(),
-            AcceptedValue::Word(words) => (*words.first()?).to_owned(),
-            AcceptedValue::Either(types) => return Self::for_type(types.first()?),
+            ValueDescription::Boolean => "false".to_owned(),
+            ValueDescription::Integer(range) => range.start().to_string(),
+            ValueDescription::Number(range) => range.end().to_string(),
+            ValueDescription::Duration(range) => format_duration(*range.end()),
+            ValueDescription::Size(range) => range.end().to_string(),
+            ValueDescription::Word(words) => (*words.first()?).to_owned(),
+            ValueDescription::Either(types) => return Self::for_type(types.first()?),
             _ => return None,
         }))
     }
@@ -100,7 +100,7 @@ impl TypeDescription {
         if candidates.any(|stand_in| stand_in.read_with_dummy_or_roll_back(reader, field, read)) {
             return Some(Ok(()));
         }
-        if self.takes == AcceptedValue::Template {
+        if self.takes == ValueDescription::Template {
             // The mistake is in the rest of the template.
             return Some(
                 whole
@@ -126,7 +126,7 @@ impl TypeDescription {
             .into_iter()
             .find_map(|segment| match segment {
                 TextSegment::Placeholder(asked)
-                    if self.takes != AcceptedValue::Template || is_env_or_file_placeholder(asked) =>
+                    if self.takes != ValueDescription::Template || is_env_or_file_placeholder(asked) =>
                 {
                     let problem = resolve_placeholder(asked, reader.environment).err()?;
                     problem.is_missing_variable_or_file().then(|| format!("${{{asked}}}"))

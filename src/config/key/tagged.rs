@@ -1,7 +1,7 @@
 //! Mappings whose `type` key decides which other keys they have.
 
-use super::description::{AcceptedValue, TaggedMapping, VariantDescription};
-use super::{Section, ValueType};
+use super::description::{TaggedMapping, ValueDescription, VariantDescription};
+use super::{ConfigValueParser, Section};
 use crate::config::error::FileProblem;
 use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
 use crate::config::suggest::closest_match;
@@ -47,21 +47,21 @@ pub(in crate::config) struct TypeTagKey<T> {
 
 impl<T: 'static> TypeTagKey<T> {
     /// A mapping with `type` and the keys of that type.
-    pub(in crate::config) fn into_mapping_parser(self) -> ValueType<T> {
+    pub(in crate::config) fn into_mapping_parser(self) -> ConfigValueParser<T> {
         let variant = |choice: &TypeTagVariant<T>| VariantDescription {
             words: choice.words.to_vec(),
             keys: choice.section.keys.clone(),
         };
-        let takes = AcceptedValue::Tagged(TaggedMapping {
+        let takes = ValueDescription::Tagged(TaggedMapping {
             meaning: self.meaning,
             variants: self.choices.iter().map(variant).collect(),
         });
-        ValueType::new(takes, move |reader, field| self.read(reader, field))
+        ConfigValueParser::new(takes, move |reader, field| self.read(reader, field))
     }
 
     /// Only the type's name, which stands for a mapping with no other key than `type`.
-    pub(in crate::config) fn into_type_name_parser(self) -> ValueType<T> {
-        ValueType::new(self.accepted_values(), move |reader, field| {
+    pub(in crate::config) fn into_type_name_parser(self) -> ConfigValueParser<T> {
+        ConfigValueParser::new(self.accepted_values(), move |reader, field| {
             let text = reader.read_text(field)?;
             let Some(choice) = self.find_variant(&text.value) else {
                 return Err(reader.report_unknown_keyword(field, &text, self.type_names()));
@@ -76,8 +76,8 @@ impl<T: 'static> TypeTagKey<T> {
         self.choices.iter().flat_map(|choice| choice.words).copied()
     }
 
-    fn accepted_values(&self) -> AcceptedValue {
-        AcceptedValue::Word(self.type_names().collect())
+    fn accepted_values(&self) -> ValueDescription {
+        ValueDescription::Word(self.type_names().collect())
     }
 
     fn find_variant(&self, word: &str) -> Option<&TypeTagVariant<T>> {

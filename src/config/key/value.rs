@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::DummyValuePattern;
-use super::description::{AcceptedValue, KeyDescription, ListDescription, OpenMapping, StringFormat};
+use super::description::{FreeFormMapping, KeyDescription, ListDescription, StringFormat, ValueDescription};
 use crate::config::document::NodeValue;
 use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
 use crate::config::syntax::pattern::PatternError;
@@ -19,15 +19,15 @@ pub(in crate::config) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 type ReadValue<T> = dyn Fn(&mut ConfigReader<'_>, &ConfigField<'_>) -> ReadResult<T>;
 
 /// The type of a value in a pipeline file: its description, and the function that reads it as a `T`.
-pub(in crate::config) struct ValueType<T> {
+pub(in crate::config) struct ConfigValueParser<T> {
     pub(super) description: Rc<TypeDescription>,
     read: Box<ReadValue<T>>,
 }
 
-/// The part of a [`ValueType`] that does not depend on `T`. Its code is compiled once, and not for each of some hundred types.
+/// The part of a [`ConfigValueParser`] that does not depend on `T`. Its code is compiled once, and not for each of some hundred types.
 #[derive(Clone)]
 pub(super) struct TypeDescription {
-    pub(super) takes: AcceptedValue,
+    pub(super) takes: ValueDescription,
     /// Completes the message "missing key: expected ...".
     pub(super) expected: String,
     /// `None` if a plain word is a valid value, or if `takes` gives one.
@@ -36,7 +36,7 @@ pub(super) struct TypeDescription {
 
 impl TypeDescription {
     #[inline(never)]
-    fn new(takes: AcceptedValue) -> Rc<Self> {
+    fn new(takes: ValueDescription) -> Rc<Self> {
         Rc::new(Self {
             expected: takes.describe_in_markdown(),
             takes,
@@ -45,7 +45,7 @@ impl TypeDescription {
     }
 }
 
-impl<T> ValueType<T> {
+impl<T> ConfigValueParser<T> {
     #[inline(never)]
     pub(in crate::config) fn read(&self, reader: &mut ConfigReader<'_>, field: &ConfigField<'_>) -> ReadResult<T> {
         let mut with_dummy = None;
@@ -58,7 +58,7 @@ impl<T> ValueType<T> {
         with_dummy.map_or_else(|| (self.read)(reader, field), Ok)
     }
 
-    pub(in crate::config) fn accepted_values(&self) -> AcceptedValue {
+    pub(in crate::config) fn accepted_values(&self) -> ValueDescription {
         self.description.takes.clone()
     }
 
@@ -69,10 +69,10 @@ impl<T> ValueType<T> {
     }
 }
 
-impl<T: 'static> ValueType<T> {
+impl<T: 'static> ConfigValueParser<T> {
     /// Defines a new type. `takes` must allow every value that `read` accepts.
     pub(in crate::config) fn new(
-        takes: AcceptedValue,
+        takes: ValueDescription,
         read: impl Fn(&mut ConfigReader<'_>, &ConfigField<'_>) -> ReadResult<T> + 'static,
     ) -> Self {
         Self {
@@ -88,7 +88,7 @@ impl<T: 'static> ValueType<T> {
     }
 
     /// Changes only how the JSON Schema and the reference show the type.
-    pub(in crate::config) fn documented_as(mut self, takes: AcceptedValue) -> Self {
+    pub(in crate::config) fn documented_as(mut self, takes: ValueDescription) -> Self {
         Rc::make_mut(&mut self.description).takes = takes;
         self
     }
@@ -97,8 +97,8 @@ impl<T: 'static> ValueType<T> {
     pub(in crate::config) fn wrap_read_function<U: 'static>(
         self,
         read: impl Fn(&mut ConfigReader<'_>, &ConfigField<'_>, &Self) -> ReadResult<U> + 'static,
-    ) -> ValueType<U> {
-        ValueType {
+    ) -> ConfigValueParser<U> {
+        ConfigValueParser {
             description: Rc::clone(&self.description),
             read: Box::new(move |reader, field| read(reader, field, &self)),
         }
@@ -108,20 +108,20 @@ impl<T: 'static> ValueType<T> {
     pub(in crate::config) fn and_then<U: 'static>(
         self,
         convert: impl Fn(&mut ConfigReader<'_>, &ConfigField<'_>, T) -> ReadResult<U> + 'static,
-    ) -> ValueType<U> {
+    ) -> ConfigValueParser<U> {
         self.wrap_read_function(move |reader, field, inner| {
             let value = inner.read(reader, field)?;
             convert(reader, field, value)
         })
     }
 
-    pub(in crate::config) fn map<U: 'static>(self, convert: impl Fn(T) -> U + 'static) -> ValueType<U> {
+    pub(in crate::config) fn map<U: 'static>(self, convert: impl Fn(T) -> U + 'static) -> ConfigValueParser<U> {
         self.and_then(move |_, _, value| Ok(convert(value)))
     }
 
     /// Accepts a second type as well. `is_other` tells from the YAML value whether the second type applies.
     pub(in crate::config) fn or(self, other: Self, is_other: fn(&NodeValue) -> bool) -> Self {
-        let takes = AcceptedValue::Either(vec![self.accepted_values(), other.accepted_values()]);
+        let takes = ValueDescription::Either(vec![self.accepted_values(), other.accepted_values()]);
         Self::new(takes, move |reader, field| match is_other(&field.node.value) {
             true => other.read(reader, field),
             false => self.read(reader, field),
@@ -129,7 +129,7 @@ impl<T: 'static> ValueType<T> {
     }
 }
 
-impl<T: 'static> ValueType<Vec<T>> {
+impl<T: 'static> ConfigValueParser<Vec<T>> {
     /// Rejects an empty list. `expected` is for the error message, such as "at least one rule".
     pub(in crate::config) fn reject_empty_list(self, expected: &'static str) -> Self {
         self.with_documented_length(1..=usize::MAX)
@@ -141,7 +141,7 @@ impl<T: 'static> ValueType<Vec<T>> {
 
     /// Documents the allowed number of items, for a list whose length the caller checks.
     pub(in crate::config) fn with_documented_length(mut self, count: RangeInclusive<usize>) -> Self {
-        if let AcceptedValue::List(list) = &mut Rc::make_mut(&mut self.description).takes {
+        if let ValueDescription::List(list) = &mut Rc::make_mut(&mut self.description).takes {
             list.count = count;
         }
         self
@@ -156,14 +156,14 @@ pub(in crate::config) fn is_mapping(value: &NodeValue) -> bool {
     matches!(value, NodeValue::Mapping(_))
 }
 
-pub(in crate::config) fn boolean() -> ValueType<bool> {
-    ValueType::new(AcceptedValue::Boolean, |reader, field| reader.read_boolean(field))
+pub(in crate::config) fn boolean() -> ConfigValueParser<bool> {
+    ConfigValueParser::new(ValueDescription::Boolean, |reader, field| reader.read_boolean(field))
 }
 
 /// A whole number. Every number in `range` must fit into `T`.
-pub(in crate::config) fn integer<T: TryFrom<i64> + 'static>(range: RangeInclusive<i64>) -> ValueType<T> {
+pub(in crate::config) fn integer<T: TryFrom<i64> + 'static>(range: RangeInclusive<i64>) -> ConfigValueParser<T> {
     let expected = format!("a whole number from {} to {}", range.start(), range.end());
-    let integer = ValueType::new(AcceptedValue::Integer(range.clone()), move |reader, field| {
+    let integer = ConfigValueParser::new(ValueDescription::Integer(range.clone()), move |reader, field| {
         let number = reader.read_integer(field, range.clone())?;
         T::try_from(number)
             .map_err(|_| reader.refuse_value(field, "bug in tailpost: the number does not fit its setting"))
@@ -172,25 +172,25 @@ pub(in crate::config) fn integer<T: TryFrom<i64> + 'static>(range: RangeInclusiv
 }
 
 /// A number that may have a fraction. A range that starts at `f64::MIN_POSITIVE` means "above 0".
-pub(in crate::config) fn number(range: RangeInclusive<f64>) -> ValueType<f64> {
+pub(in crate::config) fn number(range: RangeInclusive<f64>) -> ConfigValueParser<f64> {
     let expected = match *range.start() == f64::MIN_POSITIVE {
         true => format!("a number above 0 and at most {}", range.end()),
         false => format!("a number from {} to {}", range.start(), range.end()),
     };
-    ValueType::new(AcceptedValue::Number(range.clone()), move |reader, field| {
+    ConfigValueParser::new(ValueDescription::Number(range.clone()), move |reader, field| {
         reader.read_number(field, range.clone(), &expected)
     })
 }
 
-pub(in crate::config) fn duration(range: RangeInclusive<Duration>) -> ValueType<Duration> {
-    ValueType::new(AcceptedValue::Duration(range.clone()), move |reader, field| {
+pub(in crate::config) fn duration(range: RangeInclusive<Duration>) -> ConfigValueParser<Duration> {
+    ConfigValueParser::new(ValueDescription::Duration(range.clone()), move |reader, field| {
         reader.read_duration(field, range.clone())
     })
 }
 
 /// A size in bytes.
-pub(in crate::config) fn byte_size(range: RangeInclusive<u64>) -> ValueType<u64> {
-    ValueType::new(AcceptedValue::Size(range.clone()), move |reader, field| {
+pub(in crate::config) fn byte_size(range: RangeInclusive<u64>) -> ConfigValueParser<u64> {
+    ConfigValueParser::new(ValueDescription::Size(range.clone()), move |reader, field| {
         reader.read_byte_size(field, range.clone())
     })
 }
@@ -198,57 +198,57 @@ pub(in crate::config) fn byte_size(range: RangeInclusive<u64>) -> ValueType<u64>
 /// One of these words, each with the value that it stands for.
 pub(in crate::config) fn keyword_enum<T: Clone + 'static, const N: usize>(
     words: [(&'static str, T); N],
-) -> ValueType<T> {
-    let takes = AcceptedValue::Word(words.iter().map(|(word, _)| *word).collect());
-    ValueType::new(takes, move |reader, field| reader.read_keyword(field, &words))
+) -> ConfigValueParser<T> {
+    let takes = ValueDescription::Word(words.iter().map(|(word, _)| *word).collect());
+    ConfigValueParser::new(takes, move |reader, field| reader.read_keyword(field, &words))
 }
 
 /// Any text, even an empty text.
-pub(in crate::config) fn text() -> ValueType<String> {
-    ValueType::new(AcceptedValue::Text(StringFormat::Any), |reader, field| {
+pub(in crate::config) fn text() -> ConfigValueParser<String> {
+    ConfigValueParser::new(ValueDescription::Text(StringFormat::Any), |reader, field| {
         Ok(reader.read_text(field)?.value)
     })
 }
 
 /// A text that is not empty.
-pub(in crate::config) fn non_empty_text() -> ValueType<String> {
-    ValueType::new(AcceptedValue::Text(StringFormat::Filled), |reader, field| {
+pub(in crate::config) fn non_empty_text() -> ConfigValueParser<String> {
+    ConfigValueParser::new(ValueDescription::Text(StringFormat::Filled), |reader, field| {
         reader.read_non_empty_text(field)
     })
 }
 
-pub(in crate::config) fn file_path() -> ValueType<PathBuf> {
+pub(in crate::config) fn file_path() -> ConfigValueParser<PathBuf> {
     non_empty_text().map(PathBuf::from)
 }
 
 /// A text that never appears in a message. `expected` describes the value for error messages.
-pub(in crate::config) fn secret(expected: &'static str) -> ValueType<String> {
-    ValueType::new(AcceptedValue::Text(StringFormat::Any), move |reader, field| {
+pub(in crate::config) fn secret(expected: &'static str) -> ConfigValueParser<String> {
+    ConfigValueParser::new(ValueDescription::Text(StringFormat::Any), move |reader, field| {
         reader.read_secret(field, expected)
     })
     .with_missing_key_hint(expected)
 }
 
 /// A text whose placeholders are not expanded, such as a regular expression, in which `$` has its own meaning.
-pub(in crate::config) fn unexpanded_text() -> ValueType<String> {
-    ValueType::new(AcceptedValue::Text(StringFormat::Any), |reader, field| {
+pub(in crate::config) fn unexpanded_text() -> ConfigValueParser<String> {
+    ConfigValueParser::new(ValueDescription::Text(StringFormat::Any), |reader, field| {
         Ok(reader.read_unexpanded_text(field)?.to_owned())
     })
 }
 
 /// Describes a text format by its name in the reference, and by a regular expression with which editors find typos. The
 /// expression must match every valid text.
-pub(in crate::config) fn describe_text_format(name: &'static str, pattern: &'static str) -> AcceptedValue {
-    AcceptedValue::Text(StringFormat::Like(name, pattern))
+pub(in crate::config) fn describe_text_format(name: &'static str, pattern: &'static str) -> ValueDescription {
+    ValueDescription::Text(StringFormat::Like(name, pattern))
 }
 
 /// A text that `parse` converts. If `parse` returns `None`, the error message says that `expected` was expected.
 pub(in crate::config) fn text_parsed_with<T: 'static>(
-    takes: AcceptedValue,
+    takes: ValueDescription,
     expected: &'static str,
     parse: impl Fn(&str) -> Option<T> + 'static,
-) -> ValueType<T> {
-    let parsed = ValueType::new(takes, move |reader, field| {
+) -> ConfigValueParser<T> {
+    let parsed = ConfigValueParser::new(takes, move |reader, field| {
         let text = reader.read_text(field)?;
         parse(&text.value).ok_or_else(|| reader.report_unexpected_value(field, expected, text.describe_for_error()))
     });
@@ -257,18 +257,18 @@ pub(in crate::config) fn text_parsed_with<T: 'static>(
 
 /// Like [`text_parsed_with`], for a text that is only checked.
 pub(in crate::config) fn validated_text(
-    takes: AcceptedValue,
+    takes: ValueDescription,
     expected: &'static str,
     is_valid: fn(&str) -> bool,
-) -> ValueType<String> {
+) -> ConfigValueParser<String> {
     text_parsed_with(takes, expected, move |text| is_valid(text).then(|| text.to_owned()))
 }
 
 /// A list of name patterns.
 pub(in crate::config) fn name_pattern_list<P: 'static>(
     parse: fn(&str) -> Result<P, PatternError>,
-) -> ValueType<Vec<P>> {
-    let pattern = ValueType::new(describe_text_format("pattern", "."), move |reader, field| {
+) -> ConfigValueParser<Vec<P>> {
+    let pattern = ConfigValueParser::new(describe_text_format("pattern", "."), move |reader, field| {
         let text = reader.read_text(field)?;
         parse(&text.value)
             .map_err(|err| reader.report_unexpected_value(field, err.to_string(), text.describe_for_error()))
@@ -277,13 +277,13 @@ pub(in crate::config) fn name_pattern_list<P: 'static>(
 }
 
 /// A list. `name` is the name of the list's type in the reference.
-pub(in crate::config) fn list<T: 'static>(name: &'static str, item: ValueType<T>) -> ValueType<Vec<T>> {
-    let takes = AcceptedValue::List(ListDescription {
+pub(in crate::config) fn list<T: 'static>(name: &'static str, item: ConfigValueParser<T>) -> ConfigValueParser<Vec<T>> {
+    let takes = ValueDescription::List(ListDescription {
         name,
         of: Box::new(item.accepted_values()),
         count: 0..=usize::MAX,
     });
-    let list = ValueType::new(takes, move |reader, field| {
+    let list = ConfigValueParser::new(takes, move |reader, field| {
         let fields = reader.read_list(field)?;
         collect_without_short_circuit(fields.iter().map(|field| item.read(reader, field)))
     });
@@ -294,10 +294,10 @@ pub(in crate::config) fn list<T: 'static>(name: &'static str, item: ValueType<T>
 /// `name` is the name of the mapping's type in the reference.
 pub(in crate::config) fn free_form_mapping_with_reader<V: 'static, T: 'static>(
     name: &'static str,
-    values: ValueType<V>,
-    read: impl Fn(&mut ConfigReader<'_>, &ConfigField<'_>, &str, &ValueType<V>) -> ReadResult<T> + 'static,
-) -> ValueType<Vec<T>> {
-    ValueType::new(
+    values: ConfigValueParser<V>,
+    read: impl Fn(&mut ConfigReader<'_>, &ConfigField<'_>, &str, &ConfigValueParser<V>) -> ReadResult<T> + 'static,
+) -> ConfigValueParser<Vec<T>> {
+    ConfigValueParser::new(
         describe_free_form_mapping(name, values.accepted_values(), Vec::new()),
         move |reader, field| {
             let mut mapping = reader.read_mapping(field)?;
@@ -313,8 +313,8 @@ pub(in crate::config) fn free_form_mapping_with_reader<V: 'static, T: 'static>(
 /// Like [`free_form_mapping_with_reader`], for a mapping in which every key is allowed.
 pub(in crate::config) fn free_form_mapping<V: 'static>(
     name: &'static str,
-    values: ValueType<V>,
-) -> ValueType<Vec<(String, V)>> {
+    values: ConfigValueParser<V>,
+) -> ConfigValueParser<Vec<(String, V)>> {
     free_form_mapping_with_reader(name, values, |reader, field, name, values| {
         Ok((name.to_owned(), values.read(reader, field)?))
     })
@@ -323,19 +323,19 @@ pub(in crate::config) fn free_form_mapping<V: 'static>(
 /// Describes a mapping whose keys the user chooses. The keys in `known` have their own row in the reference.
 pub(in crate::config) fn describe_free_form_mapping(
     name: &'static str,
-    values: AcceptedValue,
+    values: ValueDescription,
     known: Vec<KeyDescription>,
-) -> AcceptedValue {
+) -> ValueDescription {
     let values = Box::new(values);
-    AcceptedValue::Open(OpenMapping { name, values, known })
+    ValueDescription::Open(FreeFormMapping { name, values, known })
 }
 
 /// Describes a value that is a text, a whole number, `true` or `false`.
-pub(in crate::config) fn describe_scalar_type() -> AcceptedValue {
-    AcceptedValue::Either(vec![
-        AcceptedValue::Text(StringFormat::Any),
-        AcceptedValue::Integer(i64::MIN..=i64::MAX),
-        AcceptedValue::Boolean,
+pub(in crate::config) fn describe_scalar_type() -> ValueDescription {
+    ValueDescription::Either(vec![
+        ValueDescription::Text(StringFormat::Any),
+        ValueDescription::Integer(i64::MIN..=i64::MAX),
+        ValueDescription::Boolean,
     ])
 }
 

@@ -1,6 +1,6 @@
 //! Compares the fields that a pipeline file reads with the columns of an outbox table.
 
-use super::wanted::{FieldPurpose, WantedField};
+use super::wanted::{FieldPurpose, ReferencedField};
 use super::{OutboxFields, ProcessorFields};
 use crate::config::pipeline::{TableLayout, is_same_column};
 use crate::config::suggest::closest_match;
@@ -99,7 +99,7 @@ impl OutboxTable<'_> {
         }
     }
 
-    fn is_field_in_replication_log(&self, field: &WantedField) -> bool {
+    fn is_field_in_replication_log(&self, field: &ReferencedField) -> bool {
         self.columns
             .iter()
             .any(|column| field.reads_column(column) && !self.unlogged.contains(column))
@@ -138,7 +138,7 @@ impl ProcessorFields {
     }
 
     /// One problem for each missing column: that of the field which needs the column most.
-    fn missing_column_problems(&self, table: OutboxTable<'_>, further: &[&WantedField]) -> Vec<ColumnProblem> {
+    fn missing_column_problems(&self, table: OutboxTable<'_>, further: &[&ReferencedField]) -> Vec<ColumnProblem> {
         let worst_of_own = self.layout.map_or(Severity::NotReady, |_| Severity::FailsCheck);
         let own = self.fields.iter().map(|field| (field, worst_of_own));
         let mut found: Vec<(&str, ColumnProblem)> = Vec::new();
@@ -156,7 +156,7 @@ impl ProcessorFields {
         found.into_iter().map(|(_, problem)| problem).collect()
     }
 
-    fn problem_if_column_missing(&self, field: &WantedField, table: OutboxTable<'_>) -> Option<ColumnProblem> {
+    fn problem_if_column_missing(&self, field: &ReferencedField, table: OutboxTable<'_>) -> Option<ColumnProblem> {
         if table.is_field_in_replication_log(field) {
             return None;
         }
@@ -223,7 +223,7 @@ impl ProcessorFields {
             || format!("one of {}", Vec::from_iter(logged).join(", ")),
             |similar| format!("`{similar}`"),
         );
-        let WantedField { setting, section, .. } = in_columns.filter(|_| self.layout.is_none()).unwrap_or(field);
+        let ReferencedField { setting, section, .. } = in_columns.filter(|_| self.layout.is_none()).unwrap_or(field);
         let condition = match setting.as_str() {
             "columns.event_id" => ", if it differs for each event",
             _ => "",

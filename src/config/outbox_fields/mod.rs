@@ -5,7 +5,7 @@ mod wanted;
 
 pub use comparison::{ColumnProblem, OutboxTable, Severity, UnsuitableColumn};
 
-use self::wanted::{InspectedFields, WantedField};
+use self::wanted::{InspectedFields, ReferencedField};
 use super::pipeline::{
     AuditConfig, CleanupConfig, EventIdField, ProcessorConfig, SinkConfig, SourceConfig, TableLayout, is_same_column,
 };
@@ -25,9 +25,9 @@ pub struct OutboxFields {
 #[derive(Debug, Clone)]
 struct ProcessorFields {
     tables: Vec<OutboxPattern>,
-    fields: Vec<WantedField>,
+    fields: Vec<ReferencedField>,
     /// The fields of the topic rule, of the sinks and of the audit log.
-    delivery_fields: Vec<WantedField>,
+    delivery_fields: Vec<ReferencedField>,
     layout: Option<TableLayout>,
     layout_options: LayoutOptions,
     id: EventIdField,
@@ -189,7 +189,7 @@ impl OutboxFields {
             "topic",
             "payload",
         ];
-        let is_part = |field: &&WantedField| {
+        let is_part = |field: &&ReferencedField| {
             field
                 .setting
                 .strip_prefix("columns.")

@@ -2,7 +2,7 @@
 
 use crate::config::pipeline::{
     AuditConfig, EncodingConfig, FieldTest, IdempotencyKey, OnMissing, OrderingConfig, OutboxColumns, OutboxConfig,
-    ProcessorConfig, QueueTarget, RetryColumns, SinkConfig, SinkPayload, SourceConfig, TopicRule, ValidateConfig,
+    ProcessorConfig, QueueTarget, RetryColumns, SinkConfig, SinkPayloadSource, SourceConfig, TopicRule, ValidateConfig,
 };
 use crate::config::syntax::path::PathStep;
 use crate::config::syntax::pattern::OutboxPattern;
@@ -11,7 +11,7 @@ use crate::config::syntax::template::{Template, column_of_path, is_change_metada
 const OUTBOX_PROCESSOR: &str = "the outbox processor";
 
 #[derive(Debug, Clone)]
-pub(super) struct WantedField {
+pub(super) struct ReferencedField {
     pub(super) name: String,
     /// The key in the pipeline file that names the field.
     pub(super) setting: String,
@@ -40,7 +40,7 @@ pub(super) enum FieldPurpose {
 pub(super) struct InspectedFields {
     /// Empty if the processor applies to all tables.
     pub(super) tables: Vec<OutboxPattern>,
-    pub(super) fields: Vec<WantedField>,
+    pub(super) fields: Vec<ReferencedField>,
 }
 
 impl FieldPurpose {
@@ -49,7 +49,7 @@ impl FieldPurpose {
     }
 }
 
-impl WantedField {
+impl ReferencedField {
     fn new(section: &str, setting: &str, name: &str, purpose: FieldPurpose) -> Self {
         Self {
             name: name.to_owned(),
@@ -75,7 +75,7 @@ fn fields_needed_by_template(
     setting: &str,
     template: &Template,
     purpose: FieldPurpose,
-) -> Vec<WantedField> {
+) -> Vec<ReferencedField> {
     // The outbox processor's own templates cannot use names such as `source.table`.
     let paths = template
         .fields()
@@ -86,11 +86,11 @@ fn fields_needed_by_template(
             .standard_to_custom_names()
             .find(|(standard, _)| standard == name)
         {
-            Some((_, renamed)) => WantedField {
+            Some((_, renamed)) => ReferencedField {
                 alternatives: vec![name.clone()],
-                ..WantedField::new(section, setting, renamed, purpose)
+                ..ReferencedField::new(section, setting, renamed, purpose)
             },
-            None => WantedField::new(section, setting, name, purpose),
+            None => ReferencedField::new(section, setting, name, purpose),
         }
     });
     fields.collect()
@@ -101,15 +101,17 @@ fn is_ordered_by_key(sink: &SinkConfig) -> bool {
 }
 
 /// The fields for a record's key, value and headers.
-pub(super) fn fields_needed_for_record(outbox: &OutboxConfig, sinks: &[&SinkConfig]) -> Vec<WantedField> {
+pub(super) fn fields_needed_for_record(outbox: &OutboxConfig, sinks: &[&SinkConfig]) -> Vec<ReferencedField> {
     use FieldPurpose::{Key, Optional, Required};
     let needs_key = sinks.iter().any(|sink| is_ordered_by_key(sink) && sink.key().is_none());
-    let needs_payload = sinks.iter().any(|sink| *sink.payload_source() == SinkPayload::Usual);
+    let needs_payload = sinks
+        .iter()
+        .any(|sink| *sink.payload_source() == SinkPayloadSource::Usual);
     let (columns, defaults) = (&outbox.columns, OutboxColumns::default());
     let additional = Required.optional_unless(outbox.on_missing == OnMissing::Reject);
     let keying = Key.optional_unless(needs_key && outbox.key.is_none());
     let [id, default_id] = [columns, &defaults].map(|columns| columns.event_id.name().map(str::to_owned));
-    let named = |setting: &str, name: &str, purpose| WantedField::new(OUTBOX_PROCESSOR, setting, name, purpose);
+    let named = |setting: &str, name: &str, purpose| ReferencedField::new(OUTBOX_PROCESSOR, setting, name, purpose);
     let mut fields = Vec::new();
     for (key, name, default, purpose) in [
         (
@@ -148,7 +150,7 @@ pub(super) fn fields_needed_for_record(outbox: &OutboxConfig, sinks: &[&SinkConf
         ("headers", columns.headers.as_ref(), None, additional),
         ("trace", columns.trace.as_ref(), None, Optional),
     ] {
-        fields.extend(name.map(|name| WantedField {
+        fields.extend(name.map(|name| ReferencedField {
             is_default: Some(name) == default,
             ..named(&format!("columns.{key}"), name, purpose)
         }));
@@ -219,12 +221,12 @@ pub(super) fn fields_needed_for_delivery(
     source: &SourceConfig,
     sinks: &[&SinkConfig],
     audit: Option<&AuditConfig>,
-) -> Vec<WantedField> {
+) -> Vec<ReferencedField> {
     let mut fields = match &outbox.topic {
         Some(TopicRule::Template(topic)) => {
             fields_needed_by_template(outbox, OUTBOX_PROCESSOR, "topic", topic, FieldPurpose::Destination)
         }
-        Some(TopicRule::Route(route)) => vec![WantedField::new(
+        Some(TopicRule::Route(route)) => vec![ReferencedField::new(
             OUTBOX_PROCESSOR,
             "route.by",
             &route.by,
@@ -249,12 +251,12 @@ pub(super) fn fields_needed_for_delivery(
     fields
 }
 
-fn fields_needed_by_sink(outbox: &OutboxConfig, source: &SourceConfig, sink: &SinkConfig) -> Vec<WantedField> {
+fn fields_needed_by_sink(outbox: &OutboxConfig, source: &SourceConfig, sink: &SinkConfig) -> Vec<ReferencedField> {
     use FieldPurpose::{Destination, Key, Required};
     let section = format!("sink `{}`", sink.id());
     let of_template =
         |setting, template, purpose| fields_needed_by_template(outbox, &section, setting, template, purpose);
-    let unless_table_has = |column: &str, mut fields: Vec<WantedField>| {
+    let unless_table_has = |column: &str, mut fields: Vec<ReferencedField>| {
         fields
             .iter_mut()
             .for_each(|field| field.alternatives.push(column.to_owned()));
@@ -270,7 +272,7 @@ fn fields_needed_by_sink(outbox: &OutboxConfig, source: &SourceConfig, sink: &Si
             let setting = sink.queue_target().map_or("topic", QueueTarget::topic_setting_name);
             unless_table_has(OutboxColumns::TOPIC, of_template(setting, topic, Destination))
         }
-        _ => vec![WantedField::new(
+        _ => vec![ReferencedField::new(
             OUTBOX_PROCESSOR,
             "topic",
             OutboxColumns::TOPIC,
@@ -300,9 +302,9 @@ fn fields_needed_by_sink(outbox: &OutboxConfig, source: &SourceConfig, sink: &Si
         }
     }
     match sink.payload_source() {
-        SinkPayload::Usual => {}
-        SinkPayload::Field(name) => fields.push(WantedField::new(&section, "payload_field", name, Required)),
-        SinkPayload::Template(template) => fields.extend(of_template("payload_template", template, Required)),
+        SinkPayloadSource::Usual => {}
+        SinkPayloadSource::Field(name) => fields.push(ReferencedField::new(&section, "payload_field", name, Required)),
+        SinkPayloadSource::Template(template) => fields.extend(of_template("payload_template", template, Required)),
     }
     fields
 }
@@ -335,7 +337,7 @@ pub(super) fn fields_read_by_processor(processor: &ProcessorConfig, source: &Sou
     let section = format!("processor `{id}`");
     let fields = names
         .into_iter()
-        .map(|(setting, name, purpose)| WantedField::new(&section, setting, name, purpose));
+        .map(|(setting, name, purpose)| ReferencedField::new(&section, setting, name, purpose));
     Some(InspectedFields {
         tables: tables.clone(),
         fields: fields.collect(),

@@ -10,8 +10,8 @@ use super::nest_under_required_config_key;
 use super::template::template_with_metadata_parser;
 use crate::config::error::FileProblem;
 use crate::config::key::{
-    Section, TypeTagKey, TypeTagVariant, ValueType, byte_size, constant_section, file_path, free_form_mapping, integer,
-    keys, mapping, non_empty_text,
+    ConfigValueParser, Section, TypeTagKey, TypeTagVariant, byte_size, constant_section, file_path, free_form_mapping,
+    integer, keys, mapping, non_empty_text,
 };
 use crate::config::reader::{ConfigField, ConfigReader};
 use crate::config::shown::quote_or_redact;
@@ -38,7 +38,7 @@ keys! {
 
 /// The destination of dispatch records, which describe each delivery (`spec.dispatches`).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum DispatchConfig {
+pub enum DispatchOutputConfig {
     /// A file, with its path relative to the state directory.
     File(PathBuf),
     Stdout,
@@ -121,7 +121,7 @@ keys! {
 /// file.
 const CONTINUES: &str = "continues";
 
-pub(super) fn audit_parser() -> ValueType<AuditConfig> {
+pub(super) fn audit_parser() -> ConfigValueParser<AuditConfig> {
     mapping(
         AuditKeys::section()
             .with_cross_key_check(reject_reserved_field_names)
@@ -148,7 +148,7 @@ fn is_reserved_for_hash_chain(name: &str) -> bool {
     LINK_NAMES.contains(&name) || name == CONTINUES
 }
 
-fn audit_field_name_parser() -> ValueType<String> {
+fn audit_field_name_parser() -> ConfigValueParser<String> {
     non_empty_text().and_then(|reader, field, name| match is_reserved_for_hash_chain(&name) {
         true => Err(reader.refuse_value(
             field,
@@ -158,7 +158,7 @@ fn audit_field_name_parser() -> ValueType<String> {
     })
 }
 
-fn audit_field_renames_parser() -> ValueType<AuditFieldNames> {
+fn audit_field_renames_parser() -> ConfigValueParser<AuditFieldNames> {
     mapping(AuditNameKeys::section().map_to_settings()).and_then(|reader, field, names| {
         let mut seen = BTreeSet::new();
         if let Some(twice) = names.all_names().into_iter().find(|name| !seen.insert(*name)) {
@@ -175,11 +175,15 @@ impl Default for AuditFieldNames {
     }
 }
 
-pub(super) fn dispatch_output_parser() -> ValueType<DispatchConfig> {
-    let file = DispatchFileKeys::section().and_then(|_, _, keys| keys.path.value.map(DispatchConfig::File));
+pub(super) fn dispatch_output_parser() -> ConfigValueParser<DispatchOutputConfig> {
+    let file = DispatchFileKeys::section().and_then(|_, _, keys| keys.path.value.map(DispatchOutputConfig::File));
     let otlp = Section::from_key(mapping(DispatchOtlpKeys::section()).or_empty_mapping().named("config"))
         .with_cross_key_check(|reader, whole, _| require_otlp_feature(reader, whole))
-        .and_then(|_, _, keys| keys.endpoint.value.map(|endpoint| DispatchConfig::Otlp { endpoint }));
+        .and_then(|_, _, keys| {
+            keys.endpoint
+                .value
+                .map(|endpoint| DispatchOutputConfig::Otlp { endpoint })
+        });
     let types = TypeTagKey {
         what: "type of dispatch records",
         meaning: "Where dispatch records go: to a file, to standard output, or as [OTLP \
@@ -187,7 +191,7 @@ pub(super) fn dispatch_output_parser() -> ValueType<DispatchConfig> {
                   a build with the cargo feature `otlp`.",
         choices: vec![
             TypeTagVariant::new(&["file"], nest_under_required_config_key(file, "a mapping with a path")),
-            TypeTagVariant::new(&["stdout"], constant_section(DispatchConfig::Stdout)),
+            TypeTagVariant::new(&["stdout"], constant_section(DispatchOutputConfig::Stdout)),
             TypeTagVariant::new(&["otlp"], otlp),
         ],
         unsupported: &[],
@@ -196,7 +200,7 @@ pub(super) fn dispatch_output_parser() -> ValueType<DispatchConfig> {
     types.into_mapping_parser()
 }
 
-fn otlp_endpoint_parser() -> ValueType<Url> {
+fn otlp_endpoint_parser() -> ConfigValueParser<Url> {
     base_url_parser(
         "an http or https URL, without query",
         "the URL contains credentials: set `authorization` in OTEL_EXPORTER_OTLP_HEADERS instead, which is never \

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use super::shared;
 use super::sink::define_replication_factor_key;
 use super::template::topic_name_parser;
-use crate::config::key::{Section, TypeTagKey, TypeTagVariant, ValueType, boolean, constant_section, keys, mapping};
+use crate::config::key::{
+    ConfigValueParser, Section, TypeTagKey, TypeTagVariant, boolean, constant_section, keys, mapping,
+};
 use crate::config::pipeline::SharedStorage;
 use crate::config::reader::KeyLocation;
 
@@ -40,7 +42,7 @@ pub(super) struct ParsedCheckpointConfig {
     pub(super) type_at: KeyLocation,
 }
 
-pub(super) fn checkpoint_parser() -> ValueType<ParsedCheckpointConfig> {
+pub(super) fn checkpoint_parser() -> ConfigValueParser<ParsedCheckpointConfig> {
     let config = mapping(CheckpointTopicKeys::section().map_to_settings())
         .or_empty_mapping()
         .named("config");

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use crate::config::key::{
-    BuildSettings, DAY, HOUR, MILLISECOND, SECOND, Section, ValueType, byte_size, duration, integer, keys, list, number,
+    BuildSettings, ConfigValueParser, DAY, HOUR, MILLISECOND, SECOND, Section, byte_size, duration, integer, keys,
+    list, number,
 };
 use crate::config::syntax::quantity::format_duration;
 
@@ -75,7 +76,7 @@ pub(super) fn backoff_section(base_delay: &str, max_delay: &str, jitter: [f64; 2
     })
 }
 
-fn jitter_parser() -> ValueType<(f64, f64)> {
+fn jitter_parser() -> ConfigValueParser<(f64, f64)> {
     let factors = list("two numbers", number(f64::MIN_POSITIVE..=10.0)).with_documented_length(2..=2);
     factors.and_then(|reader, field, factors| match factors[..] {
         [least, largest] if least <= largest => Ok((least, largest)),

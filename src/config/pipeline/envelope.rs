@@ -4,8 +4,8 @@ use serde_json::Value;
 
 use crate::config::document::NodeValue;
 use crate::config::key::{
-    AcceptedValue, Section, TypeTagKey, TypeTagVariant, ValueType, constant_section, is_mapping, is_text, keys,
-    keyword_enum, text, validated_text,
+    ConfigValueParser, Section, TypeTagKey, TypeTagVariant, ValueDescription, constant_section, is_mapping, is_text,
+    keys, keyword_enum, text, validated_text,
 };
 use crate::config::reader::{ConfigReader, KeyLocation};
 use crate::config::shown::describe_value;
@@ -40,7 +40,7 @@ pub enum CloudEventsMode {
 
 /// The part after the prefix in the CloudEvent `type` of a table change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ChangeTypes {
+pub enum ChangeTypeFormat {
     /// The table and the operation, such as `public.orders.created`.
     TableAndOperation,
     /// Only the operation, such as `created`, as in DeltaForge.
@@ -68,13 +68,13 @@ keys! {
             validated_text(text().accepted_values(), TYPE_PREFIX, is_valid_event_type_prefix).optional().with_documented_default(BY_EVENT),
         /// The `source` attribute of all events, a URI reference.
         source: Option<String> = validated_text(text().accepted_values(), SOURCE, is_uri_reference).optional().with_documented_default(BY_EVENT),
-        change_types: ChangeTypes = change_type_format_section(),
+        change_types: ChangeTypeFormat = change_type_format_section(),
     }
 }
 
 const BY_EVENT: &str = "[depends on the event](envelopes.md)";
 
-pub(super) fn envelope_parser() -> ValueType<Envelope> {
+pub(super) fn envelope_parser() -> ConfigValueParser<Envelope> {
     envelope_type_key()
         .into_type_name_parser()
         .or(envelope_type_key().into_mapping_parser(), is_mapping)
@@ -99,15 +99,15 @@ fn envelope_type_key() -> TypeTagKey<Envelope> {
     }
 }
 
-fn change_type_format_section() -> Section<ChangeTypes> {
+fn change_type_format_section() -> Section<ChangeTypeFormat> {
     Section::new(Vec::new(), |reader, _| match reader.is_deltaforge_file() {
-        true => Ok(ChangeTypes::Operation),
-        false => Ok(ChangeTypes::TableAndOperation),
+        true => Ok(ChangeTypeFormat::Operation),
+        false => Ok(ChangeTypeFormat::TableAndOperation),
     })
 }
 
-fn debezium_schema_parser() -> ValueType<DebeziumSchema> {
-    let null = ValueType::new(AcceptedValue::Null, |reader, field| match &field.node.value {
+fn debezium_schema_parser() -> ConfigValueParser<DebeziumSchema> {
+    let null = ConfigValueParser::new(ValueDescription::Null, |reader, field| match &field.node.value {
         NodeValue::Null => Ok(DebeziumSchema::Null),
         value => Err(reader.report_unexpected_value(field, "`omit`, or null", describe_value(value))),
     });

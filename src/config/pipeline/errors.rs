@@ -10,7 +10,7 @@ use super::http_client::headers_parser;
 use super::shared;
 use super::template::non_checkpoint_topic_parser;
 use crate::config::key::{
-    ConfigKey, DAY, DummyValuePattern, HOUR, KeyValue, SECOND, Section, TypeTagKey, TypeTagVariant, ValueType,
+    ConfigKey, ConfigValueParser, DAY, DummyValuePattern, HOUR, KeyValue, SECOND, Section, TypeTagKey, TypeTagVariant,
     duration, file_path, keys, keyword_enum, mapping, secret,
 };
 use crate::config::pipeline::SharedStorage;
@@ -76,7 +76,7 @@ pub enum OversizedDeadLetter {
 }
 
 keys! {
-    pub(super) struct PolicyKeys {
+    pub(super) struct ErrorPolicyKeys {
         /// The policy for an event in which a value that a processor needs is missing or malformed.
         invalid: Option<ErrorPolicy> = define_error_policy_key(),
         /// The policy for an event that has no topic or URL, whose topic name Kafka does not allow, or that no
@@ -149,8 +149,8 @@ keys! {
     }
 }
 
-pub(super) fn error_policies_parser() -> ValueType<PolicyKeys> {
-    mapping(PolicyKeys::section())
+pub(super) fn error_policies_parser() -> ConfigValueParser<ErrorPolicyKeys> {
+    mapping(ErrorPolicyKeys::section())
 }
 
 fn define_error_policy_key() -> ConfigKey<Option<ErrorPolicy>> {
@@ -164,7 +164,7 @@ fn define_error_policy_key() -> ConfigKey<Option<ErrorPolicy>> {
         .with_documented_default("`dead_letter` if `spec.dead_letter` is set, else `halt`")
 }
 
-pub(super) fn dead_letter_parser() -> ValueType<DeadLetterConfig> {
+pub(super) fn dead_letter_parser() -> ConfigValueParser<DeadLetterConfig> {
     // `expected` describes `config`, if that key is required.
     let stored_in = |place, expected: Option<&str>| {
         let config = mapping(DeadLetterConfigKeys::section(place));
@@ -208,7 +208,7 @@ pub(super) fn dead_letter_parser() -> ValueType<DeadLetterConfig> {
     types.into_mapping_parser()
 }
 
-fn webhook_url_parser() -> ValueType<SecretString> {
+fn webhook_url_parser() -> ConfigValueParser<SecretString> {
     const URL: &str = "an http or https URL";
     secret(URL)
         .with_dummy_value(DummyValuePattern::HTTP_URL)
@@ -225,7 +225,7 @@ const NO_PLACE: &str = "`dead_letter` needs a store for dead letters: add `spec.
 /// Fills in the default policy, which is `dead_letter` if `spec.dead_letter` is set, and `halt` otherwise.
 pub(super) fn fill_in_default_error_policies(
     reader: &mut ConfigReader<'_>,
-    keys: PolicyKeys,
+    keys: ErrorPolicyKeys,
     dead_letter: &KeyValue<Option<DeadLetterConfig>>,
 ) -> ReadResult<ErrorPolicies> {
     let default = match dead_letter.is_set() {

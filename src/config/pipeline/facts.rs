@@ -12,7 +12,7 @@ use crate::config::syntax::pattern::OutboxPattern;
 
 /// The facts about the keys that were read so far. They are recorded even if other keys are invalid.
 #[derive(Default)]
-pub(in crate::config) struct FileFacts {
+pub(in crate::config) struct CrossKeyCheckState {
     /// The pipeline's name, or empty if that name is invalid.
     pub(super) pipeline_name: String,
     /// The number of the YAML node that holds the pipeline's name.

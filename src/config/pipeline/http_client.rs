@@ -5,7 +5,7 @@ use reqwest::header::{HeaderName, HeaderValue};
 use secrecy::SecretString;
 
 use crate::config::key::{
-    ConfigKey, DummyValuePattern, TypeTagKey, TypeTagVariant, ValueType, free_form_mapping_with_reader, keys,
+    ConfigKey, ConfigValueParser, DummyValuePattern, TypeTagKey, TypeTagVariant, free_form_mapping_with_reader, keys,
     non_empty_text, secret,
 };
 use crate::config::syntax::url::parse_url;
@@ -65,7 +65,7 @@ pub(super) fn define_auth_key_with_extra_type<T: 'static>(
         .with_description("The credentials to send with each request.")
 }
 
-fn username_parser() -> ValueType<String> {
+fn username_parser() -> ConfigValueParser<String> {
     const USERNAME: &str = "text without a colon";
     non_empty_text()
         .with_missing_key_hint(USERNAME)
@@ -75,7 +75,7 @@ fn username_parser() -> ValueType<String> {
         })
 }
 
-fn bearer_token_parser() -> ValueType<SecretString> {
+fn bearer_token_parser() -> ConfigValueParser<SecretString> {
     secret("text")
         .with_missing_key_hint("the token")
         .and_then(|reader, field, token| match HeaderValue::from_str(&token) {
@@ -101,7 +101,7 @@ pub(crate) const RESERVED_HEADERS: [&str; 9] = [
 ];
 
 /// The headers to send with each request. Their values can be secrets.
-pub(super) fn headers_parser() -> ValueType<Vec<(String, SecretString)>> {
+pub(super) fn headers_parser() -> ConfigValueParser<Vec<(String, SecretString)>> {
     free_form_mapping_with_reader("`{header: text}`", secret("text"), |reader, field, name, values| {
         let Ok(name) = HeaderName::from_bytes(name.as_bytes()) else {
             return Err(reader.refuse_value(field, "the name is not a valid HTTP header name"));
@@ -124,7 +124,7 @@ pub(super) fn headers_parser() -> ValueType<Vec<(String, SecretString)>> {
 pub(super) const USE_AUTH: &str = "the URL contains credentials: use `auth` instead, which is never logged";
 
 /// A URL without credentials, query or fragment. `if_credentials` is the message for a URL that has credentials.
-pub(super) fn base_url_parser(expected: &'static str, if_credentials: &'static str) -> ValueType<Url> {
+pub(super) fn base_url_parser(expected: &'static str, if_credentials: &'static str) -> ConfigValueParser<Url> {
     non_empty_text()
         .with_missing_key_hint(expected)
         .with_dummy_value(DummyValuePattern::HTTP_URL)

@@ -11,9 +11,9 @@ use super::http_client::base_url_parser;
 use super::tls::define_tls_key;
 use crate::config::dsn::{MysqlDsn, PostgresDsn};
 use crate::config::key::{
-    ConfigKey, HOUR, SECOND, Section, TypeTagKey, TypeTagVariant, ValueType, constant_section, describe_text_format,
-    duration, file_path, free_form_mapping, free_form_mapping_with_reader, keys, list, non_empty_text, secret, text,
-    validated_text,
+    ConfigKey, ConfigValueParser, HOUR, SECOND, Section, TypeTagKey, TypeTagVariant, constant_section,
+    describe_text_format, duration, file_path, free_form_mapping, free_form_mapping_with_reader, keys, list,
+    non_empty_text, secret, text, validated_text,
 };
 use crate::config::pipeline::TlsSettings;
 use crate::model::client_memory::ClientCache;
@@ -76,7 +76,7 @@ pub(super) fn client_cache_section() -> Section<ClientCache> {
     Section::new(Vec::new(), |reader, _| Ok(reader.environment.new_client_cache()))
 }
 
-fn aws_region_parser() -> ValueType<String> {
+fn aws_region_parser() -> ConfigValueParser<String> {
     validated_text(
         describe_text_format("text", "^[a-z0-9-]+$"),
         "a region such as `eu-west-1`",
@@ -198,7 +198,7 @@ impl PartialEq for OauthClient {
 }
 
 /// RFC 7628 sets these rules.
-fn sasl_extensions_parser() -> ValueType<Vec<(String, String)>> {
+fn sasl_extensions_parser() -> ConfigValueParser<Vec<(String, String)>> {
     free_form_mapping_with_reader("`{name: text}`", non_empty_text(), |reader, field, name, values| {
         let value = values.read(reader, field)?;
         let is_name = !["", "auth"].contains(&name) && name.bytes().all(|byte| byte.is_ascii_alphabetic());

@@ -32,35 +32,35 @@ use crate::config::syntax::template::Template;
 use top_level::{IGNORED, define_ignored_deltaforge_key, nest_under_required_config_key};
 
 pub use crate::model::time::moment::TimeUnit;
-pub use audit::{AuditConfig, AuditFieldNames, DispatchConfig, WITHOUT_OTLP};
+pub use audit::{AuditConfig, AuditFieldNames, DispatchOutputConfig, WITHOUT_OTLP};
 pub use checkpoint::{CheckpointConfig, CheckpointTopic};
 pub use delivery::{BackoffConfig, DeliveryConfig};
-pub use envelope::{ChangeTypes, CloudEvents, CloudEventsMode, DEFAULT_TYPE_PREFIX, DebeziumSchema, Envelope};
+pub use envelope::{ChangeTypeFormat, CloudEvents, CloudEventsMode, DEFAULT_TYPE_PREFIX, DebeziumSchema, Envelope};
 pub use errors::{
     DeadLetterConfig, DeadLetterFile, DeadLetterStorage, ErrorPolicies, ErrorPolicy, OversizedDeadLetter, WebhookConfig,
 };
-pub(super) use facts::FileFacts;
+pub(super) use facts::CrossKeyCheckState;
 pub use http_client::HttpAuth;
 pub(crate) use http_client::RESERVED_HEADERS;
 pub use login::{AwsIdentity, KafkaLogin, OauthClient, PasswordSource};
 pub use past::{BackfillConfig, CleanupConfig, ExistingRows};
 pub use processors::{
-    BinaryMode, Comparison, ConnectSchemaSource, DebeziumCloudEvent, DebeziumFormats, DecimalMode, EventIdField,
-    FieldTest, FilterCondition, FilterConfig, FilterLiteral, HeaderEncoding, HeaderNames, IdempotencyConfig,
-    IdempotencyKey, IntervalMode, JsonFieldEncoding, KeptTables, KeyEncoding, MaskAction, MaskConfig, MaskRule,
-    MaskValue, MatchMode, OmittedMembers, OnFault, OnMismatch, OnMissing, OnMissingSchema, OnNull, OnUpdate,
-    OutboxColumns, OutboxConfig, PayloadEncoding, PayloadRequirement, ProcessorConfig, RegistrySubjects, RetryColumns,
-    SchemaStorage, SchemasConfig, SequenceConfig, TableLayout, TimeMode, TimestampColumn, TopicRule, UniqueConfig,
-    ValidateConfig, find_column, is_same_column,
+    BinaryMode, BrokenRuleAction, Comparison, ConnectSchemaSource, DebeziumCloudEvent, DebeziumFormats, DecimalMode,
+    EventIdField, FieldTest, FilterCondition, FilterConfig, FilterLiteral, HeaderEncoding, HeaderNames,
+    IdempotencyConfig, IdempotencyKey, IntervalMode, JsonFieldEncoding, KeptTables, KeyEncoding, MaskAction,
+    MaskConfig, MaskRule, MaskValue, MatchMode, OmittedMembers, OnMismatch, OnMissing, OnMissingSchema, OnNull,
+    OnUpdate, OutboxColumns, OutboxConfig, PayloadEncoding, PayloadRequirement, ProcessorConfig, RegistrySubjects,
+    RetryColumns, SchemaStorage, SchemasConfig, SequenceConfig, TableLayout, TimeMode, TimestampColumn, TopicRule,
+    UniqueConfig, ValidateConfig, find_column, is_same_column,
 };
 pub use schema_registry::{RegistryKeyNames, RegistryLogin, RegistryTiming, SchemaRegistry};
 pub use shared::{NatsBucket, SharedStorage, StateTable};
 pub use sink::{
     AwsConfig, AwsService, BatchFormat, CreateTopics, FileSinkConfig, HostPort, HttpBatch, HttpBodyFormat, HttpMethod,
     HttpSinkConfig, HttpStatusSet, KafkaConfig, NatsConfig, NatsLogin, OnFenced, OrderingConfig, QueueConfig,
-    QueueSendConfig, QueueServers, QueueTarget, RabbitmqConfig, RedisConfig, RedisEntry, RedisSentinel, RedisTopology,
-    RedisTrim, RedisWait, RetryConfig, SchemaFormat, SinkConfig, SinkEncoding, SinkPayload, StdoutSinkConfig,
-    cluster_hash_tag,
+    QueueSendConfig, QueueServers, QueueTarget, RabbitmqConfig, RedisConfig, RedisDurability, RedisEntry,
+    RedisSentinel, RedisTopology, RedisTrim, RetryConfig, SchemaFormat, SinkConfig, SinkEncoding, SinkPayloadSource,
+    StdoutSinkConfig, cluster_hash_tag,
 };
 pub(crate) use sink::{EncodingConfig, EncodingInput, SchemaChoice};
 pub use sinks::{AdditionalSink, CommitPolicy};
@@ -94,7 +94,7 @@ pub struct Pipeline {
     /// [`ErrorPolicy::DeadLetter`].
     pub dead_letter: Option<DeadLetterConfig>,
     pub audit: Option<AuditConfig>,
-    pub dispatches: Option<DispatchConfig>,
+    pub dispatches: Option<DispatchOutputConfig>,
     pub checkpoint: CheckpointConfig,
     pub delivery: DeliveryConfig,
     pub restart: BackoffConfig,

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use crate::config::key::{
-    DAY, KeyValue, SECOND, ValueType, boolean, byte_size, duration, integer, is_mapping, keys, keyword_enum, list,
-    mapping, name_pattern_list, non_empty_text,
+    ConfigValueParser, DAY, KeyValue, SECOND, boolean, byte_size, duration, integer, is_mapping, keys, keyword_enum,
+    list, mapping, name_pattern_list, non_empty_text,
 };
 use crate::config::pipeline::{PostgresSourceConfig, SourceConfig, TimeUnit};
 use crate::config::reader::{ConfigReader, ReadResult};
@@ -76,7 +76,7 @@ keys! {
 }
 
 /// The value of `start.backfill`. It is recorded as a fact, because it belongs to the whole pipeline.
-pub(super) fn backfill_parser() -> ValueType<()> {
+pub(super) fn backfill_parser() -> ConfigValueParser<()> {
     let whole = boolean().and_then(|reader, field, is_wanted| match is_wanted {
         true => Ok(BackfillConfig::default()),
         false => Err(reader.refuse_value(field, "expected `true` or a mapping: for no backfill, remove `start`")),
@@ -88,15 +88,15 @@ pub(super) fn backfill_parser() -> ValueType<()> {
     })
 }
 
-pub(super) fn existing_rows_parser() -> ValueType<ExistingRows> {
+pub(super) fn existing_rows_parser() -> ConfigValueParser<ExistingRows> {
     keyword_enum([("publish", ExistingRows::Publish), ("skip", ExistingRows::Skip)])
 }
 
-pub(super) fn replay_retention_parser() -> ValueType<Duration> {
+pub(super) fn replay_retention_parser() -> ConfigValueParser<Duration> {
     mapping(ReplayKeys::section().and_then(|_, _, keys| keys.keep.value))
 }
 
-pub(super) fn cleanup_parser() -> ValueType<CleanupConfig> {
+pub(super) fn cleanup_parser() -> ConfigValueParser<CleanupConfig> {
     mapping(CleanupKeys::section().map_to_settings())
 }
 

@@ -12,7 +12,7 @@ use super::login::{client_cache_section, oauth_section};
 use super::tls::define_tls_key;
 use super::{HttpAuth, OauthClient, TlsSettings};
 use crate::config::key::{
-    ConfigKey, HOUR, Section, TypeTagVariant, ValueType, constant_section, duration, file_path, keys, mapping,
+    ConfigKey, ConfigValueParser, HOUR, Section, TypeTagVariant, constant_section, duration, file_path, keys, mapping,
 };
 use crate::model::client_memory::ClientCache;
 
@@ -96,7 +96,7 @@ pub(super) fn registry_section(url_key: &'static str, auth_key: &'static str) ->
 }
 
 /// Records the registry as a fact, so it must be read before the processors and the sinks.
-pub(super) fn pipeline_registry_parser() -> ValueType<()> {
+pub(super) fn pipeline_registry_parser() -> ConfigValueParser<()> {
     mapping(PipelineRegistryKeys::section().and_then(|reader, _, keys| {
         let (registry, folder) = (keys.registry.value?, keys.folder.value?);
         reader.facts.schema_registry = Some(Arc::new(SchemaRegistry { folder, ..registry }));
@@ -104,11 +104,11 @@ pub(super) fn pipeline_registry_parser() -> ValueType<()> {
     }))
 }
 
-pub(super) fn registry_url_parser() -> ValueType<Url> {
+pub(super) fn registry_url_parser() -> ConfigValueParser<Url> {
     base_url_parser("an http or https URL", USE_AUTH)
 }
 
-fn schema_folder_parser() -> ValueType<PathBuf> {
+fn schema_folder_parser() -> ConfigValueParser<PathBuf> {
     file_path().and_then(|reader, _, path| Ok(reader.folder.join(path)))
 }
 

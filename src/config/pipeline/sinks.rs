@@ -3,7 +3,7 @@
 
 use super::sink::{ParsedSink, SinkKind, sink_parser};
 use crate::config::document::NodeValue;
-use crate::config::key::{Section, ValueType, integer, keys, keyword_enum, list, mapping};
+use crate::config::key::{ConfigValueParser, Section, integer, keys, keyword_enum, list, mapping};
 use crate::config::pipeline::{QueueTarget, SinkConfig};
 use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
 
@@ -87,7 +87,7 @@ pub(super) fn sinks_section() -> Section<ParsedSinks> {
     SinksKeys::section().and_then(check_sinks_and_choose_primary)
 }
 
-fn sink_list_parser() -> ValueType<Vec<ParsedSink>> {
+fn sink_list_parser() -> ConfigValueParser<Vec<ParsedSink>> {
     list("list of mappings", sink_parser())
         .with_documented_length(1..=MOST_SINKS.into())
         .with_missing_key_hint("a list of sinks")
@@ -134,7 +134,7 @@ fn check_sinks_and_choose_primary(
 }
 
 /// The commit policy. Its keys are read only if there are several sinks.
-fn commit_policy_parser() -> ValueType<CommitPolicyMode> {
+fn commit_policy_parser() -> ConfigValueParser<CommitPolicyMode> {
     mapping(CommitPolicyKeys::section()).wrap_read_function(|reader, field, policy| {
         match reader.facts.sink_count {
             None => {}

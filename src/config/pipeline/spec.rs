@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::checkpoint::{self, ParsedCheckpointConfig};
-use super::errors::{self, PolicyKeys};
+use super::errors::{self, ErrorPolicyKeys};
 use super::processors::{self, order};
 use super::sink::{ParsedSink, SinkKind, check_and_prune_encodings, check_one_format_per_topic};
 use super::sinks::{self, ParsedSinks};
@@ -14,8 +14,8 @@ use crate::config::OutboxFields;
 use crate::config::key::{Section, keys, mapping};
 use crate::config::pipeline::{
     AdditionalSink, AuditConfig, BackfillConfig, BackoffConfig, CheckpointConfig, CleanupConfig, CommitPolicy,
-    DeadLetterConfig, DeadLetterStorage, DeliveryConfig, DispatchConfig, ErrorPolicies, ErrorPolicy, ExistingRows,
-    ProcessorConfig, SinkConfig, SourceConfig,
+    DeadLetterConfig, DeadLetterStorage, DeliveryConfig, DispatchOutputConfig, ErrorPolicies, ErrorPolicy,
+    ExistingRows, ProcessorConfig, SinkConfig, SourceConfig,
 };
 use crate::config::reader::{ConfigReader, KeyLocation, ReadResult};
 
@@ -30,13 +30,13 @@ keys! {
         processors: Vec<ProcessorConfig> = processors::processors_parser().or_empty(),
         sinks: ParsedSinks = sinks::sinks_section(),
         /// [The policies](#specerrors) for an event that cannot be delivered.
-        errors: PolicyKeys = errors::error_policies_parser().or_empty_mapping(),
+        errors: ErrorPolicyKeys = errors::error_policies_parser().or_empty_mapping(),
         /// [Where dead letters are stored](#specdead_letter).
         dead_letter: Option<DeadLetterConfig> = errors::dead_letter_parser().optional(),
         /// The [audit log](#specaudit), a file with one line for each event. A chain of hashes links the lines.
         audit: Option<AuditConfig> = audit::audit_parser().optional(),
         /// Where to write [dispatch records](#specdispatches), which describe each delivery.
-        dispatches: Option<DispatchConfig> = audit::dispatch_output_parser().optional(),
+        dispatches: Option<DispatchOutputConfig> = audit::dispatch_output_parser().optional(),
         /// [Where the checkpoint is stored](#speccheckpoint). The checkpoint is the saved position in the database's
         /// log.
         checkpoint: Option<ParsedCheckpointConfig> =
@@ -77,7 +77,7 @@ pub(super) struct PipelineSpec {
     pub(super) errors: ErrorPolicies,
     pub(super) dead_letter: Option<DeadLetterConfig>,
     pub(super) audit: Option<AuditConfig>,
-    pub(super) dispatches: Option<DispatchConfig>,
+    pub(super) dispatches: Option<DispatchOutputConfig>,
     pub(super) checkpoint: CheckpointConfig,
     pub(super) delivery: DeliveryConfig,
     pub(super) restart: BackoffConfig,
@@ -161,7 +161,7 @@ fn build_spec(reader: &mut ConfigReader<'_>, keys: SpecKeys) -> ReadResult<Pipel
     {
         source.register_state_table(place);
     }
-    if let (Some(at), Ok(Some(DispatchConfig::Stdout))) = (dispatches_at, &keys.dispatches.value)
+    if let (Some(at), Ok(Some(DispatchOutputConfig::Stdout))) = (dispatches_at, &keys.dispatches.value)
         && all_sinks().any(|sink| matches!(sink, SinkConfig::Stdout(_)))
     {
         return Err(reader.refuse_value(

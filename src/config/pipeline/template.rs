@@ -1,7 +1,7 @@
 //! The value types for templates and topic names.
 
 use crate::config::error::FileProblem;
-use crate::config::key::{AcceptedValue, ValueType, describe_text_format, validated_text};
+use crate::config::key::{ConfigValueParser, ValueDescription, describe_text_format, validated_text};
 use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
 use crate::config::shown::describe_value;
 use crate::config::suggest::closest_match;
@@ -11,8 +11,8 @@ use crate::config::syntax::template::{
 };
 
 /// A text with placeholders for the fields of an event.
-pub(super) fn template_parser() -> ValueType<Template> {
-    ValueType::new(AcceptedValue::Template, read_template)
+pub(super) fn template_parser() -> ConfigValueParser<Template> {
+    ConfigValueParser::new(ValueDescription::Template, read_template)
 }
 
 /// Reads a template. Placeholders are event fields, except for `${env:NAME}` and `${file:/path}`. In a DeltaForge file,
@@ -81,12 +81,12 @@ fn env_value_if_deltaforge_file(reader: &ConfigReader<'_>, name: &str) -> Option
 
 /// A template that can also use the metadata of a change, such as `source.table`. The templates of sinks are of this
 /// type.
-pub(super) fn template_with_metadata_parser() -> ValueType<Template> {
+pub(super) fn template_with_metadata_parser() -> ConfigValueParser<Template> {
     template_parser().and_then(warn_of_unknown_source_fields)
 }
 
 /// A topic template that can also use the metadata of a change.
-pub(super) fn topic_with_metadata_parser() -> ValueType<Template> {
+pub(super) fn topic_with_metadata_parser() -> ConfigValueParser<Template> {
     topic_template_parser().and_then(warn_of_unknown_source_fields)
 }
 
@@ -134,7 +134,7 @@ fn is_valid_topic_fragment(text: &str) -> bool {
             .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
 }
 
-pub(super) fn topic_name_parser() -> ValueType<String> {
+pub(super) fn topic_name_parser() -> ConfigValueParser<String> {
     validated_text(
         describe_text_format("topic", "^[a-zA-Z0-9._-]{1,249}$"),
         TOPIC,
@@ -144,7 +144,7 @@ pub(super) fn topic_name_parser() -> ValueType<String> {
 
 /// The name of a topic for events or dead letters. It is recorded, so that it can be compared with the checkpoint
 /// topic.
-pub(super) fn non_checkpoint_topic_parser() -> ValueType<String> {
+pub(super) fn non_checkpoint_topic_parser() -> ConfigValueParser<String> {
     topic_name_parser().and_then(|reader, field, name| {
         reader.facts.topics.push((name.clone(), field.at.clone()));
         Ok(name)
@@ -164,7 +164,7 @@ pub(super) fn remember_topic_if_constant(
 }
 
 /// A template for a topic. Only its literal text is checked here. The values of its fields are checked for each event.
-pub(super) fn topic_template_parser() -> ValueType<Template> {
+pub(super) fn topic_template_parser() -> ConfigValueParser<Template> {
     template_parser().and_then(|reader, field, template| {
         let literals: String = template
             .parts()

@@ -7,8 +7,8 @@ use crate::config::document::{DocumentNode, NodeValue};
 use crate::config::error::FileProblem;
 use crate::config::key::description::KeyDescription;
 use crate::config::key::{
-    AcceptedValue, ConfigKey, Section, SectionPart, ValueType, describe_text_format, free_form_mapping, keys,
-    keyword_enum, mapping, non_empty_text, text, validated_text,
+    ConfigKey, ConfigValueParser, Section, SectionPart, ValueDescription, describe_text_format, free_form_mapping,
+    keys, keyword_enum, mapping, non_empty_text, text, validated_text,
 };
 use crate::config::pipeline::Pipeline;
 use crate::config::reader::{ApiVersion, ConfigField, ConfigReader, ReadResult};
@@ -47,7 +47,7 @@ pub(in crate::config) fn describe_pipeline_file_keys() -> Vec<KeyDescription> {
 
 thread_local! {
     /// Building the descriptions of all keys takes longer than reading a file, and a folder can have hundreds of files.
-    static FILE: ValueType<FileKeys> = mapping(FileKeys::section());
+    static FILE: ConfigValueParser<FileKeys> = mapping(FileKeys::section());
 }
 
 /// Reads a whole pipeline file. Violations are recorded in `reader`.
@@ -84,7 +84,7 @@ pub(in crate::config) fn read_pipeline(reader: &mut ConfigReader<'_>, root: &Doc
 }
 
 /// Sets the format in which the rest of the file is read.
-fn api_version_parser() -> ValueType<()> {
+fn api_version_parser() -> ConfigValueParser<()> {
     let versions = keyword_enum([
         ("tailpost/v1", ApiVersion::Tailpost),
         ("deltaforge/v1", ApiVersion::DeltaForge),
@@ -101,7 +101,7 @@ fn api_version_parser() -> ValueType<()> {
     version.with_missing_key_hint("`tailpost/v1`")
 }
 
-fn pipeline_name_parser() -> ValueType<String> {
+fn pipeline_name_parser() -> ConfigValueParser<String> {
     const NAME: &str =
         "a name of at most 63 characters from a-z, 0-9, `.`, `_` and `-` that begins with a letter or digit";
     let name = validated_text(
@@ -121,7 +121,7 @@ fn pipeline_name_parser() -> ValueType<String> {
     })
 }
 
-fn text_map_parser() -> ValueType<BTreeMap<String, String>> {
+fn text_map_parser() -> ConfigValueParser<BTreeMap<String, String>> {
     free_form_mapping("`{name: text}`", text()).map(BTreeMap::from_iter)
 }
 
@@ -139,7 +139,7 @@ pub(super) const IGNORED: &str = "accepted, but has no effect in tailpost";
 
 /// A DeltaForge key that has no effect in tailpost. It takes any value, and adds a note.
 pub(super) fn define_ignored_deltaforge_key(name: &'static str) -> ConfigKey<()> {
-    let anything = ValueType::new(AcceptedValue::Anything, |reader, field| {
+    let anything = ConfigValueParser::new(ValueDescription::Anything, |reader, field| {
         reader.add_warning(field, IGNORED);
         Ok(())
     });

@@ -6,8 +6,8 @@
 use serde_json::{Map, Value, json};
 
 use crate::config::key::description::{
-    AcceptedValue, KeyDescription, ListDescription, OpenMapping, StringFormat, TaggedMapping, VariantDescription,
-    WhenAbsent,
+    FreeFormMapping, KeyDescription, ListDescription, StringFormat, TaggedMapping, ValueDescription,
+    VariantDescription, WhenAbsent,
 };
 use crate::config::pipeline;
 
@@ -94,11 +94,11 @@ fn property_schema(key: &KeyDescription) -> Value {
     let mut schema = value_schema(&key.takes);
     let mut description = match (key.meaning, &key.takes) {
         ("", _) if key.is_deltaforge_only() => WITHOUT_EFFECT.to_owned(),
-        ("", AcceptedValue::Mapping(keys)) => format!("A mapping with the keys {}.", format_key_names(keys)),
+        ("", ValueDescription::Mapping(keys)) => format!("A mapping with the keys {}.", format_key_names(keys)),
         (meaning, _) => strip_markdown_links(meaning),
     };
     // JSON Schema cannot express the range of a duration or size string, so add the range to the description.
-    if let AcceptedValue::Duration(_) | AcceptedValue::Size(_) = key.takes {
+    if let ValueDescription::Duration(_) | ValueDescription::Size(_) = key.takes {
         description = format!("{description} Expects a {}.", key.takes.describe_in_markdown());
     }
     match &key.absent {
@@ -122,7 +122,7 @@ fn property_schema(key: &KeyDescription) -> Value {
     Value::Object(schema)
 }
 
-fn value_schema(takes: &AcceptedValue) -> Map<String, Value> {
+fn value_schema(takes: &ValueDescription) -> Map<String, Value> {
     let kinds = takes.alternatives();
     let mut schemas: Vec<Value> = kinds
         .iter()
@@ -139,53 +139,55 @@ fn value_schema(takes: &AcceptedValue) -> Map<String, Value> {
 
 /// Whether the JSON Schema of this type would reject a `${...}` placeholder, and so needs an alternative that allows
 /// it.
-fn needs_placeholder_schema(kind: &AcceptedValue) -> bool {
+fn needs_placeholder_schema(kind: &ValueDescription) -> bool {
     match kind {
-        AcceptedValue::Text(StringFormat::Like(..))
-        | AcceptedValue::Boolean
-        | AcceptedValue::Integer(_)
-        | AcceptedValue::Number(_)
-        | AcceptedValue::Duration(_)
-        | AcceptedValue::Size(_)
-        | AcceptedValue::Word(_) => true,
-        AcceptedValue::Text(StringFormat::Any | StringFormat::Filled)
-        | AcceptedValue::Template
-        | AcceptedValue::Null
-        | AcceptedValue::List(_)
-        | AcceptedValue::Mapping(_)
-        | AcceptedValue::Tagged(_)
-        | AcceptedValue::Open(_)
-        | AcceptedValue::Either(_)
-        | AcceptedValue::Anything => false,
+        ValueDescription::Text(StringFormat::Like(..))
+        | ValueDescription::Boolean
+        | ValueDescription::Integer(_)
+        | ValueDescription::Number(_)
+        | ValueDescription::Duration(_)
+        | ValueDescription::Size(_)
+        | ValueDescription::Word(_) => true,
+        ValueDescription::Text(StringFormat::Any | StringFormat::Filled)
+        | ValueDescription::Template
+        | ValueDescription::Null
+        | ValueDescription::List(_)
+        | ValueDescription::Mapping(_)
+        | ValueDescription::Tagged(_)
+        | ValueDescription::Open(_)
+        | ValueDescription::Either(_)
+        | ValueDescription::Anything => false,
     }
 }
 
-fn value_type_schema(kind: &AcceptedValue) -> Map<String, Value> {
+fn value_type_schema(kind: &ValueDescription) -> Map<String, Value> {
     into_object(match kind {
-        AcceptedValue::Text(StringFormat::Any) | AcceptedValue::Template => json!({"type": "string"}),
-        AcceptedValue::Text(StringFormat::Filled) => json!({"type": "string", "minLength": 1}),
-        AcceptedValue::Text(StringFormat::Like(_, pattern)) => json!({"type": "string", "pattern": pattern}),
-        AcceptedValue::Boolean => json!({"type": "boolean"}),
-        AcceptedValue::Null => json!({"type": "null"}),
-        AcceptedValue::Integer(range) if *range == (i64::MIN..=i64::MAX) => json!({"type": "integer"}),
-        AcceptedValue::Integer(range) => json!({"type": "integer", "minimum": range.start(), "maximum": range.end()}),
-        AcceptedValue::Number(range) if *range.start() == f64::MIN_POSITIVE => {
+        ValueDescription::Text(StringFormat::Any) | ValueDescription::Template => json!({"type": "string"}),
+        ValueDescription::Text(StringFormat::Filled) => json!({"type": "string", "minLength": 1}),
+        ValueDescription::Text(StringFormat::Like(_, pattern)) => json!({"type": "string", "pattern": pattern}),
+        ValueDescription::Boolean => json!({"type": "boolean"}),
+        ValueDescription::Null => json!({"type": "null"}),
+        ValueDescription::Integer(range) if *range == (i64::MIN..=i64::MAX) => json!({"type": "integer"}),
+        ValueDescription::Integer(range) => {
+            json!({"type": "integer", "minimum": range.start(), "maximum": range.end()})
+        }
+        ValueDescription::Number(range) if *range.start() == f64::MIN_POSITIVE => {
             json!({"type": "number", "exclusiveMinimum": 0, "maximum": range.end()})
         }
-        AcceptedValue::Number(range) if *range == (f64::MIN..=f64::MAX) => json!({"type": "number"}),
-        AcceptedValue::Number(range) => json!({"type": "number", "minimum": range.start(), "maximum": range.end()}),
-        AcceptedValue::Duration(_) => json!({"type": "string", "pattern": "^[0-9]+(ms|s|m|h|d)$"}),
-        AcceptedValue::Size(range) => json!({"anyOf": [
+        ValueDescription::Number(range) if *range == (f64::MIN..=f64::MAX) => json!({"type": "number"}),
+        ValueDescription::Number(range) => json!({"type": "number", "minimum": range.start(), "maximum": range.end()}),
+        ValueDescription::Duration(_) => json!({"type": "string", "pattern": "^[0-9]+(ms|s|m|h|d)$"}),
+        ValueDescription::Size(range) => json!({"anyOf": [
             {"type": "integer", "minimum": range.start(), "maximum": range.end()},
             {"type": "string", "pattern": "^[0-9]+(B|KiB|MiB|GiB|KB|MB|GB)?$"},
         ]}),
-        AcceptedValue::Word(words) => json!({"enum": words}),
-        AcceptedValue::List(list) => return list_schema(list),
-        AcceptedValue::Mapping(keys) => return mapping_schema(keys),
-        AcceptedValue::Tagged(tagged) => return tagged_mapping_schema(tagged),
-        AcceptedValue::Open(open) => return free_form_mapping_schema(open),
-        AcceptedValue::Either(_) => return value_schema(kind),
-        AcceptedValue::Anything => json!({}),
+        ValueDescription::Word(words) => json!({"enum": words}),
+        ValueDescription::List(list) => return list_schema(list),
+        ValueDescription::Mapping(keys) => return mapping_schema(keys),
+        ValueDescription::Tagged(tagged) => return tagged_mapping_schema(tagged),
+        ValueDescription::Open(open) => return free_form_mapping_schema(open),
+        ValueDescription::Either(_) => return value_schema(kind),
+        ValueDescription::Anything => json!({}),
     })
 }
 
@@ -229,7 +231,7 @@ fn variant_keys_with_type(type_key: KeyDescription, variant: &VariantDescription
     [type_key].into_iter().chain(variant.keys.iter().cloned()).collect()
 }
 
-fn free_form_mapping_schema(open: &OpenMapping) -> Map<String, Value> {
+fn free_form_mapping_schema(open: &FreeFormMapping) -> Map<String, Value> {
     let known = property_schemas(&open.known);
     let mut schema_of_mapping =
         into_object(json!({"type": "object", "additionalProperties": value_schema(&open.values)}));

@@ -6,8 +6,8 @@ use jiff::Timestamp;
 
 use crate::config::document::NodeValue;
 use crate::config::key::{
-    AcceptedValue, ConfigKey, Section, ValueType, boolean, constant_section, free_form_mapping, is_mapping, keys,
-    keyword_enum, list, mapping, text_parsed_with, unexpanded_text,
+    ConfigKey, ConfigValueParser, Section, ValueDescription, boolean, constant_section, free_form_mapping, is_mapping,
+    keys, keyword_enum, list, mapping, text_parsed_with, unexpanded_text,
 };
 use crate::model::event::Operation;
 use crate::model::hex;
@@ -72,11 +72,11 @@ keys! {
     }
 }
 
-pub(super) fn table_parser() -> ValueType<TestTable> {
+pub(super) fn table_parser() -> ConfigValueParser<TestTable> {
     mapping(TableKeys::section().map_to_settings())
 }
 
-pub(super) fn event_parser() -> ValueType<TestEvent> {
+pub(super) fn event_parser() -> ConfigValueParser<TestEvent> {
     mapping(EventKeys::section()).and_then(|reader, field, keys| {
         let given = [
             keys.message.value?,
@@ -99,17 +99,17 @@ pub(super) fn event_parser() -> ValueType<TestEvent> {
     })
 }
 
-pub(super) fn commit_time_parser() -> ValueType<Timestamp> {
+pub(super) fn commit_time_parser() -> ConfigValueParser<Timestamp> {
     text_parsed_with(
-        AcceptedValue::Anything,
+        ValueDescription::Anything,
         "a time after 1970, such as 2026-01-01T00:00:00Z",
         |text| text.parse().ok().filter(|time| *time >= Timestamp::UNIX_EPOCH),
     )
 }
 
 /// A text, a whole number or a boolean, as text.
-pub(super) fn scalar_text_parser() -> ValueType<String> {
-    ValueType::new(AcceptedValue::Anything, |reader, field| match &field.node.value {
+pub(super) fn scalar_text_parser() -> ConfigValueParser<String> {
+    ConfigValueParser::new(ValueDescription::Anything, |reader, field| match &field.node.value {
         NodeValue::Integer(number) => Ok(number.to_string()),
         NodeValue::Bool(flag) => Ok(flag.to_string()),
         NodeValue::Float(_) => Err(reader.refuse_value(field, "a decimal number could lose digits: quote it")),
@@ -118,7 +118,7 @@ pub(super) fn scalar_text_parser() -> ValueType<String> {
 }
 
 /// Between braces, YAML ends `numeric(10,2)` at its comma.
-fn column_type_parser() -> ValueType<String> {
+fn column_type_parser() -> ConfigValueParser<String> {
     unexpanded_text().and_then(|reader, field, text| match text.contains('(') && !text.contains(')') {
         true => Err(reader.refuse_value(
             field,
@@ -128,7 +128,7 @@ fn column_type_parser() -> ValueType<String> {
     })
 }
 
-fn message_parser() -> ValueType<TestChange> {
+fn message_parser() -> ConfigValueParser<TestChange> {
     mapping(MessageKeys::section()).and_then(|_, _, keys| {
         Ok(TestChange::Message {
             prefix: keys.prefix.value?,
@@ -148,7 +148,7 @@ fn row_cells_section(name: &'static str, is_used: bool) -> Section<NamedCells> {
     if !is_used {
         return constant_section(Vec::new());
     }
-    let null = ValueType::new(AcceptedValue::Null, |_, _| Ok(TestCell::Null));
+    let null = ConfigValueParser::new(ValueDescription::Null, |_, _| Ok(TestCell::Null));
     let cell = scalar_text_parser()
         .map(TestCell::Text)
         .or(bytes_parser().map(TestCell::Bytes), is_mapping)
@@ -156,8 +156,8 @@ fn row_cells_section(name: &'static str, is_used: bool) -> Section<NamedCells> {
     Section::from_key(free_form_mapping("`{column: value}`", cell).required().named(name))
 }
 
-fn bytes_parser() -> ValueType<Vec<u8>> {
-    ValueType::new(AcceptedValue::Anything, |reader, field| {
+fn bytes_parser() -> ConfigValueParser<Vec<u8>> {
+    ConfigValueParser::new(ValueDescription::Anything, |reader, field| {
         let (encoding, bytes) = match &field.entries().collect::<Vec<_>>()[..] {
             [("hex", text)] => ("hex", hex::decode(reader.read_unexpanded_text(text)?.as_bytes())),
             [("base64", text)] => ("base64", STANDARD.decode(reader.read_unexpanded_text(text)?).ok()),

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use jiff::Timestamp;
 
 use super::error::{ConfigError, FileProblem};
-use super::key::{ValueType, boolean, free_form_mapping, keys, list, mapping, unexpanded_text};
+use super::key::{ConfigValueParser, boolean, free_form_mapping, keys, list, mapping, unexpanded_text};
 use super::reader::{ConfigField, ConfigReader, KeyLocation, UnlocatedFinding};
 use super::{Environment, Pipeline};
 pub(crate) use events::{TestCell, TestChange, TestEvent, TestRow, TestTable};
@@ -24,7 +24,7 @@ pub(crate) struct Located<T> {
     at: KeyLocation,
 }
 
-fn with_location<T: 'static>(inner: ValueType<T>) -> ValueType<Located<T>> {
+fn with_location<T: 'static>(inner: ConfigValueParser<T>) -> ConfigValueParser<Located<T>> {
     inner.and_then(|_, field, value| {
         Ok(Located {
             value,

@@ -5,14 +5,14 @@ use std::ops::Range;
 
 use super::{Located, TestCase, TestFile, invalid_path_error, read_suite};
 use crate::config::document::{NodeValue, locate_nodes};
-use crate::config::key::{AcceptedValue, ValueType};
+use crate::config::key::{ConfigValueParser, ValueDescription};
 use crate::config::{ConfigError, strip_byte_order_mark};
 
 const NEEDS_BLOCK_STYLE: &str =
     "cannot write `expect`: put each key of a test on its own line, without braces or anchors";
 
-pub(super) fn expectation_parser() -> ValueType<String> {
-    ValueType::new(AcceptedValue::Anything, |reader, field| match &field.node.value {
+pub(super) fn expectation_parser() -> ConfigValueParser<String> {
+    ConfigValueParser::new(ValueDescription::Anything, |reader, field| match &field.node.value {
         NodeValue::Text(lines) => Ok(lines.clone()),
         NodeValue::Null => Ok(String::new()),
         _ => Err(reader.refuse_value(

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::*;
-use crate::config::{AuditFieldNames, DispatchConfig};
+use crate::config::{AuditFieldNames, DispatchOutputConfig};
 
 fn audit(keys: &str) -> AuditConfig {
     loaded(&spec_with(&format!("audit: {{path: a.jsonl{keys}}}")))
@@ -127,16 +127,20 @@ fn the_dispatches_key_accepts_file_stdout_and_otlp_types() {
     let dispatches = |text: &str| loaded(&spec_with(text)).pipeline.dispatches;
     assert_eq!(
         dispatches("dispatches: {type: file, config: {path: d.jsonl}}"),
-        Some(DispatchConfig::File(PathBuf::from("d.jsonl")))
+        Some(DispatchOutputConfig::File(PathBuf::from("d.jsonl")))
     );
-    assert_eq!(dispatches("dispatches: {type: stdout}"), Some(DispatchConfig::Stdout));
+    assert_eq!(
+        dispatches("dispatches: {type: stdout}"),
+        Some(DispatchOutputConfig::Stdout)
+    );
     for (text, expected) in [
         ("", None),
         (", config: {}", None),
         (", config: {endpoint: 'http://h:4318'}", Some("http://h:4318/")),
         (", config: {endpoint: 'https://h/otel'}", Some("https://h/otel")),
     ] {
-        let Some(DispatchConfig::Otlp { endpoint }) = dispatches(&format!("dispatches: {{type: otlp{text}}}")) else {
+        let Some(DispatchOutputConfig::Otlp { endpoint }) = dispatches(&format!("dispatches: {{type: otlp{text}}}"))
+        else {
             panic!("{text}");
         };
         assert_eq!(endpoint.as_ref().map(|url| url.as_str()), expected, "{text}");

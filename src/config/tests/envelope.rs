@@ -1,7 +1,7 @@
 //! `envelope` of a sink.
 
 use super::*;
-use crate::config::pipeline::{ChangeTypes, CloudEvents, CloudEventsMode, DebeziumSchema, Envelope};
+use crate::config::pipeline::{ChangeTypeFormat, CloudEvents, CloudEventsMode, DebeziumSchema, Envelope};
 
 fn envelope(line: &str) -> Envelope {
     kafka(&loaded(&sink_with(&format!("envelope: {line}"))))
@@ -14,7 +14,7 @@ fn cloudevents(mode: CloudEventsMode, type_prefix: Option<&str>, source: Option<
         mode,
         type_prefix: type_prefix.map(str::to_owned),
         source: source.map(str::to_owned),
-        change_types: ChangeTypes::TableAndOperation,
+        change_types: ChangeTypeFormat::TableAndOperation,
     })
 }
 
@@ -51,7 +51,7 @@ fn a_deltaforge_file_omits_the_table_from_cloudevents_types() {
     let Envelope::CloudEvents(config) = kafka(&loaded(&text)).envelope.clone() else {
         panic!("cloudevents")
     };
-    assert_eq!(config.change_types, ChangeTypes::Operation);
+    assert_eq!(config.change_types, ChangeTypeFormat::Operation);
 }
 
 #[test]

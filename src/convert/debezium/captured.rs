@@ -4,7 +4,7 @@
 //! Without any list, Debezium captures every table.
 
 use super::ConnectorDatabase;
-use super::names::{self, NoPatternError};
+use super::names::{self, InexpressiblePatternError};
 use super::settings::ConnectorOption;
 use super::transforms::Predicate;
 use super::work::ConversionState;
@@ -102,7 +102,7 @@ impl ConnectorCaptureLists {
         for given in work.settings.take_all_named(&excluded) {
             let expressions = names::split_regex_list(&given.value);
             self.narrow_table_patterns(work, &given, |table| {
-                let (schema, _) = table.split_once('.').ok_or(NoPatternError)?;
+                let (schema, _) = table.split_once('.').ok_or(InexpressiblePatternError)?;
                 keep_pattern_unless_excluded(
                     table,
                     schema,
@@ -135,12 +135,12 @@ impl ConnectorCaptureLists {
         &mut self,
         work: &mut ConversionState,
         given: &ConnectorOption,
-        left: impl Fn(&str) -> Result<Vec<String>, NoPatternError>,
+        left: impl Fn(&str) -> Result<Vec<String>, InexpressiblePatternError>,
     ) {
         let mut tables: Vec<String> = Vec::new();
         let mut is_expressible = true;
         for table in &self.tables {
-            let left = left(table).unwrap_or_else(|NoPatternError| {
+            let left = left(table).unwrap_or_else(|InexpressiblePatternError| {
                 is_expressible = false;
                 work.report_unsupported(
                     &given.option,
@@ -234,17 +234,17 @@ impl ConnectorCaptureLists {
 }
 
 /// Restricts a table pattern to the schemas that these regular expressions include.
-fn restrict_pattern_to_schemas(table: &str, schemas: &[String]) -> Result<Vec<String>, NoPatternError> {
-    let (schema, name) = table.split_once('.').ok_or(NoPatternError)?;
+fn restrict_pattern_to_schemas(table: &str, schemas: &[String]) -> Result<Vec<String>, InexpressiblePatternError> {
+    let (schema, name) = table.split_once('.').ok_or(InexpressiblePatternError)?;
     let mut left = Vec::new();
     for expression in schemas {
         if !schema.contains(['*', '?']) {
-            if names::regex_matches_ignoring_case(expression, schema).ok_or(NoPatternError)? {
+            if names::regex_matches_ignoring_case(expression, schema).ok_or(InexpressiblePatternError)? {
                 left.push(table.to_owned());
             }
             continue;
         }
-        for pattern in names::regex_to_prefix_patterns(expression).ok_or(NoPatternError)? {
+        for pattern in names::regex_to_prefix_patterns(expression).ok_or(InexpressiblePatternError)? {
             if let Some(schema) = names::name_part_intersection(schema, &pattern)? {
                 left.push(format!("{schema}.{name}"));
             }
@@ -260,20 +260,20 @@ fn keep_pattern_unless_excluded(
     compared: &str,
     expressions: &[String],
     patterns: fn(&str) -> Option<Vec<String>>,
-    intersection: fn(&str, &str) -> Result<Option<String>, NoPatternError>,
-) -> Result<Vec<String>, NoPatternError> {
+    intersection: fn(&str, &str) -> Result<Option<String>, InexpressiblePatternError>,
+) -> Result<Vec<String>, InexpressiblePatternError> {
     for expression in expressions {
         if !compared.contains(['*', '?']) {
-            if names::regex_matches_ignoring_case(expression, compared).ok_or(NoPatternError)? {
+            if names::regex_matches_ignoring_case(expression, compared).ok_or(InexpressiblePatternError)? {
                 return Ok(Vec::new());
             }
             continue;
         }
-        for pattern in patterns(expression).ok_or(NoPatternError)? {
+        for pattern in patterns(expression).ok_or(InexpressiblePatternError)? {
             match intersection(compared, &pattern)? {
                 None => {}
                 Some(cut) if cut == compared => return Ok(Vec::new()),
-                Some(_) => return Err(NoPatternError),
+                Some(_) => return Err(InexpressiblePatternError),
             }
         }
     }
@@ -376,7 +376,7 @@ mod tests {
         );
         assert_eq!(
             restrict_pattern_to_schemas("*_a.*", &list(&["shop_.*"])),
-            Err(NoPatternError)
+            Err(InexpressiblePatternError)
         );
         let without_schemas = |table: &str, names: &[&str]| {
             let (schema, _) = table.split_once('.').unwrap();
@@ -390,7 +390,7 @@ mod tests {
         };
         assert_eq!(without_schemas("shop.outbox", &["Shop"]).unwrap(), Vec::<String>::new());
         assert_eq!(without_schemas("shop.outbox", &["test"]).unwrap(), ["shop.outbox"]);
-        assert_eq!(without_schemas("*.outbox", &["test"]), Err(NoPatternError));
+        assert_eq!(without_schemas("*.outbox", &["test"]), Err(InexpressiblePatternError));
         assert_eq!(without_schemas("shop*.outbox", &["test"]).unwrap(), ["shop*.outbox"]);
         let without_tables = |table: &str, names: &[&str]| {
             keep_pattern_unless_excluded(
@@ -401,7 +401,10 @@ mod tests {
                 names::table_pattern_intersection,
             )
         };
-        assert_eq!(without_tables("public.*", &[r"public\.secret"]), Err(NoPatternError));
+        assert_eq!(
+            without_tables("public.*", &[r"public\.secret"]),
+            Err(InexpressiblePatternError)
+        );
         assert_eq!(
             without_tables("public.secret", &["public.secret"]).unwrap(),
             Vec::<String>::new()

@@ -107,10 +107,10 @@ fn name_part_covers(pattern: &str, other: &str) -> bool {
 
 /// Returns the pattern for the tables that both patterns match, or `None` if they share no table. Fails if no single
 /// pattern can express the result.
-pub(super) fn table_pattern_intersection(one: &str, other: &str) -> Result<Option<String>, NoPatternError> {
+pub(super) fn table_pattern_intersection(one: &str, other: &str) -> Result<Option<String>, InexpressiblePatternError> {
     let (Some((schema, table)), Some((other_schema, other_table))) = (one.split_once('.'), other.split_once('.'))
     else {
-        return Err(NoPatternError);
+        return Err(InexpressiblePatternError);
     };
     let (schema, table) = (
         name_part_intersection(schema, other_schema),
@@ -119,16 +119,16 @@ pub(super) fn table_pattern_intersection(one: &str, other: &str) -> Result<Optio
     match (schema, table) {
         (Ok(None), _) | (_, Ok(None)) => Ok(None),
         (Ok(Some(schema)), Ok(Some(table))) => Ok(Some(format!("{schema}.{table}"))),
-        _ => Err(NoPatternError),
+        _ => Err(InexpressiblePatternError),
     }
 }
 
 /// The error for a set of names that no pattern can express.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct NoPatternError;
+pub(super) struct InexpressiblePatternError;
 
 /// Intersects the schema parts, or the table parts, of two patterns. Returns `None` if they share no name.
-pub(super) fn name_part_intersection(one: &str, other: &str) -> Result<Option<String>, NoPatternError> {
+pub(super) fn name_part_intersection(one: &str, other: &str) -> Result<Option<String>, InexpressiblePatternError> {
     const WILD: [char; 2] = ['*', '?'];
     if name_part_covers(one, other) {
         return Ok(Some(other.to_owned()));
@@ -151,7 +151,7 @@ pub(super) fn name_part_intersection(one: &str, other: &str) -> Result<Option<St
         is_literal(one) || is_literal(other) || differ(&begin(one), &begin(other)) || differ(&end(one), &end(other));
     match are_apart {
         true => Ok(None),
-        false => Err(NoPatternError),
+        false => Err(InexpressiblePatternError),
     }
 }
 
@@ -330,7 +330,7 @@ mod tests {
         assert_eq!(cut("public.outbox", "public.order_*"), Ok(String::new()));
         assert_eq!(cut("public.a*", "public.b*"), Ok(String::new()));
         assert_eq!(cut("a*.x", "*b.y"), Ok(String::new()));
-        assert_eq!(cut("public.a*", "public.*b"), Err(NoPatternError));
+        assert_eq!(cut("public.a*", "public.*b"), Err(InexpressiblePatternError));
     }
 
     #[test]

@@ -9,7 +9,7 @@ use super::work::ConversionState;
 use crate::convert::yaml::{YamlMapping, YamlNode};
 
 /// The conversion of one sink's options.
-struct QueueOptions<'a> {
+struct QueueSinkConversion<'a> {
     work: &'a mut ConversionState,
     /// The start of the options' names, such as `sink.redis.`.
     prefix: String,
@@ -25,7 +25,7 @@ pub(super) fn build_queue_sink(
 ) -> Option<YamlMapping> {
     let given = work.settings.get("sink.type")?.clone();
     let theirs = given.value.to_lowercase();
-    let (kind, topic_key, convert): (_, _, fn(&mut QueueOptions<'_>)) = match theirs.as_str() {
+    let (kind, topic_key, convert): (_, _, fn(&mut QueueSinkConversion<'_>)) = match theirs.as_str() {
         "nats-jetstream" => ("nats", "subject", convert_nats_options),
         "rabbitmq" => ("rabbitmq", "routing_key", convert_rabbitmq_options),
         "sqs" => ("sqs", "queue", convert_sqs_options),
@@ -35,7 +35,7 @@ pub(super) fn build_queue_sink(
     };
     work.take_option("sink.type");
     work.report_converted(&given.option, "spec.sinks[].type");
-    let mut options = QueueOptions {
+    let mut options = QueueSinkConversion {
         work,
         prefix: format!("sink.{theirs}."),
         config: YamlMapping::default(),
@@ -43,7 +43,7 @@ pub(super) fn build_queue_sink(
     };
     options.config.set("id", YamlNode::text(kind), "");
     convert(&mut options);
-    let QueueOptions {
+    let QueueSinkConversion {
         work,
         prefix,
         mut config,
@@ -70,7 +70,7 @@ pub(super) fn build_queue_sink(
     Some(sink)
 }
 
-impl QueueOptions<'_> {
+impl QueueSinkConversion<'_> {
     fn take_option(&mut self, name: &str) -> Option<ConnectorOption> {
         self.work.take_option(&format!("{}{name}", self.prefix))
     }
@@ -162,7 +162,7 @@ impl QueueOptions<'_> {
     }
 }
 
-fn convert_nats_options(options: &mut QueueOptions<'_>) {
+fn convert_nats_options(options: &mut QueueSinkConversion<'_>) {
     match options.take_option("url") {
         Some(given) if given.value.contains('@') => {
             let url = options.work.secret_to_placeholder(&given);
@@ -213,7 +213,7 @@ fn convert_nats_options(options: &mut QueueOptions<'_>) {
     );
 }
 
-fn convert_rabbitmq_options(options: &mut QueueOptions<'_>) {
+fn convert_rabbitmq_options(options: &mut QueueSinkConversion<'_>) {
     let host = options
         .convert_option_value("connection.host", "url")
         .unwrap_or_else(|| "localhost".to_owned());
@@ -256,7 +256,7 @@ fn convert_rabbitmq_options(options: &mut QueueOptions<'_>) {
 }
 
 /// Debezium Server uses the topic as the exchange unless one is set, and has a fixed routing key by default.
-fn convert_rabbitmq_routing(options: &mut QueueOptions<'_>) {
+fn convert_rabbitmq_routing(options: &mut QueueSinkConversion<'_>) {
     let source = options
         .convert_option_value("routingKey.source", "routing_key")
         .map(|source| source.to_lowercase());
@@ -314,7 +314,7 @@ fn convert_rabbitmq_routing(options: &mut QueueOptions<'_>) {
     }
 }
 
-fn convert_aws_options(options: &mut QueueOptions<'_>) {
+fn convert_aws_options(options: &mut QueueSinkConversion<'_>) {
     options.copy_option_to_sink_config("region", "region");
     options.copy_option_to_sink_config("endpoint", "endpoint");
     options.copy_option_to_sink_config("credentials.profile", "profile");
@@ -332,7 +332,7 @@ fn convert_aws_options(options: &mut QueueOptions<'_>) {
 
 /// Sets the account, and returns the name, which is the last part of a queue's URL or a topic's ARN.
 fn set_account_and_extract_target_name(
-    options: &mut QueueOptions<'_>,
+    options: &mut QueueSinkConversion<'_>,
     given: &ConnectorOption,
     separator: char,
 ) -> Option<String> {
@@ -344,7 +344,7 @@ fn set_account_and_extract_target_name(
     })
 }
 
-fn convert_sqs_options(options: &mut QueueOptions<'_>) {
+fn convert_sqs_options(options: &mut QueueSinkConversion<'_>) {
     convert_aws_options(options);
     options.take_routes_as_topic_template();
     let option = options.full_name("queue.url");
@@ -362,7 +362,7 @@ fn convert_sqs_options(options: &mut QueueOptions<'_>) {
         .set("queue", YamlNode::text(queue.replace("${", "${env:")), "");
 }
 
-fn convert_sns_options(options: &mut QueueOptions<'_>) {
+fn convert_sns_options(options: &mut QueueSinkConversion<'_>) {
     convert_aws_options(options);
     let (prefix, fixed) = (
         options.take_option("topic.arn.prefix"),
@@ -401,7 +401,7 @@ fn convert_sns_options(options: &mut QueueOptions<'_>) {
     }
 }
 
-fn convert_redis_options(options: &mut QueueOptions<'_>) {
+fn convert_redis_options(options: &mut QueueSinkConversion<'_>) {
     let address = options.convert_option_value("address", "url").unwrap_or_else(|| {
         options.work.placeholder_for_missing_value(
             &options.full_name("address"),

@@ -14,7 +14,7 @@ use super::plan::{
 };
 use crate::encoding::input::MAX_DIGITS;
 use crate::encoding::{SchemaDefinition, UnusableSchema};
-use crate::json::ExpectedMember;
+use crate::json::MemberNameMatcher;
 
 /// A decimal is padded to the size of its `fixed`, however short its text is.
 const MAX_FIXED_DECIMAL_BYTES: usize = 1024;
@@ -187,7 +187,7 @@ impl<'a> PlanCompiler<'a> {
         let type_id = type_id.and_then(|id| self.refuse_misplaced_decimal(field, id));
         Ok(AvroField {
             name: name.to_owned(),
-            member: ExpectedMember::new(name),
+            member: MemberNameMatcher::new(name),
             next_in_jsonb: 0,
             type_id: type_id.map_err(|fault| format!("field `{name}`: {fault}"))?,
             declared_default: field.get("default").cloned(),

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::ops::Index;
 
-use crate::json::ExpectedMember;
+use crate::json::MemberNameMatcher;
 
 /// The deepest nesting of arrays and objects. It bounds the stack.
 pub(super) const MAX_DEPTH: usize = 100;
@@ -93,7 +93,7 @@ pub(super) struct AvroRecord {
 #[derive(Debug)]
 pub(super) struct AvroField {
     pub(super) name: String,
-    pub(super) member: ExpectedMember,
+    pub(super) member: MemberNameMatcher,
     /// The position of the field whose member jsonb writes next.
     pub(super) next_in_jsonb: usize,
     pub(super) type_id: AvroTypeId,

@@ -53,12 +53,12 @@ pub(crate) fn nanos_since_1970(day: Date) -> i128 {
     day.duration_since(const { date(1970, 1, 1) }).as_nanos()
 }
 
-struct WrittenTimestamp {
+struct ParsedTimestamp {
     local_nanos: i128,
     offset_seconds: Option<i64>,
 }
 
-fn parse_timestamp(text: &str) -> Result<WrittenTimestamp, Found> {
+fn parse_timestamp(text: &str) -> Result<ParsedTimestamp, Found> {
     TimeCursor::parse_whole_text(text, TimeCursor::read_timestamp).ok_or("a string that is not a timestamp")
 }
 
@@ -117,10 +117,10 @@ impl<'a> TimeCursor<'a> {
         Some(nanos)
     }
 
-    fn read_timestamp(&mut self) -> Option<WrittenTimestamp> {
+    fn read_timestamp(&mut self) -> Option<ParsedTimestamp> {
         let day = self.read_date()?;
         self.consume_one_of(b"T t")?;
-        Some(WrittenTimestamp {
+        Some(ParsedTimestamp {
             local_nanos: nanos_since_1970(day) + i128::from(self.read_nanos_since_midnight()?),
             offset_seconds: if self.0.is_empty() {
                 None

@@ -28,7 +28,7 @@ pub use mysql::{
     BinlogCoordinates, ByFile, FileMark, LastTransaction, LogMark, MysqlBase, MysqlEventPosition, MysqlPartial,
     MysqlPosition, MysqlTransaction, RereadFrom, RowCounts, ServerIdentity, TransactionId,
 };
-pub use parts::{InRowPosition, RowPart};
+pub use parts::{InRowPosition, RowMessagePosition};
 pub use postgres::{Lsn, ParseLsnError, Partial, PostgresEventPosition, PostgresPosition};
 pub use read_by::{
     CreatedSlots, PublicationRevision, ReaderIdentity, RecoveryFlag, RecoveryFlagUsage, SlotIdentity,
@@ -236,7 +236,7 @@ pub enum EventPosition {
     Postgres(PostgresEventPosition),
     Mysql(MysqlEventPosition),
     Backfill(Arc<BackfilledRow>),
-    Part(Arc<RowPart>),
+    Part(Arc<RowMessagePosition>),
 }
 
 impl EventPosition {

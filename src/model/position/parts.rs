@@ -25,7 +25,7 @@ impl fmt::Display for InRowPosition {
 
 /// The position of one of a row's messages. The last message has the position of the row itself.
 #[derive(Debug, Clone, Eq)]
-pub struct RowPart {
+pub struct RowMessagePosition {
     pub row: EventPosition,
     /// The position before the row.
     pub before: Position,
@@ -34,13 +34,13 @@ pub struct RowPart {
 }
 
 /// `before` is left out: it depends on where a batch ended.
-impl PartialEq for RowPart {
+impl PartialEq for RowMessagePosition {
     fn eq(&self, other: &Self) -> bool {
         (&self.row, self.number) == (&other.row, other.number)
     }
 }
 
-impl RowPart {
+impl RowMessagePosition {
     pub(super) fn position_after(&self) -> InRowPosition {
         InRowPosition {
             before: self.before.clone(),
@@ -52,7 +52,7 @@ impl RowPart {
 
 impl InRowPosition {
     pub(super) fn covers(&self, event: &EventPosition) -> bool {
-        let is_done_part = |part: &RowPart| part.number <= self.parts && part.row.to_string() == self.row;
+        let is_done_part = |part: &RowMessagePosition| part.number <= self.parts && part.row.to_string() == self.row;
         self.before.covers(event) || matches!(event, EventPosition::Part(part) if is_done_part(part))
     }
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::event_position::PositionDetails;
 use super::masks::AppliedMasks;
-use super::rows::RowShape;
+use super::rows::RowChangeMetadata;
 use crate::model::event::Change;
 use crate::processors::{EventProblem, ProcessError};
 
@@ -19,7 +19,7 @@ pub(super) struct EventContext {
     pub(super) origin: Option<(String, u64)>,
     /// `None` for a message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) row: Option<RowShape>,
+    pub(super) row: Option<RowChangeMetadata>,
     /// The mask rules that the value has been through.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) masked: Vec<String>,
@@ -53,7 +53,7 @@ impl EventContext {
                 .as_ref()
                 .map(|origin| (origin.name.clone(), origin.lsn.0)),
             row: match event.change.underlying_change() {
-                Change::Row(row) => Some(RowShape::from_change(row, event.selection, value)),
+                Change::Row(row) => Some(RowChangeMetadata::from_change(row, event.selection, value)),
                 Change::Message(_) | Change::Oversized(_) | Change::Unreadable(_) => None,
             },
             damage: match *error.problem {

@@ -14,9 +14,9 @@ use crate::model::position::{
 #[serde(default)]
 pub(super) struct PositionDetails {
     #[serde(skip_serializing_if = "Option::is_none")]
-    postgres: Option<PostgresDetails>,
+    postgres: Option<PostgresPositionDetails>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    mysql: Option<MysqlDetails>,
+    mysql: Option<MysqlPositionDetails>,
     /// The database of a backfilled row.
     #[serde(skip_serializing_if = "Option::is_none")]
     backfill: Option<DatabaseKind>,
@@ -24,7 +24,7 @@ pub(super) struct PositionDetails {
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-struct PostgresDetails {
+struct PostgresPositionDetails {
     base: u64,
     last_event_end: u64,
     xid: Option<u32>,
@@ -32,7 +32,7 @@ struct PostgresDetails {
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-struct MysqlDetails {
+struct MysqlPositionDetails {
     server_id: u32,
     file: Arc<str>,
     pos: u64,
@@ -44,7 +44,7 @@ impl PositionDetails {
     pub(super) fn from_position(position: &EventPosition) -> Self {
         match position {
             EventPosition::Postgres(position) => Self {
-                postgres: Some(PostgresDetails {
+                postgres: Some(PostgresPositionDetails {
                     base: position.base.0,
                     last_event_end: position.last_event_end.0,
                     xid: position.xid,
@@ -52,7 +52,7 @@ impl PositionDetails {
                 ..Self::default()
             },
             EventPosition::Mysql(position) => Self {
-                mysql: Some(MysqlDetails {
+                mysql: Some(MysqlPositionDetails {
                     server_id: position.transaction.server_id,
                     file: Arc::clone(&position.transaction.file),
                     pos: position.pos,
@@ -99,7 +99,7 @@ impl PositionDetails {
     }
 }
 
-impl PostgresDetails {
+impl PostgresPositionDetails {
     fn parse_position(self, text: &str) -> Option<PostgresEventPosition> {
         let lsn = |digits| u64::from_str_radix(digits, 16).ok().map(Lsn);
         let (base, partial) = match text.split('-').collect::<Vec<_>>()[..] {
@@ -124,7 +124,7 @@ impl PostgresDetails {
     }
 }
 
-impl MysqlDetails {
+impl MysqlPositionDetails {
     fn parse_position(self, transaction: &str, table_and_row: &str) -> Option<MysqlEventPosition> {
         let (table, row) = table_and_row.rsplit_once('/')?;
         // Only a checkpoint reads this, and a replay saves none.

@@ -19,7 +19,7 @@ use crate::model::row::{CellValue, Column, ColumnKind, DeclaredType, NameCase, R
 
 /// Everything about a row's change but the cells that its JSON holds.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct RowShape {
+pub(super) struct RowChangeMetadata {
     /// The JSON is the row itself, and no change envelope.
     outbox: bool,
     #[serde(with = "StoredOperation")]
@@ -99,7 +99,7 @@ impl StoredCell {
     }
 }
 
-impl RowShape {
+impl RowChangeMetadata {
     /// `value` is the JSON that the dead letter has for the change.
     pub(super) fn from_change(change: &RowChange, selection: SelectedAs, value: &[u8]) -> Self {
         let table = &change.table;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::config::{OutboxConfig, Pipeline, ProcessorConfig, SinkEncoding, SinkPayload};
+use crate::config::{OutboxConfig, Pipeline, ProcessorConfig, SinkEncoding, SinkPayloadSource};
 use crate::model::dead_letter::dead_letter_headers::SCHEMA_FIELDS;
-use crate::model::encoded::EncodedFrom;
+use crate::model::encoded::ReencodingData;
 use crate::processors::EventProblem;
 use crate::processors::field::{EventFields, FieldRegistry, FieldValue};
 use crate::processors::field_lookup::{ChangeProperties, OutboxField};
@@ -33,8 +33,8 @@ impl SchemaSelectorFields {
         &self,
         event: &EventFields<'a>,
         facts: ChangeProperties<'a>,
-    ) -> Result<Box<EncodedFrom>, EventProblem> {
-        let mut from = Box::<EncodedFrom>::default();
+    ) -> Result<Box<ReencodingData>, EventProblem> {
+        let mut from = Box::<ReencodingData>::default();
         for (name, place) in &self.0 {
             let text = place.text(event, facts, name)?;
             from.fields
@@ -45,7 +45,10 @@ impl SchemaSelectorFields {
 }
 
 /// The fields by which the finished record in a dead letter is encoded; `None` if the record stays as it is.
-pub(crate) fn schema_fields_of_dead_letter(letter: &StoredDeadLetter, pipeline: &Pipeline) -> Option<Box<EncodedFrom>> {
+pub(crate) fn schema_fields_of_dead_letter(
+    letter: &StoredDeadLetter,
+    pipeline: &Pipeline,
+) -> Option<Box<ReencodingData>> {
     let encoding = pipeline.sink.encoding();
     let outboxes = || pipeline.processors.iter().filter_map(ProcessorConfig::as_outbox);
     let mut noted: BTreeMap<String, String> = match letter.annotation_text(SCHEMA_FIELDS) {
@@ -62,9 +65,9 @@ pub(crate) fn schema_fields_of_dead_letter(letter: &StoredDeadLetter, pipeline: 
             .or_else(|| outboxes().find_map(|outbox| find_field_in_dead_letter(letter, outbox, path)))?;
         Some((Arc::from(name), text))
     });
-    Some(Box::new(EncodedFrom {
+    Some(Box::new(ReencodingData {
         fields: fields.collect(),
-        ..EncodedFrom::default()
+        ..ReencodingData::default()
     }))
 }
 
@@ -79,7 +82,7 @@ fn is_non_outbox_change(letter: &StoredDeadLetter, pipeline: &Pipeline) -> bool 
         && letter.event_id == letter.position
         && letter.event_type.is_none()
         && letter.headers.iter().all(|header| is_of_cloudevent(&header.name))
-        && (has_operation || !letter.headers.is_empty() || *pipeline.sink.payload_source() != SinkPayload::Usual)
+        && (has_operation || !letter.headers.is_empty() || *pipeline.sink.payload_source() != SinkPayloadSource::Usual)
 }
 
 /// Finds a field that the pipeline file did not ask for when the dead letter was written.

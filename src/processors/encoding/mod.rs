@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use super::{EventProblem, ProcessError, ProcessOutcome, ProcessorChain, WaitingForSchema};
 use crate::clients::schema_registry::{RegistryAndFormat, RegistryAnswer, SchemaRequest};
-use crate::config::{Envelope, Pipeline, QueueTarget, SinkConfig, SinkPayload};
+use crate::config::{Envelope, Pipeline, QueueTarget, SinkConfig, SinkPayloadSource};
 use crate::model::encoded::{EncodedPart, RecordPart};
 use crate::model::event::ChangeEvent;
 use crate::model::record::Record;
@@ -61,7 +61,7 @@ impl EncodingStep {
             has_exchange: matches!(sink.queue_target(), Some(QueueTarget::Rabbitmq(_))),
             has_deltaforge_envelope: value.is_some_and(|config| config.follows_deltaforge)
                 && !matches!(sink.envelope(), Envelope::CloudEvents(_))
-                && !matches!(sink.payload_source(), SinkPayload::Template(_)),
+                && !matches!(sink.payload_source(), SinkPayloadSource::Template(_)),
             redirect: None,
         })
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::config::pipeline::{ErrorPolicies, ErrorPolicy, OnFault, OnUpdate};
+use crate::config::pipeline::{BrokenRuleAction, ErrorPolicies, ErrorPolicy, OnUpdate};
 use crate::config::syntax::path::EventPath;
 use crate::model::dead_letter::DeadLetterReason;
 use crate::model::event::{Change, ChangeEvent, SelectedAs};
@@ -143,8 +143,8 @@ impl ProcessError {
             } => ErrorPolicy::Halt,
             EventProblem::Updated { .. } => ErrorPolicy::Skip,
             EventProblem::OutOfSequence { action, .. } | EventProblem::KeyConflict { action, .. } => match action {
-                OnFault::DeadLetter => ErrorPolicy::DeadLetter,
-                OnFault::Halt | OnFault::Warn | OnFault::Ignore => ErrorPolicy::Halt,
+                BrokenRuleAction::DeadLetter => ErrorPolicy::DeadLetter,
+                BrokenRuleAction::Halt | BrokenRuleAction::Warn | BrokenRuleAction::Ignore => ErrorPolicy::Halt,
             },
             problem => problem.kind().policy(policies),
         }

@@ -1,7 +1,7 @@
 //! The reasons why an event cannot become a record, with their messages and remedies.
 
 use super::ProcessErrorKind;
-use crate::config::pipeline::{OnFault, OnUpdate};
+use crate::config::pipeline::{BrokenRuleAction, OnUpdate};
 use crate::json::TextFault;
 use crate::model::dead_letter::DeadLetterReason;
 use crate::model::encoded::RecordPart;
@@ -141,13 +141,13 @@ pub enum EventProblem {
         number: i64,
         highest: i64,
         fault: SequenceFault,
-        action: OnFault,
+        action: BrokenRuleAction,
     },
     #[error(
         "an earlier event had the same idempotency key in {fields} but a different payload: expected a new key for a \
          new payload (`unique.on_conflict`)"
     )]
-    KeyConflict { fields: String, action: OnFault },
+    KeyConflict { fields: String, action: BrokenRuleAction },
 
     #[error(
         "the outbox row was updated, but only an INSERT is an event, so the update is not published. Remedy: insert a \

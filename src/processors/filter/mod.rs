@@ -19,7 +19,7 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use super::field::{FieldRegistry, FieldText, FieldValue};
-use super::field_lookup::{FieldLookup, FoundField, RowField};
+use super::field_lookup::{ChangeFieldRef, FieldLookup, FieldLookupResult};
 use super::subject::InspectedChange;
 use super::unknown::{UnknownColumn, UnknownColumns};
 use super::{ProcessError, ProcessEvent, ProcessOutcome, StepOutcome};
@@ -49,7 +49,7 @@ pub(super) struct FilterProcessor {
 
 #[derive(Debug)]
 struct CompiledCondition {
-    place: RowField,
+    place: ChangeFieldRef,
     /// The field's name as written in the pipeline file.
     name: String,
     test: FieldTest,
@@ -59,7 +59,7 @@ impl FilterProcessor {
     pub(super) fn new(config: &pipeline::FilterConfig, source_id: &str) -> Self {
         let mut names = FieldRegistry::default();
         let conditions = config.conditions.iter().map(|condition| CompiledCondition {
-            place: RowField::new(&condition.field, &mut names),
+            place: ChangeFieldRef::new(&condition.field, &mut names),
             name: condition.field.join("."),
             test: condition.test.clone(),
         });
@@ -179,7 +179,7 @@ impl ProcessEvent for FilterProcessor {
 
 /// Whether the test passes for a missing field, so that a missing column causes no rows to be dropped.
 fn passes_for_missing_field(test: &FieldTest) -> bool {
-    evaluate_field_test(test, FoundField::Field(FieldValue::Missing)) == Some(true)
+    evaluate_field_test(test, FieldLookupResult::Field(FieldValue::Missing)) == Some(true)
 }
 
 /// Whether the test is `exists: false`. With this test, a table that lacks the column is not a mistake.
@@ -188,11 +188,11 @@ fn is_absence_test(test: &FieldTest) -> bool {
 }
 
 /// Applies a test to a field. Returns `None` if the log lacks the value or the value cannot be converted to text.
-fn evaluate_field_test(test: &FieldTest, found: FoundField<'_>) -> Option<bool> {
+fn evaluate_field_test(test: &FieldTest, found: FieldLookupResult<'_>) -> Option<bool> {
     let field = match found {
-        FoundField::Constant(text) => return Some(text_passes_test(test, Some(FieldText::Plain(text)), true)),
-        FoundField::NotLogged => return None,
-        FoundField::Field(field) => field,
+        FieldLookupResult::Constant(text) => return Some(text_passes_test(test, Some(FieldText::Plain(text)), true)),
+        FieldLookupResult::NotLogged => return None,
+        FieldLookupResult::Field(field) => field,
     };
     let exists = !matches!(field, FieldValue::Missing | FieldValue::Null);
     match test {

@@ -38,7 +38,9 @@ use super::routing::topic::{ProcessorTopic, SinkTopic, TopicNames, TopicResolver
 use super::routing::url::UrlTemplate;
 use super::template::CompiledTemplate;
 use super::{ProcessEvent, ProcessOutcome, SinkRecordSettings, SinkTarget, StepOutcome, UnknownColumn, sink_payload};
-use crate::config::pipeline::{self, ConnectSchemaSource, EventIdField, OnMissing, OnUpdate, SinkPayload, TopicRule};
+use crate::config::pipeline::{
+    self, ConnectSchemaSource, EventIdField, OnMissing, OnUpdate, SinkPayloadSource, TopicRule,
+};
 use crate::config::syntax::pattern::OutboxPattern;
 use crate::config::syntax::template::Template;
 use crate::model::event::{Change, ChangeEvent, LogMessage, Operation, RowChange, SelectedAs};
@@ -46,7 +48,7 @@ use crate::model::record::{EventMetadata, OrderingKey, Record};
 use crate::model::skip::SkipReason;
 use carried::TraceColumn;
 use connect::SchemaEnvelope;
-use debezium::{DebeziumColumns, ValueWrapper, build_fixed_headers};
+use debezium::{DebeziumColumnReader, DebeziumValueWrapper, build_fixed_headers};
 pub(super) use id_scope::EventIdNamespaces;
 use idempotency::IdempotencyHeader;
 use missing_key::KeylessEventTracker;
@@ -66,7 +68,7 @@ pub struct OutboxProcessor {
     source_id: String,
     layout: RecordMapping,
     type_header: Option<Arc<str>>,
-    target: OutboxTarget,
+    target: OutboxDestinationResolver,
     /// The ordering to put in each record's metadata; `None` if records need no metadata.
     about: Option<CompiledOrdering<OutboxField>>,
     /// `None` unless the sink's target compares ids.
@@ -75,7 +77,7 @@ pub struct OutboxProcessor {
     audited: Vec<CompiledTemplate<OutboxField>>,
     /// How to write a payload that is sent unwrapped; `None` if the payload is wrapped in the envelope.
     payload_form: Option<PayloadEncoder>,
-    value_wrapper: Option<ValueWrapper>,
+    value_wrapper: Option<DebeziumValueWrapper>,
     /// The sink's template for the value, which replaces the payload and the envelope.
     payload_template: Option<CompiledTemplate<OutboxField>>,
     envelope: EnvelopeWriter,
@@ -89,14 +91,14 @@ pub struct OutboxProcessor {
 
 /// Determines the topic or URL of an event's record.
 #[derive(Debug)]
-enum OutboxTarget {
+enum OutboxDestinationResolver {
     Topic(TopicResolver),
     /// The topic is a routing key within an exchange.
     Exchange(TopicResolver, Box<ExchangeTemplate<OutboxField>>),
     Url(UrlTemplate<OutboxField>),
 }
 
-impl OutboxTarget {
+impl OutboxDestinationResolver {
     fn new(
         config: &pipeline::OutboxConfig,
         sink: &SinkRecordSettings<'_>,
@@ -177,8 +179,8 @@ fn register_outbox_column_names(
 ) -> ColumnSlots {
     ColumnSlots {
         payload: names.register_name_or_dotted_path(match sink.payload {
-            SinkPayload::Field(name) => name,
-            SinkPayload::Usual | SinkPayload::Template(_) => &config.columns.payload,
+            SinkPayloadSource::Field(name) => name,
+            SinkPayloadSource::Usual | SinkPayloadSource::Template(_) => &config.columns.payload,
         }),
         aggregate_type: names.register_name_or_dotted_path(&config.columns.aggregate_type),
         aggregate_id: names.register_name_or_dotted_path(&config.columns.aggregate_id),
@@ -280,12 +282,12 @@ impl OutboxProcessor {
             }),
             Some(TopicRule::Template(_)) | None => template.map(ProcessorTopic::Template),
         };
-        let target = OutboxTarget::new(config, sink, own, &mut names);
+        let target = OutboxDestinationResolver::new(config, sink, own, &mut names);
         let payload_template = match sink.payload {
-            SinkPayload::Template(template) => Some(CompiledTemplate::new(template, |path| {
+            SinkPayloadSource::Template(template) => Some(CompiledTemplate::new(template, |path| {
                 OutboxField::new(path, &mut names)
             })),
-            SinkPayload::Usual | SinkPayload::Field(_) => None,
+            SinkPayloadSource::Usual | SinkPayloadSource::Field(_) => None,
         };
         let headers = build_header_mapping(config, additional);
         let idempotency = config
@@ -295,7 +297,7 @@ impl OutboxProcessor {
         let payload_form = config
             .raw_payload
             .then(|| PayloadEncoder::new(config, columns.payload, &mut names));
-        let value_wrapper = ValueWrapper::new(config, sink.source_id, columns.payload, &mut names);
+        let value_wrapper = DebeziumValueWrapper::new(config, sink.source_id, columns.payload, &mut names);
         let demanded = match config.on_missing {
             OnMissing::Skip => Vec::new(),
             OnMissing::Reject => register_required_fields(config, &mut names),
@@ -311,7 +313,7 @@ impl OutboxProcessor {
             key_as: config.key_as,
             key_schema: SchemaEnvelope::from_fixed_schema(config.key_schema.as_ref()),
             derives_key_schema: config.key_schema == Some(ConnectSchemaSource::Derived),
-            debezium: DebeziumColumns::new(config),
+            debezium: DebeziumColumnReader::new(config),
             keep_empty_key: config.keep_empty_key,
             demanded,
             strict: config.strict,

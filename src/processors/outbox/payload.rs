@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::connect::{self, SchemaEnvelope};
-use super::debezium::{ConnectValue, DebeziumColumns};
+use super::debezium::{ConnectValue, DebeziumColumnReader};
 use crate::config::pipeline::{self, JsonFieldEncoding, OmittedMembers, PayloadEncoding};
 use crate::json;
 use crate::json::TextFault;
@@ -20,7 +20,7 @@ pub(super) struct PayloadEncoder {
     json_as: JsonFieldEncoding,
     schema: Option<SchemaEnvelope>,
     payload_slot: FieldSlot,
-    debezium: Option<DebeziumColumns>,
+    debezium: Option<DebeziumColumnReader>,
 }
 
 /// An extra member that is written next to the payload in a JSON object.
@@ -52,7 +52,7 @@ impl PayloadEncoder {
             json_as: config.json_as,
             schema: SchemaEnvelope::from_fixed_schema(config.payload_schema.as_ref()),
             payload_slot,
-            debezium: DebeziumColumns::new(config),
+            debezium: DebeziumColumnReader::new(config),
         }
     }
 

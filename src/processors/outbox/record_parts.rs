@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::OutboxChange;
 use super::carried::{self, TraceColumn};
 use super::connect::{self, SchemaEnvelope};
-use super::debezium::{DebeziumColumns, wrap_with_inferred_schema};
+use super::debezium::{DebeziumColumnReader, wrap_with_inferred_schema};
 use super::idempotency::IdempotencyHeader;
 use super::own_retry::RetryFieldSlots;
 use crate::config::pipeline::{self, HeaderEncoding, JsonFieldEncoding, KeyEncoding, OnNull};
@@ -37,7 +37,7 @@ pub(super) struct RecordMapping {
     pub(super) key_schema: Option<SchemaEnvelope>,
     pub(super) derives_key_schema: bool,
     /// `None` if columns are written as the server prints them.
-    pub(super) debezium: Option<DebeziumColumns>,
+    pub(super) debezium: Option<DebeziumColumnReader>,
     pub(super) keep_empty_key: bool,
     /// The additional fields that an event must have, each with a description of its use for the error message.
     pub(super) demanded: Vec<(String, FieldSlot)>,

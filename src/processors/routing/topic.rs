@@ -109,7 +109,7 @@ enum NoTopicReason<'a> {
 }
 
 #[derive(Debug, Clone, Copy)]
-enum TopicCandidate {
+enum TopicOrigin {
     Own,
     Column(FieldSlot),
     Default,
@@ -139,11 +139,11 @@ impl TopicResolver {
         fields: &EventFields<'a>,
         facts: ChangeProperties<'a>,
         columns: &FieldRegistry,
-    ) -> Result<TopicCandidate, EventProblem> {
+    ) -> Result<TopicOrigin, EventProblem> {
         let lack = match &self.own {
             None => NoTopicReason::Nothing,
             Some(own) => match own.append_topic(fields, columns, self.names.clear_and_borrow_name_buffer())? {
-                None => return Ok(TopicCandidate::Own),
+                None => return Ok(TopicOrigin::Own),
                 Some(lack) => lack,
             },
         };
@@ -154,7 +154,7 @@ impl TopicResolver {
             draft.push_str(topic.as_str());
         }
         if let (Some(column), false) = (self.column, draft.is_empty()) {
-            return Ok(TopicCandidate::Column(column));
+            return Ok(TopicOrigin::Column(column));
         }
         let tried = |last: Option<String>| {
             let second = self
@@ -176,7 +176,7 @@ impl TopicResolver {
         }
         if let Some(topic) = &self.default_topic {
             draft.push_str(topic);
-            return Ok(TopicCandidate::Default);
+            return Ok(TopicOrigin::Default);
         }
         if let Some(ProcessorTopic::Route { .. }) = self.own {
             return Err(EventProblem::NoTopic {
@@ -191,7 +191,7 @@ impl TopicResolver {
             }
             SinkTopic::Template(template) => {
                 match template.render(draft, |place, name| place.text(fields, facts, name))? {
-                    RenderOutcome::Whole => return Ok(TopicCandidate::Sink),
+                    RenderOutcome::Whole => return Ok(TopicOrigin::Sink),
                     RenderOutcome::Lacks(name) => format!("the sink's `{key}` finds no text in `{name}`"),
                 }
             }
@@ -214,17 +214,17 @@ impl TopicResolver {
         }
     }
 
-    fn describe_topic_origin(&self, step: TopicCandidate, columns: &FieldRegistry) -> String {
+    fn describe_topic_origin(&self, step: TopicOrigin, columns: &FieldRegistry) -> String {
         match step {
-            TopicCandidate::Own => match &self.own {
+            TopicOrigin::Own => match &self.own {
                 Some(ProcessorTopic::Template(template)) => {
                     format!("the processor's `topic: {}`", template.template_text())
                 }
                 Some(ProcessorTopic::Route { .. }) | None => "the processor's `route`".to_owned(),
             },
-            TopicCandidate::Column(column) => format!("the field `{}`", columns.name(column)),
-            TopicCandidate::Default => "`default_topic`".to_owned(),
-            TopicCandidate::Sink => match &self.sink {
+            TopicOrigin::Column(column) => format!("the field `{}`", columns.name(column)),
+            TopicOrigin::Default => "`default_topic`".to_owned(),
+            TopicOrigin::Sink => match &self.sink {
                 SinkTopic::Template(template) => format!("the sink's `topic: {}`", template.template_text()),
                 SinkTopic::None | SinkTopic::OfTables => "the sink's `topic`".to_owned(),
             },

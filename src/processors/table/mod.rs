@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::envelope::EnvelopeWriter;
 use super::error::{EventProblem, MissingValueRemedy, PartialRecord, ProcessErrorKind};
 use super::field::{FieldRegistry, FieldValue};
-use super::field_lookup::{FieldLookup, FoundField, RowField};
+use super::field_lookup::{ChangeFieldRef, FieldLookup, FieldLookupResult};
 use super::routing::exchange::ExchangeTemplate;
 use super::routing::ordering::CompiledOrdering;
 use super::routing::topic::TopicNames;
@@ -19,7 +19,7 @@ use super::routing::url::UrlTemplate;
 use super::template::{CompiledTemplate, RenderOutcome};
 use super::unknown::{UnknownColumn, UnknownColumns};
 use super::{SinkRecordSettings, SinkTarget, sink_payload};
-use crate::config::SinkPayload;
+use crate::config::SinkPayloadSource;
 use crate::model::event::{ChangeEvent, Operation, RowChange};
 use crate::model::position::DatabaseKind;
 use crate::model::record::{EventMetadata, Header, OrderingKey, Record, RetryOverrides};
@@ -32,11 +32,11 @@ pub(super) struct TableRecordBuilder {
     names: FieldRegistry,
     target: TableTarget,
     value: TableValue,
-    key: Option<CompiledTemplate<RowField>>,
+    key: Option<CompiledTemplate<ChangeFieldRef>>,
     /// The ordering to put in each record's metadata; `None` if records need no metadata.
-    about: Option<CompiledOrdering<RowField>>,
+    about: Option<CompiledOrdering<ChangeFieldRef>>,
     /// The templates of the extra fields for the audit log, in the configured order.
-    audited: Vec<CompiledTemplate<RowField>>,
+    audited: Vec<CompiledTemplate<ChangeFieldRef>>,
     envelope: EnvelopeWriter,
     unknown: UnknownColumns,
 }
@@ -44,13 +44,13 @@ pub(super) struct TableRecordBuilder {
 #[derive(Debug)]
 enum TableTarget {
     Topic {
-        template: Option<CompiledTemplate<RowField>>,
+        template: Option<CompiledTemplate<ChangeFieldRef>>,
         /// The sink's key for the template, for messages.
         key: &'static str,
         names: TopicNames,
-        exchange: Option<ExchangeTemplate<RowField>>,
+        exchange: Option<ExchangeTemplate<ChangeFieldRef>>,
     },
-    Url(UrlTemplate<RowField>),
+    Url(UrlTemplate<ChangeFieldRef>),
 }
 
 /// Chooses the source of a record's value for a change of this table.
@@ -59,14 +59,14 @@ enum TableValue {
     /// The whole change in the sink's envelope.
     Change,
     /// One field, with its name.
-    Field(RowField, String),
-    Template(CompiledTemplate<RowField>),
+    Field(ChangeFieldRef, String),
+    Template(CompiledTemplate<ChangeFieldRef>),
 }
 
 impl TableRecordBuilder {
     pub(super) fn new(sink: &SinkRecordSettings<'_>, envelope: EnvelopeWriter) -> Self {
         let mut names = FieldRegistry::default();
-        let mut place = |path: &[String]| RowField::new(path, &mut names);
+        let mut place = |path: &[String]| ChangeFieldRef::new(path, &mut names);
         let target = match sink.target {
             SinkTarget::Topic(topic) => TableTarget::Topic {
                 template: topic.map(|template| CompiledTemplate::new(template, &mut place)),
@@ -80,12 +80,12 @@ impl TableRecordBuilder {
             SinkTarget::Url(url) => TableTarget::Url(UrlTemplate::new(url, &mut place)),
         };
         let value = match sink.payload {
-            SinkPayload::Usual => TableValue::Change,
-            SinkPayload::Field(name) => {
+            SinkPayloadSource::Usual => TableValue::Change,
+            SinkPayloadSource::Field(name) => {
                 let path: Vec<String> = name.split('.').map(str::to_owned).collect();
                 TableValue::Field(place(&path), name.clone())
             }
-            SinkPayload::Template(template) => TableValue::Template(CompiledTemplate::new(template, &mut place)),
+            SinkPayloadSource::Template(template) => TableValue::Template(CompiledTemplate::new(template, &mut place)),
         };
         let key = sink.key.map(|template| CompiledTemplate::new(template, &mut place));
         let about = sink.about.map(|ordering| CompiledOrdering::new(ordering, &mut place));
@@ -155,12 +155,14 @@ impl TableRecordBuilder {
                 sink_payload::render_payload_template(template, |place| places.find(place)).map(Some)
             }
             TableValue::Field(place, name) => match places.find(place) {
-                FoundField::NotLogged | FoundField::Field(FieldValue::Missing) => Err(EventProblem::NoSinkPayload {
-                    key: "payload_field",
-                    field: name.clone(),
-                }),
-                FoundField::Field(field) => Ok(field.bytes()),
-                FoundField::Constant(text) => Ok(Some(Bytes::copy_from_slice(text.as_bytes()))),
+                FieldLookupResult::NotLogged | FieldLookupResult::Field(FieldValue::Missing) => {
+                    Err(EventProblem::NoSinkPayload {
+                        key: "payload_field",
+                        field: name.clone(),
+                    })
+                }
+                FieldLookupResult::Field(field) => Ok(field.bytes()),
+                FieldLookupResult::Constant(text) => Ok(Some(Bytes::copy_from_slice(text.as_bytes()))),
             },
         }
     }
@@ -194,7 +196,7 @@ impl TableRecordBuilder {
             retry: RetryOverrides::default(),
             audited: {
                 let places = FieldLookup::for_row(&self.names, &self.source_id, change);
-                let found = |template: &CompiledTemplate<RowField>| {
+                let found = |template: &CompiledTemplate<ChangeFieldRef>| {
                     template.render_if_complete(|place, name| places.text(place, name))
                 };
                 self.audited.iter().map(found).collect()
@@ -207,14 +209,14 @@ impl TableRecordBuilder {
     fn render_key_template(
         &self,
         key: &'static str,
-        template: &CompiledTemplate<RowField>,
+        template: &CompiledTemplate<ChangeFieldRef>,
         event: &ChangeEvent,
         change: &RowChange,
     ) -> Result<Option<Bytes>, EventProblem> {
         let places = FieldLookup::for_row(&self.names, &self.source_id, change);
         let mut text = String::new();
         let rendering = template.render(&mut text, |place, name| match places.find(place) {
-            FoundField::NotLogged => Err(EventProblem::KeyNotLogged {
+            FieldLookupResult::NotLogged => Err(EventProblem::KeyNotLogged {
                 key,
                 field: name.to_owned(),
                 remedy: advice_for_value_missing_from_log(event, ProcessErrorKind::Invalid),
@@ -241,8 +243,8 @@ impl TableRecordBuilder {
             Operation::Truncate => MissingValueRemedy::NoRow,
             _ => MissingValueRemedy::Text,
         };
-        let text = |place: &RowField, name: &str| match places.find(place) {
-            FoundField::NotLogged => {
+        let text = |place: &ChangeFieldRef, name: &str| match places.find(place) {
+            FieldLookupResult::NotLogged => {
                 remedy = advice_for_value_missing_from_log(event, ProcessErrorKind::Unroutable);
                 Ok(None)
             }

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use sha2::{Digest, Sha256};
 
 use super::{field_text, remembered};
-use crate::config::pipeline::{self, OnFault};
+use crate::config::pipeline::{self, BrokenRuleAction};
 use crate::model::position::EventPosition;
 use crate::processors::error::EventProblem;
 use crate::processors::field::{EventFields, FieldPath, FieldRegistry, FieldValue};
@@ -18,7 +18,7 @@ pub(in crate::processors) struct UniqueRule {
     key: Vec<FieldPath>,
     /// The names of the key's fields, for error messages.
     key_names: String,
-    on_conflict: OnFault,
+    on_conflict: BrokenRuleAction,
     max_keys: usize,
     digests: SharedSequenceNumbers,
     seen: KeyConflicts,
@@ -87,12 +87,12 @@ impl UniqueRule {
             action: self.on_conflict,
         };
         match self.on_conflict {
-            OnFault::Ignore => Ok(()),
-            OnFault::Warn => {
+            BrokenRuleAction::Ignore => Ok(()),
+            BrokenRuleAction::Warn => {
                 self.seen.warned = Some((problem.to_string(), at.to_string()));
                 Ok(())
             }
-            OnFault::DeadLetter | OnFault::Halt => Err(problem),
+            BrokenRuleAction::DeadLetter | BrokenRuleAction::Halt => Err(problem),
         }
     }
 }
@@ -115,7 +115,7 @@ mod tests {
     fn passes(key: &[&str], max_keys: usize, messages: &[&'static str]) -> Vec<bool> {
         let config = pipeline::UniqueConfig {
             key: key.iter().map(|name| vec![(*name).to_owned()]).collect(),
-            on_conflict: OnFault::DeadLetter,
+            on_conflict: BrokenRuleAction::DeadLetter,
             max_keys,
         };
         let mut names = FieldRegistry::default();

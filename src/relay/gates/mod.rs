@@ -14,7 +14,7 @@ use crate::model::position::Position;
 use crate::model::progress::WatermarkProgress;
 use crate::stores::audit::AuditSender;
 use crate::stores::delivered::DeliveryNotes;
-use crate::stores::sequences::Sequences;
+use crate::stores::sequences::PipelineSequenceNumbers;
 
 use super::news::RelayUpdate;
 use super::window::InFlightWindow;
@@ -27,7 +27,7 @@ pub(super) struct Gates {
     /// `None` if the pipeline writes neither an audit log nor dispatch records.
     audit: Option<AuditGate>,
     /// `None` if no processor keeps sequence numbers.
-    sequences: Option<Arc<Sequences>>,
+    sequences: Option<Arc<PipelineSequenceNumbers>>,
     /// `None` if the pipeline has no clean-up, or the clean-up does not wait for this sink.
     receipts: Option<ReceiptGate>,
 }
@@ -35,7 +35,7 @@ pub(super) struct Gates {
 impl Gates {
     pub(super) fn new(
         audit: Option<AuditSender>,
-        sequences: Option<Arc<Sequences>>,
+        sequences: Option<Arc<PipelineSequenceNumbers>>,
         notes: Option<Arc<DeliveryNotes>>,
         window: &InFlightWindow,
     ) -> Self {

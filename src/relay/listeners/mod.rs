@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use super::news::RelayUpdate;
 use crate::status::PipelineStatus;
-use notices::PendingNotices;
+use notices::DeadLetterNoticeListener;
 use recent::RecentEventsListener;
 use spans::SpanListener;
 use status::StatusUpdater;
@@ -46,7 +46,7 @@ impl RelayListeners {
         all.push(Box::new(RecentEventsListener::new(status)));
         // After the status, so that a dead letter is already counted when the webhook is notified.
         if let Some(notices) = status.dead_letter_notices() {
-            all.push(Box::new(PendingNotices::new(notices)));
+            all.push(Box::new(DeadLetterNoticeListener::new(notices)));
         }
         Self(all)
     }

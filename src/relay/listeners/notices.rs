@@ -14,13 +14,13 @@ use crate::status::notices::{self, DeadLetterNotice, DeadLetterNotices};
 
 /// The pending webhook notifications for dead letters in flight.
 #[derive(Debug)]
-pub(super) struct PendingNotices {
+pub(super) struct DeadLetterNoticeListener {
     notices: Arc<DeadLetterNotices>,
     /// Details of the first few dead letters in flight, by sequence number. Further dead letters are only counted.
     pending: BTreeMap<Seq, DeadLetterNotice>,
 }
 
-impl PendingNotices {
+impl DeadLetterNoticeListener {
     pub(super) fn new(notices: &Arc<DeadLetterNotices>) -> Self {
         Self {
             notices: Arc::clone(notices),
@@ -44,7 +44,7 @@ impl PendingNotices {
     }
 }
 
-impl RelayListener for PendingNotices {
+impl RelayListener for DeadLetterNoticeListener {
     fn on_relay_update(&mut self, news: &RelayUpdate<'_>) {
         match news {
             RelayUpdate::Sent(sent) => {

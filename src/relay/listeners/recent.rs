@@ -68,7 +68,7 @@ impl RecentEventsListener {
         }
     }
 
-    fn add_dead_letter(&mut self, seq: Seq, letter: &DeadLetter) -> &mut EventSlot {
+    fn add_dead_letter(&mut self, seq: Seq, letter: &DeadLetter) -> &mut RecentEventSlot {
         let time_ms = jiff::Timestamp::try_from(letter.time).map_or(0, jiff::Timestamp::as_millisecond);
         let slot = self
             .dead_letters
@@ -83,7 +83,7 @@ impl RecentEventsListener {
         reason: SkipReason,
         at: Option<&EventPosition>,
         commit_time_us: i64,
-    ) -> &mut EventSlot {
+    ) -> &mut RecentEventSlot {
         let slot = self
             .last
             .overwrite_oldest(None, RecordOutcome::Skipped(reason), commit_time_us / 1000);
@@ -163,13 +163,13 @@ impl RelayListener for RecentEventsListener {
 
 #[derive(Debug, Default)]
 struct EventRing {
-    slots: [EventSlot; LISTED_EVENTS],
+    slots: [RecentEventSlot; LISTED_EVENTS],
     /// The index of the newest event. Older events follow it, and wrap around.
     newest: usize,
 }
 
 impl EventRing {
-    fn overwrite_oldest(&mut self, unsettled: Option<Seq>, fate: RecordOutcome, time_ms: i64) -> &mut EventSlot {
+    fn overwrite_oldest(&mut self, unsettled: Option<Seq>, fate: RecordOutcome, time_ms: i64) -> &mut RecentEventSlot {
         self.newest = self.newest.checked_sub(1).unwrap_or(LISTED_EVENTS - 1);
         let slot = &mut self.slots[self.newest];
         (slot.unsettled, slot.fate, slot.time_ms, slot.position) = (unsettled, Some(fate), time_ms, None);
@@ -196,7 +196,7 @@ impl EventRing {
     /// The newest event comes first. Unsettled events of `earlier` sessions are left out, because they come again.
     fn list_including_earlier_sessions(&self, earlier: &[ListedEvent]) -> Vec<ListedEvent> {
         let (older, newer) = self.slots.split_at(self.newest);
-        let own = newer.iter().chain(older).filter_map(EventSlot::to_listed_event);
+        let own = newer.iter().chain(older).filter_map(RecentEventSlot::to_listed_event);
         own.chain(earlier.iter().filter(|event| event.is_settled).cloned())
             .take(LISTED_EVENTS)
             .collect()
@@ -204,7 +204,7 @@ impl EventRing {
 }
 
 #[derive(Debug, Default)]
-struct EventSlot {
+struct RecentEventSlot {
     /// `None` if the slot is empty.
     fate: Option<RecordOutcome>,
     /// The record's sequence number, until the record is settled.
@@ -219,7 +219,7 @@ struct EventSlot {
     error: Vec<u8>,
 }
 
-impl EventSlot {
+impl RecentEventSlot {
     fn copy_record(&mut self, record: &Record) {
         copy_truncated_text(&mut self.target, record.topic.as_bytes());
         copy_truncated_text(&mut self.key, record.unencoded_key().map_or(&[][..], |key| key));

@@ -15,12 +15,12 @@ const LEAST_EVENTS: usize = 50;
 const LEAST_WAIT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
-pub(super) struct BusyKeyWatch {
+pub(super) struct BusyKeyDetector {
     /// `None` while no key has events.
     pub(super) next_look: Option<Instant>,
 }
 
-impl BusyKeyWatch {
+impl BusyKeyDetector {
     /// Names no key unless the sink `could_send_more`, because the target is the limit otherwise.
     pub(super) fn report_busy_key_if_due(
         &mut self,

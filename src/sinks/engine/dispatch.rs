@@ -9,14 +9,14 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-use super::busy_key::BusyKeyWatch;
+use super::busy_key::BusyKeyDetector;
 use super::dropped::DroppedDuplicates;
 use super::followers::requeue_later_records_of_key;
 use super::missing_topics::MissingTopics;
 use super::ordering_queues::{DeliveryJob, OrderingQueues, QueuedRecord, RecordsPerKey};
 use super::pause::TargetPause;
 use super::retried::{RetriedJob, RetriedJobs};
-use super::verdict::{AnswerVerdict, AttemptFailure, AttemptVerdicts};
+use super::verdict::{AttemptFailure, AttemptVerdicts, DeliveryVerdict};
 use super::{ConcurrencyLimit, EngineSettings, TargetClient, schedule};
 use crate::clients::backoff::retry_delay;
 use crate::clients::tls;
@@ -70,7 +70,7 @@ pub(super) struct Dispatcher<C> {
     troubled: RetriedJobs,
     hold: TargetPause,
     dropped: DroppedDuplicates,
-    busy_key: BusyKeyWatch,
+    busy_key: BusyKeyDetector,
     missing: MissingTopics,
 }
 
@@ -95,7 +95,7 @@ impl<C: TargetClient> Dispatcher<C> {
             troubled: RetriedJobs::default(),
             hold: TargetPause::default(),
             dropped: DroppedDuplicates::default(),
-            busy_key: BusyKeyWatch::default(),
+            busy_key: BusyKeyDetector::default(),
             missing: MissingTopics::default(),
         }
     }
@@ -285,7 +285,7 @@ impl<C: TargetClient> Dispatcher<C> {
     }
 
     fn adapt_concurrency(&mut self, verdicts: &AttemptVerdicts, took: Duration) {
-        match matches!(verdicts, AttemptVerdicts::All(AnswerVerdict::Later { .. }))
+        match matches!(verdicts, AttemptVerdicts::All(DeliveryVerdict::Later { .. }))
             || took > self.retry.attempt_timeout / 10
         {
             true => self.concurrency.record_slow_or_failed_attempt(Instant::now()),
@@ -299,7 +299,12 @@ impl<C: TargetClient> Dispatcher<C> {
         let has_followers = self.per_key != RecordsPerKey::Unlimited && job.has_duplicate_keys();
         match verdicts {
             AttemptVerdicts::All(verdict) => {
-                if has_followers && matches!(verdict, AnswerVerdict::Later { .. } | AnswerVerdict::Forbidden { .. }) {
+                if has_followers
+                    && matches!(
+                        verdict,
+                        DeliveryVerdict::Later { .. } | DeliveryVerdict::Forbidden { .. }
+                    )
+                {
                     let verdicts = vec![verdict.clone(); job.items.len()];
                     requeue_later_records_of_key(&mut self.queues, &mut job, verdicts);
                 }
@@ -319,7 +324,7 @@ impl<C: TargetClient> Dispatcher<C> {
     fn settle_or_retry_each_record(
         &mut self,
         mut job: DeliveryJob,
-        verdicts: Vec<AnswerVerdict>,
+        verdicts: Vec<DeliveryVerdict>,
     ) -> Result<(), DispatchEnd> {
         if let Some(first) = verdicts.first()
             && (first.allows_retry_as_batch() || verdicts.len() == 1)
@@ -334,7 +339,7 @@ impl<C: TargetClient> Dispatcher<C> {
         };
         for (verdict, part) in
             self.queues
-                .split_job_by_record_label(job, verdicts, AnswerVerdict::allows_retry_as_batch)
+                .split_job_by_record_label(job, verdicts, DeliveryVerdict::allows_retry_as_batch)
         {
             self.settle_or_retry_whole_job(part, verdict)?;
         }
@@ -342,33 +347,33 @@ impl<C: TargetClient> Dispatcher<C> {
         Ok(())
     }
 
-    fn settle_or_retry_whole_job(&mut self, mut job: DeliveryJob, verdict: AnswerVerdict) -> Result<(), DispatchEnd> {
+    fn settle_or_retry_whole_job(&mut self, mut job: DeliveryJob, verdict: DeliveryVerdict) -> Result<(), DispatchEnd> {
         if !verdict.is_delivered() {
             self.status
                 .update_totals(|totals| totals.failed += job.items.len() as u64);
         }
         let verdict = match verdict {
-            AnswerVerdict::Forbidden { why, access } if self.status.would_wait_for_access(access) => {
-                AnswerVerdict::retry_later(AttemptFailure::Denied, why)
+            DeliveryVerdict::Forbidden { why, access } if self.status.would_wait_for_access(access) => {
+                DeliveryVerdict::retry_later(AttemptFailure::Denied, why)
             }
-            AnswerVerdict::Later {
+            DeliveryVerdict::Later {
                 why,
                 how: AttemptFailure::Unreached | AttemptFailure::Cut,
                 ..
             } if tls::mentions_certificate_refusal(&why) => {
-                AnswerVerdict::retry_later(AttemptFailure::Certificate, Diagnosis::from_message(why).cause)
+                DeliveryVerdict::retry_later(AttemptFailure::Certificate, Diagnosis::from_message(why).cause)
             }
             verdict => verdict,
         };
-        if let AnswerVerdict::Later { why, said, after, how } = verdict {
+        if let DeliveryVerdict::Later { why, said, after, how } = verdict {
             self.retry_or_give_up(job, why, said, after, how);
             return Ok(());
         }
         self.clear_retry_status(&mut job);
         match verdict {
-            AnswerVerdict::Later { .. } => {}
-            AnswerVerdict::Accepted | AnswerVerdict::Repeat => {
-                if verdict == AnswerVerdict::Repeat {
+            DeliveryVerdict::Later { .. } => {}
+            DeliveryVerdict::Accepted | DeliveryVerdict::Repeat => {
+                if verdict == DeliveryVerdict::Repeat {
                     self.dropped
                         .report_job_dropped_as_duplicate(&job, &self.status, &self.acks);
                 }
@@ -382,14 +387,14 @@ impl<C: TargetClient> Dispatcher<C> {
                     .report_acked_out_of_order(job.items.iter().map(|item| item.seq));
                 self.queues.finish_job(job);
             }
-            AnswerVerdict::Refused { .. } if job.items.len() > 1 => self.queues.requeue_in_smaller_batches(job),
-            AnswerVerdict::Refused { why, said, fault } => self.report_job_refused(job, why, said, fault),
-            AnswerVerdict::Suspect | AnswerVerdict::Postponed { .. } => self.queues.requeue_in_smaller_batches(job),
-            AnswerVerdict::Fatal { why } => {
+            DeliveryVerdict::Refused { .. } if job.items.len() > 1 => self.queues.requeue_in_smaller_batches(job),
+            DeliveryVerdict::Refused { why, said, fault } => self.report_job_refused(job, why, said, fault),
+            DeliveryVerdict::Suspect | DeliveryVerdict::Postponed { .. } => self.queues.requeue_in_smaller_batches(job),
+            DeliveryVerdict::Fatal { why } => {
                 self.acks.report_sink_broken(DeliveryError::fatal(why));
                 return Err(DispatchEnd);
             }
-            AnswerVerdict::Forbidden { why, .. } => {
+            DeliveryVerdict::Forbidden { why, .. } => {
                 self.acks.report_sink_broken(DeliveryError::refused(why));
                 return Err(DispatchEnd);
             }
@@ -535,7 +540,7 @@ async fn attempt_with_timeout(
             "{} did not answer within {limit:?} (`retry.attempt_timeout`); it may have processed the request anyway",
             client.target_name(&job)
         );
-        AttemptVerdicts::All(AnswerVerdict::retry_later(AttemptFailure::TimedOut, why))
+        AttemptVerdicts::All(DeliveryVerdict::retry_later(AttemptFailure::TimedOut, why))
     });
     (job, verdicts, begun.elapsed())
 }
@@ -565,7 +570,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_due_retry_waits_at_the_concurrency_limit_without_busy_looping() {
         let (window, status) = window_and_status();
-        let client = Scripted::new(|_| AnswerVerdict::Accepted);
+        let client = Scripted::new(|_| DeliveryVerdict::Accepted);
         let settings = EngineSettings {
             concurrency: ConcurrencyLimit::fixed(1),
             ..settings()

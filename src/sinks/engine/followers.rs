@@ -5,16 +5,16 @@
 use std::mem;
 
 use super::ordering_queues::{DeliveryJob, OrderingQueues};
-use super::verdict::{AnswerVerdict, AttemptFailure};
+use super::verdict::{AttemptFailure, DeliveryVerdict};
 use crate::model::record::OrderingKey;
 
 /// Puts the followers and the postponed records back. Returns the verdicts of the records that stay in the job.
 pub(super) fn requeue_later_records_of_key(
     queues: &mut OrderingQueues,
     job: &mut DeliveryJob,
-    verdicts: Vec<AnswerVerdict>,
-) -> Vec<AnswerVerdict> {
-    if verdicts.iter().all(AnswerVerdict::is_delivered) {
+    verdicts: Vec<DeliveryVerdict>,
+) -> Vec<DeliveryVerdict> {
+    if verdicts.iter().all(DeliveryVerdict::is_delivered) {
         return verdicts;
     }
     let (mut kept, mut followers) = (Vec::new(), Vec::new());
@@ -25,21 +25,21 @@ pub(super) fn requeue_later_records_of_key(
             let key = item.ordering_key();
             let is_follower = key == failed_key && key != OrderingKey::Unordered;
             if !is_follower {
-                (failed_key, is_suspect) = (key, verdict == AnswerVerdict::Suspect);
+                (failed_key, is_suspect) = (key, verdict == DeliveryVerdict::Suspect);
             }
             if is_suspect {
                 // The search for the record at fault needs all of them.
-                verdict = AnswerVerdict::Suspect;
-            } else if is_follower || matches!(verdict, AnswerVerdict::Postponed { .. }) {
+                verdict = DeliveryVerdict::Suspect;
+            } else if is_follower || matches!(verdict, DeliveryVerdict::Postponed { .. }) {
                 if !verdict.allows_retry_as_batch() {
                     item.batch_limit = Some(1);
                 }
                 item.may_have_arrived |= matches!(
                     verdict,
-                    AnswerVerdict::Later {
+                    DeliveryVerdict::Later {
                         how: AttemptFailure::Cut | AttemptFailure::TimedOut,
                         ..
-                    } | AnswerVerdict::Forbidden { .. }
+                    } | DeliveryVerdict::Forbidden { .. }
                 );
                 followers.push(item);
                 continue;

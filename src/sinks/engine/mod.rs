@@ -38,7 +38,7 @@ use dispatch::{DispatchCommand, Dispatcher};
 
 pub(super) use concurrency::ConcurrencyLimit;
 pub(super) use ordering_queues::{BatchLimits, BatchTopics, DeliveryJob, QueuedRecord, RecordsPerKey};
-pub(super) use verdict::{AnswerVerdict, AttemptFailure, AttemptVerdicts};
+pub(super) use verdict::{AttemptFailure, AttemptVerdicts, DeliveryVerdict};
 
 /// The part of a sink that knows its target's protocol.
 pub(super) trait TargetClient: Send + Sync + 'static {

@@ -129,7 +129,7 @@ pub(in crate::sinks) enum BatchTopics {
 }
 
 /// Asks the target's client how many of these records it can send as a run.
-type RunLength<'a> = dyn Fn(&mut dyn Iterator<Item = &Record>) -> usize + 'a;
+type OrderedBatchLenFn<'a> = dyn Fn(&mut dyn Iterator<Item = &Record>) -> usize + 'a;
 
 /// The ordering queues of all keys, and the order in which they became ready to send.
 #[derive(Debug)]
@@ -189,7 +189,7 @@ impl OrderingQueues {
         &self,
         queue: &OrderingQueue,
         concurrency: usize,
-        allowed: &RunLength<'_>,
+        allowed: &OrderedBatchLenFn<'_>,
     ) -> Option<usize> {
         let RecordsPerKey::OneOrRun { longest } = self.limits.per_key else {
             return None;
@@ -221,7 +221,7 @@ impl OrderingQueues {
     pub(super) fn take_mixed_or_single_key_batch(
         &mut self,
         concurrency: usize,
-        allowed: &RunLength<'_>,
+        allowed: &OrderedBatchLenFn<'_>,
     ) -> Option<DeliveryJob> {
         let per_key = match self.limits.per_key {
             RecordsPerKey::Unlimited => usize::MAX,

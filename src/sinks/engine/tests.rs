@@ -14,12 +14,12 @@ use crate::relay::window::{InFlightWindow, WindowLimits};
 
 /// A target whose verdict depends on the record's topic. It notes the topics of the records that it accepted.
 pub(super) struct Scripted {
-    verdict: Box<dyn Fn(&str) -> AnswerVerdict + Send + Sync>,
+    verdict: Box<dyn Fn(&str) -> DeliveryVerdict + Send + Sync>,
     accepted: Arc<Mutex<Vec<String>>>,
 }
 
 impl Scripted {
-    pub(super) fn new(verdict: impl Fn(&str) -> AnswerVerdict + Send + Sync + 'static) -> Self {
+    pub(super) fn new(verdict: impl Fn(&str) -> DeliveryVerdict + Send + Sync + 'static) -> Self {
         Self {
             verdict: Box::new(verdict),
             accepted: Arc::default(),
@@ -31,7 +31,7 @@ impl TargetClient for Scripted {
     async fn attempt(&self, job: &DeliveryJob) -> AttemptVerdicts {
         let judge = |record: &Record| {
             let verdict = (self.verdict)(&record.topic);
-            if verdict == AnswerVerdict::Accepted {
+            if verdict == DeliveryVerdict::Accepted {
                 self.accepted.lock().unwrap().push(record.topic.to_string());
             }
             verdict
@@ -125,8 +125,8 @@ async fn outcome_with_settings(
 async fn a_failed_record_of_a_batch_holds_back_its_own_key_and_the_others_are_sent_once() {
     for how in [AttemptFailure::Busy, AttemptFailure::Cut, AttemptFailure::TimedOut] {
         let client = Scripted::new(move |name| match name {
-            "a1" => AnswerVerdict::retry_later(how, "not now".to_owned()),
-            _ => AnswerVerdict::Accepted,
+            "a1" => DeliveryVerdict::retry_later(how, "not now".to_owned()),
+            _ => DeliveryVerdict::Accepted,
         });
         let (accepted, refused) = outcome(client, &["a1", "b1", "a2", "b2"]).await;
         assert_eq!(accepted, ["b1", "b2"], "{how:?}");
@@ -137,9 +137,9 @@ async fn a_failed_record_of_a_batch_holds_back_its_own_key_and_the_others_are_se
 #[tokio::test(start_paused = true)]
 async fn each_failed_record_of_a_batch_reports_its_own_error_and_attempt_count() {
     let client = Scripted::new(|name| match name {
-        "a1" => AnswerVerdict::refused(RecordFault::TooLarge, "too large".to_owned()),
-        "b1" | "c1" => AnswerVerdict::retry_later(AttemptFailure::Missing, "no queue".to_owned()),
-        _ => AnswerVerdict::Accepted,
+        "a1" => DeliveryVerdict::refused(RecordFault::TooLarge, "too large".to_owned()),
+        "b1" | "c1" => DeliveryVerdict::retry_later(AttemptFailure::Missing, "no queue".to_owned()),
+        _ => DeliveryVerdict::Accepted,
     });
     let (accepted, mut refused) = outcome(client, &["a1", "b1", "c1", "d1", "a2"]).await;
     refused.sort_by_key(|(seq, ..)| *seq);
@@ -151,8 +151,8 @@ async fn each_failed_record_of_a_batch_reports_its_own_error_and_attempt_count()
 #[tokio::test(start_paused = true)]
 async fn only_the_first_failed_record_of_a_key_uses_up_attempts() {
     let client = Scripted::new(|name| match name {
-        "a2" | "a3" => AnswerVerdict::retry_later(AttemptFailure::Missing, "no queue".to_owned()),
-        _ => AnswerVerdict::Accepted,
+        "a2" | "a3" => DeliveryVerdict::retry_later(AttemptFailure::Missing, "no queue".to_owned()),
+        _ => DeliveryVerdict::Accepted,
     });
     let mut settings = settings();
     settings.limits.per_key = RecordsPerKey::AtMost(4);
@@ -164,7 +164,7 @@ async fn only_the_first_failed_record_of_a_key_uses_up_attempts() {
 #[tokio::test(start_paused = true)]
 async fn a_topic_known_to_be_missing_gets_one_attempt_unless_max_attempts_is_configured() {
     for (max_attempts, expected) in [(5, [5, 1]), (3, [3, 3])] {
-        let client = Scripted::new(|_| AnswerVerdict::retry_later(AttemptFailure::Missing, "no queue".to_owned()));
+        let client = Scripted::new(|_| DeliveryVerdict::retry_later(AttemptFailure::Missing, "no queue".to_owned()));
         let mut settings = settings();
         settings.retry.max_attempts = Some(max_attempts);
         let (_, refused) = outcome_with_settings(client, settings, &["a>gone", PAUSE, "b>gone"]).await;

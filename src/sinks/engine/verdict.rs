@@ -11,14 +11,14 @@ use crate::status::RequiredAccess;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::sinks) enum AttemptVerdicts {
     /// The target answered for the job as a whole.
-    All(AnswerVerdict),
+    All(DeliveryVerdict),
     /// One verdict for each record, in the job's order. After a record that was not accepted, the client must not have
     /// delivered a later record with the same ordering key and topic, unless the user has allowed that.
-    Each(Vec<AnswerVerdict>),
+    Each(Vec<DeliveryVerdict>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::sinks) enum AnswerVerdict {
+pub(in crate::sinks) enum DeliveryVerdict {
     /// The target has the records.
     Accepted,
     /// The target has dropped the records, because it already has messages with their ids. They count as accepted.
@@ -49,7 +49,7 @@ pub(in crate::sinks) enum AnswerVerdict {
     Fatal { why: String },
 }
 
-impl AnswerVerdict {
+impl DeliveryVerdict {
     pub(in crate::sinks) fn retry_later(how: AttemptFailure, why: String) -> Self {
         Self::Later {
             why,
@@ -115,7 +115,7 @@ impl AnswerVerdict {
 }
 
 /// The verdict for a failure to connect.
-impl From<DeliveryError> for AnswerVerdict {
+impl From<DeliveryError> for DeliveryVerdict {
     fn from(error: DeliveryError) -> Self {
         match error.kind {
             DeliveryErrorKind::Refused => Self::Forbidden {

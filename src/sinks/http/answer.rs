@@ -8,18 +8,18 @@ use crate::clients::http::parse_retry_after;
 use crate::config;
 use crate::model::delivery::RecordFault;
 use crate::model::report::error_text::one_line_excerpt;
-use crate::sinks::engine::{AnswerVerdict, AttemptFailure};
+use crate::sinks::engine::{AttemptFailure, DeliveryVerdict};
 
 /// Turns the refusal for a 409 response into a retry, because an earlier request for the same event may still be
 /// running.
 pub(super) fn turn_409_refusal_into_retry(
-    verdict: AnswerVerdict,
+    verdict: DeliveryVerdict,
     host: &str,
     headers: &HeaderMap,
     now: SystemTime,
-) -> AnswerVerdict {
+) -> DeliveryVerdict {
     match verdict {
-        AnswerVerdict::Refused { said, .. } => AnswerVerdict::Later {
+        DeliveryVerdict::Refused { said, .. } => DeliveryVerdict::Later {
             why: format!("{host} answers 409: an earlier request for this event may still be running"),
             said,
             after: parse_retry_after(headers, now),
@@ -55,14 +55,14 @@ impl StatusCodeRules {
         headers: &HeaderMap,
         body: &[u8],
         now: SystemTime,
-    ) -> AnswerVerdict {
+    ) -> DeliveryVerdict {
         if self.success.contains(status) {
-            return AnswerVerdict::Accepted;
+            return DeliveryVerdict::Accepted;
         }
         let said = one_line_excerpt(body);
         let answer = format!("{host} answers {status}");
         if self.retry_on.contains(status) {
-            return AnswerVerdict::Later {
+            return DeliveryVerdict::Later {
                 why: answer,
                 said,
                 after: parse_retry_after(headers, now),
@@ -76,11 +76,11 @@ impl StatusCodeRules {
         if self.halt_on.contains(status) {
             let or_remove = format!("or remove {status} from `halt_on` if it concerns only one event");
             return match status {
-                401 | 403 | 407 => AnswerVerdict::forbidden(format!(
+                401 | 403 | 407 => DeliveryVerdict::forbidden(format!(
                     "{answer}: the target denies access. Remedy: correct `auth`, `tls` or `headers` of the sink, \
                      {or_remove}"
                 )),
-                _ => AnswerVerdict::Fatal {
+                _ => DeliveryVerdict::Fatal {
                     why: format!("{answer}, which is in `halt_on`. Remedy: check the target, {or_remove}"),
                 },
             };
@@ -91,13 +91,13 @@ impl StatusCodeRules {
                 "{answer}: redirects are not followed. Remedy: if the target has moved, set `url` to its new \
                  address; if the redirect leads to a login page, correct the sink's login"
             );
-            return AnswerVerdict::Refused {
+            return DeliveryVerdict::Refused {
                 why,
                 said,
                 fault: RecordFault::Refused,
             };
         }
-        AnswerVerdict::Refused {
+        DeliveryVerdict::Refused {
             why: format!(
                 "{answer}: the event is refused, because this status is neither in `success` nor in `retry_on`"
             ),
@@ -124,7 +124,7 @@ mod tests {
         }
     }
 
-    fn verdict(status: u16, headers: &[(reqwest::header::HeaderName, &'static str)], body: &[u8]) -> AnswerVerdict {
+    fn verdict(status: u16, headers: &[(reqwest::header::HeaderName, &'static str)], body: &[u8]) -> DeliveryVerdict {
         let headers = headers
             .iter()
             .map(|(name, value)| (name.clone(), HeaderValue::from_static(value)));
@@ -134,18 +134,18 @@ mod tests {
 
     #[test]
     fn http_statuses_are_classified_by_the_success_and_retry_on_settings() {
-        assert_eq!(verdict(204, &[], b""), AnswerVerdict::Accepted);
+        assert_eq!(verdict(204, &[], b""), DeliveryVerdict::Accepted);
         assert!(matches!(
             verdict(500, &[], b""),
-            AnswerVerdict::Later {
+            DeliveryVerdict::Later {
                 after: None,
                 how: AttemptFailure::Answered,
                 ..
             }
         ));
-        assert!(matches!(verdict(401, &[], b""), AnswerVerdict::Forbidden { .. }));
+        assert!(matches!(verdict(401, &[], b""), DeliveryVerdict::Forbidden { .. }));
         let refused = |status, headers: &[_], body: &[u8]| match verdict(status, headers, body) {
-            AnswerVerdict::Refused { why, said, .. } => (why, said),
+            DeliveryVerdict::Refused { why, said, .. } => (why, said),
             other => panic!("{other:?}"),
         };
         let why =
@@ -162,7 +162,7 @@ mod tests {
     #[test]
     fn retry_after_is_read_as_seconds_or_a_date_and_capped_at_an_hour() {
         let after = |text| match verdict(429, &[(RETRY_AFTER, text)], b"") {
-            AnswerVerdict::Later { after, .. } => after.map(|after| after.as_secs()),
+            DeliveryVerdict::Later { after, .. } => after.map(|after| after.as_secs()),
             other => panic!("{other:?}"),
         };
         assert_eq!(after("3"), Some(3));
@@ -176,7 +176,7 @@ mod tests {
     #[test]
     fn a_response_body_is_shown_on_one_line_and_truncated() {
         let said = |body: &[u8]| match verdict(500, &[], body) {
-            AnswerVerdict::Later { why, said, .. } => {
+            DeliveryVerdict::Later { why, said, .. } => {
                 assert_eq!(why, "http://h answers 500", "a log has none of it");
                 said
             }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use reqwest::Client;
 
 use crate::clients::http::{self, HttpClientError};
-use crate::clients::renewal::CertificateFiles;
+use crate::clients::renewal::CertificateFileStamps;
 use crate::config;
 use crate::model::report::error_text::error_chain;
 
@@ -16,13 +16,13 @@ const IDLE: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub(super) struct TlsReloadingHttpClient {
     config: config::HttpSinkConfig,
-    current: Mutex<(CertificateFiles, Client)>,
+    current: Mutex<(CertificateFileStamps, Client)>,
 }
 
 impl TlsReloadingHttpClient {
     pub(super) fn new(config: &config::HttpSinkConfig) -> Result<Self, HttpClientError> {
         Ok(Self {
-            current: Mutex::new((CertificateFiles::from_ssl(&config.tls), build_client(config)?)),
+            current: Mutex::new((CertificateFileStamps::from_ssl(&config.tls), build_client(config)?)),
             config: config.clone(),
         })
     }
@@ -31,7 +31,7 @@ impl TlsReloadingHttpClient {
     pub(super) fn client_with_current_tls_files(&self) -> Client {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         if current.0.have_changed() {
-            current.0 = CertificateFiles::from_ssl(&self.config.tls);
+            current.0 = CertificateFileStamps::from_ssl(&self.config.tls);
             match build_client(&self.config) {
                 Ok(client) => current.1 = client,
                 Err(error) => tracing::warn!(error = error_chain(&error), "the sink keeps its earlier certificates"),

@@ -15,7 +15,7 @@ use crate::model::delivery::RecordFault;
 use crate::model::record::Record;
 use crate::model::report::error_text::error_chain;
 use crate::sinks::engine::{
-    AnswerVerdict, AttemptFailure, AttemptVerdicts, DeliveryJob, REFUSED_CERTIFICATE, SLOW_TARGET, TargetClient,
+    AttemptFailure, AttemptVerdicts, DeliveryJob, DeliveryVerdict, REFUSED_CERTIFICATE, SLOW_TARGET, TargetClient,
 };
 
 /// Maximum number of response bytes to read. A longer response closes its connection.
@@ -32,8 +32,8 @@ pub(super) struct HttpTarget {
     pub(super) rules: StatusCodeRules,
 }
 
-fn refused_verdict(why: String) -> AnswerVerdict {
-    AnswerVerdict::refused(RecordFault::Refused, why)
+fn refused_verdict(why: String) -> DeliveryVerdict {
+    DeliveryVerdict::refused(RecordFault::Refused, why)
 }
 
 impl TargetClient for HttpTarget {
@@ -72,9 +72,9 @@ impl TargetClient for HttpTarget {
 }
 
 impl HttpTarget {
-    async fn deliver_job(&self, job: &DeliveryJob) -> AnswerVerdict {
+    async fn deliver_job(&self, job: &DeliveryJob) -> DeliveryVerdict {
         let Some(url) = job.items.first().map(|item| &item.record.topic) else {
-            return AnswerVerdict::Accepted;
+            return DeliveryVerdict::Accepted;
         };
         let url = match Url::parse(url) {
             Ok(url) => url,
@@ -109,7 +109,7 @@ impl HttpTarget {
                     (false, true) => AttemptFailure::TimedOut,
                     (false, false) => AttemptFailure::Cut,
                 };
-                AnswerVerdict::retry_later(how, format!("{host}: {}", error_chain(&error.without_url())))
+                DeliveryVerdict::retry_later(how, format!("{host}: {}", error_chain(&error.without_url())))
             }
         }
     }
@@ -120,7 +120,7 @@ impl HttpTarget {
         url: Url,
         host: &str,
         body: Bytes,
-    ) -> Result<AnswerVerdict, reqwest::Error> {
+    ) -> Result<DeliveryVerdict, reqwest::Error> {
         let now = SystemTime::now();
         let seconds = now.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
         let headers = self.requests.build_headers(&job.items, &body, seconds);

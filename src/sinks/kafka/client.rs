@@ -112,7 +112,7 @@ pub(super) fn is_linger_configured(kafka: &config::KafkaConfig) -> bool {
 }
 
 /// Passes delivery reports on to the in-flight window, and connection problems to the pipeline's status.
-pub(super) struct SinkContext {
+pub(super) struct SinkProducerContext {
     acks: Acks,
     status: Arc<PipelineStatus>,
     pub(super) pulse: Arc<ProducerActivity>,
@@ -133,7 +133,7 @@ pub(super) struct SinkContext {
     refusal: Mutex<Option<DeliveryError>>,
 }
 
-impl SinkContext {
+impl SinkProducerContext {
     pub(super) fn new(
         acks: Acks,
         status: Arc<PipelineStatus>,
@@ -314,7 +314,7 @@ impl SinkContext {
     }
 }
 
-impl ThrottleListener for SinkContext {
+impl ThrottleListener for SinkProducerContext {
     fn on_throttled(&self, delay: Duration) {
         self.update_wait_state(|waiting| {
             if waiting
@@ -336,7 +336,7 @@ impl ThrottleListener for SinkContext {
     }
 }
 
-impl ClientContext for SinkContext {
+impl ClientContext for SinkProducerContext {
     fn log(&self, level: RDKafkaLogLevel, facility: &str, message: &str) {
         use RDKafkaLogLevel as Level;
         match level {
@@ -396,7 +396,7 @@ impl ClientContext for SinkContext {
     }
 }
 
-impl ProducerContext for SinkContext {
+impl ProducerContext for SinkProducerContext {
     type DeliveryOpaque = usize;
 
     /// Handles one delivery report. Calls are in order within a partition, and never concurrent.

@@ -46,16 +46,16 @@ use crate::model::outgoing::OutgoingRecord;
 use crate::status::PipelineStatus;
 use client::wanted_batch_size;
 pub use error::KafkaSinkError;
+pub use exactly_once::committing::CheckpointDestination;
 use exactly_once::committing::KafkaTransactionState;
-pub use exactly_once::committing::PositionTarget;
 use linger::FlushTrigger;
 pub(super) use pipelining::in_flight_limit_warning;
 pub use preflight::check_kafka_sink;
 use producer::{ProducerSettings, SharedProducer};
 use reports::DeliveryReportQueue;
-use size::SizeChecker;
+use size::RecordSizeChecker;
 use topics::TopicCatalog;
-pub use topics::{RememberedTopics, UnknownTopicPolicy};
+pub use topics::{LastSessionTopics, UnknownTopicPolicy};
 use trial::{SuspectRecordProducer, TrialSend};
 
 /// Pause between two checks whether the brokers are back or a missing topic exists.
@@ -68,7 +68,7 @@ pub struct KafkaSinkParts {
     /// The most records that are in flight at once.
     pub max_events: usize,
     /// The topic to which each transaction writes its checkpoint; `None` if the sink uses no transactions.
-    pub positions: Option<PositionTarget>,
+    pub positions: Option<CheckpointDestination>,
     pub unknown_topics: UnknownTopicPolicy,
     /// Whether records may name their partition. A named partition may not exist.
     pub names_partitions: bool,
@@ -76,7 +76,7 @@ pub struct KafkaSinkParts {
     pub timestamp_field: String,
     /// The smallest batch size that any topic has required so far. It is kept from one session to the next.
     pub batch_limit: Arc<AtomicU64>,
-    pub remembered_topics: RememberedTopics,
+    pub remembered_topics: LastSessionTopics,
 }
 
 /// A sink that sends records to one Kafka cluster.
@@ -104,7 +104,7 @@ pub struct KafkaSink {
     /// Flushes the producer when there is no backlog; `None` if the user sets the linger time or the sink uses
     /// transactions.
     hurry: Option<FlushTrigger>,
-    sizes: SizeChecker,
+    sizes: RecordSizeChecker,
     batch_size: u64,
     /// A smaller batch size that a topic requires. The producer is replaced as soon as nothing is in flight.
     next_batch_size: Option<u64>,
@@ -162,7 +162,7 @@ impl KafkaSink {
             refused: None,
             hurry: (!has_fixed_linger).then(FlushTrigger::default),
 
-            sizes: SizeChecker::new(&config),
+            sizes: RecordSizeChecker::new(&config),
             batch_size,
             next_batch_size: None,
             batch_limit,

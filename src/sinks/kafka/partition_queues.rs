@@ -15,7 +15,7 @@ use std::time::Duration;
 use rdkafka::error::KafkaError;
 use tokio::time::Instant;
 
-use super::client::SinkContext;
+use super::client::SinkProducerContext;
 use super::diagnosis::pulse::{GROUP_END, SEQ};
 use crate::clients::kafka::native::calls::partition_for_key;
 use crate::clients::kafka::native::topic_handle::TopicHandle;
@@ -124,7 +124,7 @@ impl PartitionQueues {
     }
 
     /// Takes note of the groups that are reported, and sends the next ones.
-    pub(super) fn send_ready_record_groups(&mut self, context: &SinkContext) {
+    pub(super) fn send_ready_record_groups(&mut self, context: &SinkProducerContext) {
         for seq in context.take_finished_group_seqs() {
             let Some((index, _)) = self.in_flight.remove(&seq).or_else(|| self.overdue.remove(&seq)) else {
                 continue;
@@ -153,13 +153,13 @@ impl PartitionQueues {
     }
 
     /// A commit must come after all records of its transaction.
-    pub(super) fn send_all_before_commit(&mut self, context: &SinkContext) {
+    pub(super) fn send_all_before_commit(&mut self, context: &SinkProducerContext) {
         self.ready.clear();
         (0..self.queues.len()).for_each(|index| self.send_queued_records(index, context));
     }
 
     /// After any failure the queue's records fail too, so that none overtakes.
-    fn send_queued_records(&mut self, index: usize, context: &SinkContext) {
+    fn send_queued_records(&mut self, index: usize, context: &SinkProducerContext) {
         let has_many = self.queues.len() > FEW_PARTITIONS;
         let queue = &mut self.queues[index];
         let mut records = mem::take(&mut queue.records).into_iter();

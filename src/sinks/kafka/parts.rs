@@ -7,7 +7,7 @@ use super::client::transaction_timeout;
 use super::exactly_once::budget::TransactionBudget;
 use crate::config;
 use crate::config::{CheckpointConfig, ErrorPolicy, Pipeline, ProcessorConfig};
-use crate::sinks::kafka::{KafkaSinkParts, PositionTarget, RememberedTopics, UnknownTopicPolicy};
+use crate::sinks::kafka::{CheckpointDestination, KafkaSinkParts, LastSessionTopics, UnknownTopicPolicy};
 use crate::stores::checkpoints::CheckpointOwner;
 
 /// Builds the settings of a `kafka` sink, which all sessions of the pipeline share.
@@ -16,7 +16,7 @@ pub(crate) fn build_kafka_sink_parts(pipeline: &Pipeline, kafka: &config::KafkaC
         config: Arc::new(kafka.clone()),
         max_events: pipeline.delivery.max_in_flight_events,
         positions: match &pipeline.checkpoint {
-            CheckpointConfig::Kafka(topic) if kafka.exactly_once => Some(PositionTarget {
+            CheckpointConfig::Kafka(topic) if kafka.exactly_once => Some(CheckpointDestination {
                 topic: topic.clone(),
                 heading: CheckpointOwner::from_pipeline(pipeline),
                 budget: TransactionBudget::new(transaction_timeout(kafka)),
@@ -27,7 +27,7 @@ pub(crate) fn build_kafka_sink_parts(pipeline: &Pipeline, kafka: &config::KafkaC
         names_partitions: pipeline.processors.iter().any(has_partition_column),
         timestamp_field: describe_timestamp_origin(pipeline),
         batch_limit: Arc::new(AtomicU64::new(u64::MAX)),
-        remembered_topics: RememberedTopics::default(),
+        remembered_topics: LastSessionTopics::default(),
     }
 }
 

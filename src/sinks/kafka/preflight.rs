@@ -11,7 +11,7 @@ use super::client::{configured_client_property, producer_config, transaction_tim
 use super::diagnosis::reachability;
 use super::error::producer_creation_error;
 use super::request_limit;
-use super::size::{SizeChecker, single_record_batch_bytes};
+use super::size::{RecordSizeChecker, single_record_batch_bytes};
 use super::topics::creation::{create_event_topic, topic_creation_error};
 use super::topics::risks::check_risky_topic_settings;
 use crate::clients::kafka::admin::KafkaAdmin;
@@ -164,7 +164,7 @@ fn check_sample_records(kafka: &config::KafkaConfig, samples: &[&Record], settin
         "takes up to {limit} bytes, but a tried row has {largest} before any compression. Remedy: raise \
          max.message.bytes of the topic, or make the payload smaller"
     );
-    (largest > limit).then(|| match SizeChecker::new(kafka).is_compressed() {
+    (largest > limit).then(|| match RecordSizeChecker::new(kafka).is_compressed() {
         true => Finding::warning(subject, text),
         false => Finding::bad(subject, text),
     })

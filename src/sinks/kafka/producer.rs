@@ -8,7 +8,7 @@ use rdkafka::producer::{BaseProducer, Producer as _};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use super::client::{SinkContext, producer_config};
+use super::client::{SinkProducerContext, producer_config};
 use super::diagnosis::pulse::ProducerActivity;
 use super::error::{KafkaSinkError, producer_creation_error};
 use super::pipelining::in_flight_limit_overrides;
@@ -28,7 +28,7 @@ const PROBE: Duration = Duration::from_secs(3);
 const SILENCE: Duration = Duration::from_secs(5);
 
 /// The Kafka producer. [`DeliveryReportQueue`] polls its delivery reports.
-pub(super) type Producer = TokenRenewingClient<BaseProducer<SinkContext>>;
+pub(super) type Producer = TokenRenewingClient<BaseProducer<SinkProducerContext>>;
 
 /// A producer that is shared with the threads that make blocking calls to the brokers.
 pub(super) type SharedProducer = Arc<Producer>;
@@ -56,7 +56,7 @@ impl ProducerSettings {
         &self,
         batch_size: u64,
     ) -> Result<(SharedProducer, DeliveryReportQueue), KafkaSinkError> {
-        let context = SinkContext::new(
+        let context = SinkProducerContext::new(
             self.acks.clone(),
             Arc::clone(&self.status),
             BootstrapState::new(&self.config),

@@ -3,7 +3,7 @@
 
 use tokio::task::JoinHandle;
 
-use super::client::{SinkContext, configured_client_property};
+use super::client::{SinkProducerContext, configured_client_property};
 use super::compression::Codec;
 use super::topics::limits::TopicLimits;
 use crate::config;
@@ -28,7 +28,7 @@ enum SizeMeasurement {
     Done { plain: u64, compressed: (u64, u64) },
 }
 
-pub(super) struct SizeChecker {
+pub(super) struct RecordSizeChecker {
     /// `None` if the producer does not compress.
     codec: Option<Codec>,
     /// The limit that `client_conf` gives librdkafka itself.
@@ -36,7 +36,7 @@ pub(super) struct SizeChecker {
     measurement: Option<SizeMeasurement>,
 }
 
-impl SizeChecker {
+impl RecordSizeChecker {
     pub(super) fn new(kafka: &config::KafkaConfig) -> Self {
         let client_limit =
             configured_client_property(kafka, &["message.max.bytes"]).and_then(|bytes| bytes.parse().ok());
@@ -57,7 +57,7 @@ impl SizeChecker {
         record: &Record,
         plain: u64,
         topic: &TopicLimits,
-        context: &SinkContext,
+        context: &SinkProducerContext,
     ) -> SizeVerdict {
         let unless_over = |limit, size| {
             if size > limit || plain > self.client_limit {

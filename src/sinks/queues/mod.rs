@@ -20,7 +20,7 @@ use crate::model::report::finding::{Finding, FindingLevel};
 use crate::status::PipelineStatus;
 
 pub(super) use nats::build_headers as build_nats_headers;
-pub(super) use redis::{ABSENT as ABSENT_IN_REDIS, RedisTransactionParts, RedisTransactions, StreamsToTrim};
+pub(super) use redis::{ABSENT as ABSENT_IN_REDIS, RedisExactlyOnceSink, RedisTransactionParts, StreamsToTrim};
 
 /// The size limit for a batch. A larger record is sent alone, so that its refusal concerns no other record.
 const BATCH_BYTES: u64 = 1 << 20;
@@ -72,7 +72,7 @@ pub(super) fn start(config: &QueueConfig, aged: &StreamsToTrim, acks: Acks, stat
             EngineSink::start(aws::AwsSender::new(aws), settings, acks, status)
         }
         QueueTarget::Redis(redis) => {
-            let client = redis::RedisStreams::new(redis, aged.clone(), Arc::clone(&status));
+            let client = redis::RedisStreamsClient::new(redis, aged.clone(), Arc::clone(&status));
             // A `MULTI` adds all entries of a stream or none, so it may have several of one key.
             let settings = settings(BATCH_BYTES, client.allowed_topics_per_batch(), RecordsPerKey::Unlimited);
             EngineSink::start(client, settings, acks, status)

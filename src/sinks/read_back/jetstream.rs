@@ -12,7 +12,7 @@ use futures_util::future::try_join_all;
 use jiff::Timestamp;
 
 use super::{
-    RecordPlace, TakeRecord, TopicStarts, UnverifiableCause, UnverifiableRange, UnverifiableRangesByTopic,
+    RecordCallback, RecordPlace, StartTimeByTopic, UnverifiableCause, UnverifiableRange, UnverifiableRangesByTopic,
     unverifiable_ranges_from_result,
 };
 use crate::clients::nats::{NatsConnection, StreamMessage};
@@ -56,10 +56,13 @@ impl JetstreamReader {
 
     pub(super) async fn read_to_end(
         &mut self,
-        subjects: &TopicStarts,
-        take: TakeRecord<'_>,
+        subjects: &StartTimeByTopic,
+        take: RecordCallback<'_>,
     ) -> UnverifiableRangesByTopic {
-        let (mut spots, mut streams) = (UnverifiableRangesByTopic::new(), BTreeMap::<String, TopicStarts>::new());
+        let (mut spots, mut streams) = (
+            UnverifiableRangesByTopic::new(),
+            BTreeMap::<String, StartTimeByTopic>::new(),
+        );
         for (subject, since_ms) in subjects {
             match self.find_stream(subject).await {
                 Ok(stream) => {
@@ -105,7 +108,7 @@ impl JetstreamReader {
         &mut self,
         stream: &str,
         since_ms: i64,
-        take: TakeRecord<'_>,
+        take: RecordCallback<'_>,
     ) -> Result<Vec<UnverifiableRange>, DeliveryError> {
         let end = self
             .connection

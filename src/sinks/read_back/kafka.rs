@@ -12,7 +12,7 @@ use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 
 use super::key_set::{KeyBloomFilter, key_checksum};
 use super::{
-    PATIENCE, ReadPurpose, RecordPlace, TakeRecord, TopicStarts, UnverifiableCause, UnverifiableRange,
+    PATIENCE, ReadPurpose, RecordCallback, RecordPlace, StartTimeByTopic, UnverifiableCause, UnverifiableRange,
     UnverifiableRangesByTopic, unverifiable_ranges_from_result,
 };
 use crate::clients::kafka::admin::KafkaAdmin;
@@ -128,7 +128,11 @@ impl KafkaReader {
         self.has_skipped_records
     }
 
-    pub(super) fn read_to_end(&mut self, topics: &TopicStarts, take: TakeRecord<'_>) -> UnverifiableRangesByTopic {
+    pub(super) fn read_to_end(
+        &mut self,
+        topics: &StartTimeByTopic,
+        take: RecordCallback<'_>,
+    ) -> UnverifiableRangesByTopic {
         let mut listed = Ok(());
         if self.purpose == ReadPurpose::Proof || self.cluster.fetched_at.elapsed() > TOPIC_LIST_LIFETIME {
             listed = TopicList::fetch(&self.admin).map(|cluster| self.cluster = cluster);
@@ -152,7 +156,7 @@ impl KafkaReader {
         &mut self,
         topic: &Arc<str>,
         since_ms: i64,
-        take: TakeRecord<'_>,
+        take: RecordCallback<'_>,
     ) -> KafkaResult<Vec<UnverifiableRange>> {
         if !self.cluster.partition_counts.contains_key(topic) {
             return Ok(vec![UnverifiableCause::NoTopic.into_unverifiable_range_until(None)]);

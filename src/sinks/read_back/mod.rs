@@ -24,9 +24,9 @@ pub(crate) use key_set::{KeyBloomFilter, key_checksum};
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The topics to read, each with the time of its first wanted record in milliseconds since 1970.
-pub(crate) type TopicStarts = BTreeMap<Arc<str>, i64>;
+pub(crate) type StartTimeByTopic = BTreeMap<Arc<str>, i64>;
 pub(crate) type UnverifiableRangesByTopic = HashMap<Arc<str>, Vec<UnverifiableRange>>;
-type TakeRecord<'a> = &'a mut dyn FnMut(Record, RecordPlace);
+type RecordCallback<'a> = &'a mut dyn FnMut(Record, RecordPlace);
 
 /// Where a topic has a record. Places of one partition have the order of their records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -202,8 +202,8 @@ impl TargetReader {
     /// topics that are stored together with these.
     pub(crate) async fn read_to_end(
         &mut self,
-        topics: &TopicStarts,
-        take: TakeRecord<'_>,
+        topics: &StartTimeByTopic,
+        take: RecordCallback<'_>,
     ) -> UnverifiableRangesByTopic {
         match &mut self.0 {
             AnyReader::Kafka(reader) => block_in_place(|| reader.read_to_end(topics, take)),

@@ -8,8 +8,8 @@ use redis::{Cmd, FromRedisValue, Value, cmd};
 use tokio::time::timeout;
 
 use super::{
-    PATIENCE, RecordPlace, TakeRecord, TopicStarts, UnverifiableCause, UnverifiableRange, UnverifiableRangesByTopic,
-    unverifiable_ranges_from_result,
+    PATIENCE, RecordCallback, RecordPlace, StartTimeByTopic, UnverifiableCause, UnverifiableRange,
+    UnverifiableRangesByTopic, unverifiable_ranges_from_result,
 };
 use crate::clients::redis::{RedisConnection, RedisNodes, reply_text};
 use crate::config::{RedisConfig, RedisEntry};
@@ -53,8 +53,8 @@ impl RedisReader {
 
     pub(super) async fn read_to_end(
         &mut self,
-        topics: &TopicStarts,
-        take: TakeRecord<'_>,
+        topics: &StartTimeByTopic,
+        take: RecordCallback<'_>,
     ) -> UnverifiableRangesByTopic {
         let mut spots = UnverifiableRangesByTopic::new();
         for (topic, since_ms) in topics {
@@ -70,7 +70,7 @@ impl RedisReader {
         &mut self,
         topic: &Arc<str>,
         since_ms: i64,
-        take: TakeRecord<'_>,
+        take: RecordCallback<'_>,
     ) -> Result<Vec<UnverifiableRange>, DeliveryError> {
         let stream = format!("{}{topic}", self.nodes.config.prefix);
         let (mut connection, _) = Box::pin(self.nodes.connect_to_primary_of_key(&stream))

@@ -40,7 +40,7 @@ struct SortedRow {
     written: [i64; 3],
 }
 
-pub(super) struct KeyPages<'a> {
+pub(super) struct KeyPageReader<'a> {
     planned: &'a TableToBackfill,
     query: KeyQuery<'a>,
     /// The number of leading columns in which the rows of a group are equal; `None` if no group is sorted again.
@@ -54,7 +54,7 @@ pub(super) struct KeyPages<'a> {
     is_at_end: bool,
 }
 
-impl<'a> KeyPages<'a> {
+impl<'a> KeyPageReader<'a> {
     pub(super) fn new(planned: &'a TableToBackfill) -> Self {
         let done = planned
             .tied

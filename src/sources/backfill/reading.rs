@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout};
 use super::chunks::{ChunkReader, SnapshotRow};
 use super::diversion::BackfillChannels;
 use super::inserted::InsertedRows;
-use super::keys::KeyPages;
+use super::keys::KeyPageReader;
 use super::plan::{BackfillPlan, TableToBackfill};
 use super::snapshot::BackfillSnapshot;
 use super::{empty_batch, position_from_backfill};
@@ -162,7 +162,7 @@ impl RowSender<'_> {
         unsent: &mut Option<LogBatch>,
     ) -> Result<u64, SourceError> {
         let (mut pages, mut chunks) = (
-            KeyPages::new(planned),
+            KeyPageReader::new(planned),
             ChunkReader::new(planned, self.plan.source.max_message_bytes()),
         );
         while let Some(page) = pages.fetch_next_page(connection).await? {

@@ -29,7 +29,7 @@ const WITHOUT_TABLE: Duration = Duration::from_secs(7 * 24 * 3600);
 const PARTITION_PAUSE: Duration = Duration::from_secs(3600);
 
 /// A note that this round works on.
-struct RowListInProgress<'a> {
+struct ClassifiedDeliveredRows<'a> {
     id: NoteId,
     rows: usize,
     old: Vec<RowsToDelete<'a>>,
@@ -46,7 +46,7 @@ struct RowsToDelete<'a> {
     rows: Vec<FoundRow>,
 }
 
-impl RowListInProgress<'_> {
+impl ClassifiedDeliveredRows<'_> {
     fn keep_fingerprints_for_later(
         &mut self,
         section: &NoteSection,
@@ -122,9 +122,9 @@ impl OutboxCleaner {
         connection: &mut TableConnection,
         tables: &'a [TableToClean],
         id: NoteId,
-    ) -> Result<RowListInProgress<'a>, TableError> {
+    ) -> Result<ClassifiedDeliveredRows<'a>, TableError> {
         let note = self.context.notes.read(id).await.map_err(TableError::Notes)?;
-        let mut visit = RowListInProgress {
+        let mut visit = ClassifiedDeliveredRows {
             id,
             rows: 0,
             old: Vec::new(),
@@ -180,7 +180,7 @@ impl OutboxCleaner {
         table: &'a TableToClean,
         columns: FingerprintColumns,
         section: &NoteSection,
-        visit: &mut RowListInProgress<'a>,
+        visit: &mut ClassifiedDeliveredRows<'a>,
     ) -> Result<(), SourceError> {
         let (prints, mut found): (Vec<RowFingerprint>, _) = (section.row_fingerprints().collect(), Vec::new());
         let has_detached = self.by_partition.get(&table.table.name);
@@ -243,7 +243,7 @@ impl OutboxCleaner {
     }
 
     /// The rows of a statement that did not delete all of them keep their note.
-    async fn delete_old_rows(&mut self, connection: &mut TableConnection, visit: &mut RowListInProgress<'_>) {
+    async fn delete_old_rows(&mut self, connection: &mut TableConnection, visit: &mut ClassifiedDeliveredRows<'_>) {
         for RowsToDelete {
             table,
             columns,

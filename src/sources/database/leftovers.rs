@@ -6,11 +6,11 @@ use crate::model::report::leftover::Leftover;
 use crate::sources::{PipelineIdentity, SourceError, mysql, postgres};
 use crate::stores::marks::EarlierRunMark;
 
-pub(crate) use postgres::leftovers::DatabaseRemoval;
+pub(crate) use postgres::leftovers::DatabaseRemovalStep;
 
 /// The facts from outside the database that show whose a slot or a publication is.
 #[derive(Clone, Copy)]
-pub(crate) struct RemovalEvidence<'a> {
+pub(crate) struct OwnershipEvidence<'a> {
     pub(crate) identity: &'a PipelineIdentity,
     /// The checkpoint, or else its copy.
     pub(crate) saved: Option<&'a Position>,
@@ -18,7 +18,7 @@ pub(crate) struct RemovalEvidence<'a> {
     pub(crate) neighbours: &'a [NeighbourPipeline],
 }
 
-impl RemovalEvidence<'_> {
+impl OwnershipEvidence<'_> {
     /// A search with a narrower file would miss the waiting events of the other tables and prefixes.
     pub(crate) fn describe_narrowed_selection(&self) -> Option<String> {
         let left_out = self
@@ -39,7 +39,7 @@ pub(crate) struct NeighbourPipeline {
 
 #[derive(Default)]
 pub(crate) struct DatabaseLeftovers {
-    pub(crate) found: Vec<Leftover<DatabaseRemoval>>,
+    pub(crate) found: Vec<Leftover<DatabaseRemovalStep>>,
     /// Describes the connection that reads for this pipeline now.
     pub(crate) reader: Option<String>,
     /// False if the pipeline's slot is gone, or has passed to another reader.
@@ -56,7 +56,7 @@ pub(crate) struct DatabaseLeftovers {
 /// The database cannot be asked, or the checkpoint belongs to another pipeline with the same name.
 pub(crate) async fn find_database_objects_to_remove(
     source: &SourceConfig,
-    evidence: RemovalEvidence<'_>,
+    evidence: OwnershipEvidence<'_>,
 ) -> Result<DatabaseLeftovers, SourceError> {
     Ok(match source {
         SourceConfig::Postgres(config) => {

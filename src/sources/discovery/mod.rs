@@ -16,7 +16,7 @@ pub(crate) use table::{FoundColumn, FoundTable, StoredType};
 /// The message prefix or the table's name of a new outbox.
 pub(super) const NEW_OUTBOX: &str = "outbox";
 
-pub(crate) enum Discovery {
+pub(crate) enum DatabaseDiscovery {
     Postgres(Box<PostgresDiscovery>),
     Mysql(Box<MysqlDiscovery>),
 }
@@ -34,7 +34,7 @@ pub(crate) struct NewOutbox {
 }
 
 /// The parts of a pipeline file's source that depend on the database.
-pub(crate) struct SourceKeys {
+pub(crate) struct DiscoveredSourceSettings {
     pub(crate) start: FirstStart,
     /// The key under `outbox` that lists `pattern`.
     pub(crate) outbox_key: &'static str,
@@ -61,7 +61,7 @@ pub(crate) struct ServerSetup {
     pub(crate) existing_slot: Option<String>,
 }
 
-impl Discovery {
+impl DatabaseDiscovery {
     pub(crate) async fn connect(dsn: &DatabaseDsn) -> Result<Self, SourceError> {
         Ok(match dsn {
             DatabaseDsn::Postgres(dsn) => Self::Postgres(Box::new(Box::pin(PostgresDiscovery::connect(dsn)).await?)),
@@ -112,7 +112,10 @@ impl Discovery {
         }
     }
 
-    pub(crate) async fn query_source_settings(&mut self, outbox: &OutboxPlan) -> Result<SourceKeys, SourceError> {
+    pub(crate) async fn query_source_settings(
+        &mut self,
+        outbox: &OutboxPlan,
+    ) -> Result<DiscoveredSourceSettings, SourceError> {
         // A pattern has no escape, so a wildcard stands for each character that has a meaning in it.
         let pattern = |parts: [&str; 2]| parts.map(|name| name.replace(['.', '*', '%', '"', '`'], "?")).join(".");
         let (outbox_key, pattern) = match (outbox, &*self) {
@@ -127,7 +130,7 @@ impl Discovery {
             Self::Postgres(_) => (FirstStart::NewSlot, None),
             Self::Mysql(server) => (Box::pin(server.query_log_end()).await?, server.galera_node.clone()),
         };
-        Ok(SourceKeys {
+        Ok(DiscoveredSourceSettings {
             start,
             outbox_key,
             pattern,

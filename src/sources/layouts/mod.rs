@@ -13,7 +13,7 @@ use super::table_access::{TableDescription, TableError};
 use crate::config::{LayoutOptions, OutboxFields, TableLayout};
 use crate::model::batch::LogBatch;
 use crate::model::event::{Change, ChangeEvent, Operation, RowChange, SelectedAs, UnreadableReason};
-use crate::model::position::{EventPosition, InRowPosition, Position, RowPart};
+use crate::model::position::{EventPosition, InRowPosition, Position, RowMessagePosition};
 use crate::model::row::{CellValue, Table};
 use crate::model::skip::SkipReason;
 use message::{LayoutError, LibraryMessage, LibraryRow, table_for_unpacked_events};
@@ -144,7 +144,7 @@ impl LayoutUnpacker {
         let (count, before) = (messages.len(), (messages.len() > 1).then(before).flatten());
         let events = messages.into_iter().zip(1..).map(|(message, number)| ChangeEvent {
             position: match &before {
-                Some(before) if (number as usize) < count => EventPosition::Part(Arc::new(RowPart {
+                Some(before) if (number as usize) < count => EventPosition::Part(Arc::new(RowMessagePosition {
                     row: event.position.clone(),
                     before: before.clone(),
                     number,

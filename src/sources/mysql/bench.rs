@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use super::assemble::held::MAX_HELD_BYTES;
-use super::assemble::{AssemblerOptions, BATCH_EVENTS, BinlogAssembler, MAX_PREPARED_BYTES, UnknownTable};
+use super::assemble::{AssemblerOptions, BATCH_EVENTS, BinlogAssembler, MAX_PREPARED_BYTES, PendingTableLookup};
 use super::error::MysqlError;
 use super::rows::{JsonbError, render_json};
 use crate::config;
@@ -55,7 +55,7 @@ pub fn decode_binlog_events(
     for event in events {
         assembler.process_raw_event(event)?;
         // There is no server to ask, and the benchmark's application writes its own ids.
-        if let Some(UnknownTable::Counter { name }) = assembler.table_awaiting_lookup() {
+        if let Some(PendingTableLookup::Counter { name }) = assembler.table_awaiting_lookup() {
             assembler.resume_with_id_restart_answer(name.clone(), false)?;
         }
         while assembler.try_advance_unfinished_event()? {}

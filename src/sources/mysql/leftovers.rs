@@ -6,13 +6,13 @@ use super::monitor::lock::PipelineLock;
 use super::start::ownership::BinlogOwnershipCheck;
 use crate::config::MysqlSourceConfig;
 use crate::sources::RecoveryOverride;
-use crate::sources::database::leftovers::{DatabaseLeftovers, RemovalEvidence};
+use crate::sources::database::leftovers::{DatabaseLeftovers, OwnershipEvidence};
 
 pub(crate) async fn find_objects_to_remove(
     config: &MysqlSourceConfig,
-    evidence: RemovalEvidence<'_>,
+    evidence: OwnershipEvidence<'_>,
 ) -> Result<DatabaseLeftovers, MysqlError> {
-    let RemovalEvidence { identity, saved, .. } = evidence;
+    let OwnershipEvidence { identity, saved, .. } = evidence;
     let (endpoint, mut client) =
         MysqlEndpoint::connect_to_first_usable(&config.dsn, config.galera_node.as_deref()).await?;
     if let Some(saved) = saved {

@@ -37,7 +37,7 @@ use crate::sources::{
 use assemble::{AssemblerOptions, BinlogAssembler};
 use connection::server::Flavor;
 use monitor::MysqlMonitor;
-use start::ownership::{BinlogAdmission, BinlogOwnershipCheck, EarlierRun};
+use start::ownership::{ApprovedBinlogStart, BinlogOwnershipCheck, EarlierRun};
 use start::session::MysqlConnection;
 use stream::semi_sync::SemiSyncWaitPoint;
 use stream::{BinlogStream, BinlogStreamOptions};
@@ -50,8 +50,8 @@ pub use error::MysqlError;
 pub use preflight::FirstStart;
 pub(crate) use preflight::check_mysql_setup;
 pub use rows::{
-    CellError, CharsetError, CompressedError, DecimalError, JsonbError, MetadataError, OpaqueError, PlanError,
-    ReadError, RowError, TableMapError, TemporalError, TypeError,
+    CellError, CharsetError, CompressedColumnError, DecimalError, JsonbError, JsonbOpaqueValueError, MetadataError,
+    PlanError, ReadError, RowError, TableMapError, TemporalError, TypeError,
 };
 
 pub(super) use crate::clients::mysql::quote_string_literal;
@@ -239,7 +239,7 @@ impl MysqlSource {
             Ok::<_, SourceError>((beginning.from, admission))
         };
         // The start position arrives only when a broker is reachable, so keep the lock alive while waiting.
-        let (mut from, BinlogAdmission { terms, earlier }) =
+        let (mut from, ApprovedBinlogStart { terms, earlier }) =
             match locked.held.keep_alive_during(Box::pin(admitting)).await {
                 Ok(admitted) => admitted?,
                 Err(lost) => return Err(SourceError::TakenOver(Box::new(lost.into()))),

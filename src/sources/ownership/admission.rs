@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock, PoisonError};
 
 use jiff::Timestamp;
 
-use super::flag::FlagHistory;
+use super::flag::RecoveryFlagHistory;
 use super::{EarlierRuns, OwnershipError, PipelineIdentity};
 use crate::model::position::{
     CreatedSlots, FirstRun, Position, PublicationRevision, ReaderIdentity, RetentionWindow, SlotIdentity,
@@ -51,7 +51,7 @@ impl<'a> OwnerEvidence<'a> {
 
 /// The terms on which a connection may read.
 #[derive(Debug)]
-pub(in crate::sources) struct ReadAdmission {
+pub(in crate::sources) struct ApprovedStart {
     /// The operator's flag, unless an earlier start has used it.
     pub(in crate::sources) word: RecoveryOverride,
     /// `None` for a reader that saves no position.
@@ -79,9 +79,9 @@ impl PipelineIdentity {
         checkpoint: Option<&Position>,
         runs: &EarlierRuns,
         word: RecoveryOverride,
-    ) -> Result<ReadAdmission, Box<OwnershipError>> {
+    ) -> Result<ApprovedStart, Box<OwnershipError>> {
         let Some(home) = &self.home else {
-            return Ok(ReadAdmission {
+            return Ok(ApprovedStart {
                 word,
                 read_by: None,
                 left_out: Scope::default(),
@@ -95,7 +95,7 @@ impl PipelineIdentity {
         let saved = earlier.and_then(OwnerEvidence::reader_identity);
         // A flag that stays on the command line is still used up after a rename.
         let before_rename = runs.alike.iter().find_map(|mark| mark.read_by.as_deref());
-        let history = FlagHistory {
+        let history = RecoveryFlagHistory {
             in_checkpoint: saved.or(before_rename).map(|saved| saved.flags).unwrap_or_default(),
             ..home.flags
         };
@@ -183,7 +183,7 @@ impl PipelineIdentity {
             flags,
             ..own
         };
-        Ok(ReadAdmission {
+        Ok(ApprovedStart {
             word,
             read_by: Some(read_by),
             left_out,
@@ -202,7 +202,7 @@ impl PipelineIdentity {
         &self,
         word: RecoveryOverride,
         applies: bool,
-        history: FlagHistory,
+        history: RecoveryFlagHistory,
     ) -> RecoveryOverride {
         if applies || word == RecoveryOverride::Nothing {
             return word;
@@ -267,7 +267,7 @@ fn describe_changed_destination(own: &ReaderIdentity, earlier: &ReaderIdentity) 
     is_changed.then_some(OTHER_KEY_ENCODING)
 }
 
-impl ReadAdmission {
+impl ApprovedStart {
     /// Adds the state of PostgreSQL's publication to the facts for the connection's positions.
     pub(in crate::sources) fn with_publication_revision(mut self, revision: Option<PublicationRevision>) -> Self {
         if let Some(read_by) = &mut self.read_by {

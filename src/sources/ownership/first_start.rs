@@ -6,7 +6,7 @@ use super::{OwnerEvidence, OwnershipError, PipelineIdentity};
 use crate::config::CheckpointConfig;
 use crate::model::position::{Position, ReaderIdentity, SlotIdentity};
 use crate::model::report::finding::Finding;
-use crate::stores::marks::{EarlierRunMark, MarkOrigin, StateNoteKind};
+use crate::stores::marks::{EarlierRunMark, MarkOrigin, StateFileKind};
 
 /// The marks that concern a pipeline. In both lists, the furthest position comes first.
 #[derive(Debug, Default)]
@@ -71,7 +71,7 @@ impl PipelineIdentity {
     }
 
     /// Leaves a note for later starts, unless this is only a check or a visit.
-    pub(in crate::sources) fn write_state_file_for_later_starts(&self, kind: StateNoteKind, line: &str) {
+    pub(in crate::sources) fn write_state_file_for_later_starts(&self, kind: StateFileKind, line: &str) {
         if let Some(home) = self.home.as_ref().filter(|home| !home.only_checks) {
             home.marks.state_file(kind).write_best_effort(line);
         }
@@ -79,7 +79,7 @@ impl PipelineIdentity {
 
     /// The error for a slot that an earlier start has seen another pipeline read; `None` if no start has.
     pub(in crate::sources) fn slot_seen_in_use_error(&self, slot: &str) -> Option<Box<OwnershipError>> {
-        let note = self.home.as_ref()?.marks.state_file(StateNoteKind::ForeignSlot);
+        let note = self.home.as_ref()?.marks.state_file(StateFileKind::ForeignSlot);
         let slot = note.read().filter(|seen| seen == slot)?;
         let place = MarkOrigin::File(note.path).to_string();
         Some(Box::new(OwnershipError::SlotSeenInUse { slot, place }))

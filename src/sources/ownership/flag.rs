@@ -15,7 +15,7 @@ pub struct GivenFlag {
 
 /// What is known about the earlier starts' flags.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct FlagHistory {
+pub(super) struct RecoveryFlagHistory {
     pub(super) in_checkpoint: RecoveryFlagUsage,
     /// The last run with this state folder. It differs from the checkpoint if another machine has run since.
     pub(super) here: RecoveryFlagUsage,
@@ -23,7 +23,7 @@ pub(super) struct FlagHistory {
     pub(super) removed: u32,
 }
 
-impl FlagHistory {
+impl RecoveryFlagHistory {
     pub(super) fn use_count(self) -> u32 {
         self.in_checkpoint.count.max(self.here.count)
     }
@@ -62,17 +62,17 @@ mod tests {
         Some(GivenFlag { flag, number })
     }
 
-    fn after(in_checkpoint: RecoveryFlagUsage) -> FlagHistory {
-        FlagHistory {
+    fn after(in_checkpoint: RecoveryFlagUsage) -> RecoveryFlagHistory {
+        RecoveryFlagHistory {
             in_checkpoint,
-            ..FlagHistory::default()
+            ..RecoveryFlagHistory::default()
         }
     }
 
     #[test]
     fn an_accept_gap_flag_repeated_on_the_next_start_is_ignored_unless_its_number_changes() {
         for given in [accept_gap(None), accept_gap(Some(1))] {
-            let (applies, first) = FlagHistory::default().evaluate_recovery_flag(given);
+            let (applies, first) = RecoveryFlagHistory::default().evaluate_recovery_flag(given);
             assert!(applies);
             assert_eq!(after(first).evaluate_recovery_flag(given), (false, first));
             assert!(after(first).evaluate_recovery_flag(accept_gap(Some(2))).0);
@@ -81,16 +81,16 @@ mod tests {
 
     #[test]
     fn a_recovery_flag_applies_again_after_a_start_without_it() {
-        let (_, used) = FlagHistory::default().evaluate_recovery_flag(accept_gap(None));
+        let (_, used) = RecoveryFlagHistory::default().evaluate_recovery_flag(accept_gap(None));
         let (_, without) = after(used).evaluate_recovery_flag(None);
         assert!(after(without).evaluate_recovery_flag(accept_gap(None)).0);
-        let halted = FlagHistory {
+        let halted = RecoveryFlagHistory {
             removed: 1,
             ..after(used)
         };
         let (applies, again) = halted.evaluate_recovery_flag(accept_gap(None));
         assert!(applies);
-        let later = FlagHistory {
+        let later = RecoveryFlagHistory {
             in_checkpoint: again,
             ..halted
         };
@@ -99,9 +99,9 @@ mod tests {
 
     #[test]
     fn a_used_recovery_flag_stays_used_after_another_machine_starts_without_it() {
-        let (_, here) = FlagHistory::default().evaluate_recovery_flag(accept_gap(None));
+        let (_, here) = RecoveryFlagHistory::default().evaluate_recovery_flag(accept_gap(None));
         let (_, elsewhere) = after(here).evaluate_recovery_flag(None);
-        let history = FlagHistory {
+        let history = RecoveryFlagHistory {
             here,
             ..after(elsewhere)
         };

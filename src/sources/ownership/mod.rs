@@ -22,10 +22,10 @@ use crate::config::Pipeline;
 use crate::model::position::{Position, ReaderIdentity, RecoveryFlag, UnprefixedIdOutbox};
 use crate::model::report::error_text::error_chain;
 use crate::model::scope::Scope;
-use crate::stores::marks::{FoundMarks, MarkSearch, StateNoteKind};
-use flag::FlagHistory;
+use crate::stores::marks::{EarlierRunSearch, FoundMarks, StateFileKind};
+use flag::RecoveryFlagHistory;
 
-pub(super) use admission::{OwnerEvidence, ReadAdmission};
+pub(super) use admission::{ApprovedStart, OwnerEvidence};
 pub(super) use badge::{IdentityLocks, LockHolder, SECOND_LOOK};
 pub use error::OwnershipError;
 pub(super) use first_start::EarlierRuns;
@@ -57,11 +57,11 @@ pub struct PipelineIdentity {
 /// Where a pipeline is kept, and how it was started.
 #[derive(Debug)]
 struct StartContext {
-    marks: MarkSearch,
+    marks: EarlierRunSearch,
     file: PathBuf,
     flag: Option<GivenFlag>,
     /// The history without the checkpoint's part.
-    flags: FlagHistory,
+    flags: RecoveryFlagHistory,
     /// Whether this is `tailpost check`, which must not change anything.
     only_checks: bool,
 }
@@ -75,15 +75,15 @@ pub(crate) struct PositionOrMarks {
 
 impl PipelineIdentity {
     /// The identity of a pipeline that runs from this file.
-    pub(crate) fn for_run(marks: MarkSearch, file: PathBuf, flag: Option<GivenFlag>) -> Self {
-        let flags = FlagHistory {
+    pub(crate) fn for_run(marks: EarlierRunSearch, file: PathBuf, flag: Option<GivenFlag>) -> Self {
+        let flags = RecoveryFlagHistory {
             here: marks.recovery_flags_of_last_local_run(),
             removed: marks
                 .state_file(flag_removal_file_kind())
                 .read()
                 .and_then(|count| count.parse().ok())
                 .unwrap_or(0),
-            ..FlagHistory::default()
+            ..RecoveryFlagHistory::default()
         };
         let identity = Self::for_temporary_reader(marks.pipeline.name.clone(), &marks.pipeline);
         let home = StartContext {
@@ -101,13 +101,13 @@ impl PipelineIdentity {
     }
 
     /// The identity with which `tailpost check` predicts a start.
-    pub(crate) fn for_check(marks: MarkSearch, file: PathBuf) -> Self {
+    pub(crate) fn for_check(marks: EarlierRunSearch, file: PathBuf) -> Self {
         let identity = Self::for_temporary_reader(marks.pipeline.name.clone(), &marks.pipeline);
         let home = StartContext {
             marks,
             file,
             flag: None,
-            flags: FlagHistory::default(),
+            flags: RecoveryFlagHistory::default(),
             only_checks: true,
         };
         Self {
@@ -150,7 +150,7 @@ impl PipelineIdentity {
     }
 
     /// Applies `cleanup.delete_unpublished`, if this is the first start with that key.
-    pub(super) async fn trigger_delete_unpublished_once(&self, terms: &ReadAdmission) {
+    pub(super) async fn trigger_delete_unpublished_once(&self, terms: &ApprovedStart) {
         let give_up = self.give_up.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(give_up) = give_up.filter(|_| terms.gives_up_rows) {
             give_up.trigger_and_wait_until_done(terms.word).await;
@@ -285,9 +285,9 @@ impl PipelineIdentity {
 }
 
 impl StartContext {
-    fn record_flag_removal(&self, history: FlagHistory) {
+    fn record_flag_removal(&self, history: RecoveryFlagHistory) {
         if self.flag.is_none() && !self.only_checks && history.is_any_flag_still_set() {
-            for kind in [StateNoteKind::FlagsRemoved, flag_removal_file_kind()] {
+            for kind in [StateFileKind::FlagsRemoved, flag_removal_file_kind()] {
                 self.marks
                     .state_file(kind)
                     .write_best_effort(&history.use_count().to_string());
@@ -304,13 +304,13 @@ impl StartContext {
 
 /// The note by which this start knows that a used flag was removed. An operator who tries a start by hand has not removed
 /// the flag from the unit or the container, so those have a note of their own.
-fn flag_removal_file_kind() -> StateNoteKind {
+fn flag_removal_file_kind() -> StateFileKind {
     let is_service = std::process::id() == 1
         || std::env::var_os("NOTIFY_SOCKET").is_some()
         || std::env::var_os("INVOCATION_ID").is_some() && !std::io::stdin().is_terminal();
     match is_service {
-        true => StateNoteKind::FlagsRemovedInService,
-        false => StateNoteKind::FlagsRemoved,
+        true => StateFileKind::FlagsRemovedInService,
+        false => StateFileKind::FlagsRemoved,
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::PostgresError;
 use super::connection::control::{CREATION_LINE, SlotFacts, column_value, first_cell, quote_identifier};
-use super::connection::server_choice::{ReachedServer, ServerChoice};
+use super::connection::server_choice::{ConnectedServer, UsableServerSearch};
 use super::open_writers::{find_long_running_writer_xids, query_uncommitted_tables};
 use super::publication::PublicationCoverage;
 use super::publication::readers::{SlotReader, forget_slot_reader, query_slot_readers};
@@ -17,14 +17,14 @@ use crate::config::{PostgresSourceConfig, SourceConfig};
 use crate::model::position::{LogPosition, Lsn, Position, ReaderIdentity};
 use crate::model::report::leftover::{Leftover, LeftoverKind, ReasonToKeep};
 use crate::sources::RecoveryOverride;
-use crate::sources::database::leftovers::{DatabaseLeftovers, RemovalEvidence};
+use crate::sources::database::leftovers::{DatabaseLeftovers, OwnershipEvidence};
 use crate::sources::select::ChangeSelector;
 
 const NOT_CREATED: &str = "nothing shows that tailpost created it";
 
 /// One change, on the connection that has found it to be safe.
-pub(crate) struct DatabaseRemoval {
-    server: Arc<ReachedServer>,
+pub(crate) struct DatabaseRemovalStep {
+    server: Arc<ConnectedServer>,
     change: DatabaseChange,
 }
 
@@ -33,9 +33,9 @@ enum DatabaseChange {
     ForgetReader { publication: String },
 }
 
-impl DatabaseRemoval {
+impl DatabaseRemovalStep {
     pub(crate) async fn run(&self) -> Result<(), PostgresError> {
-        let ReachedServer { control, starter, .. } = &*self.server;
+        let ConnectedServer { control, starter, .. } = &*self.server;
         match &self.change {
             DatabaseChange::Statement(statement) => {
                 let statements =
@@ -49,13 +49,13 @@ impl DatabaseRemoval {
     }
 }
 
-async fn connect(config: &PostgresSourceConfig) -> Result<ReachedServer, PostgresError> {
+async fn connect(config: &PostgresSourceConfig) -> Result<ConnectedServer, PostgresError> {
     let config = Arc::new(config.clone());
-    Ok(Box::pin(ServerChoice::new(&config)?.connect_to_next()).await?.0)
+    Ok(Box::pin(UsableServerSearch::new(&config)?.connect_to_next()).await?.0)
 }
 
 /// `None` for a position in another server's log.
-fn lsn_if_same_server(position: &Position, server: &ReachedServer) -> Option<Lsn> {
+fn lsn_if_same_server(position: &Position, server: &ConnectedServer) -> Option<Lsn> {
     match position.log_position() {
         LogPosition::Postgres(saved) if saved.system_identifier == server.starter.server.system_identifier => {
             Some(saved.base)
@@ -77,7 +77,7 @@ pub(crate) async fn is_slot_idle(config: &PostgresSourceConfig, saved: &Position
 
 pub(crate) async fn find_objects_to_remove(
     config: &PostgresSourceConfig,
-    evidence: RemovalEvidence<'_>,
+    evidence: OwnershipEvidence<'_>,
 ) -> Result<DatabaseLeftovers, PostgresError> {
     let server = Arc::new(connect(config).await?);
     let ownership = SlotOwnershipCheck {
@@ -93,7 +93,7 @@ pub(crate) async fn find_objects_to_remove(
     }
     let mut readers = query_slot_readers(&server.control).await?;
     readers.retain(|reader| reader.system_identifier == server.starter.server.system_identifier);
-    let survey = LeftoverSurvey {
+    let survey = LeftoverRemovalPlanner {
         config,
         evidence,
         server: &server,
@@ -148,17 +148,17 @@ pub(crate) async fn find_objects_to_remove(
     Ok(leftovers)
 }
 
-struct LeftoverSurvey<'a> {
+struct LeftoverRemovalPlanner<'a> {
     config: &'a PostgresSourceConfig,
-    evidence: RemovalEvidence<'a>,
-    server: &'a Arc<ReachedServer>,
+    evidence: OwnershipEvidence<'a>,
+    server: &'a Arc<ConnectedServer>,
     /// The last reader of each slot on this server.
     readers: Vec<SlotReader>,
 }
 
-impl LeftoverSurvey<'_> {
-    fn build_removal_step(&self, change: DatabaseChange) -> DatabaseRemoval {
-        DatabaseRemoval {
+impl LeftoverRemovalPlanner<'_> {
+    fn build_removal_step(&self, change: DatabaseChange) -> DatabaseRemovalStep {
+        DatabaseRemovalStep {
             server: Arc::clone(self.server),
             change,
         }
@@ -327,7 +327,7 @@ impl LeftoverSurvey<'_> {
         name: &str,
         other_user: Option<String>,
         doubt: Option<&str>,
-    ) -> Leftover<DatabaseRemoval> {
+    ) -> Leftover<DatabaseRemovalStep> {
         let statement = format!("SELECT pg_drop_replication_slot('{name}');");
         let removal = match (other_user, doubt) {
             (Some(user), _) => Err(ReasonToKeep::still_needed(user)),
@@ -341,7 +341,7 @@ impl LeftoverSurvey<'_> {
     async fn plan_publication_removals(
         &self,
         slot_stays: Option<&ReasonToKeep>,
-    ) -> Result<Vec<Leftover<DatabaseRemoval>>, PostgresError> {
+    ) -> Result<Vec<Leftover<DatabaseRemovalStep>>, PostgresError> {
         const ACTION: &str = "read the publications";
         let sql = "SELECT pubname::text, coalesce(obj_description(oid, 'pg_publication'), ''), \
                    pg_has_role(pubowner, 'USAGE') AND NOT pg_is_in_recovery() FROM pg_publication ORDER BY 1";
@@ -388,7 +388,7 @@ impl LeftoverSurvey<'_> {
         comment: &str,
         may_change: bool,
         slot_stays: Option<&ReasonToKeep>,
-    ) -> Result<Result<DatabaseRemoval, ReasonToKeep>, PostgresError> {
+    ) -> Result<Result<DatabaseRemovalStep, ReasonToKeep>, PostgresError> {
         let name = &self.config.publication;
         let reader = comment
             .lines()

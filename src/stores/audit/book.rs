@@ -10,7 +10,7 @@ use crate::model::position::Position;
 use super::chain::strip_chain_fields;
 use super::entry::AuditEntry;
 use super::log_file::{AuditLog, AuditLogError, AuditLogSettings};
-use super::prepared::{PreparedFile, PreparedLines};
+use super::prepared::{PreparedLines, PreparedLinesFile};
 
 /// A shared handle to the audit log, with the field names that its lines use.
 #[derive(Clone)]
@@ -58,7 +58,7 @@ impl SharedAuditLog {
         entries: &[AuditEntry],
         position: &Position,
     ) -> Result<(), AuditLogError> {
-        let file = PreparedFile::new(&self.path, sink);
+        let file = PreparedLinesFile::new(&self.path, sink);
         let mut audit_log = self.lock_audit_log();
         let seq = audit_log.read_chain_head()?.seq;
         // Sync the previous commit's lines in the audit log first, because their copy in the prepared file is about to
@@ -96,7 +96,7 @@ impl SharedAuditLog {
         sink: &str,
         committed: Option<&Position>,
     ) -> Result<bool, AuditLogError> {
-        let file = PreparedFile::new(&self.path, sink);
+        let file = PreparedLinesFile::new(&self.path, sink);
         let failed = |source| AuditLogError::Open {
             path: file.path().to_owned(),
             source,

@@ -30,14 +30,18 @@ pub(super) enum DispatchOutput {
 impl DispatchOutput {
     /// Creates the configured destination for dispatch records. A relative path starts at the state directory. Returns
     /// `None` if the destination is an OTLP collector and `queue` is `None`.
-    pub(super) fn new(place: &config::DispatchConfig, state_dir: &Path, queue: Option<DispatchQueue>) -> Option<Self> {
+    pub(super) fn new(
+        place: &config::DispatchOutputConfig,
+        state_dir: &Path,
+        queue: Option<DispatchQueue>,
+    ) -> Option<Self> {
         let target = match place {
-            config::DispatchConfig::File(path) => LineOutput::File {
+            config::DispatchOutputConfig::File(path) => LineOutput::File {
                 path: state_dir.join(path),
                 file: None,
             },
-            config::DispatchConfig::Stdout => LineOutput::Stdout,
-            config::DispatchConfig::Otlp { .. } => return Some(Self::Otlp(OtlpDispatchTarget { queue: queue? })),
+            config::DispatchOutputConfig::Stdout => LineOutput::Stdout,
+            config::DispatchOutputConfig::Otlp { .. } => return Some(Self::Otlp(OtlpDispatchTarget { queue: queue? })),
         };
         Some(Self::Lines(DispatchLines {
             target,
@@ -206,7 +210,7 @@ mod tests {
         let path = folder.path().join("new/dispatches.jsonl");
         fs::create_dir(path.parent().unwrap()).unwrap();
         fs::write(&path, "{\"a\":").unwrap();
-        let place = config::DispatchConfig::File("new/dispatches.jsonl".into());
+        let place = config::DispatchOutputConfig::File("new/dispatches.jsonl".into());
         let mut dispatches = DispatchOutput::new(&place, folder.path(), None).unwrap();
         let mut skipped = entry(2);
         skipped.outcome = AuditOutcome::Skipped(SkipReason::Invalid);
@@ -225,7 +229,7 @@ mod tests {
     #[test]
     fn a_delivery_log_line_names_the_given_sink_or_defaults_to_the_main_sink() {
         let folder = tempfile::tempdir().unwrap();
-        let place = config::DispatchConfig::File("d.jsonl".into());
+        let place = config::DispatchOutputConfig::File("d.jsonl".into());
         let mut log = DispatchLog {
             pipeline: "orders".to_owned(),
             leading: "k1".to_owned(),
@@ -243,7 +247,7 @@ mod tests {
     #[test]
     fn the_severity_of_an_otlp_record_follows_its_outcome() {
         let (queue, mut records) = queue(8);
-        let place = config::DispatchConfig::Otlp { endpoint: None };
+        let place = config::DispatchOutputConfig::Otlp { endpoint: None };
         let mut dispatches = DispatchOutput::new(&place, Path::new(""), Some(queue)).unwrap();
         let outcomes = [
             AuditOutcome::Failed,

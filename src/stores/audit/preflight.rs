@@ -3,13 +3,13 @@
 use std::path::Path;
 
 use super::files::path_with_suffix;
-use crate::config::{DispatchConfig, Pipeline};
+use crate::config::{DispatchOutputConfig, Pipeline};
 use crate::model::report::finding::Finding;
-use crate::stores::disk::{PathRequirement, WrittenPath};
+use crate::stores::disk::{PathRequirement, RequiredWritablePath};
 
 /// Checks the paths of the audit log and the dispatch records, without creating any file.
 pub(crate) fn check_audit_files(pipeline: &Pipeline, state_dir: &Path) -> Vec<Finding> {
-    let audit_log = pipeline.audit.as_ref().map(|audit| WrittenPath {
+    let audit_log = pipeline.audit.as_ref().map(|audit| RequiredWritablePath {
         what: "audit log",
         path: state_dir.join(&audit.path),
         opened_with: vec![path_with_suffix(&state_dir.join(&audit.path), "lock")],
@@ -18,18 +18,18 @@ pub(crate) fn check_audit_files(pipeline: &Pipeline, state_dir: &Path) -> Vec<Fi
         needs: PathRequirement::FilesBeside,
     });
     let dispatches = match &pipeline.dispatches {
-        Some(DispatchConfig::File(path)) => Some(WrittenPath {
+        Some(DispatchOutputConfig::File(path)) => Some(RequiredWritablePath {
             what: "dispatch records",
             path: state_dir.join(path),
             key: "`path` of spec.dispatches",
             needs: PathRequirement::FileAndFolder,
             opened_with: Vec::new(),
         }),
-        Some(DispatchConfig::Stdout | DispatchConfig::Otlp { .. }) | None => None,
+        Some(DispatchOutputConfig::Stdout | DispatchOutputConfig::Otlp { .. }) | None => None,
     };
     audit_log
         .iter()
         .chain(&dispatches)
-        .map(WrittenPath::check_access_and_space)
+        .map(RequiredWritablePath::check_access_and_space)
         .collect()
 }

@@ -26,11 +26,11 @@ pub(super) struct PreparedLines {
 
 /// The file that holds the audit lines of one sink's commit while that commit is in progress.
 #[derive(Debug)]
-pub(super) struct PreparedFile {
+pub(super) struct PreparedLinesFile {
     path: PathBuf,
 }
 
-impl PreparedFile {
+impl PreparedLinesFile {
     pub(super) fn new(audit_log: &Path, sink: &str) -> Self {
         Self {
             path: path_with_suffix(audit_log, &format!("prepared.{}", encode_for_file_name(sink))),

@@ -15,7 +15,7 @@ use super::dispatches::{DispatchOutput, DispatchTarget};
 use super::entry::AuditEntry;
 use super::journal::{AuditSenderState, SinkAuditState};
 use super::log_file::AuditLogError;
-use super::prepared::PreparedFile;
+use super::prepared::PreparedLinesFile;
 use crate::clients::backoff::Backoff;
 use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
@@ -134,7 +134,7 @@ impl AuditWriter {
                 .iter()
                 .filter_map(|(name, lines)| (*lines == 0).then_some(name))
             {
-                let _ = PreparedFile::new(&book.path, name).remove();
+                let _ = PreparedLinesFile::new(&book.path, name).remove();
             }
         }
     }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use crate::model::position::Position;
 
-use super::AcceptedGap;
+use super::AcceptedGapTracker;
 use super::document::{Document, DocumentError, VERSION};
 use super::{CheckpointError, CheckpointOwner, CheckpointStore};
 
@@ -69,7 +69,7 @@ pub struct FileStore {
     folder: PathBuf,
     path: PathBuf,
     heading: CheckpointOwner,
-    gap: AcceptedGap,
+    gap: AcceptedGapTracker,
     /// The lock file. It is only held open: closing it releases the lock.
     _lock: File,
 }
@@ -111,7 +111,7 @@ impl FileStore {
             folder: folder.to_owned(),
             path: Self::checkpoint_path(folder, pipeline),
             heading,
-            gap: AcceptedGap::default(),
+            gap: AcceptedGapTracker::default(),
             _lock: lock,
         })
     }

@@ -16,10 +16,10 @@ use crate::config::{CheckpointConfig, Pipeline};
 use crate::model::position::Position;
 use crate::model::report::finding::Finding;
 use crate::stores::audit::AuditLogError;
-use crate::stores::disk::{PathRequirement, WrittenPath};
+use crate::stores::disk::{PathRequirement, RequiredWritablePath};
 use file::FileStore;
 use kafka::{KafkaStore, WrittenBy};
-use shared::SharedStore;
+use shared::SharedCheckpointStore;
 
 pub use document::{Document, DocumentError};
 pub use file::FileStoreError;
@@ -60,7 +60,7 @@ pub trait CheckpointStore: Send + 'static {
 /// Checks that the state folder is writable, without creating it. Returns `None` if the pipeline has no checkpoint
 /// file, audit log or dispatch records.
 pub(crate) fn check_checkpoint_store(pipeline: &Pipeline, state_dir: &Path) -> Option<Finding> {
-    let place = WrittenPath {
+    let place = RequiredWritablePath {
         what: "state folder",
         path: state_dir.to_owned(),
         key: "--state-dir",
@@ -86,7 +86,11 @@ pub(crate) async fn peek_checkpoint(
         (CheckpointConfig::Kafka(topic), Some(cluster)) => {
             kafka::read_uncommitted_checkpoint(cluster, topic, &heading).await?
         }
-        (CheckpointConfig::Shared(place), _) => SharedStore::new(place, heading.clone()).read_document().await?,
+        (CheckpointConfig::Shared(place), _) => {
+            SharedCheckpointStore::new(place, heading.clone())
+                .read_document()
+                .await?
+        }
         (CheckpointConfig::File | CheckpointConfig::Kafka(_), _) => {
             file::read_checkpoint_file(&FileStore::checkpoint_path(state_dir, name), name, pipeline.source.id())?
         }
@@ -99,13 +103,13 @@ pub(crate) async fn peek_checkpoint(
 
 /// Remembers that a loaded checkpoint had `gap_accepted` set by an operator, so that the gap is reported exactly once.
 #[derive(Debug, Default)]
-struct AcceptedGap {
+struct AcceptedGapTracker {
     loaded: Option<Position>,
     /// The position whose gap was already reported. It is loaded again if a session ends before its first save.
     reported: Option<Position>,
 }
 
-impl AcceptedGap {
+impl AcceptedGapTracker {
     /// Notes whether an operator accepted a gap in the loaded checkpoint, and returns the checkpoint's position.
     fn record_gap_and_return_position(&mut self, document: Option<Document>) -> Option<Position> {
         let document = document?;
@@ -205,7 +209,7 @@ impl CheckpointError {
 pub enum AnyCheckpointStore {
     File(FileStore),
     Kafka(KafkaStore),
-    Shared(SharedStore),
+    Shared(SharedCheckpointStore),
 }
 
 impl AnyCheckpointStore {
@@ -229,9 +233,9 @@ impl AnyCheckpointStore {
                 ))
             }
             (CheckpointConfig::Shared(place), _) if by_sink => {
-                Self::Shared(SharedStore::new(place, heading).with_sink_as_writer())
+                Self::Shared(SharedCheckpointStore::new(place, heading).with_sink_as_writer())
             }
-            (CheckpointConfig::Shared(place), _) => Self::Shared(SharedStore::new(place, heading)),
+            (CheckpointConfig::Shared(place), _) => Self::Shared(SharedCheckpointStore::new(place, heading)),
             (CheckpointConfig::File | CheckpointConfig::Kafka(_), _) => {
                 return Ok(Self::File(FileStore::open(state_dir, heading)?));
             }

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use super::{AcceptedGap, CheckpointError, CheckpointOwner, CheckpointStore, Document, DocumentError};
+use super::{AcceptedGapTracker, CheckpointError, CheckpointOwner, CheckpointStore, Document, DocumentError};
 use crate::config::SharedStorage;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::position::Position;
-use crate::stores::shared::{SharedState, new_owner_id};
+use crate::stores::shared::{SharedStoreClient, new_owner_id};
 
 /// Why a checkpoint could not be read from a shared store or saved there.
 #[derive(Debug, thiserror::Error)]
@@ -48,24 +48,24 @@ impl SharedStoreError {
 
 /// The checkpoint store of one pipeline in a table, in Redis or in NATS.
 #[derive(Debug)]
-pub struct SharedStore {
-    state: SharedState,
+pub struct SharedCheckpointStore {
+    state: SharedStoreClient,
     heading: CheckpointOwner,
     /// This instance's name as the checkpoint's owner; `None` if the sink owns and saves the checkpoint.
     owner: Option<String>,
     /// Whether a position is known to have been saved, by this instance or a former one.
     is_saved: bool,
-    gap: AcceptedGap,
+    gap: AcceptedGapTracker,
 }
 
-impl SharedStore {
+impl SharedCheckpointStore {
     pub fn new(place: &Arc<SharedStorage>, heading: CheckpointOwner) -> Self {
         Self {
-            state: SharedState::new(place, &heading.pipeline),
+            state: SharedStoreClient::new(place, &heading.pipeline),
             heading,
             owner: Some(String::new()),
             is_saved: false,
-            gap: AcceptedGap::default(),
+            gap: AcceptedGapTracker::default(),
         }
     }
 
@@ -144,7 +144,7 @@ impl SharedStore {
     }
 }
 
-impl CheckpointStore for SharedStore {
+impl CheckpointStore for SharedCheckpointStore {
     fn is_shared(&self) -> bool {
         true
     }

@@ -37,12 +37,12 @@ pub(crate) struct DeadLetterCounter {
 #[derive(Debug)]
 enum CountedStore {
     File(PathBuf),
-    Topic(Box<CountedTopic>),
+    Topic(Box<DeadLetterTopicCounter>),
     Shared(Arc<SharedStorage>),
 }
 
 #[derive(Debug)]
-struct CountedTopic {
+struct DeadLetterTopicCounter {
     kafka: config::KafkaConfig,
     name: String,
     /// The next offset to read in each partition.
@@ -71,7 +71,7 @@ impl DeadLetterCounter {
         let place = match &pipeline.dead_letter.as_ref()?.place {
             DeadLetterStorage::File(file) => CountedStore::File(file.resolve_against_folder(state_dir).path),
             DeadLetterStorage::Shared(place) => CountedStore::Shared(Arc::clone(place)),
-            DeadLetterStorage::Topic(name) => CountedStore::Topic(Box::new(CountedTopic {
+            DeadLetterStorage::Topic(name) => CountedStore::Topic(Box::new(DeadLetterTopicCounter {
                 kafka: pipeline.sink.as_kafka()?.clone(),
                 name: name.clone(),
                 next: BTreeMap::new(),
@@ -98,7 +98,7 @@ impl DeadLetterCounter {
     }
 }
 
-impl CountedTopic {
+impl DeadLetterTopicCounter {
     fn count(&mut self, pipeline: &str) -> Result<DeadLetterCounts, DeadLetterTopicError> {
         let letters = &mut self.letters;
         let take = |id, meaning| match meaning {

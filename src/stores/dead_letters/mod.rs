@@ -18,7 +18,7 @@ use crate::model::dead_letter::{DeadLetter, StoredEvent, dead_letter_headers as 
 use crate::model::record::{EventMetadata, Header, OrderingKey, Record};
 use crate::model::report::finding::Finding;
 use crate::model::time::calendar::format_rfc3339_millis;
-use crate::stores::disk::WrittenPath;
+use crate::stores::disk::RequiredWritablePath;
 
 pub(crate) use census::{DeadLetterCounter, given_up_events_file_name};
 pub(crate) use shared::SharedDeadLetters;
@@ -34,7 +34,7 @@ pub(crate) fn check_dead_letter_store(pipeline: &Pipeline, state_dir: &Path) -> 
         return None;
     };
     let path = file.resolve_against_folder(state_dir).path;
-    Some(WrittenPath::for_sqlite("dead letters", path, "`path` of spec.dead_letter").check_access_and_space())
+    Some(RequiredWritablePath::for_sqlite("dead letters", path, "`path` of spec.dead_letter").check_access_and_space())
 }
 
 /// The replay outcome of a dead letter that its target has acknowledged.

@@ -14,7 +14,7 @@ use crate::config::SharedStorage;
 use crate::model::delivery::DeliveryError;
 use crate::model::time::calendar::format_rfc3339_millis;
 use crate::status::DeadLetterCounts;
-use crate::stores::shared::{DocumentCollection, SharedState};
+use crate::stores::shared::{DocumentCollection, SharedStoreClient};
 
 const VERSION: u32 = 1;
 /// The most documents in one operation, so that it ends within its time limit.
@@ -54,11 +54,11 @@ struct ReplayDocument {
 
 /// One pipeline's dead letters in a shared store.
 #[derive(Debug)]
-pub(crate) struct SharedDeadLetters(SharedState);
+pub(crate) struct SharedDeadLetters(SharedStoreClient);
 
 impl SharedDeadLetters {
     pub(crate) fn new(place: &Arc<SharedStorage>, pipeline: &str) -> Self {
-        Self(SharedState::new(place, pipeline))
+        Self(SharedStoreClient::new(place, pipeline))
     }
 
     pub(crate) fn storage_name(&self) -> String {

@@ -18,8 +18,8 @@ const UNLIMITED: Duration = Duration::from_secs(60);
 const NO_ROOM: &str = "the notes take half of the room that their server had left, so further notes go to the state folder. Remedy: \
                        raise the server's limit, or lower `cleanup.after`";
 
-pub(super) struct NoteStore {
-    places: Vec<UsedStorage>,
+pub(super) struct DeliveryNoteStore {
+    places: Vec<NoteStorageWithBackoff>,
     /// Each note, with the index of its place.
     notes: BTreeMap<NoteId, usize>,
     pub(super) bytes: u64,
@@ -36,7 +36,7 @@ pub(super) struct NoteStore {
     pub(super) failure: Option<DeliveryError>,
 }
 
-struct UsedStorage {
+struct NoteStorageWithBackoff {
     place: NoteStorage,
     is_listed: bool,
     rests_until: Instant,
@@ -44,7 +44,7 @@ struct UsedStorage {
     unlimited_until: Instant,
 }
 
-impl UsedStorage {
+impl NoteStorageWithBackoff {
     async fn query_free_bytes(&mut self) -> Option<u64> {
         if self.unlimited_until > Instant::now() {
             return None;
@@ -63,10 +63,10 @@ struct OpenNote {
     since: Instant,
 }
 
-impl NoteStore {
+impl DeliveryNoteStore {
     pub(super) fn new(pipeline: &Pipeline, cleanup: &CleanupConfig, state_dir: &Path) -> Self {
         let places = NoteStorage::all_for_pipeline(pipeline, state_dir).into_iter();
-        let used = |place| UsedStorage {
+        let used = |place| NoteStorageWithBackoff {
             place,
             is_listed: false,
             rests_until: Instant::now(),

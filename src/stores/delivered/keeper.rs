@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::DeliveryNotes;
-use super::book::NoteStore;
+use super::book::DeliveryNoteStore;
 use super::note::{DeliveryNote, NoteId};
 use crate::model::acks::Acks;
 use crate::model::delivery::DeliveryError;
@@ -34,14 +34,14 @@ pub(super) enum NoteRequest {
     Replace(NoteId, DeliveryNote, oneshot::Sender<Result<(), DeliveryError>>),
 }
 
-pub(super) struct NoteStoreTask {
-    pub(super) book: NoteStore,
+pub(super) struct DeliveryNoteStoreTask {
+    pub(super) book: DeliveryNoteStore,
     pub(super) shared: Arc<DeliveryNotes>,
     pub(super) status: Arc<PipelineStatus>,
     pub(super) warned: Option<(String, Instant)>,
 }
 
-impl NoteStoreTask {
+impl DeliveryNoteStoreTask {
     /// Never returns.
     pub(super) async fn run(mut self, mut requests: mpsc::Receiver<NoteRequest>) {
         while let Some(request) = requests.recv().await {

@@ -25,8 +25,8 @@ use crate::model::position::Position;
 use crate::model::receipt::DeliveryReceipt;
 use crate::model::report::finding::Finding;
 use crate::status::PipelineStatus;
-use crate::stores::shared::{DocumentCollection, SharedState};
-use keeper::{NoteRequest, NoteStoreTask};
+use crate::stores::shared::{DocumentCollection, SharedStoreClient};
+use keeper::{DeliveryNoteStoreTask, NoteRequest};
 
 pub(crate) use checkpoint::StoreWithNotes;
 pub(crate) use note::{DeliveryNote, NoteId, NoteSection};
@@ -107,8 +107,8 @@ impl DeliveryNotes {
             requests,
             is_slow: AtomicBool::new(false),
         });
-        let keeper = NoteStoreTask {
-            book: book::NoteStore::new(pipeline, cleanup, state_dir),
+        let keeper = DeliveryNoteStoreTask {
+            book: book::DeliveryNoteStore::new(pipeline, cleanup, state_dir),
             shared: Arc::clone(&notes),
             status: Arc::clone(status),
             warned: None,
@@ -223,7 +223,7 @@ impl DeliveryNotes {
 pub(crate) async fn check_delivered_row_store(pipeline: &Pipeline) -> Option<Finding> {
     pipeline.cleanup.as_ref()?;
     if let CheckpointConfig::Shared(place) = &pipeline.checkpoint {
-        let mut state = SharedState::new(place, &pipeline.name);
+        let mut state = SharedStoreClient::new(place, &pipeline.name);
         // The checkpoint's own line reports a store that is away.
         state.read_checkpoint().await.ok()?;
         // No note has the number 0.
@@ -237,7 +237,10 @@ pub(crate) async fn check_delivered_row_store(pipeline: &Pipeline) -> Option<Fin
             format!("the notes of delivered rows cannot be listed or removed: {error}"),
         ));
     }
-    let error = topic::NoteTopic::from_pipeline(pipeline)?.check_usable().await.err()?;
+    let error = topic::DeliveryNoteTopic::from_pipeline(pipeline)?
+        .check_usable()
+        .await
+        .err()?;
     let text =
         format!("the notes of delivered rows go to the state folder, where no other machine finds them: {error}");
     Some(Finding::warning("clean-up", text))

@@ -4,25 +4,27 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use super::note::NoteId;
-use super::topic::NoteTopic;
+use super::topic::DeliveryNoteTopic;
 use crate::config::{CheckpointConfig, Pipeline};
 use crate::model::delivery::DeliveryError;
 use crate::stores::checkpoints::file;
-use crate::stores::shared::{DocumentCollection, SharedState};
+use crate::stores::shared::{DocumentCollection, SharedStoreClient};
 
 pub(crate) enum NoteStorage {
     /// A folder with one file for each note.
     Folder(PathBuf),
-    Shared(SharedState),
-    Topic(NoteTopic),
+    Shared(SharedStoreClient),
+    Topic(DeliveryNoteTopic),
 }
 
 impl NoteStorage {
     /// The pipeline's places, the best one first.
     pub(crate) fn all_for_pipeline(pipeline: &Pipeline, state_dir: &Path) -> Vec<Self> {
         let on_server = match &pipeline.checkpoint {
-            CheckpointConfig::Shared(place) => Some(Self::Shared(SharedState::new(place, &pipeline.name))),
-            CheckpointConfig::Kafka(_) | CheckpointConfig::File => NoteTopic::from_pipeline(pipeline).map(Self::Topic),
+            CheckpointConfig::Shared(place) => Some(Self::Shared(SharedStoreClient::new(place, &pipeline.name))),
+            CheckpointConfig::Kafka(_) | CheckpointConfig::File => {
+                DeliveryNoteTopic::from_pipeline(pipeline).map(Self::Topic)
+            }
         };
         let folder = Self::Folder(state_dir.join(format!("{}.cleanup", pipeline.name)));
         on_server.into_iter().chain([folder]).collect()

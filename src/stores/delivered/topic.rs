@@ -23,7 +23,7 @@ const READ_AHEAD: i64 = 32;
 
 type NoteProducer = TokenRenewingClient<ThreadedProducer<NoteReports>>;
 
-pub(crate) struct NoteTopic {
+pub(crate) struct DeliveryNoteTopic {
     address: Arc<TopicAddress>,
     producer: Option<NoteProducer>,
     /// The offset of each note's last record.
@@ -83,7 +83,7 @@ impl ProducerContext for NoteReports {
     }
 }
 
-impl NoteTopic {
+impl DeliveryNoteTopic {
     /// `None` unless the pipeline's checkpoint is in Kafka.
     pub(super) fn from_pipeline(pipeline: &Pipeline) -> Option<Self> {
         let (CheckpointConfig::Kafka(topic), Some(kafka)) = (&pipeline.checkpoint, pipeline.sink.as_kafka()) else {

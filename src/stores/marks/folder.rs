@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use super::{EarlierRunMark, FoundMarks, MarkOrigin, MarkSearch, StateNoteKind};
+use super::{EarlierRunMark, EarlierRunSearch, FoundMarks, MarkOrigin, StateFileKind};
 use crate::stores::checkpoints::Document;
 
 /// A checkpoint, its copy, and a checkpoint that `position import` has moved to a server.
@@ -12,7 +12,7 @@ pub(in crate::stores) const CHECKPOINT_ENDINGS: [&str; 3] = ["json", "json.copy"
 /// A larger file is something else than a checkpoint.
 const MOST_BYTES: u64 = 16 << 20;
 
-pub(super) fn find_marks_in_state_folder(search: &MarkSearch, marks: &mut FoundMarks) {
+pub(super) fn find_marks_in_state_folder(search: &EarlierRunSearch, marks: &mut FoundMarks) {
     let (pipeline, folder) = (&search.pipeline, &search.state_dir);
     let entries = match fs::read_dir(folder) {
         Ok(entries) => entries,
@@ -29,7 +29,7 @@ pub(super) fn find_marks_in_state_folder(search: &MarkSearch, marks: &mut FoundM
         };
         let is_checkpoint = CHECKPOINT_ENDINGS.contains(&ending) && !search.is_sibling_pipeline(name);
         let place = MarkOrigin::File(path.clone());
-        let shows_run = is_checkpoint || ending.ends_with(".settled") || ending == StateNoteKind::StoodBy.file_suffix();
+        let shows_run = is_checkpoint || ending.ends_with(".settled") || ending == StateFileKind::StoodBy.file_suffix();
         match is_checkpoint.then(|| try_read_checkpoint(&path)).flatten() {
             Some(document) => marks
                 .found

@@ -16,7 +16,7 @@ use crate::model::position::{Position, ReaderIdentity, RecoveryFlagUsage};
 use crate::stores::checkpoints::{self, CheckpointError, Document};
 
 pub(crate) use copy::StoreWithLocalCopy;
-pub(crate) use notes::{StateNote, StateNoteKind};
+pub(crate) use notes::{OneLineStateFile, StateFileKind};
 pub(crate) use origin::PipelinePresence;
 
 /// A trace that a pipeline has left.
@@ -97,14 +97,14 @@ pub(crate) struct FoundMarks {
 
 /// The places in which a pipeline can have left traces.
 #[derive(Debug)]
-pub(crate) struct MarkSearch {
+pub(crate) struct EarlierRunSearch {
     pub(crate) pipeline: Pipeline,
     pub(crate) state_dir: PathBuf,
     /// The names of all pipelines that the command was given. None of the others can be this pipeline before a rename.
     pub(crate) neighbours: Arc<[String]>,
 }
 
-impl MarkSearch {
+impl EarlierRunSearch {
     /// Finds the marks of all pipelines in the state folder, and in the stores that the pipeline file can reach. Changes
     /// nothing.
     pub(crate) async fn find_marks(&self) -> FoundMarks {
@@ -133,8 +133,8 @@ impl MarkSearch {
         read_by.map(|read_by| read_by.flags).unwrap_or_default()
     }
 
-    pub(crate) fn state_file(&self, kind: StateNoteKind) -> StateNote {
-        StateNote::new(&self.state_dir, &self.pipeline.name, kind)
+    pub(crate) fn state_file(&self, kind: StateFileKind) -> OneLineStateFile {
+        OneLineStateFile::new(&self.state_dir, &self.pipeline.name, kind)
     }
 
     /// Why the state folder may not outlast this machine or container; `None` if nothing suggests that.

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum StateNoteKind {
+pub(crate) enum StateFileKind {
     /// The number of uses of a recovery flag after which a start without a flag has followed.
     FlagsRemoved,
     /// The same number, for the starts that systemd or a container made.
@@ -24,7 +24,7 @@ pub(crate) enum StateNoteKind {
     GivenUp,
 }
 
-impl StateNoteKind {
+impl StateFileKind {
     pub(in crate::stores) const ALL: [Self; 8] = [
         Self::FlagsRemoved,
         Self::FlagsRemovedInService,
@@ -52,12 +52,12 @@ impl StateNoteKind {
 
 /// A file with one line. A failure to write it does not stop the pipeline.
 #[derive(Debug)]
-pub(crate) struct StateNote {
+pub(crate) struct OneLineStateFile {
     pub(crate) path: PathBuf,
 }
 
-impl StateNote {
-    pub(crate) fn new(state_dir: &Path, pipeline: &str, kind: StateNoteKind) -> Self {
+impl OneLineStateFile {
+    pub(crate) fn new(state_dir: &Path, pipeline: &str, kind: StateFileKind) -> Self {
         let path = state_dir.join(format!("{pipeline}.{}", kind.file_suffix()));
         Self { path }
     }

@@ -3,7 +3,7 @@
 use std::fs::{File, TryLockError};
 use std::path::Path;
 
-use super::{StateNote, StateNoteKind};
+use super::{OneLineStateFile, StateFileKind};
 use crate::stores::checkpoints::file::FileStore;
 
 /// Lasts while a process has a pipeline, also a paused or failed one that holds no lock on a server.
@@ -15,7 +15,7 @@ pub(crate) struct PipelinePresence {
 impl PipelinePresence {
     /// `None` if the state folder cannot be written.
     pub(crate) fn register_as_running(state_dir: &Path, pipeline: &str, file: &Path) -> Option<Self> {
-        let note = StateNote::new(state_dir, pipeline, StateNoteKind::PipelineFile);
+        let note = OneLineStateFile::new(state_dir, pipeline, StateFileKind::PipelineFile);
         note.write_best_effort(&std::path::absolute(file).ok()?.to_string_lossy());
         let lock = File::open(&note.path).ok()?;
         lock.try_lock_shared().ok().map(|()| Self { _lock: lock })
@@ -23,7 +23,7 @@ impl PipelinePresence {
 
     /// Whether a process has the pipeline with this state folder. An earlier version locks only a checkpoint file.
     pub(crate) fn is_registered_as_running(state_dir: &Path, pipeline: &str) -> bool {
-        let note = StateNote::new(state_dir, pipeline, StateNoteKind::PipelineFile);
+        let note = OneLineStateFile::new(state_dir, pipeline, StateFileKind::PipelineFile);
         let is_locked = |file: File| matches!(file.try_lock(), Err(TryLockError::WouldBlock));
         [note.path, FileStore::lock_path(state_dir, pipeline)]
             .iter()

@@ -15,7 +15,7 @@ use crate::config::{
 use crate::model::report::error_text::error_chain;
 use crate::stores::checkpoints::{Document, kafka};
 use crate::stores::dead_letters::DeadLetterCounter;
-use crate::stores::shared::SharedState;
+use crate::stores::shared::SharedStoreClient;
 
 /// How long a start waits for a store that it may never have used.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -118,14 +118,14 @@ impl SearchedStore {
                 documents.map_err(|error| error_chain(&error))?
             }
             Self::Shared(store) | Self::SourceTable(store) => {
-                let text = SharedState::new(store, &pipeline.name).read_checkpoint().await;
+                let text = SharedStoreClient::new(store, &pipeline.name).read_checkpoint().await;
                 let document = text
                     .map_err(|error| error.text)?
                     .map(|text| Document::parse(text.as_bytes()));
                 Vec::from_iter(document.transpose().map_err(|error| error.to_string())?)
             }
             Self::Own(store) => {
-                let texts = SharedState::new(store, &pipeline.name)
+                let texts = SharedStoreClient::new(store, &pipeline.name)
                     .read_other_pipelines_checkpoints()
                     .await;
                 let texts = texts.map_err(|error| error.text)?.into_iter();

@@ -6,7 +6,7 @@ use crate::model::failpoint;
 use crate::model::position::Position;
 use crate::stores::checkpoints::{CheckpointError, CheckpointStore};
 
-use super::Sequences;
+use super::PipelineSequenceNumbers;
 
 /// Wraps a checkpoint store, and writes the sequence numbers before each save.
 #[derive(Debug)]
@@ -14,7 +14,7 @@ pub(crate) struct StoreWithSequences<S> {
     pub(crate) store: S,
     /// The sequence numbers to write. `None` if the pipeline has none, or if they are written before each commit of the
     /// sink instead.
-    pub(crate) sequences: Option<Arc<Sequences>>,
+    pub(crate) sequences: Option<Arc<PipelineSequenceNumbers>>,
 }
 
 impl<S: CheckpointStore> CheckpointStore for StoreWithSequences<S> {

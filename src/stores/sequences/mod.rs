@@ -18,7 +18,7 @@ use crate::config::Pipeline;
 use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
 use crate::model::report::finding::Finding;
-use crate::stores::disk::WrittenPath;
+use crate::stores::disk::RequiredWritablePath;
 
 pub(crate) use checkpoint::StoreWithSequences;
 pub(crate) use numbers::{OutOfSequence, SequenceFaultAction, SequenceNumbers};
@@ -30,7 +30,7 @@ pub(crate) type SharedSequenceNumbers = Arc<Mutex<SequenceNumbers>>;
 
 /// The sequence numbers of a pipeline, kept across all its sessions.
 #[derive(Debug)]
-pub(crate) struct Sequences {
+pub(crate) struct PipelineSequenceNumbers {
     path: PathBuf,
     kept: Mutex<SequenceState>,
 }
@@ -74,13 +74,13 @@ pub(super) fn sequences_file_path(state_dir: &Path, pipeline: &str) -> PathBuf {
 /// Checks that the file for sequence numbers can be written, if a processor needs it. The check creates nothing.
 pub(crate) fn check_sequence_store(pipeline: &Pipeline, state_dir: &Path) -> Option<Finding> {
     let path = sequences_file_path(state_dir, &pipeline.name);
-    let place = WrittenPath::for_sqlite("sequence numbers", path, "--state-dir");
+    let place = RequiredWritablePath::for_sqlite("sequence numbers", path, "--state-dir");
     pipeline
         .has_stateful_validation_rules()
         .then(|| place.check_access_and_space())
 }
 
-impl Sequences {
+impl PipelineSequenceNumbers {
     pub(crate) fn new(state_dir: &Path, pipeline: &str) -> Self {
         Self {
             path: sequences_file_path(state_dir, pipeline),

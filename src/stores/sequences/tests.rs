@@ -30,7 +30,7 @@ fn at(transaction: u64) -> EventPosition {
     })
 }
 
-fn numbers(sequences: &Sequences, from: Option<&Position>) -> SharedSequenceNumbers {
+fn numbers(sequences: &PipelineSequenceNumbers, from: Option<&Position>) -> SharedSequenceNumbers {
     sequences.begin_session(from);
     sequences.load_sequence_numbers("k1", "validate", 10)
 }
@@ -47,7 +47,7 @@ fn look_at(numbers: &SharedSequenceNumbers, transactions: std::ops::RangeInclusi
 #[test]
 fn events_reread_after_a_crash_around_a_checkpoint_save_are_not_sequence_faults() {
     let folder = tempfile::tempdir().unwrap();
-    let first = Sequences::new(folder.path(), "orders");
+    let first = PipelineSequenceNumbers::new(folder.path(), "orders");
     let kept = numbers(&first, None);
     assert_eq!(look_at(&kept, 1..=3), 0);
     first.write_sequence_numbers(&position(2));
@@ -56,7 +56,7 @@ fn events_reread_after_a_crash_around_a_checkpoint_save_are_not_sequence_faults(
     // The process is killed before or after this position is saved.
     first.write_sequence_numbers(&position(5));
     for done in [2, 5] {
-        let next = Sequences::new(folder.path(), "orders");
+        let next = PipelineSequenceNumbers::new(folder.path(), "orders");
         let kept = numbers(&next, Some(&position(done)));
         assert_eq!(look_at(&kept, done + 1..=7), 0, "behind {done}");
         assert_eq!(look_at(&kept, 7..=7), 1, "a repeat, behind {done}");
@@ -66,10 +66,10 @@ fn events_reread_after_a_crash_around_a_checkpoint_save_are_not_sequence_faults(
 #[test]
 fn a_new_event_that_repeats_a_sequence_number_saved_before_a_restart_is_detected() {
     let folder = tempfile::tempdir().unwrap();
-    let first = Sequences::new(folder.path(), "orders");
+    let first = PipelineSequenceNumbers::new(folder.path(), "orders");
     assert_eq!(look_at(&numbers(&first, None), 1..=3), 0);
     first.write_sequence_numbers(&position(3));
-    let next = Sequences::new(folder.path(), "orders");
+    let next = PipelineSequenceNumbers::new(folder.path(), "orders");
     let kept = numbers(&next, Some(&position(3)));
     let repeat = lock_sequence_numbers(&kept).check_and_record_number("a", 3, &at(4), |_| SequenceFaultAction::Passes);
     assert!(repeat.is_err());
@@ -78,11 +78,11 @@ fn a_new_event_that_repeats_a_sequence_number_saved_before_a_restart_is_detected
 #[test]
 fn stored_numbers_of_another_position_sink_or_processor_are_ignored() {
     let folder = tempfile::tempdir().unwrap();
-    let first = Sequences::new(folder.path(), "orders");
+    let first = PipelineSequenceNumbers::new(folder.path(), "orders");
     assert_eq!(look_at(&numbers(&first, None), 1..=3), 0);
     first.write_sequence_numbers(&position(3));
     first.record_checkpoint_saved(&position(3));
-    let next = Sequences::new(folder.path(), "orders");
+    let next = PipelineSequenceNumbers::new(folder.path(), "orders");
     next.begin_session(Some(&position(3)));
     assert_eq!(look_at(&next.load_sequence_numbers("k2", "validate", 10), 9..=9), 0);
     assert_eq!(look_at(&next.load_sequence_numbers("k1", "other", 10), 9..=9), 0);
@@ -95,7 +95,7 @@ fn stored_numbers_of_another_position_sink_or_processor_are_ignored() {
 fn sequence_checks_continue_in_memory_if_the_file_is_unusable() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::create_dir(folder.path().join("orders.sequences.sqlite")).unwrap();
-    let sequences = Sequences::new(folder.path(), "orders");
+    let sequences = PipelineSequenceNumbers::new(folder.path(), "orders");
     let kept = numbers(&sequences, None);
     assert_eq!(look_at(&kept, 1..=3), 0);
     sequences.write_sequence_numbers(&position(3));

@@ -76,7 +76,7 @@ pub(crate) fn new_owner_id() -> String {
 }
 
 /// A connection to one kind of server, for one pipeline. Only `claim` and `put` create a missing table or bucket.
-trait StateServer {
+trait SharedStoreBackend {
     /// The settings under which the server forgets this content, or keeps it for ever.
     async fn check_retention_settings(&mut self, _content: StoreContent) -> Result<Vec<Finding>, DeliveryError> {
         Ok(Vec::new())
@@ -114,35 +114,39 @@ trait StateServer {
 }
 
 #[derive(Debug)]
-enum AnyStateServer {
-    Postgres(postgres::PostgresState),
-    Mysql(mysql::MysqlState),
-    Redis(redis::RedisState),
-    Nats(nats::NatsState),
+enum AnySharedStoreBackend {
+    Postgres(postgres::PostgresStoreBackend),
+    Mysql(mysql::MysqlStoreBackend),
+    Redis(redis::RedisStoreBackend),
+    Nats(nats::NatsStoreBackend),
 }
 
-impl AnyStateServer {
+impl AnySharedStoreBackend {
     async fn connect(place: &SharedStorage, pipeline: &str) -> Result<Self, DeliveryError> {
         Ok(match place {
             SharedStorage::Postgres { dsn, table } => {
-                Self::Postgres(postgres::PostgresState::connect(dsn, table, pipeline).await?)
+                Self::Postgres(postgres::PostgresStoreBackend::connect(dsn, table, pipeline).await?)
             }
-            SharedStorage::Mysql { dsn, table } => Self::Mysql(mysql::MysqlState::connect(dsn, table, pipeline).await?),
-            SharedStorage::Redis(config) => Self::Redis(redis::RedisState::new(config, pipeline)),
-            SharedStorage::Nats { nats, bucket } => Self::Nats(nats::NatsState::connect(nats, bucket, pipeline).await?),
+            SharedStorage::Mysql { dsn, table } => {
+                Self::Mysql(mysql::MysqlStoreBackend::connect(dsn, table, pipeline).await?)
+            }
+            SharedStorage::Redis(config) => Self::Redis(redis::RedisStoreBackend::new(config, pipeline)),
+            SharedStorage::Nats { nats, bucket } => {
+                Self::Nats(nats::NatsStoreBackend::connect(nats, bucket, pipeline).await?)
+            }
         })
     }
 }
 
 /// One pipeline's shared state. It connects when it is used, and again after a failure.
 #[derive(Debug)]
-pub(crate) struct SharedState {
+pub(crate) struct SharedStoreClient {
     place: Arc<SharedStorage>,
     pipeline: String,
-    server: Option<Box<AnyStateServer>>,
+    server: Option<Box<AnySharedStoreBackend>>,
 }
 
-/// Defines a method of [`SharedState`] that calls the server's method of the same name.
+/// Defines a method of [`SharedStoreClient`] that calls the server's method of the same name.
 macro_rules! operation {
     ($name:ident($($argument:ident: $Type:ty),*) -> $Output:ty) => {
         pub(crate) async fn $name(&mut self, $($argument: $Type),*) -> Result<$Output, DeliveryError> {
@@ -153,13 +157,13 @@ macro_rules! operation {
                 let operation = async {
                     let mut server = match kept {
                         Some(server) => server,
-                        None => Box::new(Box::pin(AnyStateServer::connect(&self.place, &self.pipeline)).await?),
+                        None => Box::new(Box::pin(AnySharedStoreBackend::connect(&self.place, &self.pipeline)).await?),
                     };
                     let output = match &mut *server {
-                        AnyStateServer::Postgres(server) => Box::pin(server.$name($($argument),*)).await,
-                        AnyStateServer::Mysql(server) => Box::pin(server.$name($($argument),*)).await,
-                        AnyStateServer::Redis(server) => Box::pin(server.$name($($argument),*)).await,
-                        AnyStateServer::Nats(server) => Box::pin(server.$name($($argument),*)).await,
+                        AnySharedStoreBackend::Postgres(server) => Box::pin(server.$name($($argument),*)).await,
+                        AnySharedStoreBackend::Mysql(server) => Box::pin(server.$name($($argument),*)).await,
+                        AnySharedStoreBackend::Redis(server) => Box::pin(server.$name($($argument),*)).await,
+                        AnySharedStoreBackend::Nats(server) => Box::pin(server.$name($($argument),*)).await,
                     };
                     Ok::<_, DeliveryError>((output?, server))
                 };
@@ -177,7 +181,7 @@ macro_rules! operation {
     };
 }
 
-impl SharedState {
+impl SharedStoreClient {
     pub(crate) fn new(place: &Arc<SharedStorage>, pipeline: &str) -> Self {
         Self {
             place: Arc::clone(place),
@@ -241,13 +245,13 @@ impl Drop for DedicatedRuntime {
     }
 }
 
-fn configured_shared_stores(pipeline: &Pipeline) -> Vec<(StoreContent, SharedState)> {
+fn configured_shared_stores(pipeline: &Pipeline) -> Vec<(StoreContent, SharedStoreClient)> {
     let mut stores = Vec::new();
     if let CheckpointConfig::Shared(place) = &pipeline.checkpoint {
-        stores.push((StoreContent::Checkpoint, SharedState::new(place, &pipeline.name)));
+        stores.push((StoreContent::Checkpoint, SharedStoreClient::new(place, &pipeline.name)));
     }
     if let Some(DeadLetterStorage::Shared(place)) = pipeline.dead_letter.as_ref().map(|config| &config.place) {
-        stores.push((StoreContent::DeadLetters, SharedState::new(place, &pipeline.name)));
+        stores.push((StoreContent::DeadLetters, SharedStoreClient::new(place, &pipeline.name)));
     }
     stores
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rustls::ClientConfig;
 
-use super::{DocumentCollection, NO_DELETE, NO_PRIMARY, OTHER_TABLE, StateServer, StoreContent};
+use super::{DocumentCollection, NO_DELETE, NO_PRIMARY, OTHER_TABLE, SharedStoreBackend, StoreContent};
 use crate::clients::mysql::account::query_user_at_host;
 use crate::clients::mysql::client::MysqlClient;
 use crate::clients::mysql::{MysqlClientError, accepts_writes, quote_string_literal};
@@ -29,7 +29,7 @@ const SETTINGS: [&str; 3] = [
 ];
 
 #[derive(Debug)]
-pub(super) struct MysqlState {
+pub(super) struct MysqlStoreBackend {
     client: MysqlClient,
     /// The table's name for statements.
     table: String,
@@ -37,7 +37,7 @@ pub(super) struct MysqlState {
     pipeline: String,
 }
 
-impl MysqlState {
+impl MysqlStoreBackend {
     /// Connects to the first server that can be written to.
     pub(super) async fn connect(dsn: &MysqlDsn, table: &StateTable, pipeline: &str) -> Result<Self, DeliveryError> {
         let tls =
@@ -116,7 +116,7 @@ impl MysqlState {
     }
 }
 
-impl StateServer for MysqlState {
+impl SharedStoreBackend for MysqlStoreBackend {
     async fn check_retention_settings(&mut self, content: StoreContent) -> Result<Vec<Finding>, DeliveryError> {
         match self
             .query(dry_run_sql(format!("DELETE FROM {} WHERE FALSE", self.table)))

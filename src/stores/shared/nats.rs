@@ -13,7 +13,7 @@ use futures_util::TryStreamExt;
 use serde::{Deserialize, Serialize};
 
 use super::nats_object::{FailedWrite, NewObject, chunk_subject, metadata_subject};
-use super::{DocumentCollection, StateServer, StoreContent};
+use super::{DocumentCollection, SharedStoreBackend, StoreContent};
 use crate::clients::nats::{NatsConnection, StreamSettings};
 use crate::config::{NatsBucket, NatsConfig};
 use crate::model::delivery::DeliveryError;
@@ -28,7 +28,7 @@ const CHECKPOINT_BYTES: i64 = 16 << 20;
 const SHELF_BYTES: i64 = 1 << 30;
 
 #[derive(Debug)]
-pub(super) struct NatsState {
+pub(super) struct NatsStoreBackend {
     connection: NatsConnection,
     jetstream: jetstream::Context,
     bucket: NatsBucket,
@@ -47,7 +47,7 @@ fn to_delivery_error(error: impl Display) -> DeliveryError {
     DeliveryError::unavailable(error.to_string())
 }
 
-impl NatsState {
+impl NatsStoreBackend {
     pub(super) async fn connect(
         config: &NatsConfig,
         bucket: &NatsBucket,
@@ -259,7 +259,7 @@ impl NatsState {
     }
 }
 
-impl StateServer for NatsState {
+impl SharedStoreBackend for NatsStoreBackend {
     async fn check_retention_settings(&mut self, content: StoreContent) -> Result<Vec<Finding>, DeliveryError> {
         let (kind, what) = (
             if content == StoreContent::Checkpoint {

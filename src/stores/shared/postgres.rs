@@ -7,7 +7,7 @@ use tokio_postgres::types::{FromSqlOwned, ToSql, Type};
 use tokio_postgres::{Client, Row};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{DocumentCollection, NO_DELETE, NO_PRIMARY, OTHER_TABLE, StateServer, StoreContent};
+use super::{DocumentCollection, NO_DELETE, NO_PRIMARY, OTHER_TABLE, SharedStoreBackend, StoreContent};
 use crate::clients::postgres::PostgresClientError;
 use crate::clients::postgres::backend::BackendConnection;
 use crate::clients::postgres::endpoint::PostgresEndpoint;
@@ -29,7 +29,7 @@ const DURABLE: &str = "CASE current_setting('synchronous_commit') WHEN 'off' \
                        THEN set_config('synchronous_commit', 'local', true) END";
 
 #[derive(Debug)]
-pub(super) struct PostgresState {
+pub(super) struct PostgresStoreBackend {
     client: Client,
     _connection: AbortOnDropHandle<Result<(), tokio_postgres::Error>>,
     /// The table's name for statements.
@@ -42,7 +42,7 @@ pub(super) struct PostgresState {
 
 type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
 
-impl PostgresState {
+impl PostgresStoreBackend {
     pub(super) async fn connect(dsn: &PostgresDsn, table: &StateTable, pipeline: &str) -> Result<Self, DeliveryError> {
         let (client, connection) = into_tokio_postgres(Box::pin(connect_to_primary(dsn)).await?)
             .await
@@ -111,7 +111,7 @@ impl PostgresState {
     }
 }
 
-impl StateServer for PostgresState {
+impl SharedStoreBackend for PostgresStoreBackend {
     async fn check_retention_settings(&mut self, content: StoreContent) -> Result<Vec<Finding>, DeliveryError> {
         let sql = "SELECT WHERE NOT has_table_privilege(to_regclass($1), 'DELETE')";
         let rows = self

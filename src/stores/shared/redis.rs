@@ -2,9 +2,9 @@
 
 use redis::{Pipeline, Value};
 
-use super::{DocumentCollection, StateServer};
+use super::{DocumentCollection, SharedStoreBackend};
 use crate::clients::redis::{RedisConnection, RedisNodes, reply_text};
-use crate::config::{RedisConfig, RedisWait};
+use crate::config::{RedisConfig, RedisDurability};
 use crate::model::delivery::DeliveryError;
 
 /// A document is stored in pieces of this size, because the server may refuse a text of 1 MiB. A shorter piece is the
@@ -27,7 +27,7 @@ fn state_hash_key(config: &RedisConfig, pipeline: &str, kind: &str) -> String {
 #[derive(Debug)]
 pub(crate) struct RedisCheckpoint {
     key: String,
-    wait: RedisWait,
+    wait: RedisDurability,
 }
 
 /// A checkpoint whose change by anybody else aborts the connection's next transaction.
@@ -95,7 +95,7 @@ impl RedisCheckpoint {
 }
 
 #[derive(Debug)]
-pub(super) struct RedisState {
+pub(super) struct RedisStoreBackend {
     nodes: RedisNodes,
     pipeline: String,
     checkpoint: RedisCheckpoint,
@@ -119,7 +119,7 @@ async fn ensure_connection<'a>(
     Ok(&mut connections[index].1)
 }
 
-impl RedisState {
+impl RedisStoreBackend {
     pub(super) fn new(config: &RedisConfig, pipeline: &str) -> Self {
         Self {
             nodes: RedisNodes::new(config.clone()),
@@ -148,7 +148,7 @@ impl RedisState {
     }
 }
 
-impl StateServer for RedisState {
+impl SharedStoreBackend for RedisStoreBackend {
     async fn claim_checkpoint(&mut self, owner: &str) -> Result<Option<String>, DeliveryError> {
         let connection = ensure_connection(&mut self.connections, &self.nodes, &self.checkpoint.key).await?;
         self.checkpoint.claim_checkpoint(connection, owner).await

@@ -18,12 +18,12 @@ use super::direct_source::SourcePlan;
 use super::parts::PartsFactory;
 use super::sink_progress::SinkIndex;
 use super::tail::{NullCheckpointStore, pipeline_without_side_effects, run_without_checkpoint, unique_reader_identity};
-use crate::config::pipeline::OnFault;
+use crate::config::pipeline::BrokenRuleAction;
 use crate::config::{ErrorPolicy, Pipeline, ProcessorConfig};
 use crate::model::acks::Acks;
 use crate::model::position::{BackfillPosition, Position};
 use crate::processors::{DeadLetteredEvents, ProcessorChain, WantedEventIds};
-use crate::sinks::{SinkError, SinkParts};
+use crate::sinks::{SinkError, SinkFactory};
 use crate::sources::backfill::{BackfillPurpose, RowReplay};
 use crate::sources::cleanup::KeptRowSet;
 use crate::sources::database::{SourceFactory, TemporaryReaderStart};
@@ -39,7 +39,7 @@ const REPORT: Duration = Duration::from_millis(200);
 
 /// A choice among a pipeline's earlier events.
 #[derive(Debug)]
-pub(crate) struct PastEvents {
+pub(crate) struct PastEventSelection {
     pub(crate) times: TimeRange,
     /// Each field with the text that it must have.
     pub(crate) conditions: Vec<(String, String)>,
@@ -55,7 +55,7 @@ pub(crate) struct PastEvents {
 /// The events to replay, and where they go.
 #[derive(Debug)]
 pub(crate) struct ReplayRequest {
-    pub(crate) events: PastEvents,
+    pub(crate) events: PastEventSelection,
     /// The topic or URL that replaces each record's own.
     pub(crate) to: Option<String>,
     pub(crate) refused: Arc<DeadLetteredEvents>,
@@ -118,7 +118,7 @@ pub(crate) async fn replay(
         events,
         refused: request.refused,
         redirect,
-        sink: (!request.is_dry_run).then(|| SinkParts::new(&pipeline, Path::new(""))),
+        sink: (!request.is_dry_run).then(|| SinkFactory::new(&pipeline, Path::new(""))),
         mark: ReplayRecordChanges::new(request.to.as_deref(), topics),
         status: Arc::clone(&status),
     };
@@ -153,7 +153,7 @@ fn backfill_fraction_done(position: &Position) -> Option<f64> {
     Some(backfill.rows as f64 / backfill.total?.max(1) as f64)
 }
 
-impl PastEvents {
+impl PastEventSelection {
     fn plan_source(&self, pipeline: &Pipeline) -> SourcePlan {
         let (times, past, tally) = (self.times, self.past.clone(), self.tally.clone());
         match &self.origin {
@@ -222,7 +222,7 @@ fn pipeline_for_replay(pipeline: Pipeline, command: &str, origin: &ReplayOrigin)
             continue;
         };
         if let Some(rule) = validate.sequence.as_mut().filter(|_| has_holes) {
-            rule.on_gap = OnFault::Ignore;
+            rule.on_gap = BrokenRuleAction::Ignore;
         }
         let of_sequence = validate
             .sequence
@@ -231,8 +231,8 @@ fn pipeline_for_replay(pipeline: Pipeline, command: &str, origin: &ReplayOrigin)
         // Only a dead letter has kept an event from the target while the checkpoint passed it.
         let actions = of_sequence.chain(validate.unique.iter_mut().map(|rule| &mut rule.on_conflict));
         actions
-            .filter(|action| **action != OnFault::DeadLetter)
-            .for_each(|action| *action = OnFault::Ignore);
+            .filter(|action| **action != BrokenRuleAction::DeadLetter)
+            .for_each(|action| *action = BrokenRuleAction::Ignore);
     }
     pipeline
 }
@@ -242,12 +242,12 @@ struct ReplayParts {
     /// The position to start from; `None` for the start of the log that is kept.
     from: Option<Position>,
     filter: Option<ReplayFilter>,
-    events: PastEvents,
+    events: PastEventSelection,
     refused: Arc<DeadLetteredEvents>,
     /// The target of `--to`, and the pipeline with its own destinations.
     redirect: Option<(String, Box<Pipeline>)>,
     /// `None` for a dry run.
-    sink: Option<SinkParts>,
+    sink: Option<SinkFactory>,
     mark: ReplayRecordChanges,
     status: Arc<PipelineStatus>,
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::{PastEvents, backfill_fraction_done, pipeline_for_replay};
-use crate::clients::schema_registry::{RegistryError, SchemaLookups};
+use super::{PastEventSelection, backfill_fraction_done, pipeline_for_replay};
+use crate::clients::schema_registry::{RegistryError, SchemaFetcher};
 use crate::config::{ErrorPolicies, ErrorPolicy, Pipeline, ProcessorConfig};
 use crate::model::encoded::RecordPart;
 use crate::model::event::ChangeEvent;
@@ -57,11 +57,11 @@ pub(crate) enum ScanOutcome {
 pub(crate) struct EventScan {
     source: DirectSource,
     chain: ProcessorChain,
-    lookups: SchemaLookups,
+    lookups: SchemaFetcher,
     policies: ErrorPolicies,
     has_filters: bool,
     /// `None` if only events after the checkpoint are read.
-    past: Option<PastEvents>,
+    past: Option<PastEventSelection>,
     /// A row can hold several events.
     last_unpublished_row: Option<RowIdentity>,
     publication: Option<TemporaryPublication>,
@@ -73,7 +73,7 @@ pub(crate) struct EventScan {
 }
 
 impl EventScan {
-    pub(crate) fn open_past_events(pipeline: &Pipeline, events: PastEvents) -> Self {
+    pub(crate) fn open_past_events(pipeline: &Pipeline, events: PastEventSelection) -> Self {
         let reader = pipeline_for_replay(pipeline.clone(), COMMAND, &events.origin);
         let source = DirectSource::start(&reader, COMMAND, events.plan_source(&reader), ReadUntil::LogEnd);
         Self {
@@ -105,7 +105,7 @@ impl EventScan {
         Self {
             source,
             chain: ProcessorChain::with_event_metadata(pipeline, Arc::default()),
-            lookups: SchemaLookups::without_refresher(),
+            lookups: SchemaFetcher::without_refresher(),
             policies: pipeline.errors,
             has_filters: pipeline
                 .processors

@@ -41,7 +41,7 @@ impl<'a> Positions<'a> {
             topic: None,
             key: None,
             envelope: Envelope::Native,
-            payload: config::SinkPayload::default(),
+            payload: config::SinkPayloadSource::default(),
             encoding: config::SinkEncoding::default(),
             exactly_once: writer == WrittenBy::Sink,
             // The id includes the topic, because different tests use the same pipeline name.

@@ -6,7 +6,7 @@ use std::io;
 use super::dead_letters::DeadLetterIndex;
 use super::disk_sort::DiskSort;
 use super::earlier_encodings::EarlierEncodings;
-use super::fate::{self, AbsenceClues, EventFate, ExplainedFate, OrderingKeyHistory};
+use super::fate::{self, EventFate, ExplainedFate, MissingRecordEvidence, OrderingKeyHistory};
 use super::labels::{EventLabel, EventLabelFile, EventRefusal};
 use super::matching::{ExpectedRecord, RangeMatches, TargetRecord, id_or_content_hash, match_records};
 use super::tally::FateTally;
@@ -18,7 +18,7 @@ use crate::cli::verify::{CLOCK_SKEW_MS, MOST_TOPICS, VerifyArguments};
 use crate::config::Pipeline;
 use crate::model::delivery::DeliveryError;
 use crate::model::record::{OrderingKey, REPLAYED_AT, Record};
-use crate::sinks::read_back::{ReadPurpose, TargetReader, TopicStarts, UnverifiableRange, key_checksum};
+use crate::sinks::read_back::{ReadPurpose, StartTimeByTopic, TargetReader, UnverifiableRange, key_checksum};
 use crate::supervisor::replay::scan::{ScanOutcome, ScannedEvent};
 
 const UNRECOGNISABLE_ROW: &str = "its record has no id that the row tells: verify from the log";
@@ -28,9 +28,9 @@ const UNKNOWN_SCHEMA: &str = "its record may be one whose schema the registry do
 const ROW_CLOCK_LEAD_MS: i64 = 15 * 3_600_000;
 
 /// By the checksum of their topic.
-type BlindSpotsByChecksum = HashMap<u64, Vec<UnverifiableRange>>;
+type UnverifiableRangesByTopicHash = HashMap<u64, Vec<UnverifiableRange>>;
 
-pub(super) struct RangeComparison {
+pub(super) struct PastEventsComparison {
     /// The error says why the target cannot be read.
     target: Result<TargetReader, DeliveryError>,
     pub(super) fingerprinter: Fingerprinter,
@@ -41,9 +41,9 @@ pub(super) struct RangeComparison {
     encodings: Option<EarlierEncodings>,
     /// See [`fate::explain_possible_silent_skip`].
     traceless_skip: Option<String>,
-    pub(super) topics: TopicStarts,
+    pub(super) topics: StartTimeByTopic,
     /// The topics of the events outside the selection. They are read only if a wanted event has them too.
-    unwanted_topics: TopicStarts,
+    unwanted_topics: StartTimeByTopic,
     /// The answers of [`TargetReader::may_keep_only_newest_per_key`] by topic.
     keeps_only_newest: HashMap<String, bool>,
     expected: DiskSort<ExpectedRecord>,
@@ -54,7 +54,7 @@ pub(super) struct RangeComparison {
     tally: FateTally,
 }
 
-impl RangeComparison {
+impl PastEventsComparison {
     pub(super) async fn connect(
         arguments: &VerifyArguments,
         pipeline: &Pipeline,
@@ -72,8 +72,8 @@ impl RangeComparison {
             dead_letters,
             is_from_rows,
             has_ordering_setting: pipeline.sink.ordering().is_some(),
-            topics: TopicStarts::new(),
-            unwanted_topics: TopicStarts::new(),
+            topics: StartTimeByTopic::new(),
+            unwanted_topics: StartTimeByTopic::new(),
             keeps_only_newest: HashMap::new(),
             expected: DiskSort::create()?,
             expected_count: 0,
@@ -210,7 +210,7 @@ impl RangeComparison {
     }
 
     /// Reads the target, and finds each event's records.
-    async fn match_events_to_target_records(&mut self) -> io::Result<(RangeMatches, BlindSpotsByChecksum)> {
+    async fn match_events_to_target_records(&mut self) -> io::Result<(RangeMatches, UnverifiableRangesByTopicHash)> {
         let mut stored = DiskSort::create()?;
         // A topic counts as renamed until a record shows that the server keeps its name.
         let may_rename = self.target.as_ref().is_ok_and(TargetReader::may_rename_topics);
@@ -266,7 +266,7 @@ impl RangeComparison {
     }
 
     /// Searches further back if a row has no record, because the row's time may come from any clock.
-    async fn match_with_widening_search(&mut self) -> io::Result<(RangeMatches, BlindSpotsByChecksum)> {
+    async fn match_with_widening_search(&mut self) -> io::Result<(RangeMatches, UnverifiableRangesByTopicHash)> {
         for (topic, since_ms) in &mut self.topics {
             *since_ms = self.unwanted_topics.remove(topic).unwrap_or(i64::MAX).min(*since_ms);
         }
@@ -336,7 +336,7 @@ impl RangeComparison {
                 continue;
             }
             let label = self.labels.read(event.label)?;
-            let clues = AbsenceClues {
+            let clues = MissingRecordEvidence {
                 topic_has_earlier_event: matches
                     .first_found
                     .get(&event.topic)
@@ -377,7 +377,7 @@ impl RangeComparison {
 }
 
 /// Makes the read of the record's topic start early enough for this event.
-fn extend_read_range_for_event(topics: &mut TopicStarts, record: &Record, label: &EventLabel) {
+fn extend_read_range_for_event(topics: &mut StartTimeByTopic, record: &Record, label: &EventLabel) {
     let since_ms = topics.entry(record.topic.clone()).or_insert(i64::MAX);
     *since_ms = label.earliest_ms.saturating_sub(CLOCK_SKEW_MS).min(*since_ms);
 }

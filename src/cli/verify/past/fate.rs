@@ -112,7 +112,7 @@ pub(super) fn explain_possible_silent_skip(pipeline: &Pipeline) -> Option<String
 
 /// The facts that the target's other records give about an absent one.
 #[derive(Default, Clone, Copy)]
-pub(super) struct AbsenceClues {
+pub(super) struct MissingRecordEvidence {
     pub(super) topic_has_earlier_event: bool,
     pub(super) key_may_be_compacted: bool,
     /// How far the times of rows lie after the timestamps of their records.
@@ -188,7 +188,7 @@ impl OrderingKeyHistory {
         &self,
         label: &EventLabel,
         spots: &[UnverifiableRange],
-        clues: AbsenceClues,
+        clues: MissingRecordEvidence,
     ) -> ExplainedFate {
         // A key had another partition before its topic grew. Only a partition that has lost records is surely not new.
         let is_own = |spot: &UnverifiableRange| spot.partition == label.partition;
@@ -286,10 +286,10 @@ mod tests {
                 .classify_missing_event(&label, &[retention(0, 1), retention(1, 5)], clues)
                 .fate
         };
-        let fate = |partition, hour| fate_with_clues(partition, hour, AbsenceClues::default());
-        let leading_rows = AbsenceClues {
+        let fate = |partition, hour| fate_with_clues(partition, hour, MissingRecordEvidence::default());
+        let leading_rows = MissingRecordEvidence {
             row_clock_lead_ms: HOUR_MS,
-            ..AbsenceClues::default()
+            ..MissingRecordEvidence::default()
         };
         assert_eq!(
             [2, 3].map(|hour| fate_with_clues(Some(0), hour, leading_rows)),

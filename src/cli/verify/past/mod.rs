@@ -19,7 +19,7 @@ use super::{MOST_TOPICS, VerifyArguments, VerifyError, VerifyVerdict, print_json
 use crate::cli::output::escape_control_chars;
 use crate::cli::position::peek_checkpoint;
 use crate::cli::progress::ProgressBar;
-use crate::cli::replay::gaps::{CommandWords, RangeCoverageGaps};
+use crate::cli::replay::gaps::{CommandVerbForms, RangeCoverageGaps};
 use crate::cli::replay::selection::{KEEP_THE_LOG, ReplayFrom, format_shell_option};
 use crate::config::{ErrorPolicy, LoadedPipeline, Pipeline};
 use crate::model::position::Position;
@@ -28,13 +28,13 @@ use crate::sources::TimeRange;
 use crate::sources::database::{self, TemporaryReaderStart};
 use crate::sources::replay::PublishHistory;
 use crate::supervisor::replay::scan::{EventScan, ScanOutcome};
-use crate::supervisor::replay::{PastEvents, ReplayOrigin};
-use comparison::RangeComparison;
+use crate::supervisor::replay::{PastEventSelection, ReplayOrigin};
+use comparison::PastEventsComparison;
 use dead_letters::DeadLetterIndex;
 use fate::EventFate;
-use report::{RangeReport, choose_verdict};
+use report::{PastEventsReport, choose_verdict};
 
-const WORDS: CommandWords = CommandWords {
+const WORDS: CommandVerbForms = CommandVerbForms {
     verb: "verify",
     done: "verified",
     takes: "takes",
@@ -53,7 +53,7 @@ pub(super) async fn verify_past_time_range(
     let is_from_rows = matches!(events.origin, ReplayOrigin::Rows { .. });
     let letters = DeadLetterIndex::read(&file.pipeline, pipeline.sink.id(), arguments.pipeline.state_dir()).await;
     let letters = letters.map_err(Box::new)?;
-    let mut comparison = RangeComparison::connect(arguments, pipeline, letters, is_from_rows)
+    let mut comparison = PastEventsComparison::connect(arguments, pipeline, letters, is_from_rows)
         .await
         .map_err(VerifyError::TemporaryFile)?;
     let capture_faults =
@@ -100,7 +100,7 @@ pub(super) async fn verify_past_time_range(
             "--where matches no event in the range: check its field and value, or give an earlier --since".to_owned(),
         );
     }
-    let report = RangeReport {
+    let report = PastEventsReport {
         verdict: choose_verdict(&tally.counts, !doubts.is_empty(), pipeline.sink.is_exactly_once()),
         since: format!("{:.3}", times.since.unwrap_or_default()),
         until: format!("{:.3}", times.until),
@@ -128,7 +128,7 @@ pub(super) async fn verify_past_time_range(
 async fn select_events_to_verify(
     arguments: &VerifyArguments,
     pipeline: &Pipeline,
-) -> Result<(PastEvents, RangeCoverageGaps), VerifyError> {
+) -> Result<(PastEventSelection, RangeCoverageGaps), VerifyError> {
     let (selection, source) = (&arguments.selection, &pipeline.source);
     let needs_log = selection
         .from
@@ -201,7 +201,7 @@ fn report_skipped_outboxes(checkpoint: &Position, times: TimeRange, gaps: &mut R
 /// Returns the reasons why the source may have left out events.
 async fn scan_events_into_comparison(
     mut scan: EventScan,
-    comparison: &mut RangeComparison,
+    comparison: &mut PastEventsComparison,
 ) -> Result<Vec<String>, VerifyError> {
     let mut bar = ProgressBar::new("events read from the database");
     while let Some(events) = scan.next_events().await? {
@@ -217,7 +217,7 @@ async fn scan_events_into_comparison(
     Ok(scan.reasons_events_may_be_missing())
 }
 
-fn describe_comparison_caveats(comparison: &RangeComparison, is_from_rows: bool) -> Vec<String> {
+fn describe_comparison_caveats(comparison: &PastEventsComparison, is_from_rows: bool) -> Vec<String> {
     let limits = [
         (
             !is_from_rows,

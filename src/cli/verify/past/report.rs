@@ -8,7 +8,7 @@ use super::fate::EventFate;
 use crate::cli::verify::VerifyVerdict;
 
 #[derive(Serialize)]
-pub(super) struct RangeReport {
+pub(super) struct PastEventsReport {
     pub(super) verdict: VerifyVerdict,
     pub(super) since: String,
     pub(super) until: String,
@@ -57,7 +57,7 @@ pub(super) fn choose_verdict(
     }
 }
 
-impl RangeReport {
+impl PastEventsReport {
     pub(super) fn to_text_lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         let id_width = self

@@ -21,7 +21,7 @@ use crate::cli::run::stop_on_signals;
 use crate::config::Pipeline;
 use crate::config::syntax::quantity::parse_duration;
 use crate::model::report::error_text::error_chain;
-use crate::sinks::read_back::{ReadPurpose, TargetReader, TopicStarts, UnverifiableCause};
+use crate::sinks::read_back::{ReadPurpose, StartTimeByTopic, TargetReader, UnverifiableCause};
 use crate::supervisor::replay::scan::{EventScan, ScanOutcome, ScannedEvent};
 use pairing::RecordPairing;
 use report::RehearsalReport;
@@ -66,7 +66,7 @@ fn parse_topic_pattern(text: &str) -> Result<GlobMatcher, globset::Error> {
 struct LiveComparison<'a> {
     options: &'a RehearsalArguments,
     target: TargetReader,
-    topics: TopicStarts,
+    topics: StartTimeByTopic,
     /// The earliest time that a wanted record can have, in milliseconds since 1970.
     since_ms: i64,
     pairing: RecordPairing,
@@ -81,7 +81,7 @@ pub(super) async fn compare_with_running_relay(
     let mut rehearsal = LiveComparison {
         options,
         target: TargetReader::connect(pipeline, ReadPurpose::Following).await?,
-        topics: TopicStarts::new(),
+        topics: StartTimeByTopic::new(),
         since_ms: Timestamp::now().as_millisecond() - CLOCK_SKEW_MS,
         pairing: RecordPairing::new(
             Fingerprinter::new(pipeline, false),

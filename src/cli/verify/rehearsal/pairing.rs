@@ -57,7 +57,7 @@ impl PairingCriterion {
     }
 
     /// Without the same id, a record may as well be that of an event before the start, or of another event of the key.
-    fn may_pair_with_record(self, found: &Unpaired<RecordPlace>, first_event_ms: i64) -> bool {
+    fn may_pair_with_record(self, found: &UnpairedRecord<RecordPlace>, first_event_ms: i64) -> bool {
         let is_new = found.record.timestamp_ms >= first_event_ms;
         match self {
             Self::IdTopicKeyValue | Self::IdTopic | Self::IdValue | Self::IdKey => true,
@@ -67,7 +67,7 @@ impl PairingCriterion {
     }
 }
 
-struct Unpaired<Origin> {
+struct UnpairedRecord<Origin> {
     /// The id of the event, or the place in the target.
     origin: Origin,
     record: Record,
@@ -77,7 +77,7 @@ struct Unpaired<Origin> {
 
 struct UnpairedQueue<Origin> {
     /// By the number of their arrival.
-    records: BTreeMap<u64, Unpaired<Origin>>,
+    records: BTreeMap<u64, UnpairedRecord<Origin>>,
     arrivals: u64,
     bytes: u64,
 }
@@ -96,7 +96,7 @@ impl<Origin> UnpairedQueue<Origin> {
         self.arrivals += 1;
         self.records.insert(
             self.arrivals,
-            Unpaired {
+            UnpairedRecord {
                 origin,
                 record,
                 fingerprint,
@@ -105,7 +105,7 @@ impl<Origin> UnpairedQueue<Origin> {
         );
     }
 
-    fn remove(&mut self, number: u64) -> Option<Unpaired<Origin>> {
+    fn remove(&mut self, number: u64) -> Option<UnpairedRecord<Origin>> {
         self.records
             .remove(&number)
             .inspect(|removed| self.bytes -= estimate_memory_bytes(&removed.record))
@@ -142,7 +142,7 @@ pub(super) struct RecordPairing {
     expected: UnpairedQueue<String>,
     found: UnpairedQueue<RecordPlace>,
     /// The pairs that are still to be compared.
-    pairs: Vec<(Unpaired<String>, Record)>,
+    pairs: Vec<(UnpairedRecord<String>, Record)>,
     /// The first and the last paired record, by the checksum of the topic and by partition.
     paired_spans: HashMap<(u64, Option<i32>), RangeInclusive<RecordPlace>>,
     first_event_ms: i64,

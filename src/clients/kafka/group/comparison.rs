@@ -69,9 +69,9 @@ fn rendezvous_hash(pipeline: &str, machine: MachineId) -> [u8; 32] {
 
 /// One pipeline's files, with the machines' names for each different content.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct FileVersions(Vec<(FileContent, Vec<String>)>);
+pub(super) struct PipelineFileVersions(Vec<(FileContent, Vec<String>)>);
 
-impl FileVersions {
+impl PipelineFileVersions {
     /// Leaves out each announcement whose machine is not in `names`.
     pub(super) fn from_announcements(announcements: &Announcements, names: &BTreeMap<MachineId, &str>) -> Self {
         let mut versions = Self::default();
@@ -182,7 +182,7 @@ pub(super) mod tests {
     #[test]
     fn a_pipeline_file_difference_names_the_machines_and_the_patterns_that_they_lack() {
         let text = |files: &[(u32, Option<&str>)]| {
-            let mut versions = FileVersions::default();
+            let mut versions = PipelineFileVersions::default();
             for ((digest, prefixes), name) in files.iter().zip(["z", "y", "x"]) {
                 versions.add((*digest, prefixes.map(scope)), name);
             }

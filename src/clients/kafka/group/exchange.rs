@@ -11,10 +11,10 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::announcement::MachineId;
-use super::comparison::FileVersions;
+use super::comparison::PipelineFileVersions;
 use super::description::{DescribedMember, fetch_group_description};
 use super::files::AnnouncedPipelineFiles;
-use super::member::MemberContext;
+use super::member::GroupConsumerContext;
 use super::monitor::MemberState;
 use super::share::ScopeComparison;
 use super::{GroupCluster, offsets};
@@ -31,7 +31,7 @@ const DESCRIPTION_KEPT: Duration = Duration::from_secs(30);
 /// How often an announcement that Kafka has refused is written again.
 const RETRY: Duration = Duration::from_secs(10);
 
-pub(super) type MemberConsumer = TokenRenewingClient<BaseConsumer<MemberContext>>;
+pub(super) type MemberConsumer = TokenRenewingClient<BaseConsumer<GroupConsumerContext>>;
 
 /// The results of the comparison that the group's status shows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -45,7 +45,7 @@ pub(super) struct FileComparison {
 pub(super) struct FileComparerChannels {
     /// Weak, because the machine leaves the group when the consumer is dropped.
     pub(super) consumer: Weak<MemberConsumer>,
-    pub(super) context: Arc<MemberContext>,
+    pub(super) context: Arc<GroupConsumerContext>,
     pub(super) offered: watch::Receiver<FileSummaries>,
     pub(super) state: watch::Receiver<MemberState>,
     pub(super) compared: watch::Sender<FileComparison>,
@@ -62,7 +62,7 @@ pub(super) struct GroupFileComparer {
     rounds: u64,
     retry_at: Instant,
     /// The versions of each pipeline whose difference is in the log.
-    logged_versions: BTreeMap<String, FileVersions>,
+    logged_versions: BTreeMap<String, PipelineFileVersions>,
     logged_refusal: Option<String>,
 }
 

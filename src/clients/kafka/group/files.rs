@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use super::announcement::{Announcement, Announcements, MachineId, encode};
-use super::comparison::{FileVersions, choose_machine_with_wider_selection, table_selections_of_other_machines};
+use super::comparison::{
+    PipelineFileVersions, choose_machine_with_wider_selection, table_selections_of_other_machines,
+};
 use super::description::DescribedMember;
 use super::share::ScopeComparison;
 use crate::status::group_view::FileSummary;
@@ -165,10 +167,10 @@ impl AnnouncedPipelineFiles {
     }
 
     /// Has this machine's present file, whether it is announced or not.
-    pub(super) fn file_versions_of_members(&self, members: &[DescribedMember]) -> FileVersions {
+    pub(super) fn file_versions_of_members(&self, members: &[DescribedMember]) -> PipelineFileVersions {
         let mut names = self.machine_names(members);
         let name = names.remove(&self.machine);
-        let mut versions = FileVersions::from_announcements(&self.heard, &names);
+        let mut versions = PipelineFileVersions::from_announcements(&self.heard, &names);
         if let (Some(name), Some(OwnFile { announcement, .. })) = (name, &self.own) {
             versions.add((announcement.digest, announcement.scope.clone()), name);
         }

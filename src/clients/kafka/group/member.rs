@@ -65,7 +65,7 @@ impl MemberTasks {
     pub(super) fn start(place: GroupCluster, link: MemberChannels) -> Result<Self, String> {
         let (subscribed, state) = (watch::Sender::default(), watch::Sender::default());
         let (member, stop) = (link.view.borrow().member.clone(), CancellationToken::new());
-        let context = MemberContext {
+        let context = GroupConsumerContext {
             group: place.name.clone(),
             asking: BootstrapState::new(&place.kafka),
             share: Mutex::default(),
@@ -130,7 +130,7 @@ impl MemberTasks {
 
 /// Polls the consumer until `stop`.
 fn poll_until_stopped(
-    consumer: &BaseConsumer<MemberContext>,
+    consumer: &BaseConsumer<GroupConsumerContext>,
     mut wanted: watch::Receiver<PipelineNames>,
     stop: &CancellationToken,
 ) {
@@ -176,7 +176,7 @@ fn leave_and_drop_consumer(mut consumer: Arc<MemberConsumer>) {
     }
 }
 
-pub(super) struct MemberContext {
+pub(super) struct GroupConsumerContext {
     group: GroupName,
     asking: BootstrapState,
     share: Mutex<MachineAssignment>,
@@ -186,7 +186,7 @@ pub(super) struct MemberContext {
     runtime: Handle,
 }
 
-impl MemberContext {
+impl GroupConsumerContext {
     fn lock_assignment(&self) -> MutexGuard<'_, MachineAssignment> {
         self.share.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -216,7 +216,7 @@ impl MemberContext {
     }
 }
 
-impl ClientContext for MemberContext {
+impl ClientContext for GroupConsumerContext {
     // The monitor reports an outage once. The client would report it for each broker and each attempt.
     fn log(&self, _: RDKafkaLogLevel, facility: &str, message: &str) {
         tracing::debug!(facility, "{message}");
@@ -248,7 +248,7 @@ impl ClientContext for MemberContext {
     }
 }
 
-impl ConsumerContext for MemberContext {
+impl ConsumerContext for GroupConsumerContext {
     fn rebalance(&self, consumer: &BaseConsumer<Self>, event: RDKafkaRespErr, partitions: &mut TopicPartitionList) {
         let elements = partitions.elements();
         let pipeline_of = |topic| self.group.pipeline_for_topic(topic);

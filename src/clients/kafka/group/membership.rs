@@ -10,7 +10,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::member::{MemberChannels, MemberTasks};
 use super::{GroupChannels, GroupCluster};
-use crate::clients::renewal::CertificateFiles;
+use crate::clients::renewal::CertificateFileStamps;
 use crate::config;
 use crate::status::group_view::GroupView;
 
@@ -73,7 +73,7 @@ async fn maintain_membership(
     channels: MemberChannels,
     stop: CancellationToken,
 ) {
-    let mut certificates = CertificateFiles::from_kafka_config(&place.kafka);
+    let mut certificates = CertificateFileStamps::from_kafka_config(&place.kafka);
     while stop.run_until_cancelled(sleep(LOOK)).await.is_some() {
         let is_outdated = settings.has_changed().unwrap_or(false) || certificates.have_changed();
         // A new consumer makes the pipelines move, so a consumer that works is kept.
@@ -81,7 +81,7 @@ async fn maintain_membership(
             continue;
         }
         place.kafka = Arc::clone(&settings.borrow_and_update());
-        certificates = CertificateFiles::from_kafka_config(&place.kafka);
+        certificates = CertificateFileStamps::from_kafka_config(&place.kafka);
         match MemberTasks::start(place.clone(), channels.clone()) {
             Ok(new) => {
                 tracing::info!("joining the group again, with the changed login or certificate");

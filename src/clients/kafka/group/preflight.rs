@@ -6,7 +6,7 @@ use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::{Offset, TopicPartitionList};
 
-use super::comparison::FileVersions;
+use super::comparison::PipelineFileVersions;
 use super::description::{DescribedMember, GroupDescription, fetch_group_description, machine_names_for_pipeline};
 use super::topics::create_missing_topics;
 use super::{GroupCluster, offsets};
@@ -96,7 +96,7 @@ fn file_difference_warnings(
     for pipeline in &pipelines {
         let announcements = stored.remove(pipeline).unwrap_or_default();
         let mut versions =
-            FileVersions::from_announcements(&announcements, &machine_names_for_pipeline(members, pipeline));
+            PipelineFileVersions::from_announcements(&announcements, &machine_names_for_pipeline(members, pipeline));
         if let Some(file) = files.get(pipeline) {
             versions.add((file.digest, Some(file.scope.clone())), CHECKED);
         }

@@ -16,7 +16,7 @@ use crate::clients::aws;
 use crate::clients::backoff::Backoff;
 use crate::clients::http::oauth;
 use crate::clients::kafka::brokers::BootstrapBrokers;
-use crate::clients::renewal::CertificateFiles;
+use crate::clients::renewal::CertificateFileStamps;
 use crate::config::{self, KafkaLogin};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 
@@ -35,7 +35,7 @@ struct TokenRenewers(Vec<Weak<TokenRenewer>>);
 pub(crate) struct TokenRenewingClient<T> {
     client: RegisteredClient<T>,
     /// librdkafka reads these files only once.
-    pub(crate) certificates: CertificateFiles,
+    pub(crate) certificates: CertificateFileStamps,
     _feed: Option<Arc<TokenRenewer>>,
 }
 
@@ -58,7 +58,7 @@ impl<T: HasNativeClient> TokenRenewingClient<T> {
         };
         Self {
             client,
-            certificates: CertificateFiles::from_kafka_config(kafka),
+            certificates: CertificateFileStamps::from_kafka_config(kafka),
             _feed: feed,
         }
     }

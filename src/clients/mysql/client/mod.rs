@@ -50,7 +50,7 @@ pub(crate) struct MysqlClient {
 
 /// The socket of a connection that has requested the binlog. The caller now reads its packets directly.
 #[derive(Debug)]
-pub(crate) struct StartedDump {
+pub(crate) struct BinlogDumpConnection {
     pub(crate) transport: Transport,
     pub(crate) buffer: BytesMut,
     /// The connection's id in the server's process list.
@@ -282,9 +282,9 @@ impl MysqlClient {
     }
 
     /// Sends a command that starts a stream of packets, and returns the socket to the caller.
-    pub(crate) async fn start_binlog_dump(mut self, command: &[u8]) -> Result<StartedDump, MysqlClientError> {
+    pub(crate) async fn start_binlog_dump(mut self, command: &[u8]) -> Result<BinlogDumpConnection, MysqlClientError> {
         self.send_command(command).await?;
-        Ok(StartedDump {
+        Ok(BinlogDumpConnection {
             transport: self.transport,
             buffer: self.buffer,
             connection_id: self.connection_id,

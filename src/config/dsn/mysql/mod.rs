@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use secrecy::SecretString;
 
-use super::syntax::{DsnSetting, ShowableSettings, format_url_host, parse_url_settings, percent_encode};
+use super::syntax::{DsnRedactionCutoff, DsnSetting, format_url_host, parse_url_settings, percent_encode};
 use super::{DsnError, frameworks, parse_keyword, require_non_empty, require_readable_file, rewrites};
 use crate::config::pipeline::{SslMode, TlsSettings};
 use crate::config::suggest::closest_match;
@@ -154,7 +154,7 @@ impl MysqlDsn {
             })?;
         let mut settings = parse_url_settings(rest, SHAPE).map_err(|err| vec![err])?;
         let mut builder = MysqlDsnBuilder {
-            showable: ShowableSettings::from_settings(&settings),
+            showable: DsnRedactionCutoff::from_settings(&settings),
             ..Default::default()
         };
         rewrites::translate_foreign_mysql_options(&mut settings);
@@ -200,7 +200,7 @@ impl fmt::Debug for MysqlDsn {
 
 #[derive(Default)]
 struct MysqlDsnBuilder {
-    showable: ShowableSettings,
+    showable: DsnRedactionCutoff,
     given: Vec<&'static str>,
     errors: Vec<DsnError>,
     user: Option<String>,
@@ -382,7 +382,7 @@ fn option_for_url_part(name: &str) -> Result<&'static str, DsnError> {
 }
 
 /// Looks up an option from the URL's query string.
-fn look_up_query_option(setting: &DsnSetting, showable: ShowableSettings) -> Result<&'static str, DsnError> {
+fn look_up_query_option(setting: &DsnSetting, showable: DsnRedactionCutoff) -> Result<&'static str, DsnError> {
     let name = setting.name.replace('_', "-");
     if let Some(option) = OPTIONS.into_iter().find(|option| *option == name) {
         return Ok(option);

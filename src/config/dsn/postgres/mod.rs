@@ -8,7 +8,7 @@ use tokio_postgres::Config;
 use tokio_postgres::config::{ChannelBinding, Host, LoadBalanceHosts, TargetSessionAttrs};
 
 use super::syntax::{
-    DsnSetting, ShowableSettings, format_url_host, parse_key_value_settings, parse_url_settings, percent_encode,
+    DsnRedactionCutoff, DsnSetting, format_url_host, parse_key_value_settings, parse_url_settings, percent_encode,
 };
 use super::{DsnError, frameworks, parse_keyword, require_non_empty, require_readable_file, rewrites};
 use crate::config::Environment;
@@ -101,7 +101,7 @@ impl PostgresDsn {
     fn parse_normalized(text: &str) -> Result<Self, Vec<DsnError>> {
         let mut settings = parse_dsn_settings(text).map_err(|err| vec![err])?;
         let mut builder = PostgresDsnBuilder {
-            showable: ShowableSettings::from_settings(&settings),
+            showable: DsnRedactionCutoff::from_settings(&settings),
             is_jdbc: text.starts_with("jdbc:"),
             ..Default::default()
         };
@@ -184,7 +184,7 @@ impl fmt::Debug for PostgresDsn {
 #[derive(Default)]
 struct PostgresDsnBuilder {
     config: Config,
-    showable: ShowableSettings,
+    showable: DsnRedactionCutoff,
     is_jdbc: bool,
     schema: Option<String>,
     given: Vec<&'static str>,

@@ -9,7 +9,7 @@ use super::{check_processor_id_unique, define_processor_id_key};
 use crate::config::document::NodeValue;
 use crate::config::error::FileProblem;
 use crate::config::key::{
-    AcceptedValue, Section, ValueType, boolean, describe_scalar_type, free_form_mapping_with_reader, keys,
+    ConfigValueParser, Section, ValueDescription, boolean, describe_scalar_type, free_form_mapping_with_reader, keys,
     keyword_enum, list, mapping, name_pattern_list, non_empty_text, unexpanded_text,
 };
 use crate::config::pipeline::template::warn_of_unknown_source_field;
@@ -156,7 +156,7 @@ keys! {
         op: FilterPredicate = keyword_enum(PREDICATES).with_missing_key_hint("`eq` or another test").required().only_in_deltaforge_files(),
         // Its type depends on `op`, so `build_deltaforge_condition` reads it.
         /// The value that the field is compared with.
-        value: () = ValueType::new(AcceptedValue::Either(vec![literal_parser().accepted_values(), literal_list_parser().accepted_values()]), |_, _| Ok(()))
+        value: () = ConfigValueParser::new(ValueDescription::Either(vec![literal_parser().accepted_values(), literal_list_parser().accepted_values()]), |_, _| Ok(()))
             .or_empty()
             .only_in_deltaforge_files(),
     }
@@ -189,7 +189,7 @@ fn build_filter(
     })
 }
 
-fn change_operations_parser() -> ValueType<Vec<Operation>> {
+fn change_operations_parser() -> ConfigValueParser<Vec<Operation>> {
     let operation = keyword_enum([
         ("insert", Operation::Insert),
         ("update", Operation::Update),
@@ -200,7 +200,7 @@ fn change_operations_parser() -> ValueType<Vec<Operation>> {
 }
 
 /// The `where` mapping, which lists the tests that each field must pass. Gives one list for each field.
-fn conditions_parser() -> ValueType<Vec<Vec<FilterCondition>>> {
+fn conditions_parser() -> ConfigValueParser<Vec<Vec<FilterCondition>>> {
     free_form_mapping_with_reader(
         "`{field: {test: value}}`",
         field_conditions_parser(),
@@ -235,7 +235,7 @@ fn parse_dotted_field_path(
     }
 }
 
-fn field_conditions_parser() -> ValueType<Vec<FieldTest>> {
+fn field_conditions_parser() -> ConfigValueParser<Vec<FieldTest>> {
     const TESTS: &str = "a test such as {eq: placed} (one of eq, ne, in, not_in, exists, regex, gt, gte, lt, lte)";
     mapping(TestKeys::section()).wrap_read_function(|reader, field, tests| {
         let keys = match &field.node.value {
@@ -266,11 +266,13 @@ fn not_in_or_missing_condition(of: Vec<FilterLiteral>) -> FieldTest {
     FieldTest::NoneOf { of, or_missing: true }
 }
 
-fn comparison_condition_parser(order: Comparison) -> ValueType<FieldTest> {
+fn comparison_condition_parser(order: Comparison) -> ConfigValueParser<FieldTest> {
     literal_parser().map(move |value| FieldTest::Compares(order, value))
 }
 
-fn regex_condition_parser(compile: fn(&str) -> Result<regex::Regex, route::RewriteError>) -> ValueType<FieldTest> {
+fn regex_condition_parser(
+    compile: fn(&str) -> Result<regex::Regex, route::RewriteError>,
+) -> ConfigValueParser<FieldTest> {
     unexpanded_text().and_then(move |reader, field, source| {
         compile(&source)
             .map(FieldTest::Matches)
@@ -278,12 +280,12 @@ fn regex_condition_parser(compile: fn(&str) -> Result<regex::Regex, route::Rewri
     })
 }
 
-fn literal_list_parser() -> ValueType<Vec<FilterLiteral>> {
+fn literal_list_parser() -> ConfigValueParser<Vec<FilterLiteral>> {
     list("list of values", literal_parser()).reject_empty_list("at least one value")
 }
 
-fn literal_parser() -> ValueType<FilterLiteral> {
-    ValueType::new(describe_scalar_type(), read_literal)
+fn literal_parser() -> ConfigValueParser<FilterLiteral> {
+    ConfigValueParser::new(describe_scalar_type(), read_literal)
 }
 
 fn read_literal(reader: &mut ConfigReader<'_>, field: &ConfigField<'_>) -> ReadResult<FilterLiteral> {
@@ -311,7 +313,7 @@ fn read_literal(reader: &mut ConfigReader<'_>, field: &ConfigField<'_>) -> ReadR
 
 /// The `ops` of a DeltaForge filter. An empty list gives `None`, which means all operations. `read` matches nothing,
 /// because a backfilled row counts as an insert.
-fn deltaforge_operations_parser() -> ValueType<Option<Vec<Operation>>> {
+fn deltaforge_operations_parser() -> ConfigValueParser<Option<Vec<Operation>>> {
     let operation = keyword_enum([
         ("create", Some(Operation::Insert)),
         ("update", Some(Operation::Update)),
@@ -351,7 +353,7 @@ const PREDICATES: [(&str, FilterPredicate); 13] = [
     ("changed", FilterPredicate::NotHere("changed")),
 ];
 
-fn after_image_path_parser() -> ValueType<Vec<String>> {
+fn after_image_path_parser() -> ConfigValueParser<Vec<String>> {
     non_empty_text()
         .with_missing_key_hint("a field of the new row")
         .and_then(|reader, field, name| parse_dotted_field_path(reader, field, &format!("after.{name}")))
@@ -364,7 +366,7 @@ fn build_deltaforge_condition(
     keys: PredicateKeys,
 ) -> ReadResult<FilterCondition> {
     keys.value.value?;
-    let mut read = |test: ValueType<FieldTest>| match whole.child("value") {
+    let mut read = |test: ConfigValueParser<FieldTest>| match whole.child("value") {
         Some(value) => test.read(reader, &value),
         None => Err(reader.report_missing_key(whole, "value", "the value to compare the field with")),
     };

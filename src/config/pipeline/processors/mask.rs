@@ -6,8 +6,8 @@ use super::{check_processor_id_unique, define_processor_id_key};
 use crate::config::document::NodeValue;
 use crate::config::error::FileProblem;
 use crate::config::key::{
-    AcceptedValue, KeyValue, Section, ValueType, describe_text_format, integer, keys, keyword_enum, list, mapping,
-    name_pattern_list, secret, text,
+    ConfigValueParser, KeyValue, Section, ValueDescription, describe_text_format, integer, keys, keyword_enum, list,
+    mapping, name_pattern_list, secret, text,
 };
 use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
 use crate::config::shown::describe_value;
@@ -177,9 +177,9 @@ fn build_mask_rule(reader: &mut ConfigReader<'_>, whole: &ConfigField<'_>, keys:
 }
 
 /// A path to a value inside an event or its payload.
-pub(crate) fn event_path_parser() -> ValueType<EventPath> {
+pub(crate) fn event_path_parser() -> ConfigValueParser<EventPath> {
     const PATH: &str = "a path such as `payload.customer.email` or `payload.items[*].price`";
-    let path = ValueType::new(describe_text_format("path", "."), |reader, field| {
+    let path = ConfigValueParser::new(describe_text_format("path", "."), |reader, field| {
         let text = reader.read_text(field)?;
         EventPath::parse(&text.value).map_err(|err| {
             let problem = FileProblem::Unexpected {
@@ -193,14 +193,14 @@ pub(crate) fn event_path_parser() -> ValueType<EventPath> {
     path.with_missing_key_hint(PATH)
 }
 
-fn mask_replacement_parser() -> ValueType<MaskValue> {
+fn mask_replacement_parser() -> ConfigValueParser<MaskValue> {
     let takes = vec![
         text().accepted_values(),
-        AcceptedValue::Number(f64::MIN..=f64::MAX),
-        AcceptedValue::Boolean,
-        AcceptedValue::Null,
+        ValueDescription::Number(f64::MIN..=f64::MAX),
+        ValueDescription::Boolean,
+        ValueDescription::Null,
     ];
-    ValueType::new(AcceptedValue::Either(takes), read_mask_value)
+    ConfigValueParser::new(ValueDescription::Either(takes), read_mask_value)
 }
 
 fn read_mask_value(reader: &mut ConfigReader<'_>, field: &ConfigField<'_>) -> ReadResult<MaskValue> {
@@ -219,7 +219,7 @@ fn read_mask_value(reader: &mut ConfigReader<'_>, field: &ConfigField<'_>) -> Re
     })
 }
 
-fn hash_secret_parser() -> ValueType<SecretString> {
+fn hash_secret_parser() -> ConfigValueParser<SecretString> {
     const EXPECTED: &str = "a secret key, such as `${MASK_KEY}`";
     secret(EXPECTED).and_then(|reader, field, key| {
         if key.is_empty() {

@@ -9,7 +9,7 @@ mod outbox;
 pub(super) mod surprises;
 mod validate;
 
-use crate::config::key::{ConfigKey, KeyValue, TypeTagKey, TypeTagVariant, ValueType, list, non_empty_text};
+use crate::config::key::{ConfigKey, ConfigValueParser, KeyValue, TypeTagKey, TypeTagVariant, list, non_empty_text};
 use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
 use crate::config::syntax::pattern::OutboxPattern;
 use order::InspectingProcessor;
@@ -24,8 +24,8 @@ pub use outbox::{
     TopicRule,
 };
 pub use validate::{
-    OnFault, OnMissingSchema, PayloadRequirement, RegistrySubjects, SchemaStorage, SchemasConfig, SequenceConfig,
-    UniqueConfig, ValidateConfig,
+    BrokenRuleAction, OnMissingSchema, PayloadRequirement, RegistrySubjects, SchemaStorage, SchemasConfig,
+    SequenceConfig, UniqueConfig, ValidateConfig,
 };
 
 /// A step between source and sink that turns events into records, or filters, masks or validates them.
@@ -47,7 +47,7 @@ impl ProcessorConfig {
     }
 }
 
-pub(super) fn processors_parser() -> ValueType<Vec<ProcessorConfig>> {
+pub(super) fn processors_parser() -> ConfigValueParser<Vec<ProcessorConfig>> {
     let types = TypeTagKey {
         what: "processor type",
         meaning: "`outbox` turns outbox events into records. `filter` drops events. `mask` hides sensitive values. \

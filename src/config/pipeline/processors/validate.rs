@@ -5,7 +5,8 @@ use std::sync::Arc;
 use super::mask::event_path_parser;
 use super::{check_processor_id_unique, define_processor_id_key};
 use crate::config::key::{
-    ConfigKey, Section, ValueType, integer, keys, keyword_enum, list, mapping, name_pattern_list, non_empty_text,
+    ConfigKey, ConfigValueParser, Section, integer, keys, keyword_enum, list, mapping, name_pattern_list,
+    non_empty_text,
 };
 use crate::config::payload_schemas::PayloadSchemas;
 use crate::config::pipeline::schema_registry::registry_section;
@@ -71,7 +72,7 @@ impl ProcessorConfig {
 
 /// The action to take for an event that breaks the rule `sequence` or `unique`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum OnFault {
+pub enum BrokenRuleAction {
     /// Let the event pass, and count the violation.
     Ignore,
     /// Let the event pass, count the violation, and log a warning.
@@ -171,11 +172,11 @@ keys! {
         /// The fields that identify an aggregate. Each aggregate has its own sequence.
         per: Vec<Vec<String>> = field_paths_parser().with_default(["aggregate_id"]),
         /// tailpost takes this action when an event repeats the highest sequence number so far.
-        on_repeat: OnFault = define_rule_action_key(),
+        on_repeat: BrokenRuleAction = define_rule_action_key(),
         /// tailpost takes this action when an event skips a sequence number.
-        on_gap: OnFault = define_rule_action_key(),
+        on_gap: BrokenRuleAction = define_rule_action_key(),
         /// tailpost takes this action when an event's sequence number is below the highest so far.
-        on_backwards: OnFault = define_rule_action_key(),
+        on_backwards: BrokenRuleAction = define_rule_action_key(),
         /// The number of aggregates that are remembered. The aggregate that was seen longest ago is forgotten first.
         max_aggregates: usize = define_rule_capacity_key(),
     }
@@ -188,7 +189,7 @@ keys! {
         /// The fields that make up the idempotency key.
         key: Vec<Vec<String>> = field_paths_parser().with_missing_key_hint("a list of the fields that make up the idempotency key").required(),
         /// tailpost takes this action when a known idempotency key arrives with a different payload.
-        on_conflict: OnFault = define_rule_action_key(),
+        on_conflict: BrokenRuleAction = define_rule_action_key(),
         /// The number of keys that are remembered. The key that was seen longest ago is forgotten first.
         max_keys: usize = define_rule_capacity_key(),
     }
@@ -317,15 +318,15 @@ fn load_schema_folder(
 }
 
 /// The action for an event that breaks the rule `sequence` or `unique`.
-fn define_rule_action_key() -> ConfigKey<OnFault> {
+fn define_rule_action_key() -> ConfigKey<BrokenRuleAction> {
     let action = keyword_enum([
-        ("ignore", OnFault::Ignore),
-        ("warn", OnFault::Warn),
-        ("dead_letter", OnFault::DeadLetter),
-        ("halt", OnFault::Halt),
+        ("ignore", BrokenRuleAction::Ignore),
+        ("warn", BrokenRuleAction::Warn),
+        ("dead_letter", BrokenRuleAction::DeadLetter),
+        ("halt", BrokenRuleAction::Halt),
     ]);
     let action = action.and_then(|reader, field, action| {
-        if action == OnFault::DeadLetter {
+        if action == BrokenRuleAction::DeadLetter {
             reader.facts.dead_letter_actions.push(field.at.clone());
         }
         Ok(action)
@@ -338,12 +339,12 @@ fn define_rule_capacity_key() -> ConfigKey<usize> {
     integer(1..=10_000_000).with_default(100_000)
 }
 
-fn field_paths_parser() -> ValueType<Vec<Vec<String>>> {
+fn field_paths_parser() -> ConfigValueParser<Vec<Vec<String>>> {
     list("list of fields", field_path_parser()).reject_empty_list(ITEMS)
 }
 
 /// The dotted path of an event field: a member or column, or a member nested inside one.
-fn field_path_parser() -> ValueType<Vec<String>> {
+fn field_path_parser() -> ConfigValueParser<Vec<String>> {
     non_empty_text().and_then(|reader, field, text| {
         let path: Vec<String> = text.split('.').map(str::to_owned).collect();
         match path.iter().any(|name| name.is_empty() || name.trim() != name) {

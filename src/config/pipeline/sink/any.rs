@@ -2,7 +2,7 @@
 
 use crate::config::pipeline::{
     Envelope, FileSinkConfig, HttpSinkConfig, KafkaConfig, OrderingConfig, QueueConfig, QueueTarget, RedisConfig,
-    SinkEncoding, SinkPayload, StdoutSinkConfig,
+    SinkEncoding, SinkPayloadSource, StdoutSinkConfig,
 };
 use crate::config::syntax::template::Template;
 
@@ -87,7 +87,7 @@ impl SinkConfig {
         }
     }
 
-    pub fn payload_source(&self) -> &SinkPayload {
+    pub fn payload_source(&self) -> &SinkPayloadSource {
         match self {
             Self::Kafka(kafka) => &kafka.payload,
             Self::Http(http) => &http.payload,

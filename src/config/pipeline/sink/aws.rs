@@ -7,7 +7,7 @@ use reqwest::Url;
 use super::encoding::EncodableParts;
 use super::queue::{self, RequestSizes};
 use crate::config::key::{
-    ConfigKey, Section, ValueType, byte_size, constant_section, describe_text_format, keys, validated_text,
+    ConfigKey, ConfigValueParser, Section, byte_size, constant_section, describe_text_format, keys, validated_text,
 };
 use crate::config::pipeline::http_client::base_url_parser;
 use crate::config::pipeline::login::aws_identity_section;
@@ -93,7 +93,7 @@ pub(super) fn sns_section() -> Section<SinkConfig> {
     )
 }
 
-fn account_id_parser() -> ValueType<String> {
+fn account_id_parser() -> ConfigValueParser<String> {
     validated_text(
         describe_text_format("text", "^[0-9]{12}$"),
         "an account id of 12 digits, in quotes",

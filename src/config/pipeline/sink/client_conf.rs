@@ -8,8 +8,8 @@ use secrecy::{ExposeSecret, SecretString};
 use crate::config::document::NodeValue;
 use crate::config::error::FileProblem;
 use crate::config::key::{
-    AcceptedValue, SectionPart, ValueType, describe_free_form_mapping, describe_scalar_type, describe_text_format,
-    integer, secret,
+    ConfigValueParser, SectionPart, ValueDescription, describe_free_form_mapping, describe_scalar_type,
+    describe_text_format, integer, secret,
 };
 use crate::config::pipeline::facts::TRANSACTION_TIMEOUT_MS;
 use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
@@ -70,8 +70,8 @@ const TRANSACTION_TIMEOUT_RANGE: RangeInclusive<i64> = 1000..=2_147_483_647;
 const TRANSACTION_TIMEOUT: &str = "transaction.timeout.ms";
 
 /// The properties in the order of the file. Two of them have their own row in the reference.
-pub(super) fn client_conf_parser() -> ValueType<Vec<(String, SecretString)>> {
-    let linger = ValueType::new(describe_scalar_type(), read_librdkafka_value)
+pub(super) fn client_conf_parser() -> ConfigValueParser<Vec<(String, SecretString)>> {
+    let linger = ConfigValueParser::new(describe_scalar_type(), read_librdkafka_value)
         .optional()
         .named("linger.ms")
         .with_documented_default("5 ms while the source lags behind the database's log, else no wait")
@@ -86,18 +86,18 @@ pub(super) fn client_conf_parser() -> ValueType<Vec<(String, SecretString)>> {
              `transaction.max.timeout.ms`, which is 15 minutes by default.",
         );
     let known = [linger.descriptions(), timeout.descriptions()].concat();
-    ValueType::new(
+    ConfigValueParser::new(
         describe_free_form_mapping("`{property: value}`", describe_scalar_type(), known),
         read_librdkafka_properties,
     )
 }
 
-fn transaction_timeout_parser() -> ValueType<String> {
-    let takes = AcceptedValue::Either(vec![
-        AcceptedValue::Integer(TRANSACTION_TIMEOUT_RANGE),
+fn transaction_timeout_parser() -> ConfigValueParser<String> {
+    let takes = ValueDescription::Either(vec![
+        ValueDescription::Integer(TRANSACTION_TIMEOUT_RANGE),
         describe_text_format("text", "^[0-9]+$"),
     ]);
-    ValueType::new(takes, |reader, field| {
+    ConfigValueParser::new(takes, |reader, field| {
         reader.facts.sink.transaction_keys.push(field.at.clone());
         let millis = read_maybe_quoted_integer(reader, field, TRANSACTION_TIMEOUT_RANGE)?;
         reader.facts.sink.transaction_timeout = Duration::from_millis(millis.unsigned_abs());

@@ -11,13 +11,15 @@ use super::encoding::{EncodableParts, SinkEncoding, encoding_section};
 use crate::config::document::NodeValue;
 use crate::config::error::FileProblem;
 use crate::config::key::{
-    ConfigKey, DummyValuePattern, Section, ValueType, byte_size, describe_text_format, integer, keys, keyword_enum,
-    list, mapping, secret, text_parsed_with,
+    ConfigKey, ConfigValueParser, DummyValuePattern, Section, byte_size, describe_text_format, integer, keys,
+    keyword_enum, list, mapping, secret, text_parsed_with,
 };
 use crate::config::pipeline::http_client::{USE_AUTH, define_http_auth_key, headers_parser};
 use crate::config::pipeline::template::{env_variable_in_template_hint, template_with_metadata_parser};
 use crate::config::pipeline::tls::define_tls_key;
-use crate::config::pipeline::{Envelope, HttpAuth, OrderingConfig, RetryConfig, SinkConfig, SinkPayload, TlsSettings};
+use crate::config::pipeline::{
+    Envelope, HttpAuth, OrderingConfig, RetryConfig, SinkConfig, SinkPayloadSource, TlsSettings,
+};
 use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
 use crate::config::shown::describe_value;
 use crate::config::syntax::template::{Template, TemplatePart};
@@ -33,7 +35,7 @@ keys! {
             template_with_metadata_parser().with_missing_key_hint(URL).with_dummy_value(DummyValuePattern::HTTP_URL).and_then(check_url_template).required(),
         key: Option<Template> = super::define_fallback_record_key(),
         envelope: Envelope = super::define_envelope_key(),
-        payload: SinkPayload = super::payload_section(),
+        payload: SinkPayloadSource = super::payload_section(),
         encoding: SinkEncoding = encoding_section(EncodableParts::Value),
         /// The HTTP method of each request.
         method: HttpMethod =
@@ -222,7 +224,7 @@ fn check_url_template(
 }
 
 /// A list of HTTP statuses and status classes, such as `[200, 2xx]`.
-fn status_set_parser() -> ValueType<HttpStatusSet> {
+fn status_set_parser() -> ConfigValueParser<HttpStatusSet> {
     const STATUS: &str = "a status from 100 to 599, or a status class such as 2xx";
     let text = text_parsed_with(
         describe_text_format("text", "^([1-5]xx|[1-5][0-9][0-9])$"),
@@ -248,7 +250,7 @@ fn define_status_set_key(default: Value) -> ConfigKey<HttpStatusSet> {
 }
 
 /// Standard Webhooks writes a secret as `whsec_` followed by base64. Any other text is used as raw bytes.
-fn signing_secret_parser() -> ValueType<SecretString> {
+fn signing_secret_parser() -> ConfigValueParser<SecretString> {
     secret("a secret such as whsec_...").and_then(|reader, field, secret| {
         let bytes = match secret.strip_prefix("whsec_") {
             Some(encoded) => match STANDARD.decode(encoded) {

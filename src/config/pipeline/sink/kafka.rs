@@ -5,12 +5,12 @@ use secrecy::{ExposeSecret, SecretString};
 use super::client_conf::client_conf_parser;
 use super::encoding::{EncodableParts, SinkEncoding, encoding_section};
 use crate::config::key::{
-    ConfigKey, Section, ValueType, boolean, describe_text_format, integer, keys, keyword_enum, mapping,
+    ConfigKey, ConfigValueParser, Section, boolean, describe_text_format, integer, keys, keyword_enum, mapping,
     text_parsed_with, validated_text,
 };
 use crate::config::pipeline::login::{client_cache_section, define_kafka_login_key};
 use crate::config::pipeline::template::{remember_topic_if_constant, topic_with_metadata_parser};
-use crate::config::pipeline::{Envelope, KafkaLogin, SinkConfig, SinkPayload, define_ignored_deltaforge_key};
+use crate::config::pipeline::{Envelope, KafkaLogin, SinkConfig, SinkPayloadSource, define_ignored_deltaforge_key};
 use crate::config::reader::{ConfigField, ConfigReader};
 use crate::config::syntax::template::Template;
 use crate::model::client_memory::ClientCache;
@@ -26,7 +26,7 @@ keys! {
         topic: Option<Template> = topic_with_metadata_parser().and_then(remember_topic_if_constant).optional().with_description(super::TOPIC),
         key: Option<Template> = super::define_fallback_record_key(),
         envelope: Envelope = super::define_envelope_key(),
-        payload: SinkPayload = super::payload_section(),
+        payload: SinkPayloadSource = super::payload_section(),
         encoding: SinkEncoding = encoding_section(EncodableParts::KeyAndValue),
         /// If set, tailpost creates missing topics with these settings. Otherwise the broker's own settings decide
         /// whether a topic is created.
@@ -115,7 +115,7 @@ fn check_login_conflicts(reader: &mut ConfigReader<'_>, _: &ConfigField<'_>, key
 
 /// Kafka accepts any text as a transactional id, but our limits leave room for a suffix and keep the broker's log lines
 /// readable.
-fn transactional_id_parser() -> ValueType<String> {
+fn transactional_id_parser() -> ConfigValueParser<String> {
     const EXPECTED: &str = "a transactional id of 1 to 200 characters, none of them a control character";
     validated_text(
         describe_text_format("text", r"^[^\x00-\x1f\x7f]{1,200}$"),
@@ -125,7 +125,7 @@ fn transactional_id_parser() -> ValueType<String> {
 }
 
 /// The list of brokers. The spaces around commas are removed, to get librdkafka's format.
-fn brokers_parser() -> ValueType<String> {
+fn brokers_parser() -> ConfigValueParser<String> {
     let takes = describe_text_format("text", r"^\s*\S+:[0-9]+\s*(,\s*\S+:[0-9]+\s*)*$");
     text_parsed_with(takes, "`host:port`, comma separated", |text| {
         let brokers: Vec<&str> = text.split(',').map(str::trim).collect();

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use super::encoding::{EncodableParts, SinkEncoding, encoding_section};
 use crate::config::key::{Section, file_path, keys};
 use crate::config::pipeline::template::topic_with_metadata_parser;
-use crate::config::pipeline::{Envelope, SinkConfig, SinkPayload};
+use crate::config::pipeline::{Envelope, SinkConfig, SinkPayloadSource};
 use crate::config::syntax::template::Template;
 
 keys! {
@@ -17,7 +17,7 @@ keys! {
         topic: Template = topic_with_metadata_parser().with_default("events").with_description(super::TOPIC),
         key: Option<Template> = super::define_fallback_record_key(),
         envelope: Envelope = super::define_envelope_key(),
-        payload: SinkPayload = super::payload_section(),
+        payload: SinkPayloadSource = super::payload_section(),
         encoding: SinkEncoding = encoding_section(EncodableParts::KeyAndValue),
     }
 }

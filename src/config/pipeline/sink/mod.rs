@@ -17,7 +17,7 @@ use super::facts::SinkFacts;
 use super::nest_under_required_config_key;
 use super::template::template_with_metadata_parser;
 use crate::config::key::{
-    ConfigKey, KeyValue, Section, TypeTagKey, TypeTagVariant, ValueType, boolean, keys, non_empty_text,
+    ConfigKey, ConfigValueParser, KeyValue, Section, TypeTagKey, TypeTagVariant, boolean, keys, non_empty_text,
 };
 use crate::config::pipeline::Envelope;
 use crate::config::reader::{KeyLocation, ReadResult};
@@ -35,12 +35,12 @@ pub use lines::{FileSinkConfig, StdoutSinkConfig};
 pub use nats::{NatsConfig, NatsLogin};
 pub use queue::{HostPort, QueueConfig, QueueSendConfig, QueueServers, QueueTarget};
 pub use rabbitmq::RabbitmqConfig;
-pub use redis::{RedisConfig, RedisEntry, RedisSentinel, RedisTopology, RedisTrim, RedisWait, cluster_hash_tag};
+pub use redis::{RedisConfig, RedisDurability, RedisEntry, RedisSentinel, RedisTopology, RedisTrim, cluster_hash_tag};
 pub use sending::{OrderingConfig, RetryConfig};
 
 /// Where one sink takes its records' values from.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub enum SinkPayload {
+pub enum SinkPayloadSource {
     /// The payload that the outbox processor names, or the whole change of an ordinary table.
     #[default]
     Usual,
@@ -121,13 +121,15 @@ keys! {
 }
 
 /// The keys `payload_field` and `payload_template`, which each sink type must declare.
-fn payload_section() -> Section<SinkPayload> {
+fn payload_section() -> Section<SinkPayloadSource> {
     PayloadKeys::section().and_then(|reader, _, mut keys| {
         let message = "clashes with `payload_field`: set only one of the two";
         keys.payload_template
             .reject_if_set_unless(!keys.payload_field.is_set(), reader, message);
         let (field, template) = (keys.payload_field.value?, keys.payload_template.value?);
-        let payload = field.map(SinkPayload::Field).or(template.map(SinkPayload::Template));
+        let payload = field
+            .map(SinkPayloadSource::Field)
+            .or(template.map(SinkPayloadSource::Template));
         Ok(payload.unwrap_or_default())
     })
 }
@@ -152,7 +154,7 @@ impl ParsedSink {
     }
 }
 
-pub(super) fn sink_parser() -> ValueType<ParsedSink> {
+pub(super) fn sink_parser() -> ConfigValueParser<ParsedSink> {
     let types = TypeTagKey {
         what: "sink type",
         meaning: "The kind of target that records are sent to.",

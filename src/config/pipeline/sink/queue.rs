@@ -10,13 +10,13 @@ use secrecy::SecretString;
 use super::encoding::{EncodableParts, SinkEncoding, encoding_section};
 use super::sending;
 use crate::config::key::{
-    ConfigKey, Section, ValueType, describe_text_format, integer, keys, non_empty_text, secret, validated_text,
+    ConfigKey, ConfigValueParser, Section, describe_text_format, integer, keys, non_empty_text, secret, validated_text,
 };
 use crate::config::pipeline::template::template_with_metadata_parser;
 use crate::config::pipeline::tls::define_tls_key;
 use crate::config::pipeline::{
     AwsConfig, AwsService, Envelope, NatsConfig, OrderingConfig, RabbitmqConfig, RedisConfig, RetryConfig, SinkConfig,
-    SinkPayload, TlsSettings,
+    SinkPayloadSource, TlsSettings,
 };
 use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
 use crate::config::syntax::template::Template;
@@ -33,7 +33,7 @@ keys! {
         topic: Option<Template> = topic,
         key: Option<Template> = super::define_fallback_record_key(),
         envelope: Envelope = super::define_envelope_key(),
-        payload: SinkPayload = super::payload_section(),
+        payload: SinkPayloadSource = super::payload_section(),
         encoding: SinkEncoding = encoding_section(parts),
         sending: QueueSendConfig = SendingKeys::section(sizes).map_to_settings(),
     }
@@ -254,7 +254,7 @@ pub(super) fn servers_section(form: ServerUrlSyntax) -> Section<QueueServers> {
     })
 }
 
-fn server_urls_parser(form: ServerUrlSyntax) -> ValueType<ServerUrls> {
+fn server_urls_parser(form: ServerUrlSyntax) -> ConfigValueParser<ServerUrls> {
     // No message shows the text, because it can contain a password.
     let urls = secret(form.expected).with_dummy_value(format!("{}://unset#.invalid", form.secure.0));
     urls.and_then(move |reader, field, text| -> ReadResult<ServerUrls> {

@@ -2,7 +2,7 @@
 
 use super::encoding::EncodableParts;
 use super::queue::{self, RequestSizes, ServerUrlSyntax};
-use crate::config::key::{Section, ValueType, boolean, describe_text_format, keys, validated_text};
+use crate::config::key::{ConfigValueParser, Section, boolean, describe_text_format, keys, validated_text};
 use crate::config::pipeline::template::template_with_metadata_parser;
 use crate::config::pipeline::{QueueServers, QueueTarget, SinkConfig};
 use crate::config::syntax::template::{Template, TemplatePart};
@@ -46,7 +46,7 @@ pub(super) fn rabbitmq_section() -> Section<SinkConfig> {
     queue::queue_sink_section(rabbitmq, "routing_key", SIZES, EncodableParts::Value)
 }
 
-fn exchange_parser() -> ValueType<Template> {
+fn exchange_parser() -> ConfigValueParser<Template> {
     template_with_metadata_parser().and_then(|reader, field, template| {
         let has_slash = |part: &TemplatePart| matches!(part, TemplatePart::Literal(text) if text.contains('/'));
         match template.parts().iter().any(has_slash) {

@@ -71,7 +71,7 @@ keys! {
         /// has one field, whose name is the record's key, as with Debezium Server.
         entry: RedisEntry = keyword_enum([("fields", RedisEntry::Fields), ("compact", RedisEntry::Compact)]).with_default("fields"),
         trim: Option<RedisTrim> = stream_trimming_section(),
-        wait: RedisWait = WaitKeys::section().map_to_settings(),
+        wait: RedisDurability = WaitKeys::section().map_to_settings(),
         /// With `true`, the records and the checkpoint are written in one `MULTI`. See [exactly
         /// once](../connect/queues.md#exactly-once-with-redis).
         exactly_once: bool = boolean().with_default(false),
@@ -111,7 +111,7 @@ keys! {
 keys! {
     /// Where a write must have arrived before it counts as acknowledged.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-    pub struct RedisWait from WaitKeys {
+    pub struct RedisDurability from WaitKeys {
         /// A record counts as acknowledged only when this many replicas have it (`WAIT`).
         replicas: u32 = integer(0..=100).with_default(0).named("wait_for_replicas"),
         /// A record counts as acknowledged only when the primary and these replicas have synced it to their

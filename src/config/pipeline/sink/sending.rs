@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use crate::config::document::NodeValue;
 use crate::config::key::{
-    ConfigKey, DAY, HOUR, MILLISECOND, SECOND, Section, ValueType, duration, integer, keys, keyword_enum, mapping,
+    ConfigKey, ConfigValueParser, DAY, HOUR, MILLISECOND, SECOND, Section, duration, integer, keys, keyword_enum,
+    mapping,
 };
 use crate::config::pipeline::BackoffConfig;
 use crate::config::pipeline::delivery::backoff_section;
@@ -92,7 +93,7 @@ fn retry_section() -> Section<RetryConfig> {
 }
 
 /// A number of attempts, or `None` for `unlimited`.
-fn max_attempts_parser() -> ValueType<Option<u32>> {
+fn max_attempts_parser() -> ConfigValueParser<Option<u32>> {
     const ATTEMPTS: &str = "a whole number, 1 or more, or `unlimited`";
     let unlimited =
         keyword_enum([("unlimited", None)]).wrap_read_function(|reader, field, word| match &field.node.value {

@@ -10,8 +10,8 @@ use crate::config::document::NodeValue;
 use crate::config::dsn::DsnError;
 use crate::config::error::FileProblem;
 use crate::config::key::{
-    AcceptedValue, ConfigKey, DummyValuePattern, Section, SectionPart, TypeTagKey, TypeTagVariant, ValueType,
-    byte_size, is_mapping, is_text, name_pattern_list, non_empty_text, secret,
+    ConfigKey, ConfigValueParser, DummyValuePattern, Section, SectionPart, TypeTagKey, TypeTagVariant,
+    ValueDescription, byte_size, is_mapping, is_text, name_pattern_list, non_empty_text, secret,
 };
 use crate::config::reader::{ConfigField, ConfigReader, ReadResult, ViolationReported};
 use crate::config::syntax::pattern::NamePattern;
@@ -22,7 +22,7 @@ pub use mysql::{GtidStart, MysqlSourceConfig, MysqlStart, ParseGtidStartError};
 pub(super) use postgres::dsn_section as postgres_dsn;
 pub use postgres::{OutboxSelection, PostgresSourceConfig, PostgresStart, SlotKind};
 
-pub(super) fn source_parser() -> ValueType<SourceConfig> {
+pub(super) fn source_parser() -> ConfigValueParser<SourceConfig> {
     const CONFIG: &str = "a mapping with dsn, and outbox or tables";
     let types = TypeTagKey {
         what: "source type",
@@ -142,14 +142,14 @@ fn define_max_message_bytes_key() -> ConfigKey<u64> {
 }
 
 /// The key `start`, and its DeltaForge equivalent `start_position`.
-fn start_position_section<T: 'static>(value: fn() -> ValueType<T>) -> Section<T> {
+fn start_position_section<T: 'static>(value: fn() -> ConfigValueParser<T>) -> Section<T> {
     let start = value().with_default("earliest").named("start").with_description(
         "Where to begin at the [first start](../no-silent-gap.md#a-start-without-a-checkpoint), or with `--from-slot`. \
          `earliest` is the oldest change that the slot or the binlog still has. `latest` is the current end of the log, \
          but a slot that exists is read from its position. A mapping gives an exact position, or asks for a backfill.",
     );
     let synonym = value()
-        .documented_as(AcceptedValue::Anything)
+        .documented_as(ValueDescription::Anything)
         .optional()
         .named("start_position")
         .with_description("Means the same as `start`.")
@@ -181,10 +181,10 @@ const BACKFILL_ALONE: &str = "`backfill` cannot be combined with a position: set
 
 /// A start position, which is a word or a mapping. `expected` describes both forms for error messages.
 fn keyword_or_position_parser<T: 'static>(
-    word: ValueType<T>,
-    position: ValueType<T>,
+    word: ConfigValueParser<T>,
+    position: ConfigValueParser<T>,
     expected: &'static str,
-) -> ValueType<T> {
+) -> ConfigValueParser<T> {
     word.or(position, is_mapping)
         .wrap_read_function(move |reader, field, either| {
             match is_text(&field.node.value) || is_mapping(&field.node.value) {
@@ -212,11 +212,11 @@ fn section_rejecting_other_database_key(database: &'static str, name: &'static s
 
 /// DeltaForge's `snapshot` and `on_schema_drift`. They are accepted only if they ask for what tailpost does anyway.
 fn define_deltaforge_only_keys() -> [ConfigKey<()>; 2] {
-    let snapshot = ValueType::new(AcceptedValue::Anything, read_deltaforge_snapshot)
+    let snapshot = ConfigValueParser::new(ValueDescription::Anything, read_deltaforge_snapshot)
         .or_empty()
         .named("snapshot")
         .with_description("Has no effect if the value, or its `mode`, is `never`. Other modes are refused.");
-    let on_schema_drift = ValueType::new(AcceptedValue::Anything, read_schema_drift_policy)
+    let on_schema_drift = ConfigValueParser::new(ValueDescription::Anything, read_schema_drift_policy)
         .or_empty()
         .named("on_schema_drift")
         .with_description("Has no effect if the value is `adapt`. Other values are refused.");

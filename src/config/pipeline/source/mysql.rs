@@ -11,7 +11,7 @@ use super::{
 use crate::config::OutboxFields;
 use crate::config::dsn::MysqlDsn;
 use crate::config::key::{
-    Section, ValueType, constant_section, describe_text_format, integer, keys, keyword_enum, mapping,
+    ConfigValueParser, Section, constant_section, describe_text_format, integer, keys, keyword_enum, mapping,
     mapping_of_alternatives, non_empty_text, text_parsed_with, validated_text,
 };
 use crate::config::pipeline::{OnUpdate, SourceConfig, StateTable};
@@ -161,12 +161,12 @@ fn derived_server_id(pipeline: &str) -> u32 {
     LOWEST | (u32::from_be_bytes([a, b, c, d]) & (LOWEST - 1))
 }
 
-fn outbox_tables_parser() -> ValueType<Vec<NamePattern>> {
+fn outbox_tables_parser() -> ConfigValueParser<Vec<NamePattern>> {
     let prefixes = section_rejecting_other_database_key("PostgreSQL", "prefixes", "`outbox.prefixes`".to_owned());
     mapping(Section::from_key(super::define_outbox_tables_key()).with_validation_only_keys([prefixes]))
 }
 
-fn start_position_parser() -> ValueType<MysqlStart> {
+fn start_position_parser() -> ConfigValueParser<MysqlStart> {
     let position = BinlogPositionKeys::section()
         .with_validation_only_keys([section_rejecting_other_database_key(
             "PostgreSQL",

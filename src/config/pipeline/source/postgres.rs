@@ -11,8 +11,8 @@ use super::{
 use crate::config::OutboxFields;
 use crate::config::dsn::PostgresDsn;
 use crate::config::key::{
-    ConfigKey, Section, ValueType, boolean, constant_section, describe_text_format, keys, keyword_enum, mapping,
-    mapping_of_alternatives, name_pattern_list, text_parsed_with, validated_text,
+    ConfigKey, ConfigValueParser, Section, boolean, constant_section, describe_text_format, keys, keyword_enum,
+    mapping, mapping_of_alternatives, name_pattern_list, text_parsed_with, validated_text,
 };
 use crate::config::pipeline::{OnUpdate, SourceConfig, StateTable};
 use crate::config::syntax::pattern::{NamePattern, PrefixPattern};
@@ -164,14 +164,14 @@ pub(super) fn postgres_section() -> Section<SourceConfig> {
         .map(|postgres| SourceConfig::Postgres(Box::new(postgres)))
 }
 
-fn define_slot_or_publication_key(name: ValueType<String>) -> ConfigKey<String> {
+fn define_slot_or_publication_key(name: ConfigValueParser<String>) -> ConfigKey<String> {
     name.with_computed_default(|reader| {
         PostgresSourceConfig::default_slot_and_publication_name(&reader.facts.pipeline_name)
     })
     .with_documented_default("`tailpost_NAME_HASH`, from `metadata.name` and its hash")
 }
 
-fn slot_name_parser() -> ValueType<String> {
+fn slot_name_parser() -> ConfigValueParser<String> {
     const SLOT: &str = "a slot name of a-z, 0-9 and `_`, 1 to 63 characters";
     validated_text(describe_text_format("name", "^[a-z0-9_]{1,63}$"), SLOT, |name| {
         let legal = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
@@ -179,14 +179,14 @@ fn slot_name_parser() -> ValueType<String> {
     })
 }
 
-fn publication_name_parser() -> ValueType<String> {
+fn publication_name_parser() -> ConfigValueParser<String> {
     const PUBLICATION: &str = "a publication name of 1 to 63 bytes";
     validated_text(describe_text_format("name", r"^[\s\S]{1,63}$"), PUBLICATION, |name| {
         (1..=63).contains(&name.len()) && !name.contains('\0')
     })
 }
 
-fn start_position_parser() -> ValueType<PostgresStart> {
+fn start_position_parser() -> ConfigValueParser<PostgresStart> {
     // `lsn` is reported as missing only if the mapping has no MySQL position either.
     let position = LsnKeys::section()
         .with_validation_only_keys(
@@ -206,7 +206,7 @@ fn start_position_parser() -> ValueType<PostgresStart> {
 
 const LSN: &str = "an LSN such as 16/B374D848, other than 0/0";
 
-fn lsn_parser() -> ValueType<Lsn> {
+fn lsn_parser() -> ConfigValueParser<Lsn> {
     text_parsed_with(
         describe_text_format("LSN", "^[0-9A-Fa-f]{1,8}/[0-9A-Fa-f]{1,8}$"),
         LSN,

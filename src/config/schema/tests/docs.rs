@@ -9,7 +9,7 @@ use std::fs;
 use super::at_root;
 use super::rows::{self, KeyText, Row};
 use super::walk::{self, Entry};
-use crate::config::key::description::AcceptedValue;
+use crate::config::key::description::ValueDescription;
 
 /// Each table's name, and the link to it from `docs/reference`. The order decides which table describes a shared key.
 const TABLES: &[(&str, &str)] = &[
@@ -149,7 +149,7 @@ fn every_declared_key_has_documentation_text() {
     for Entry { at, key, .. } in walk::all() {
         // That a mapping is called `config` says it all.
         let says_enough =
-            matches!(key.takes, AcceptedValue::Mapping(_)) || key.is_deltaforge_only() || key.name == "[]";
+            matches!(key.takes, ValueDescription::Mapping(_)) || key.is_deltaforge_only() || key.name == "[]";
         assert!(says_enough || !key.meaning.is_empty(), "{}", at.typed);
     }
 }

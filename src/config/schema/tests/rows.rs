@@ -1,7 +1,7 @@
 //! Turns the descriptions of keys into the rows of the reference's tables.
 
 use super::walk::{self, Entry};
-use crate::config::key::description::{AcceptedValue, KeyDescription, TaggedMapping, WhenAbsent};
+use crate::config::key::description::{KeyDescription, TaggedMapping, ValueDescription, WhenAbsent};
 use crate::config::pipeline;
 use crate::config::schema::json::WITHOUT_EFFECT;
 
@@ -46,13 +46,13 @@ impl Row {
 }
 
 /// A range such as "`1s` to `1h`" shows its type by itself.
-fn short_type(takes: &AcceptedValue) -> String {
+fn short_type(takes: &ValueDescription) -> String {
     let text = takes.describe_in_markdown();
     let range = ["whole number from ", "duration from ", "size from "]
         .iter()
         .find_map(|kind| text.strip_prefix(kind));
     match takes {
-        AcceptedValue::Boolean => "boolean".to_owned(),
+        ValueDescription::Boolean => "boolean".to_owned(),
         _ => range.unwrap_or(&text).to_owned(),
     }
 }
@@ -66,14 +66,14 @@ pub(super) fn tables() -> Vec<(String, Vec<Row>)> {
         ("deltaforge/v1".to_owned(), deltaforge_rows()),
     ];
     for key in &file {
-        let AcceptedValue::Mapping(parts) = &key.takes else {
+        let ValueDescription::Mapping(parts) = &key.takes else {
             continue;
         };
         tables.push((key.name.to_owned(), own_rows(parts)));
         for part in parts.iter().filter(|part| !part.is_deltaforge_only()) {
             let name = format!("{}.{}", key.name, part.name);
             match &part.takes {
-                AcceptedValue::List(list) => tables.extend(table_for_each_type(&name, &list.of)),
+                ValueDescription::List(list) => tables.extend(table_for_each_type(&name, &list.of)),
                 takes => tables.push((name, rows_below("", takes))),
             }
         }
@@ -82,8 +82,8 @@ pub(super) fn tables() -> Vec<(String, Vec<Row>)> {
     tables
 }
 
-fn table_for_each_type(name: &str, item: &AcceptedValue) -> Vec<(String, Vec<Row>)> {
-    let AcceptedValue::Tagged(tagged) = item else {
+fn table_for_each_type(name: &str, item: &ValueDescription) -> Vec<(String, Vec<Row>)> {
+    let ValueDescription::Tagged(tagged) = item else {
         panic!("the items of `{name}` have no `type`");
     };
     let mut common = tagged_rows("", tagged);
@@ -119,12 +119,12 @@ fn all_rows(prefix: &str, keys: &[KeyDescription]) -> Vec<Row> {
     rows
 }
 
-fn rows_below(prefix: &str, takes: &AcceptedValue) -> Vec<Row> {
-    let of_kind = |kind: &AcceptedValue| match kind {
-        AcceptedValue::Mapping(keys) => all_rows(prefix, keys),
-        AcceptedValue::Open(open) => all_rows(prefix, &open.known),
-        AcceptedValue::List(list) => rows_below(&format!("{}[].", prefix.trim_end_matches('.')), &list.of),
-        AcceptedValue::Tagged(tagged) => tagged_rows(prefix, tagged),
+fn rows_below(prefix: &str, takes: &ValueDescription) -> Vec<Row> {
+    let of_kind = |kind: &ValueDescription| match kind {
+        ValueDescription::Mapping(keys) => all_rows(prefix, keys),
+        ValueDescription::Open(open) => all_rows(prefix, &open.known),
+        ValueDescription::List(list) => rows_below(&format!("{}[].", prefix.trim_end_matches('.')), &list.of),
+        ValueDescription::Tagged(tagged) => tagged_rows(prefix, tagged),
         _ => Vec::new(),
     };
     takes.alternatives().into_iter().flat_map(of_kind).collect()

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::walk::{self, Entry};
 use super::{parsed, refusals, yaml_files};
 use crate::config::error::FileProblem;
-use crate::config::key::description::{AcceptedValue, WhenAbsent};
+use crate::config::key::description::{ValueDescription, WhenAbsent};
 use crate::config::{ConfigError, LoadedPipeline, load_text};
 
 const FILES: &str = "src/config/schema/tests/files";
@@ -56,8 +56,8 @@ fn the_reader_and_the_json_schema_agree_on_the_bounds_of_whole_numbers_and_sizes
             .filter(|entry| entry.is_there && entry.mapping.is_some())
         {
             let (least, most) = match &entry.key.takes {
-                AcceptedValue::Integer(range) => (*range.start(), *range.end()),
-                AcceptedValue::Size(range) => (*range.start() as i64, *range.end() as i64),
+                ValueDescription::Integer(range) => (*range.start(), *range.end()),
+                ValueDescription::Size(range) => (*range.start() as i64, *range.end() as i64),
                 _ => continue,
             };
             if !tested.insert(entry.at.typed.clone()) {

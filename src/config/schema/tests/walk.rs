@@ -3,7 +3,7 @@
 use serde_json::{Map, Value};
 
 use crate::config::key::description::{
-    AcceptedValue, AllowedFormats, KeyDescription, ListDescription, OpenMapping, WhenAbsent,
+    AllowedFormats, FreeFormMapping, KeyDescription, ListDescription, ValueDescription, WhenAbsent,
 };
 use crate::config::pipeline;
 
@@ -67,7 +67,7 @@ impl At {
 }
 
 /// Describes the items of a list, or the values of a mapping whose keys the user chooses, as if they were a key.
-fn any_item(takes: &AcceptedValue) -> KeyDescription {
+fn any_item(takes: &ValueDescription) -> KeyDescription {
     KeyDescription {
         name: "[]",
         takes: takes.clone(),
@@ -85,7 +85,7 @@ pub(super) fn all() -> Vec<Entry> {
     };
     walk.kinds(
         &At::default(),
-        &AcceptedValue::Mapping(pipeline::describe_pipeline_file_keys()),
+        &ValueDescription::Mapping(pipeline::describe_pipeline_file_keys()),
         Part::All,
     );
     walk.entries
@@ -103,7 +103,7 @@ pub(super) fn of(document: &Value) -> Vec<Entry> {
     };
     walk.kinds(
         &At::default(),
-        &AcceptedValue::Mapping(pipeline::describe_pipeline_file_keys()),
+        &ValueDescription::Mapping(pipeline::describe_pipeline_file_keys()),
         Part::Of(document),
     );
     walk.entries
@@ -124,11 +124,11 @@ struct Walk {
 }
 
 impl Walk {
-    fn kinds(&mut self, at: &At, takes: &AcceptedValue, part: Part<'_>) {
+    fn kinds(&mut self, at: &At, takes: &ValueDescription, part: Part<'_>) {
         for kind in takes.alternatives() {
             match kind {
-                AcceptedValue::Mapping(keys) => self.mapping(at, keys, part),
-                AcceptedValue::Tagged(tagged) => {
+                ValueDescription::Mapping(keys) => self.mapping(at, keys, part),
+                ValueDescription::Tagged(tagged) => {
                     for variant in &tagged.variants {
                         let counts = match part {
                             Part::All => true,
@@ -141,8 +141,8 @@ impl Walk {
                         }
                     }
                 }
-                AcceptedValue::List(list) => self.list(at, list, part),
-                AcceptedValue::Open(open) => self.open(at, open, part),
+                ValueDescription::List(list) => self.list(at, list, part),
+                ValueDescription::Open(open) => self.open(at, open, part),
                 _ => {}
             }
         }
@@ -178,7 +178,7 @@ impl Walk {
     }
 
     /// Names that are the file's own are compared with none; what stands below them is.
-    fn open(&mut self, at: &At, open: &OpenMapping, part: Part<'_>) {
+    fn open(&mut self, at: &At, open: &FreeFormMapping, part: Part<'_>) {
         let parts: Vec<(&str, Part<'_>)> = match part {
             Part::All => vec![("*", Part::All)],
             Part::Of(Value::Object(values)) => values

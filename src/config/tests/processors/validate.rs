@@ -3,7 +3,7 @@
 use std::fs;
 
 use crate::config::pipeline::{
-    OnFault, OnMissingSchema, RegistrySubjects, SchemaStorage, SequenceConfig, ValidateConfig,
+    BrokenRuleAction, OnMissingSchema, RegistrySubjects, SchemaStorage, SequenceConfig, ValidateConfig,
 };
 use crate::config::tests::*;
 
@@ -96,9 +96,9 @@ fn every_key_of_a_sequence_rule_is_read() {
     let expected = SequenceConfig {
         field: vec!["meta".to_owned(), "no".to_owned()],
         per: vec![path("kind"), path("id")],
-        on_repeat: OnFault::Ignore,
-        on_gap: OnFault::Halt,
-        on_backwards: OnFault::Warn,
+        on_repeat: BrokenRuleAction::Ignore,
+        on_gap: BrokenRuleAction::Halt,
+        on_backwards: BrokenRuleAction::Warn,
         max_aggregates: 5,
     };
     assert_eq!(validate(&all).sequence, Some(expected));
@@ -106,9 +106,9 @@ fn every_key_of_a_sequence_rule_is_read() {
     let expected = SequenceConfig {
         field: path("no"),
         per: vec![path("aggregate_id")],
-        on_repeat: OnFault::Warn,
-        on_gap: OnFault::Warn,
-        on_backwards: OnFault::Warn,
+        on_repeat: BrokenRuleAction::Warn,
+        on_gap: BrokenRuleAction::Warn,
+        on_backwards: BrokenRuleAction::Warn,
         max_aggregates: 100_000,
     };
     assert_eq!(validate(&least).sequence, Some(expected));

@@ -28,7 +28,7 @@ pub(super) fn build_schema_registry_yaml(
     others
         .iter_mut()
         .for_each(|other| report_second_registry_settings(work, first, other));
-    let mut connection = RegistryConnection {
+    let mut connection = RegistryConnectionConversion {
         work,
         settings: &mut first.settings,
     };
@@ -85,12 +85,12 @@ fn report_second_registry_settings(
 }
 
 /// The conversion of one converter's settings for its connection.
-struct RegistryConnection<'a> {
+struct RegistryConnectionConversion<'a> {
     work: &'a mut ConversionState,
     settings: &'a mut ConnectorOptions,
 }
 
-impl RegistryConnection<'_> {
+impl RegistryConnectionConversion<'_> {
     /// Returns whether the URL had a user and a password, which are left out.
     fn set_url_without_credentials(
         &mut self,

@@ -31,7 +31,7 @@ mod mariadb;
 mod mysql;
 
 pub use mariadb::{MariadbGtid, MariadbGtids, ParseMariadbGtidError};
-pub use mysql::{DecodeGtidSetError, Gtid, GtidSet, GtidTag, ParseGtidError, SourceId};
+pub use mysql::{DecodeGtidSetError, Gtid, GtidSet, GtidSourceUuid, GtidTag, ParseGtidError};
 
 /// The start of a malformed text, for an error message. It is long enough to identify the text.
 fn excerpt_for_error(text: &str) -> String {

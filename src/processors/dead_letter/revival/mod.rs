@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::context::{EventContext, IncompleteReason};
 use super::event_position::PositionDetails;
 use super::masks::{self, AppliedMasks};
-use super::rows::RowShape;
+use super::rows::RowChangeMetadata;
 use crate::config::{Pipeline, ProcessorConfig, SourceConfig, TableLayout};
 use crate::model::dead_letter::StoredEvent;
 use crate::model::dead_letter::dead_letter_headers::{CONTEXT, PREFIX, TABLE};
@@ -115,7 +115,7 @@ impl StoredEvent<'_> {
         }
         let row = self.header_text(TABLE).map(|name| {
             let (schema, table) = name.split_once('.')?;
-            RowShape::guess_from_json(source.database_for_schema(schema)?, schema, table, self.value)
+            RowChangeMetadata::guess_from_json(source.database_for_schema(schema)?, schema, table, self.value)
         });
         Ok(EventContext {
             commit_time_us: self.timestamp_ms.saturating_mul(1000),

@@ -203,8 +203,8 @@ proptest! {
         let Change::Row(change) = &event.change else { unreachable!() };
         let mut writer = ChangeWriter::native("s");
         let value = if is_outbox { writer.row_to_json_with_hex_fallback(&event, change) } else { writer.change_to_json_with_hex_fallback(&event, change) };
-        let stored = serde_json::to_string(&RowShape::from_change(change, event.selection, &value)).unwrap();
-        let (selection, read) = serde_json::from_str::<RowShape>(&stored).unwrap().rebuild_change(&value).unwrap();
+        let stored = serde_json::to_string(&RowChangeMetadata::from_change(change, event.selection, &value)).unwrap();
+        let (selection, read) = serde_json::from_str::<RowChangeMetadata>(&stored).unwrap().rebuild_change(&value).unwrap();
         prop_assert_eq!(
             (selection, read.operation, &read.table, &read.before, &read.after),
             (event.selection, change.operation, &change.table, &change.before, &change.after)

@@ -20,7 +20,7 @@ use bytes::Bytes;
 
 use super::cell::write_payload;
 use super::{ChangeWriter, OutboxEvent};
-use crate::config::pipeline::{self, ChangeTypes, CloudEventsMode, DEFAULT_TYPE_PREFIX};
+use crate::config::pipeline::{self, ChangeTypeFormat, CloudEventsMode, DEFAULT_TYPE_PREFIX};
 use crate::json;
 use crate::model::event::{ChangeEvent, Operation, RowChange};
 use crate::model::record::Header;
@@ -141,7 +141,7 @@ struct OriginAttributeCache {
     source_id: String,
     source: Option<String>,
     type_prefix: Option<String>,
-    change_types: ChangeTypes,
+    change_types: ChangeTypeFormat,
     last: Option<OriginAttributes>,
 }
 
@@ -203,8 +203,8 @@ impl OriginAttributeCache {
         let prefix = self.type_prefix.as_deref().unwrap_or(DEFAULT_TYPE_PREFIX);
         let kind = |word: &str| {
             let text = match self.change_types {
-                ChangeTypes::TableAndOperation => format!("{prefix}.{name}.{word}"),
-                ChangeTypes::Operation => format!("{prefix}.{word}"),
+                ChangeTypeFormat::TableAndOperation => format!("{prefix}.{name}.{word}"),
+                ChangeTypeFormat::Operation => format!("{prefix}.{word}"),
             };
             encode_attribute(self.mode, CloudEventAttribute::Type, &text)
         };

@@ -18,7 +18,7 @@ fn structured() -> pipeline::CloudEvents {
         mode: CloudEventsMode::Structured,
         type_prefix: None,
         source: None,
-        change_types: ChangeTypes::TableAndOperation,
+        change_types: ChangeTypeFormat::TableAndOperation,
     }
 }
 
@@ -143,7 +143,7 @@ fn source_and_type_prefix_are_configurable() {
     assert_eq!(header(&record, "ce_type"), Some("com.acme.Placed"));
 
     let theirs = pipeline::CloudEvents {
-        change_types: ChangeTypes::Operation,
+        change_types: ChangeTypeFormat::Operation,
         ..config
     };
     let record = process(theirs, orders(Operation::Delete));

@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use super::arrays::split_postgres_array;
 use super::times::{self, LocalTimeFormat};
-use super::{ConnectValue, DebeziumColumns, decimals};
+use super::{ConnectValue, DebeziumColumnReader, decimals};
 use crate::config::pipeline::{BinaryMode, IntervalMode, OmittedMembers};
 use crate::json::{self, ConnectSchema};
 use crate::model::hex;
@@ -13,14 +13,14 @@ use crate::model::row::{Column, ColumnKind, DeclaredType, SqlScalar};
 use crate::processors::field::{FieldText, FieldValue};
 
 /// Debezium's format for the cells of one column.
-pub(super) struct CellFormat<'s> {
+pub(super) struct DebeziumCellFormat<'s> {
     scalar: SqlScalar,
     is_array: bool,
-    settings: &'s DebeziumColumns,
+    settings: &'s DebeziumColumnReader,
 }
 
-impl<'s> CellFormat<'s> {
-    pub(super) fn new(column: &Column, settings: &'s DebeziumColumns) -> Self {
+impl<'s> DebeziumCellFormat<'s> {
+    pub(super) fn new(column: &Column, settings: &'s DebeziumColumnReader) -> Self {
         let scalar = match (column.declared, column.kind) {
             (DeclaredType::Scalar(scalar) | DeclaredType::Array(scalar), _) => scalar,
             (_, ColumnKind::Boolean) => SqlScalar::Boolean,

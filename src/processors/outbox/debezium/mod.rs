@@ -17,21 +17,21 @@ use bytes::Bytes;
 use crate::config::pipeline::{DebeziumFormats, JsonFieldEncoding, OutboxConfig};
 use crate::json::{ConnectSchema, infer_connect_schema, wrap_with_connect_schema};
 use crate::processors::field::{EventFields, FieldSlot, FieldValue};
-use cells::CellFormat;
+use cells::DebeziumCellFormat;
 
 pub(super) use fixed_header::build_fixed_headers;
 pub(super) use value::ConnectValue;
-pub(super) use wrapping::ValueWrapper;
+pub(super) use wrapping::DebeziumValueWrapper;
 
 /// Reads an event's columns as Debezium does.
 #[derive(Debug, Clone)]
-pub(super) struct DebeziumColumns {
+pub(super) struct DebeziumColumnReader {
     formats: DebeziumFormats,
     compacts_json: bool,
     not_null: Vec<String>,
 }
 
-impl DebeziumColumns {
+impl DebeziumColumnReader {
     /// `None` if the processor writes the server's text.
     pub(super) fn new(config: &OutboxConfig) -> Option<Self> {
         Some(Self {
@@ -47,7 +47,7 @@ impl DebeziumColumns {
         let (_, column) = fields.column(slot)?;
         match fields.field(slot) {
             FieldValue::Null => Some(ConnectValue::Null),
-            field => CellFormat::new(column, self).to_connect_value(field),
+            field => DebeziumCellFormat::new(column, self).to_connect_value(field),
         }
     }
 
@@ -65,7 +65,7 @@ impl DebeziumColumns {
         let Some(((table, column), _)) = fields.column(slot).zip(value) else {
             return infer_connect_schema(json, name);
         };
-        let schema = CellFormat::new(column, self).schema();
+        let schema = DebeziumCellFormat::new(column, self).schema();
         let is_required = (table.keyed && column.key) || self.not_null.contains(&column.name);
         // A consumer refuses a null in a required field.
         Some(if is_required && json != b"null" {

@@ -22,7 +22,7 @@ const PARSED_TYPES: [SqlScalar; 13] = [
 ];
 
 fn json_of(declared: DeclaredType, formats: DebeziumFormats, text: &str) -> Option<String> {
-    let settings = DebeziumColumns {
+    let settings = DebeziumColumnReader {
         formats,
         compacts_json: false,
         not_null: Vec::new(),
@@ -34,7 +34,7 @@ fn json_of(declared: DeclaredType, formats: DebeziumFormats, text: &str) -> Opti
         declared,
         key: false,
     };
-    let value = CellFormat::new(&column, &settings).to_connect_value(FieldValue::Cell { text, kind })?;
+    let value = DebeziumCellFormat::new(&column, &settings).to_connect_value(FieldValue::Cell { text, kind })?;
     Some(String::from_utf8(value.into_json().into()).unwrap())
 }
 

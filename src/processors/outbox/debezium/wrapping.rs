@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::DebeziumColumns;
+use super::DebeziumColumnReader;
 use super::cloudevent::DebeziumCloudEventWriter;
 use crate::config::pipeline::{ConnectSchemaSource, OutboxConfig, TopicRule};
 use crate::json::{self, ConnectSchema};
@@ -13,12 +13,12 @@ use crate::processors::field::{EventFields, FieldRegistry, FieldSlot, FieldText}
 use crate::processors::outbox::OutboxChange;
 
 #[derive(Debug)]
-pub(in crate::processors::outbox) struct ValueWrapper {
-    schemas: Option<ValueSchemas>,
+pub(in crate::processors::outbox) struct DebeziumValueWrapper {
+    schemas: Option<ValueSchemaDeriver>,
     cloudevents: Option<DebeziumCloudEventWriter>,
 }
 
-impl ValueWrapper {
+impl DebeziumValueWrapper {
     /// `None` if the processor wraps nothing.
     pub(in crate::processors::outbox) fn new(
         config: &OutboxConfig,
@@ -26,7 +26,7 @@ impl ValueWrapper {
         payload: FieldSlot,
         names: &mut FieldRegistry,
     ) -> Option<Self> {
-        let schemas = ValueSchemas::new(config, source_id, payload, names);
+        let schemas = ValueSchemaDeriver::new(config, source_id, payload, names);
         let cloudevents = config
             .debezium_cloudevent
             .as_ref()
@@ -69,8 +69,8 @@ impl ValueWrapper {
 
 /// Derives the schema of each record's value.
 #[derive(Debug)]
-struct ValueSchemas {
-    columns: DebeziumColumns,
+struct ValueSchemaDeriver {
+    columns: DebeziumColumnReader,
     payload: FieldSlot,
     /// The names and fields of `envelope_fields`.
     members: Vec<(String, FieldSlot)>,
@@ -78,10 +78,10 @@ struct ValueSchemas {
     routed_by: FieldSlot,
 }
 
-impl ValueSchemas {
+impl ValueSchemaDeriver {
     fn new(config: &OutboxConfig, source_id: &str, payload: FieldSlot, names: &mut FieldRegistry) -> Option<Self> {
-        let columns =
-            DebeziumColumns::new(config).filter(|_| config.payload_schema == Some(ConnectSchemaSource::Derived))?;
+        let columns = DebeziumColumnReader::new(config)
+            .filter(|_| config.payload_schema == Some(ConnectSchemaSource::Derived))?;
         let routed_by = names.register_name_or_dotted_path(match &config.topic {
             Some(TopicRule::Route(route)) => &route.by,
             Some(TopicRule::Template(_)) | None => &config.columns.aggregate_type,

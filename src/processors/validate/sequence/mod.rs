@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::{field_text, remembered};
-use crate::config::pipeline::{self, OnFault};
+use crate::config::pipeline::{self, BrokenRuleAction};
 use crate::model::position::EventPosition;
 use crate::model::sequence_fault::SequenceFault;
 use crate::processors::error::EventProblem;
@@ -17,9 +17,9 @@ pub(in crate::processors) struct SequenceRule {
     field: FieldPath,
     name: String,
     per: Vec<FieldPath>,
-    on_repeat: OnFault,
-    on_gap: OnFault,
-    on_backwards: OnFault,
+    on_repeat: BrokenRuleAction,
+    on_gap: BrokenRuleAction,
+    on_backwards: BrokenRuleAction,
     max_aggregates: usize,
     numbers: SharedSequenceNumbers,
     seen: SequenceFaults,
@@ -86,9 +86,9 @@ impl SequenceRule {
         let mut numbers = self.numbers.lock().unwrap_or_else(PoisonError::into_inner);
         let looked_at = numbers.check_and_record_number(&aggregate, number, at, |fault| {
             match self.policy_for_sequence_fault(fault) {
-                OnFault::Ignore | OnFault::Warn => SequenceFaultAction::Passes,
-                OnFault::DeadLetter => SequenceFaultAction::Refused,
-                OnFault::Halt => SequenceFaultAction::Halts,
+                BrokenRuleAction::Ignore | BrokenRuleAction::Warn => SequenceFaultAction::Passes,
+                BrokenRuleAction::DeadLetter => SequenceFaultAction::Refused,
+                BrokenRuleAction::Halt => SequenceFaultAction::Halts,
             }
         });
         drop(numbers);
@@ -105,16 +105,16 @@ impl SequenceRule {
             action,
         };
         match action {
-            OnFault::Ignore => Ok(()),
-            OnFault::Warn => {
+            BrokenRuleAction::Ignore => Ok(()),
+            BrokenRuleAction::Warn => {
                 self.seen.warned = Some((problem.to_string(), at.to_string()));
                 Ok(())
             }
-            OnFault::DeadLetter | OnFault::Halt => Err(problem),
+            BrokenRuleAction::DeadLetter | BrokenRuleAction::Halt => Err(problem),
         }
     }
 
-    fn policy_for_sequence_fault(&self, fault: SequenceFault) -> OnFault {
+    fn policy_for_sequence_fault(&self, fault: SequenceFault) -> BrokenRuleAction {
         match fault {
             SequenceFault::Repeat => self.on_repeat,
             SequenceFault::Gap => self.on_gap,

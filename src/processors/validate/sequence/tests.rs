@@ -4,7 +4,7 @@ use crate::processors::tests::sample::message;
 use crate::processors::validate::ValidateProcessor;
 use crate::processors::{ProcessEvent, StepOutcome};
 
-fn validate(actions: [OnFault; 3], require_fields: &[&str]) -> ValidateProcessor {
+fn validate(actions: [BrokenRuleAction; 3], require_fields: &[&str]) -> ValidateProcessor {
     let path = |text: &str| vec![text.to_owned()];
     let [on_repeat, on_gap, on_backwards] = actions;
     ValidateProcessor::new(&pipeline::ValidateConfig {
@@ -51,7 +51,14 @@ fn counts(validate: &mut ValidateProcessor) -> Vec<(&'static str, u64)> {
 
 #[test]
 fn repeated_skipped_and_backward_numbers_follow_their_policy_and_are_counted() {
-    let mut validate = validate([OnFault::DeadLetter, OnFault::Warn, OnFault::Halt], &[]);
+    let mut validate = validate(
+        [
+            BrokenRuleAction::DeadLetter,
+            BrokenRuleAction::Warn,
+            BrokenRuleAction::Halt,
+        ],
+        &[],
+    );
     let event = |number: i64| format!(r#"{{"kind": "order", "id": 1, "no": {number}}}"#);
     for number in [3, 4, 6] {
         assert_eq!(refusal(&mut validate, &event(number)), None, "{number}");
@@ -70,7 +77,7 @@ fn repeated_skipped_and_backward_numbers_follow_their_policy_and_are_counted() {
 
 #[test]
 fn sequences_are_tracked_per_composite_key_and_accept_numeric_strings() {
-    let mut validate = validate([OnFault::Halt; 3], &[]);
+    let mut validate = validate([BrokenRuleAction::Halt; 3], &[]);
     for event in [
         r#"{"kind": "order", "id": "1", "no": 1}"#,
         r#"{"kind": "cart", "id": "1", "no": "7"}"#,
@@ -96,7 +103,7 @@ fn sequences_are_tracked_per_composite_key_and_accept_numeric_strings() {
 
 #[test]
 fn long_aggregate_ids_with_a_common_prefix_are_tracked_separately() {
-    let mut validate = validate([OnFault::Halt; 3], &[]);
+    let mut validate = validate([BrokenRuleAction::Halt; 3], &[]);
     let event = |last: char, number: i64| {
         let name = "n".repeat(500);
         format!(r#"{{"kind": "order", "id": "{name}{last}", "no": {number}}}"#)
@@ -108,7 +115,7 @@ fn long_aggregate_ids_with_a_common_prefix_are_tracked_separately() {
 
 #[test]
 fn an_event_refused_by_another_rule_causes_no_sequence_gap() {
-    let mut validate = validate([OnFault::Halt; 3], &["label"]);
+    let mut validate = validate([BrokenRuleAction::Halt; 3], &["label"]);
     let event = |number: i64, label: &str| format!(r#"{{"kind": "order", "id": 1, "no": {number}, "label": {label}}}"#);
     assert_eq!(refusal(&mut validate, &event(1, "1")), None);
     assert!(

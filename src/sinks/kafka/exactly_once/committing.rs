@@ -37,7 +37,7 @@ const TROUBLE: Duration = Duration::from_secs(3);
 
 /// The checkpoint topic, and the pipeline and source that the checkpoints belong to.
 #[derive(Debug, Clone)]
-pub struct PositionTarget {
+pub struct CheckpointDestination {
     pub topic: CheckpointTopic,
     pub heading: CheckpointOwner,
     pub(crate) budget: TransactionBudget,
@@ -45,7 +45,7 @@ pub struct PositionTarget {
 
 /// The state of the sink's current transaction, and the blocking call in progress.
 pub(crate) struct KafkaTransactionState {
-    pub(crate) positions: PositionTarget,
+    pub(crate) positions: CheckpointDestination,
     transactional_id: String,
     /// The age at which the brokers abort a transaction.
     timeout: Duration,
@@ -111,7 +111,7 @@ impl TransactionCall {
 }
 
 impl KafkaTransactionState {
-    pub(crate) fn new(positions: PositionTarget, kafka: &config::KafkaConfig) -> Self {
+    pub(crate) fn new(positions: CheckpointDestination, kafka: &config::KafkaConfig) -> Self {
         Self {
             timeout: transaction_timeout(kafka),
             positions,
@@ -164,7 +164,7 @@ impl KafkaTransactionState {
         position: &Position,
     ) -> Result<(), KafkaSinkError> {
         const ACTION: &str = "save the checkpoint";
-        let PositionTarget { topic, heading, .. } = &self.positions;
+        let CheckpointDestination { topic, heading, .. } = &self.positions;
         let record =
             PositionRecord::new(&heading.build_document(position)).map_err(|error| KafkaSinkError::Transaction {
                 action: ACTION,

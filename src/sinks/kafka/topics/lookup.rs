@@ -18,7 +18,7 @@ use crate::clients::kafka::native::creation::TopicCreationMode;
 use crate::clients::kafka::native::describe::{
     request_broker_settings, request_topic_partitions, request_topic_settings,
 };
-use crate::clients::kafka::obstacle::LookupError;
+use crate::clients::kafka::obstacle::KafkaLookupError;
 use crate::clients::kafka::settings::KafkaSettings;
 use crate::config;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
@@ -77,11 +77,11 @@ pub(super) struct LookupResults {
 impl TopicLookup {
     /// # Errors
     /// `Unavailable` if a retry can succeed, and `Refused` if a person must act.
-    pub(super) fn run(mut self) -> Result<LookupResults, LookupError> {
+    pub(super) fn run(mut self) -> Result<LookupResults, KafkaLookupError> {
         self.broker
             .take_if(|facts| facts.read_at.elapsed() > BROKER_FACTS_VALID);
         let (broker, shape) = match self.create_needed_topic_if_missing() {
-            Err(LookupError::Answered(error)) if error.kind.is_record_fault() => {
+            Err(KafkaLookupError::Answered(error)) if error.kind.is_record_fault() => {
                 return Ok(self.failed_lookup_results(error));
             }
             is_created => self.wait_for_needed_topic(is_created?)?,
@@ -102,7 +102,7 @@ impl TopicLookup {
     }
 
     /// Returns whether `create_topics` has created the topic.
-    fn create_needed_topic_if_missing(&self) -> Result<bool, LookupError> {
+    fn create_needed_topic_if_missing(&self) -> Result<bool, KafkaLookupError> {
         let Some(wanted) = self.kafka.create_topics else {
             return Ok(false);
         };
@@ -126,7 +126,7 @@ impl TopicLookup {
     fn wait_for_needed_topic(
         &mut self,
         is_created: bool,
-    ) -> Result<(i32, Result<TopicPartitions, DeliveryError>), LookupError> {
+    ) -> Result<(i32, Result<TopicPartitions, DeliveryError>), KafkaLookupError> {
         let mut missing_since = None;
         loop {
             let (metadata, broker) = self.fetch_metadata_and_broker_id(Some(&self.needed))?;
@@ -155,12 +155,12 @@ impl TopicLookup {
     }
 
     /// Asking for one topic creates it, if the broker creates topics automatically.
-    fn fetch_metadata_and_broker_id(&self, topic: Option<&str>) -> Result<(Metadata, i32), LookupError> {
+    fn fetch_metadata_and_broker_id(&self, topic: Option<&str>) -> Result<(Metadata, i32), KafkaLookupError> {
         let asking = &self.producer.context().asking;
         let answer = asking.fetch_metadata(self.producer.client(), topic, REQUEST);
         let metadata = answer.map_err(|error| match error.rdkafka_error_code() {
             Some(Code::OperationTimedOut | Code::BrokerTransportFailure | Code::AllBrokersDown) => {
-                LookupError::no_answer(asking.brokers())
+                KafkaLookupError::no_answer(asking.brokers())
             }
             _ => unavailable_error(format!("cannot read the metadata of topic `{}`: {error}", self.needed)).into(),
         })?;
@@ -197,7 +197,7 @@ impl TopicLookup {
         mut self,
         broker: i32,
         needed: Result<TopicPartitions, DeliveryError>,
-    ) -> Result<LookupResults, LookupError> {
+    ) -> Result<LookupResults, KafkaLookupError> {
         let producer = Arc::clone(&self.producer);
         let mut names = Vec::from_iter(self.others.iter().map(|name| &**name));
         let shapes = request_topic_partitions(producer.client(), broker, &names);

@@ -22,7 +22,7 @@ use super::client::configured_client_property;
 use super::partition_queues::TopicWriter;
 use super::producer::SharedProducer;
 use crate::clients::kafka::metadata::unavailable_error;
-use crate::clients::kafka::obstacle::LookupError;
+use crate::clients::kafka::obstacle::KafkaLookupError;
 use crate::config;
 use crate::model::delivery::DeliveryError;
 use crate::model::record::Record;
@@ -44,9 +44,9 @@ const MOST_MISSING: usize = 10_000;
 /// The names of the topics that the last session wrote to. The next session looks them up together. It does not keep
 /// their limits, because a changed limit may have ended that session.
 #[derive(Debug, Clone, Default)]
-pub struct RememberedTopics(Arc<Mutex<HashSet<Arc<str>>>>);
+pub struct LastSessionTopics(Arc<Mutex<HashSet<Arc<str>>>>);
 
-impl RememberedTopics {
+impl LastSessionTopics {
     fn lock(&self) -> MutexGuard<'_, HashSet<Arc<str>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -72,7 +72,7 @@ struct NeededTopic {
     record_timestamp_ms: i64,
     /// The pause before the next look-up.
     delay: Duration,
-    task: Option<JoinHandle<Result<LookupResults, LookupError>>>,
+    task: Option<JoinHandle<Result<LookupResults, KafkaLookupError>>>,
 }
 
 pub(super) struct TopicCatalog {
@@ -82,7 +82,7 @@ pub(super) struct TopicCatalog {
     missing: HashMap<Arc<str>, MissingTopic>,
     /// The topics of the events that follow, and those that have rejected a record since their last look-up.
     wanted: HashSet<Arc<str>>,
-    remembered: RememberedTopics,
+    remembered: LastSessionTopics,
     needed: Option<NeededTopic>,
     broker: Option<BrokerSettings>,
     /// When the relay last ran out of events.
@@ -94,7 +94,7 @@ impl TopicCatalog {
     pub(super) fn new(
         kafka: &Arc<config::KafkaConfig>,
         unknown: UnknownTopicPolicy,
-        remembered: RememberedTopics,
+        remembered: LastSessionTopics,
     ) -> Self {
         let refresh_ms =
             configured_client_property(kafka, &["topic.metadata.refresh.interval.ms"]).and_then(|ms| ms.parse().ok());

@@ -5,7 +5,7 @@
 use crate::clients::aws::AwsFailure;
 use crate::model::delivery::RecordFault;
 use crate::model::report::error_text::one_line_excerpt;
-use crate::sinks::engine::{AnswerVerdict, AttemptFailure};
+use crate::sinks::engine::{AttemptFailure, DeliveryVerdict};
 
 /// Why a request failed as a whole.
 #[derive(Debug)]
@@ -31,17 +31,17 @@ impl CallError {
     }
 
     /// `None` if the service has not answered.
-    pub(super) fn cause(&self) -> Option<AwsCause> {
+    pub(super) fn cause(&self) -> Option<AwsErrorCause> {
         match self {
             Self::Transport(_) => None,
             Self::Service(error) => Some(error.cause()),
         }
     }
 
-    pub(super) fn to_delivery_verdict(&self, subject: &str) -> AnswerVerdict {
+    pub(super) fn to_delivery_verdict(&self, subject: &str) -> DeliveryVerdict {
         match self {
             Self::Transport(AwsFailure::Unsent(error)) => error.clone().into(),
-            Self::Transport(AwsFailure::Cut(why)) => AnswerVerdict::retry_later(AttemptFailure::Cut, why.clone()),
+            Self::Transport(AwsFailure::Cut(why)) => DeliveryVerdict::retry_later(AttemptFailure::Cut, why.clone()),
             Self::Service(error) => error.to_delivery_verdict(subject),
         }
     }
@@ -58,7 +58,7 @@ pub(super) struct AwsError {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum AwsCause {
+pub(super) enum AwsErrorCause {
     // The event's fault.
     TooLarge,
     BadMessage,
@@ -75,7 +75,7 @@ pub(super) enum AwsCause {
 }
 
 impl AwsError {
-    pub(super) fn cause(&self) -> AwsCause {
+    pub(super) fn cause(&self) -> AwsErrorCause {
         let (code, message) = (
             self.code.rsplit('.').next().unwrap_or_default(),
             self.message.to_lowercase(),
@@ -83,15 +83,15 @@ impl AwsError {
         let says = |words: &[&str]| words.iter().any(|word| message.contains(word));
         let is_of_key = self.code.to_lowercase().starts_with("kms");
         match (code.trim_end_matches("Exception"), self.status) {
-            (code, _) if code.contains("Throttl") => AwsCause::Throttled,
+            (code, _) if code.contains("Throttl") => AwsErrorCause::Throttled,
             ("TooManyRequests" | "OverLimit" | "RequestLimitExceeded" | "LimitExceeded" | "SlowDown", _)
-            | (_, Some(429)) => AwsCause::Throttled,
+            | (_, Some(429)) => AwsErrorCause::Throttled,
             (code, _) if code.ends_with("AccessDenied") && (is_of_key || says(&["perform: kms:"])) => {
-                AwsCause::NoKeyPermission
+                AwsErrorCause::NoKeyPermission
             }
-            _ if is_of_key => AwsCause::UnusableKey,
-            ("BatchRequestTooLong", _) => AwsCause::TooLarge,
-            ("InvalidMessageContents", _) => AwsCause::BadMessage,
+            _ if is_of_key => AwsErrorCause::UnusableKey,
+            ("BatchRequestTooLong", _) => AwsErrorCause::TooLarge,
+            ("InvalidMessageContents", _) => AwsErrorCause::BadMessage,
             // For a whole request, these codes can also be about the queue or the topic.
             (
                 "InvalidParameter"
@@ -102,7 +102,7 @@ impl AwsError {
                 status,
             ) => {
                 if says(&["must be shorter than", "message too long"]) {
-                    AwsCause::TooLarge
+                    AwsErrorCause::TooLarge
                 } else if status.is_none()
                     || says(&[
                         "message attribute",
@@ -112,15 +112,19 @@ impl AwsError {
                         "empty message",
                     ])
                 {
-                    AwsCause::BadMessage
+                    AwsErrorCause::BadMessage
                 } else {
-                    AwsCause::Unknown
+                    AwsErrorCause::Unknown
                 }
             }
-            ("QueueDoesNotExist" | "NonExistentQueue" | "NotFound", _) => AwsCause::Missing,
-            ("ExpiredToken" | "RequestExpired" | "RequestTimeTooSkewed" | "RequestInTheFuture", _) => AwsCause::Expired,
-            _ if says(&["signature expired", "signature not yet current"]) => AwsCause::Expired,
-            ("AccessDenied" | "AuthorizationError" | "NotAuthorized" | "OptInRequired", _) => AwsCause::NoPermission,
+            ("QueueDoesNotExist" | "NonExistentQueue" | "NotFound", _) => AwsErrorCause::Missing,
+            ("ExpiredToken" | "RequestExpired" | "RequestTimeTooSkewed" | "RequestInTheFuture", _) => {
+                AwsErrorCause::Expired
+            }
+            _ if says(&["signature expired", "signature not yet current"]) => AwsErrorCause::Expired,
+            ("AccessDenied" | "AuthorizationError" | "NotAuthorized" | "OptInRequired", _) => {
+                AwsErrorCause::NoPermission
+            }
             (
                 "InvalidClientTokenId"
                 | "UnrecognizedClient"
@@ -132,16 +136,16 @@ impl AwsError {
                 | "MissingAuthenticationToken",
                 _,
             )
-            | (_, Some(401 | 403)) => AwsCause::BadCredentials,
-            _ => AwsCause::Unknown,
+            | (_, Some(401 | 403)) => AwsErrorCause::BadCredentials,
+            _ => AwsErrorCause::Unknown,
         }
     }
 
-    pub(super) fn to_delivery_verdict(&self, subject: &str) -> AnswerVerdict {
+    pub(super) fn to_delivery_verdict(&self, subject: &str) -> DeliveryVerdict {
         let cause = self.cause();
         // A sentence about a message may quote it. After its first line, a refused signature quotes the session's token.
-        let may_quote_event = matches!(cause, AwsCause::TooLarge | AwsCause::BadMessage)
-            || (cause == AwsCause::Unknown && self.status.is_none());
+        let may_quote_event = matches!(cause, AwsErrorCause::TooLarge | AwsErrorCause::BadMessage)
+            || (cause == AwsErrorCause::Unknown && self.status.is_none());
         let sentence = self.message.lines().next().filter(|_| !may_quote_event);
         let quoted = sentence
             .map(|sentence| format!(" (`{}`)", one_line_excerpt(sentence.as_bytes())))
@@ -152,22 +156,22 @@ impl AwsError {
             cause.advice()
         );
         let verdict = match cause {
-            AwsCause::TooLarge => AnswerVerdict::refused(RecordFault::TooLarge, why),
-            AwsCause::BadMessage => AnswerVerdict::refused(RecordFault::Refused, why),
-            AwsCause::Missing => AnswerVerdict::retry_later(AttemptFailure::Missing, why),
-            AwsCause::NoPermission | AwsCause::NoKeyPermission | AwsCause::BadCredentials => {
-                AnswerVerdict::forbidden(why)
+            AwsErrorCause::TooLarge => DeliveryVerdict::refused(RecordFault::TooLarge, why),
+            AwsErrorCause::BadMessage => DeliveryVerdict::refused(RecordFault::Refused, why),
+            AwsErrorCause::Missing => DeliveryVerdict::retry_later(AttemptFailure::Missing, why),
+            AwsErrorCause::NoPermission | AwsErrorCause::NoKeyPermission | AwsErrorCause::BadCredentials => {
+                DeliveryVerdict::forbidden(why)
             }
-            AwsCause::Throttled => AnswerVerdict::retry_later(AttemptFailure::Overloaded, why),
-            AwsCause::Expired | AwsCause::UnusableKey | AwsCause::Unknown => {
-                AnswerVerdict::retry_later(AttemptFailure::Busy, why)
+            AwsErrorCause::Throttled => DeliveryVerdict::retry_later(AttemptFailure::Overloaded, why),
+            AwsErrorCause::Expired | AwsErrorCause::UnusableKey | AwsErrorCause::Unknown => {
+                DeliveryVerdict::retry_later(AttemptFailure::Busy, why)
             }
         };
         verdict.with_target_error_text(if may_quote_event { &self.message } else { "" })
     }
 }
 
-impl AwsCause {
+impl AwsErrorCause {
     /// The end of the message.
     fn advice(self) -> &'static str {
         match self {
@@ -195,40 +199,40 @@ mod tests {
     #[test]
     fn only_an_aws_error_about_the_message_itself_is_blamed_on_the_event() {
         for (status, code, message, cause) in [
-            (Some(408), "RequestTimeoutException", "", AwsCause::Unknown),
-            (Some(429), "TooManyRequestsException", "", AwsCause::Throttled),
-            (Some(403), "OptInRequired", "", AwsCause::NoPermission),
-            (Some(400), "NotAuthorized", "", AwsCause::NoPermission),
-            (Some(404), "InvalidAddress", "", AwsCause::Unknown),
-            (Some(400), "UnknownOperationException", "", AwsCause::Unknown),
+            (Some(408), "RequestTimeoutException", "", AwsErrorCause::Unknown),
+            (Some(429), "TooManyRequestsException", "", AwsErrorCause::Throttled),
+            (Some(403), "OptInRequired", "", AwsErrorCause::NoPermission),
+            (Some(400), "NotAuthorized", "", AwsErrorCause::NoPermission),
+            (Some(404), "InvalidAddress", "", AwsErrorCause::Unknown),
+            (Some(400), "UnknownOperationException", "", AwsErrorCause::Unknown),
             (
                 Some(400),
                 "InvalidParameter",
                 "Invalid parameter: TopicArn",
-                AwsCause::Unknown,
+                AwsErrorCause::Unknown,
             ),
             (
                 Some(400),
                 "InvalidParameter",
                 "Invalid parameter: Message too long",
-                AwsCause::TooLarge,
+                AwsErrorCause::TooLarge,
             ),
-            (Some(400), "KmsAccessDenied", "", AwsCause::NoKeyPermission),
-            (Some(400), "KMS.NotFoundException", "", AwsCause::UnusableKey),
+            (Some(400), "KmsAccessDenied", "", AwsErrorCause::NoKeyPermission),
+            (Some(400), "KMS.NotFoundException", "", AwsErrorCause::UnusableKey),
             (
                 Some(403),
                 "SignatureDoesNotMatch",
                 "Signature not yet current",
-                AwsCause::Expired,
+                AwsErrorCause::Expired,
             ),
             (
                 Some(400),
                 "AWS.SimpleQueueService.NonExistentQueue",
                 "",
-                AwsCause::Missing,
+                AwsErrorCause::Missing,
             ),
-            (None, "InvalidParameterValue", "", AwsCause::BadMessage),
-            (None, "SomethingNew", "", AwsCause::Unknown),
+            (None, "InvalidParameterValue", "", AwsErrorCause::BadMessage),
+            (None, "SomethingNew", "", AwsErrorCause::Unknown),
         ] {
             let error = AwsError {
                 code: code.to_owned(),

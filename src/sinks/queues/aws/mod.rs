@@ -14,9 +14,9 @@ use crate::clients::aws::{self, AwsClient};
 use crate::config::{AwsConfig, AwsService};
 use crate::model::delivery::{DeliveryError, RecordFault};
 use crate::model::record::Record;
-use crate::sinks::engine::{AnswerVerdict, AttemptFailure, AttemptVerdicts, DeliveryJob, TargetClient};
+use crate::sinks::engine::{AttemptFailure, AttemptVerdicts, DeliveryJob, DeliveryVerdict, TargetClient};
 use entry::AwsEntry;
-use errors::{AwsCause, AwsError, CallError};
+use errors::{AwsError, AwsErrorCause, CallError};
 
 pub(super) use preflight::check_aws_sink;
 
@@ -48,7 +48,7 @@ impl TargetClient for AwsSender {
 
     async fn attempt(&self, job: &DeliveryJob) -> AttemptVerdicts {
         let Some(topic) = job.records().next().map(|record| &record.topic) else {
-            return AttemptVerdicts::All(AnswerVerdict::Accepted);
+            return AttemptVerdicts::All(DeliveryVerdict::Accepted);
         };
         let client = match self.client.reuse_or_connect(|_| true, connect(&self.config)).await {
             Ok(client) => client,
@@ -67,7 +67,7 @@ impl TargetClient for AwsSender {
             None => self.send_batch(&client, topic, &entries).await,
         };
         match sent.as_ref().map_err(CallError::cause) {
-            Err(Some(AwsCause::Expired | AwsCause::BadCredentials | AwsCause::NoPermission)) => {
+            Err(Some(AwsErrorCause::Expired | AwsErrorCause::BadCredentials | AwsErrorCause::NoPermission)) => {
                 aws::force_credential_renewal(&self.config.identity)
             }
             // A new client reads the certificate files again.
@@ -77,7 +77,7 @@ impl TargetClient for AwsSender {
         match sent {
             Ok(answer) => AttemptVerdicts::Each((0..count).map(|id| answer.entry_verdict(id, &subject)).collect()),
             Err(error) => match error.to_delivery_verdict(&subject) {
-                missing @ AnswerVerdict::Later {
+                missing @ DeliveryVerdict::Later {
                     how: AttemptFailure::Missing,
                     ..
                 } => AttemptVerdicts::Each(vec![missing; count]),
@@ -113,13 +113,13 @@ impl AwsSender {
     }
 
     /// Refuses a name or a size that the service would refuse. A record that is too large is alone in its batch.
-    fn refuse_bad_target_name_or_size(&self, topic: &str, entries: &[AwsEntry<'_>]) -> Option<AnswerVerdict> {
+    fn refuse_bad_target_name_or_size(&self, topic: &str, entries: &[AwsEntry<'_>]) -> Option<DeliveryVerdict> {
         if !AwsConfig::is_valid_queue_or_topic_name(topic) {
             let why = format!(
                 "the name of the event's queue or topic is not valid in AWS: expected {}",
                 AwsConfig::NAME
             );
-            return Some(AnswerVerdict::refused(RecordFault::UnknownTopic, why));
+            return Some(DeliveryVerdict::refused(RecordFault::UnknownTopic, why));
         }
         let (bytes, limit): (u64, _) = (
             entries.iter().map(AwsEntry::byte_len).sum(),
@@ -129,7 +129,7 @@ impl AwsSender {
             let why = format!(
                 "the message has {bytes} bytes with its attributes, expected at most {limit} (`max_message_bytes`)"
             );
-            AnswerVerdict::refused(RecordFault::TooLarge, why)
+            DeliveryVerdict::refused(RecordFault::TooLarge, why)
         })
     }
 
@@ -168,7 +168,7 @@ impl AwsSender {
         let mut urls = self.queue_urls.lock().unwrap_or_else(PoisonError::into_inner);
         let url = match (found, urls.values().next().and_then(|url| url.rsplit_once('/'))) {
             // Without a permission, the look-up says that the queue is missing. Sending tells the two cases apart.
-            (Err(error), Some((account, _))) if error.cause() == Some(AwsCause::Missing) => {
+            (Err(error), Some((account, _))) if error.cause() == Some(AwsErrorCause::Missing) => {
                 return Ok(format!("{account}/{queue}"));
             }
             (found, _) => found?,
@@ -183,12 +183,12 @@ impl AwsSender {
 
 impl BatchAnswer {
     /// An entry that the answer does not name is not acknowledged.
-    fn entry_verdict(&self, id: usize, subject: &str) -> AnswerVerdict {
+    fn entry_verdict(&self, id: usize, subject: &str) -> DeliveryVerdict {
         let id = id.to_string();
         match self.failed.iter().find(|(failed, _)| *failed == id) {
             Some((_, error)) => error.to_delivery_verdict(subject),
-            None if self.accepted.contains(&id) => AnswerVerdict::Accepted,
-            None => AnswerVerdict::retry_later(
+            None if self.accepted.contains(&id) => DeliveryVerdict::Accepted,
+            None => DeliveryVerdict::retry_later(
                 AttemptFailure::Busy,
                 format!(
                     "{subject} does not answer for a message of the batch, expected a result. Remedy: check \

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::errors::{AwsCause, CallError};
+use super::errors::{AwsErrorCause, CallError};
 use super::{AwsSender, connect, entry, sns, sqs};
 use crate::clients::aws::AwsClient;
 use crate::config::{AwsConfig, AwsService, Pipeline};
@@ -29,7 +29,7 @@ pub(in crate::sinks::queues) async fn check_aws_sink(
         // The answer that a queue or topic is missing proves the endpoint and the credentials.
         findings.push(
             match destination_has_receiver(&client, config, "tailpost-check").await {
-                Err(error) if error.cause() != Some(AwsCause::Missing) => {
+                Err(error) if error.cause() != Some(AwsErrorCause::Missing) => {
                     lookup_failure_finding(config, endpoint, "the service", &error)
                 }
                 _ => Finding::good(endpoint, format!("accepts the credentials in region {}", client.region)),
@@ -73,12 +73,16 @@ async fn destination_has_receiver(client: &AwsClient, config: &AwsConfig, topic:
 /// With `account`, sending needs no permission to look a queue or topic up.
 fn lookup_failure_finding(config: &AwsConfig, about: String, subject: &str, error: &CallError) -> Finding {
     match error.cause() {
-        Some(AwsCause::NoPermission) => Finding::warning(about, "the credentials are valid, but may not look it up"),
-        Some(AwsCause::Missing) if config.service == AwsService::Sqs && config.account.is_some() => Finding::warning(
-            about,
-            "does not exist, or the role lacks `sqs:GetQueueUrl`, which sending does not need. Remedy: make sure that \
+        Some(AwsErrorCause::NoPermission) => {
+            Finding::warning(about, "the credentials are valid, but may not look it up")
+        }
+        Some(AwsErrorCause::Missing) if config.service == AwsService::Sqs && config.account.is_some() => {
+            Finding::warning(
+                about,
+                "does not exist, or the role lacks `sqs:GetQueueUrl`, which sending does not need. Remedy: make sure that \
              the queue exists",
-        ),
+            )
+        }
         _ => Finding::bad(about, error.to_delivery_verdict(subject).reason()),
     }
 }

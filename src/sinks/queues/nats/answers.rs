@@ -4,7 +4,7 @@ use serde::Deserialize;
 
 use crate::clients::nats::ApiError;
 use crate::model::delivery::RecordFault;
-use crate::sinks::engine::{AnswerVerdict, AttemptFailure};
+use crate::sinks::engine::{AttemptFailure, DeliveryVerdict};
 
 #[derive(Debug, Deserialize)]
 struct PublishAnswer<'a> {
@@ -21,11 +21,11 @@ struct PublishAnswer<'a> {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum StreamAnswer {
-    Clear(AnswerVerdict),
+    Clear(DeliveryVerdict),
     /// The stream has no room. Only its settings tell whether the message can ever fit.
     NoRoom {
         stream: String,
-        otherwise: AnswerVerdict,
+        otherwise: DeliveryVerdict,
     },
     /// Nobody listens to the subject, or the answer is a plain subscriber's.
     NoStream,
@@ -51,15 +51,15 @@ pub(super) fn parse_publish_answer(name: &str, subject: &str, answer: &[u8]) -> 
             seq: 1..,
             duplicate: true,
             ..
-        }) => return StreamAnswer::Clear(AnswerVerdict::Repeat),
-        Ok(PublishAnswer { seq: 1.., .. }) => return StreamAnswer::Clear(AnswerVerdict::Accepted),
+        }) => return StreamAnswer::Clear(DeliveryVerdict::Repeat),
+        Ok(PublishAnswer { seq: 1.., .. }) => return StreamAnswer::Clear(DeliveryVerdict::Accepted),
         Ok(PublishAnswer { duplicate: true, .. }) => {
             let why = format!(
                 "{name} remembers the id of a message for subject `{subject}` that it has not stored. Version 2.10 \
                  does so after a stream was full. Remedy: wait for the stream's `duplicate_window`, or upgrade the \
                  servers"
             );
-            return StreamAnswer::Clear(AnswerVerdict::retry_later(AttemptFailure::Busy, why));
+            return StreamAnswer::Clear(DeliveryVerdict::retry_later(AttemptFailure::Busy, why));
         }
         _ => return StreamAnswer::NoStream,
     };
@@ -69,8 +69,8 @@ pub(super) fn parse_publish_answer(name: &str, subject: &str, answer: &[u8]) -> 
             error.description
         )
     };
-    let later = |how, remedy| AnswerVerdict::retry_later(how, why(remedy));
-    let too_large = |remedy| AnswerVerdict::refused(RecordFault::TooLarge, why(remedy));
+    let later = |how, remedy| DeliveryVerdict::retry_later(how, why(remedy));
+    let too_large = |remedy| DeliveryVerdict::refused(RecordFault::TooLarge, why(remedy));
     StreamAnswer::Clear(match (error.code, error.err_code) {
         // These answers are about the event.
         (_, 10054) => too_large("raise `max_msg_size` of the stream"),
@@ -114,14 +114,14 @@ mod tests {
             StreamAnswer::NoStream
         );
         let unstored = parse_publish_answer("NATS", "a", br#"{"stream":"A","seq":0,"duplicate":true}"#);
-        assert!(matches!(unstored, StreamAnswer::Clear(AnswerVerdict::Later { .. })));
+        assert!(matches!(unstored, StreamAnswer::Clear(DeliveryVerdict::Later { .. })));
     }
 
     #[test]
     fn an_unknown_jetstream_error_code_is_treated_as_temporary_and_retried() {
         for code in [10002, 10109, 19999] {
             let answer = format!(r#"{{"error":{{"code":400,"err_code":{code},"description":"own words"}}}}"#);
-            let StreamAnswer::Clear(AnswerVerdict::Later { how, why, .. }) =
+            let StreamAnswer::Clear(DeliveryVerdict::Later { how, why, .. }) =
                 parse_publish_answer("NATS", "a", answer.as_bytes())
             else {
                 panic!("{code}")

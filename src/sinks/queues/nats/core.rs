@@ -7,7 +7,7 @@ use crate::clients::nats::{CoreNatsPublisher, parse_permission_error};
 use crate::config::NatsConfig;
 use crate::model::delivery::DeliveryError;
 use crate::model::record::Record;
-use crate::sinks::engine::{AnswerVerdict, AttemptVerdicts, DeliveryJob, TargetClient};
+use crate::sinks::engine::{AttemptVerdicts, DeliveryJob, DeliveryVerdict, TargetClient};
 
 #[derive(Debug)]
 pub(in crate::sinks::queues) struct CoreNatsClient {
@@ -27,16 +27,16 @@ impl TargetClient for CoreNatsClient {
             Ok(publisher) => publisher,
             Err(error) => return AttemptVerdicts::All(error.into()),
         };
-        let (is_run, mut verdicts) = (job.has_duplicate_keys(), Vec::<AnswerVerdict>::new());
+        let (is_run, mut verdicts) = (job.has_duplicate_keys(), Vec::<DeliveryVerdict>::new());
         for record in job.records() {
             verdicts.push(match verdicts.last() {
-                Some(previous) if is_run && !previous.is_delivered() => AnswerVerdict::Postponed { alone: false },
+                Some(previous) if is_run && !previous.is_delivered() => DeliveryVerdict::Postponed { alone: false },
                 _ => self.buffer_record_in_publisher(&mut publisher, record),
             });
         }
         let mut violations = match publisher.flush_messages(&self.config).await {
             Ok(violations) => violations,
-            Err(error) => return AttemptVerdicts::All(AnswerVerdict::connection_broken(&self.name, &error)),
+            Err(error) => return AttemptVerdicts::All(DeliveryVerdict::connection_broken(&self.name, &error)),
         };
         if violations.is_empty() {
             self.return_publisher(publisher);
@@ -49,12 +49,12 @@ impl TargetClient for CoreNatsClient {
             let sent = job
                 .records()
                 .zip(&verdicts)
-                .filter(|(_, verdict)| **verdict == AnswerVerdict::Accepted);
+                .filter(|(_, verdict)| **verdict == DeliveryVerdict::Accepted);
             let is_explained = sent.filter(|(record, _)| is_named(record)).count() == same.len();
             let why = parse_permission_error(&self.name, error).map_or_else(|| error.clone(), |error| error.text);
             for (record, verdict) in job.records().zip(&mut verdicts) {
-                if *verdict == AnswerVerdict::Accepted && (!is_explained || is_named(record)) {
-                    *verdict = AnswerVerdict::forbidden(why.clone());
+                if *verdict == DeliveryVerdict::Accepted && (!is_explained || is_named(record)) {
+                    *verdict = DeliveryVerdict::forbidden(why.clone());
                 }
             }
         }
@@ -81,7 +81,7 @@ impl CoreNatsClient {
         }
     }
 
-    fn buffer_record_in_publisher(&self, publisher: &mut CoreNatsPublisher, record: &Record) -> AnswerVerdict {
+    fn buffer_record_in_publisher(&self, publisher: &mut CoreNatsPublisher, record: &Record) -> DeliveryVerdict {
         if let Some(verdict) = refuse_invalid_subject(&record.topic) {
             return verdict;
         }
@@ -90,7 +90,7 @@ impl CoreNatsClient {
             &build_headers(&self.config, record),
             record.value.as_deref().unwrap_or_default(),
         ) {
-            true => AnswerVerdict::Accepted,
+            true => DeliveryVerdict::Accepted,
             false => too_large_verdict(&self.name, record, publisher.max_payload()),
         }
     }

@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, timeout_at};
 
 use super::answers::{self, StreamAnswer};
-use super::requests::SendingTurn;
+use super::requests::RequestSequencer;
 use super::runs::{KnownStreams, postpone_unstored_records};
 use super::sight::StreamVisibility;
 use super::{build_headers, no_stream_error_text, refuse_invalid_subject, too_large_verdict};
@@ -18,7 +18,7 @@ use crate::clients::nats::{NatsConnection, encode_headers};
 use crate::config::NatsConfig;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 use crate::model::record::Record;
-use crate::sinks::engine::{AnswerVerdict, AttemptFailure, AttemptVerdicts, DeliveryJob, TargetClient};
+use crate::sinks::engine::{AttemptFailure, AttemptVerdicts, DeliveryJob, DeliveryVerdict, TargetClient};
 use crate::sinks::queues::link::{ConnectionLease, SharedConnection};
 
 /// A subject that only a plain subscriber listens to gets no answer at all. After this time, its stream is looked up.
@@ -38,7 +38,7 @@ pub(in crate::sinks::queues) struct JetstreamClient {
     pub(super) run_questions: SharedConnection<NatsConnection>,
     sight: Mutex<StreamVisibility>,
     known_streams: Mutex<KnownStreams>,
-    sending_turn: Mutex<SendingTurn>,
+    sending_turn: Mutex<RequestSequencer>,
 }
 
 /// For some subjects, whether each has a stream.
@@ -90,9 +90,9 @@ impl TargetClient for JetstreamClient {
         let verdict = |(record, answer): (&Record, _)| match (answer, &failure) {
             (Some(StreamAnswer::Clear(verdict) | StreamAnswer::NoRoom { otherwise: verdict, .. }), _) => verdict,
             (None, Some(error)) if error.kind == DeliveryErrorKind::Refused => {
-                AnswerVerdict::forbidden(error.text.clone())
+                DeliveryVerdict::forbidden(error.text.clone())
             }
-            (None, Some(error)) => AnswerVerdict::retry_later(AttemptFailure::Cut, error.text.clone()),
+            (None, Some(error)) => DeliveryVerdict::retry_later(AttemptFailure::Cut, error.text.clone()),
             (answer, _) => self.no_stream_verdict(&record.topic, answer.is_none(), &lookups),
         };
         AttemptVerdicts::Each(job.records().zip(answers).map(verdict).collect())
@@ -182,7 +182,8 @@ impl JetstreamClient {
             awaited -= usize::from(is_awaited(at));
         }
         self.refuse_records_larger_than_stream(job, answers).await;
-        if let Some((record, Some(StreamAnswer::Clear(AnswerVerdict::Accepted)))) = job.records().zip(&*answers).next()
+        if let Some((record, Some(StreamAnswer::Clear(DeliveryVerdict::Accepted)))) =
+            job.records().zip(&*answers).next()
             && self
                 .lock_stream_visibility()
                 .try_sample_subject_for_lookup(&record.topic)
@@ -201,7 +202,7 @@ impl JetstreamClient {
         self.known_streams.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn lock_send_order(&self) -> MutexGuard<'_, SendingTurn> {
+    pub(super) fn lock_send_order(&self) -> MutexGuard<'_, RequestSequencer> {
         self.sending_turn.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -235,7 +236,7 @@ impl JetstreamClient {
                 RequestErrorKind::MaxPayloadExceeded => {
                     too_large_verdict(&self.name, record, connection.client.max_payload())
                 }
-                _ => AnswerVerdict::connection_broken(&self.name, &error),
+                _ => DeliveryVerdict::connection_broken(&self.name, &error),
             }),
         }
     }
@@ -262,16 +263,16 @@ impl JetstreamClient {
     }
 
     /// Tells a subject without a stream from a stream that is only away, for example during an election.
-    fn no_stream_verdict(&self, subject: &str, is_silent: bool, lookups: &StreamLookups<'_>) -> AnswerVerdict {
+    fn no_stream_verdict(&self, subject: &str, is_silent: bool, lookups: &StreamLookups<'_>) -> DeliveryVerdict {
         let (name, limit) = (&self.name, self.attempt_timeout);
         let remedy = match lookups.get(subject) {
             Some(Ok(false)) => {
-                return AnswerVerdict::retry_later(AttemptFailure::Missing, no_stream_error_text(name, subject));
+                return DeliveryVerdict::retry_later(AttemptFailure::Missing, no_stream_error_text(name, subject));
             }
             _ if is_silent => {
                 let why =
                     format!("{name} did not answer within {limit:?} (`retry.attempt_timeout`) for subject `{subject}`");
-                return AnswerVerdict::retry_later(AttemptFailure::TimedOut, why);
+                return DeliveryVerdict::retry_later(AttemptFailure::TimedOut, why);
             }
             Some(Err(error)) if error.kind == DeliveryErrorKind::Refused => {
                 "create the stream, or start its servers. tailpost can tell these cases apart only if the user may \
@@ -279,7 +280,7 @@ impl JetstreamClient {
             }
             _ => "start the servers of the stream with JetStream enabled, and let no subscriber reply to the subject",
         };
-        AnswerVerdict::retry_later(
+        DeliveryVerdict::retry_later(
             AttemptFailure::Busy,
             format!("no stream on {name} answers for subject `{subject}`. Remedy: {remedy}"),
         )
@@ -305,7 +306,10 @@ impl JetstreamClient {
                     "the message needs {bytes} bytes, and all of stream `{stream}` has {limit}. Remedy: raise \
                      `max_bytes` of the stream"
                 );
-                *answer = Some(StreamAnswer::Clear(AnswerVerdict::refused(RecordFault::TooLarge, why)));
+                *answer = Some(StreamAnswer::Clear(DeliveryVerdict::refused(
+                    RecordFault::TooLarge,
+                    why,
+                )));
             }
         }
     }

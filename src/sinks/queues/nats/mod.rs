@@ -15,7 +15,7 @@ use super::message::{dedup_id, header_text};
 use crate::config::NatsConfig;
 use crate::model::delivery::RecordFault;
 use crate::model::record::Record;
-use crate::sinks::engine::AnswerVerdict;
+use crate::sinks::engine::DeliveryVerdict;
 
 pub(super) use self::core::CoreNatsClient;
 pub(super) use jetstream::JetstreamClient;
@@ -49,13 +49,13 @@ pub(in crate::sinks) fn build_headers(config: &NatsConfig, record: &Record) -> H
     headers
 }
 
-fn too_large_verdict(name: &str, record: &Record, limit: usize) -> AnswerVerdict {
+fn too_large_verdict(name: &str, record: &Record, limit: usize) -> DeliveryVerdict {
     let why = format!(
         "the message has about {} bytes with its headers, expected at most {limit}. Remedy: raise `max_payload` of \
          {name}",
         record.byte_len()
     );
-    AnswerVerdict::refused(RecordFault::TooLarge, why)
+    DeliveryVerdict::refused(RecordFault::TooLarge, why)
 }
 
 fn no_stream_error_text(name: &str, subject: &str) -> String {
@@ -66,7 +66,7 @@ fn no_stream_error_text(name: &str, subject: &str) -> String {
 }
 
 /// Refuses a subject that a publisher may not use. Subjects that begin with `$` are the server's own API.
-fn refuse_invalid_subject(subject: &str) -> Option<AnswerVerdict> {
+fn refuse_invalid_subject(subject: &str) -> Option<DeliveryVerdict> {
     let is_token = |token: &str| !["", "*", ">"].contains(&token);
     let is_sound = subject.len() <= LONGEST_SUBJECT
         && !subject.starts_with('$')
@@ -78,7 +78,7 @@ fn refuse_invalid_subject(subject: &str) -> Option<AnswerVerdict> {
              bytes, without spaces, wildcards or a leading `$`"
         )
     };
-    (!is_sound).then(|| AnswerVerdict::refused(RecordFault::UnknownTopic, why()))
+    (!is_sound).then(|| DeliveryVerdict::refused(RecordFault::UnknownTopic, why()))
 }
 
 #[cfg(test)]

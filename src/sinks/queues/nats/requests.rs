@@ -18,14 +18,14 @@ const REMEMBERED_IDS: usize = 3500;
 
 /// The jobs take turns by locking this value.
 #[derive(Debug, Default)]
-pub(super) struct SendingTurn {
+pub(super) struct RequestSequencer {
     hasher: RandomState,
     /// For the hash of an id, the first record that had it.
     newer_ids: HashMap<u64, Seq>,
     older_ids: HashMap<u64, Seq>,
 }
 
-impl SendingTurn {
+impl RequestSequencer {
     /// Remembers the job's ids, and returns the index of the first record whose id another record has had.
     pub(super) fn remember_ids_and_find_duplicate(&mut self, job: &DeliveryJob) -> Option<usize> {
         if self.newer_ids.len() + job.items.len() > REMEMBERED_IDS {

@@ -19,9 +19,9 @@ use super::message::{event_id, printable_or_hashed_id};
 use crate::config::RabbitmqConfig;
 use crate::model::delivery::{DeliveryError, RecordFault};
 use crate::model::record::{Header, Record};
-use crate::sinks::engine::{AnswerVerdict, AttemptFailure, AttemptVerdicts, DeliveryJob, TargetClient};
+use crate::sinks::engine::{AttemptFailure, AttemptVerdicts, DeliveryJob, DeliveryVerdict, TargetClient};
 use connection::AmqpConnection;
-use probes::TopicProbes;
+use probes::RejectedTopicProbes;
 
 pub(super) use preflight::{check_rabbitmq_sink, non_persistent_warning};
 
@@ -37,7 +37,7 @@ pub(super) struct RabbitmqClient {
     /// The exchange for a topic that names none, as `dlq replay --to` may give it.
     exchange: String,
     connection: SharedConnection<AmqpConnection>,
-    probes: Mutex<TopicProbes>,
+    probes: Mutex<RejectedTopicProbes>,
 }
 
 impl TargetClient for RabbitmqClient {
@@ -58,13 +58,13 @@ impl TargetClient for RabbitmqClient {
         };
         let verdicts = tokio::select! {
             biased; // nothing is sent into a blocked connection, where it would wait and become a duplicate
-            reason = connection.wait_until_blocked() => AttemptVerdicts::All(AnswerVerdict::retry_later(AttemptFailure::Overloaded, format!(
+            reason = connection.wait_until_blocked() => AttemptVerdicts::All(DeliveryVerdict::retry_later(AttemptFailure::Overloaded, format!(
                 "{} blocks publishers (`{reason}`), expected free memory and disk. Remedy: let the consumers catch \
                  up, or raise the server's limit", self.name
             ))),
             verdicts = self.publish_job(&connection, job) => AttemptVerdicts::Each(verdicts),
         };
-        let is_denied = |verdict: &AnswerVerdict| matches!(verdict, AnswerVerdict::Forbidden { .. });
+        let is_denied = |verdict: &DeliveryVerdict| matches!(verdict, DeliveryVerdict::Forbidden { .. });
         // A token's rights are those of the login, so only a new connection can have new rights.
         if !matches!(&verdicts, AttemptVerdicts::Each(verdicts) if verdicts.iter().any(is_denied)) {
             connection.mark_connection_reusable();
@@ -89,12 +89,12 @@ impl RabbitmqClient {
         }
     }
 
-    fn lock_topic_probes(&self) -> MutexGuard<'_, TopicProbes> {
+    fn lock_topic_probes(&self) -> MutexGuard<'_, RejectedTopicProbes> {
         self.probes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A retry goes in parts that double in size, so a queue that is still full rejects only a few messages.
-    async fn publish_job(&self, connection: &AmqpConnection, job: &DeliveryJob) -> Vec<AnswerVerdict> {
+    async fn publish_job(&self, connection: &AmqpConnection, job: &DeliveryJob) -> Vec<DeliveryVerdict> {
         let all: Vec<&Record> = job.records().collect();
         if !job.is_retry() {
             return self.publish_records_and_await_confirms(connection, &all).await;
@@ -129,7 +129,7 @@ impl RabbitmqClient {
         &self,
         connection: &AmqpConnection,
         records: &[&Record],
-    ) -> Vec<AnswerVerdict> {
+    ) -> Vec<DeliveryVerdict> {
         let channel = match connection.take_or_open_channel().await {
             Ok(channel) => channel,
             Err(error) => return vec![self.closed_channel_verdict(&error, false); records.len()],
@@ -156,7 +156,7 @@ impl RabbitmqClient {
             verdicts.push(match &confirmation {
                 Ok(Confirmation::Ack(_)) => {
                     self.lock_topic_probes().note_confirmed_record(record);
-                    AnswerVerdict::Accepted
+                    DeliveryVerdict::Accepted
                 }
                 Ok(Confirmation::Nack(_) | Confirmation::NotRequested) => {
                     self.lock_topic_probes().note_rejected_record(record);
@@ -171,22 +171,22 @@ impl RabbitmqClient {
         }
         if !channel.status().connected() {
             // A returned message may have gone down with a later confirm, so no confirm of this batch proves anything.
-            let failed = verdicts.iter().find(|verdict| **verdict != AnswerVerdict::Accepted);
+            let failed = verdicts.iter().find(|verdict| **verdict != DeliveryVerdict::Accepted);
             let is_cut = matches!(
                 failed,
-                Some(AnswerVerdict::Later {
+                Some(DeliveryVerdict::Later {
                     how: AttemptFailure::Cut,
                     ..
                 }) | None
             );
             let unproved = if is_cut {
-                AnswerVerdict::connection_broken(&self.name, &"the channel is closed")
+                DeliveryVerdict::connection_broken(&self.name, &"the channel is closed")
             } else {
-                AnswerVerdict::Suspect
+                DeliveryVerdict::Suspect
             };
             let accepted = verdicts
                 .iter_mut()
-                .filter(|verdict| **verdict == AnswerVerdict::Accepted);
+                .filter(|verdict| **verdict == DeliveryVerdict::Accepted);
             accepted.for_each(|verdict| *verdict = unproved.clone());
             return verdicts;
         }
@@ -207,11 +207,11 @@ impl RabbitmqClient {
     }
 
     /// Refuses a record that AMQP cannot carry. The server would close the whole connection for it.
-    fn check_amqp_limits(&self, record: &Record, frame_bytes: usize) -> Option<AnswerVerdict> {
+    fn check_amqp_limits(&self, record: &Record, frame_bytes: usize) -> Option<DeliveryVerdict> {
         let (exchange, routing_key) = self.exchange_and_routing_key(record);
         if exchange.len() > SHORT || routing_key.len() > SHORT {
             let why = format!("the event's exchange or routing key is too long: expected at most {SHORT} bytes each");
-            return Some(AnswerVerdict::refused(RecordFault::UnknownTopic, why));
+            return Some(DeliveryVerdict::refused(RecordFault::UnknownTopic, why));
         }
         // Each header also has a type and two lengths.
         let bytes: usize = record.headers.iter().map(|header| header.byte_len() + 6).sum();
@@ -221,7 +221,7 @@ impl RabbitmqClient {
                 "the record's headers have {bytes} bytes, expected at most {limit}. Remedy: raise `frame_max` of {}",
                 self.name
             );
-            AnswerVerdict::refused(RecordFault::TooLarge, why)
+            DeliveryVerdict::refused(RecordFault::TooLarge, why)
         })
     }
 
@@ -268,17 +268,17 @@ impl RabbitmqClient {
         }
     }
 
-    fn unroutable_verdict(&self, record: &Record) -> AnswerVerdict {
+    fn unroutable_verdict(&self, record: &Record) -> DeliveryVerdict {
         let (exchange, routing_key) = self.exchange_and_routing_key(record);
         let why = format!(
             "no queue on {} takes routing key `{routing_key}` of exchange `{exchange}` (NO_ROUTE), expected one. \
              Remedy: create the queue and bind it",
             self.name
         );
-        AnswerVerdict::retry_later(AttemptFailure::Missing, why)
+        DeliveryVerdict::retry_later(AttemptFailure::Missing, why)
     }
 
-    fn nack_verdict(&self, record: &Record) -> AnswerVerdict {
+    fn nack_verdict(&self, record: &Record) -> DeliveryVerdict {
         let (exchange, routing_key) = self.exchange_and_routing_key(record);
         let why = format!(
             "a queue on {} rejects routing key `{routing_key}` of exchange `{exchange}` (nack). One event is retried \
@@ -286,33 +286,33 @@ impl RabbitmqClient {
              catch up, raise its length limit, or start its node",
             self.name
         );
-        AnswerVerdict::retry_later(AttemptFailure::Busy, why)
+        DeliveryVerdict::retry_later(AttemptFailure::Busy, why)
     }
 
     /// The verdict for a message whose channel or connection was closed before its confirm.
-    fn closed_channel_verdict(&self, error: &lapin::Error, is_batch: bool) -> AnswerVerdict {
+    fn closed_channel_verdict(&self, error: &lapin::Error, is_batch: bool) -> DeliveryVerdict {
         let error = match error.kind() {
             ErrorKind::ProtocolError(protocol) if error.is_amqp_soft_error() => protocol,
             // The channel was closed because of an earlier message.
-            ErrorKind::InvalidChannelState(..) if is_batch => return AnswerVerdict::Suspect,
-            _ => return AnswerVerdict::connection_broken(&self.name, error),
+            ErrorKind::InvalidChannelState(..) if is_batch => return DeliveryVerdict::Suspect,
+            _ => return DeliveryVerdict::connection_broken(&self.name, error),
         };
         let said = format!("{} answers `{}`", self.name, error.get_message());
         match error.get_id() {
-            403 => AnswerVerdict::forbidden(format!(
+            403 => DeliveryVerdict::forbidden(format!(
                 "{said}, expected a permission. Remedy: grant the user write access to the exchange, and to the \
                  routing key if it has topic permissions"
             )),
-            _ if is_batch => AnswerVerdict::Suspect,
-            404 => AnswerVerdict::retry_later(
+            _ if is_batch => DeliveryVerdict::Suspect,
+            404 => DeliveryVerdict::retry_later(
                 AttemptFailure::Missing,
                 format!("{said}, expected an exchange. Remedy: create the exchange"),
             ),
-            406 if said.contains("message size") => AnswerVerdict::refused(
+            406 if said.contains("message size") => DeliveryVerdict::refused(
                 RecordFault::TooLarge,
                 format!("{said}, expected a smaller message. Remedy: raise `max_message_size` of the server"),
             ),
-            _ => AnswerVerdict::retry_later(
+            _ => DeliveryVerdict::retry_later(
                 AttemptFailure::Busy,
                 format!("{said}, expected a confirm. Remedy: check the server's log"),
             ),

@@ -18,7 +18,7 @@ const MOST_TOPICS: usize = 10_000;
 
 /// The probe of each topic with a rejected message.
 #[derive(Debug, Default)]
-pub(super) struct TopicProbes(HashMap<Arc<str>, ProbeEvent>);
+pub(super) struct RejectedTopicProbes(HashMap<Arc<str>, ProbeEvent>);
 
 #[derive(Debug)]
 struct ProbeEvent {
@@ -31,7 +31,7 @@ fn value_len(record: &Record) -> usize {
     record.value.as_deref().unwrap_or_default().len()
 }
 
-impl TopicProbes {
+impl RejectedTopicProbes {
     /// Whether the record's retry must wait for another event. A smaller record may fit where the probe never does.
     pub(super) fn must_delay_retry(&self, record: &Record) -> bool {
         self.0.get(&record.topic).is_some_and(|probe| {

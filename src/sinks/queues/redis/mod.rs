@@ -9,6 +9,6 @@ mod writer;
 
 pub(in crate::sinks) use entry::ABSENT;
 pub(super) use preflight::check_redis_sink;
-pub(super) use streams::RedisStreams;
-pub(in crate::sinks) use transactions::{RedisTransactionParts, RedisTransactions};
+pub(super) use streams::RedisStreamsClient;
+pub(in crate::sinks) use transactions::{RedisExactlyOnceSink, RedisTransactionParts};
 pub(in crate::sinks) use trim::StreamsToTrim;

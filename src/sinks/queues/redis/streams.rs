@@ -12,12 +12,12 @@ use crate::clients::redis::{
 };
 use crate::config::{RedisConfig, RedisTopology, cluster_hash_tag};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
-use crate::sinks::engine::{AnswerVerdict, AttemptFailure, AttemptVerdicts, BatchTopics, DeliveryJob, TargetClient};
+use crate::sinks::engine::{AttemptFailure, AttemptVerdicts, BatchTopics, DeliveryJob, DeliveryVerdict, TargetClient};
 use crate::sinks::queues::ONE_TOPIC;
 use crate::status::PipelineStatus;
 
 #[derive(Debug)]
-pub(in crate::sinks::queues) struct RedisStreams {
+pub(in crate::sinks::queues) struct RedisStreamsClient {
     nodes: RedisNodes,
     aged: StreamsToTrim,
     idle: Mutex<Vec<PrimaryConnection>>,
@@ -33,7 +33,7 @@ struct PrimaryConnection {
 }
 
 /// Closes the idle connections when an attempt fails or times out. They may lead to the same frozen or replaced server.
-struct CloseIdleGuard<'a>(Option<&'a RedisStreams>);
+struct CloseIdleGuard<'a>(Option<&'a RedisStreamsClient>);
 
 impl Drop for CloseIdleGuard<'_> {
     fn drop(&mut self) {
@@ -43,7 +43,7 @@ impl Drop for CloseIdleGuard<'_> {
     }
 }
 
-impl TargetClient for RedisStreams {
+impl TargetClient for RedisStreamsClient {
     async fn connect(&self) -> Result<(), DeliveryError> {
         // A checkpoint in a full server cannot be claimed, so no event would come to trim the streams.
         self.aged.trim_streams_by_age(&self.nodes).await;
@@ -72,8 +72,8 @@ impl TargetClient for RedisStreams {
             // The server refuses the whole transaction for one forbidden key, and does not name it.
             Err(failure) if failure.code.as_deref() == Some("NOPERM") => {
                 AttemptVerdicts::All(match job.records().all(|record| &*record.topic == first) {
-                    true => AnswerVerdict::forbidden(format!("cannot add to stream `{first}`: {}", failure.error)),
-                    false => AnswerVerdict::Suspect,
+                    true => DeliveryVerdict::forbidden(format!("cannot add to stream `{first}`: {}", failure.error)),
+                    false => DeliveryVerdict::Suspect,
                 })
             }
             Err(failure) => {
@@ -90,7 +90,7 @@ impl TargetClient for RedisStreams {
     }
 }
 
-impl RedisStreams {
+impl RedisStreamsClient {
     pub(in crate::sinks::queues) fn new(
         config: &RedisConfig,
         aged: StreamsToTrim,
@@ -164,9 +164,9 @@ impl RedisStreams {
         })?;
         connection.wait_for_durability(config.wait).await?;
         if failures.is_empty() {
-            return Ok(AttemptVerdicts::All(AnswerVerdict::Accepted));
+            return Ok(AttemptVerdicts::All(DeliveryVerdict::Accepted));
         }
-        let mut verdicts = vec![AnswerVerdict::Accepted; job.items.len()];
+        let mut verdicts = vec![DeliveryVerdict::Accepted; job.items.len()];
         for (index, failure) in failures {
             verdicts[index] = verdict_from_redis_failure(failure);
         }
@@ -174,10 +174,10 @@ impl RedisStreams {
     }
 }
 
-fn verdict_from_redis_failure(RedisFailure { error, code, .. }: RedisFailure) -> AnswerVerdict {
+fn verdict_from_redis_failure(RedisFailure { error, code, .. }: RedisFailure) -> DeliveryVerdict {
     match error.kind {
         DeliveryErrorKind::Unavailable => {}
-        DeliveryErrorKind::Refused => return AnswerVerdict::forbidden(error.text),
+        DeliveryErrorKind::Refused => return DeliveryVerdict::forbidden(error.text),
         _ => return error.into(),
     }
     let how = match code.as_deref() {
@@ -185,5 +185,5 @@ fn verdict_from_redis_failure(RedisFailure { error, code, .. }: RedisFailure) ->
         Some("OOM" | "NOREPLICAS" | "MISCONF" | "LOADING" | "BUSY") => AttemptFailure::Overloaded,
         Some(_) => AttemptFailure::Busy,
     };
-    AnswerVerdict::retry_later(how, error.text)
+    DeliveryVerdict::retry_later(how, error.text)
 }

@@ -58,7 +58,7 @@ impl RedisTransactionParts {
     }
 }
 
-pub(in crate::sinks) struct RedisTransactions {
+pub(in crate::sinks) struct RedisExactlyOnceSink {
     parts: Arc<RedisTransactionParts>,
     acks: Acks,
     /// The store for dead letters, until the writer takes it.
@@ -95,7 +95,7 @@ struct UncommittedWrites {
     bytes: usize,
 }
 
-impl RedisTransactions {
+impl RedisExactlyOnceSink {
     pub(in crate::sinks) fn new(
         parts: Arc<RedisTransactionParts>,
         dead_letters: Option<DeadLetterWriter>,
@@ -161,7 +161,7 @@ impl RedisTransactions {
     }
 }
 
-impl Sink for RedisTransactions {
+impl Sink for RedisExactlyOnceSink {
     fn send(&mut self, seq: Seq, outgoing: OutgoingRecord) -> Result<(), ReturnedRecord> {
         if let Err(reason) = self.try_admit_record(&outgoing) {
             let outgoing = Box::new(outgoing);
@@ -210,7 +210,7 @@ impl Sink for RedisTransactions {
     }
 }
 
-impl ExactlyOnce for RedisTransactions {
+impl ExactlyOnce for RedisExactlyOnceSink {
     fn fence(&mut self) -> FenceFuture<'_> {
         Box::pin(async move {
             let (parts, acks) = (Arc::clone(&self.parts), self.acks.clone());

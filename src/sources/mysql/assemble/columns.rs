@@ -13,7 +13,7 @@ use crate::sources::capture::RenamedOutbox;
 use crate::sources::mysql::binlog::{EventHeader, QueryEvent, RowsHeader, RowsKind};
 use crate::sources::mysql::error::MysqlError;
 use crate::sources::mysql::history::{InitialTableDefinition, MapWithoutColumnNames, ResolvedColumns};
-use crate::sources::mysql::rows::{GuessedColumn, RetypedColumn, TableMap, TablePlan};
+use crate::sources::mysql::rows::{GuessedColumn, RetypedColumn, TableDecodePlan, TableMap};
 use crate::sources::mysql::sql::ddl::{Ddl, DdlDialect, fold_name_case, split_schema_and_table};
 
 const MAX_FORMER_OUTBOXES: usize = 256;
@@ -24,12 +24,12 @@ pub(super) struct TableWithPlan {
     /// The table's name as `schema.table`.
     pub(super) name: Arc<str>,
     pub(super) selection: SelectedAs,
-    pub(super) plan: Arc<TablePlan>,
+    pub(super) plan: Arc<TableDecodePlan>,
 }
 
 /// A table whose description in the binlog (its table map) is not enough to decode its rows.
 #[derive(Debug, Clone)]
-pub(crate) enum UnknownTable {
+pub(crate) enum PendingTableLookup {
     /// The table map has column names but lacks a type. Pass the lookup's result to [`BinlogAssembler::resume_with_table_description`].
     Types { id: u64, name: Arc<str> },
     /// The outbox's column `id` may be a counter that restarts. Pass the lookup's result to
@@ -44,7 +44,7 @@ pub(crate) enum UnknownTable {
 
 impl BinlogAssembler {
     /// Returns the table whose columns the caller must look up before it applies the next binlog event.
-    pub(crate) fn table_awaiting_lookup(&self) -> Option<&UnknownTable> {
+    pub(crate) fn table_awaiting_lookup(&self) -> Option<&PendingTableLookup> {
         self.unknown_table.as_ref()
     }
 
@@ -224,12 +224,14 @@ impl BinlogAssembler {
         match missing {
             MissingPlanInput::Names(map) => return self.supply_column_names(group, id, name, map),
             MissingPlanInput::Description => {
-                self.unknown_table = Some(UnknownTable::Types {
+                self.unknown_table = Some(PendingTableLookup::Types {
                     id,
                     name: Arc::clone(name),
                 })
             }
-            MissingPlanInput::Counter => self.unknown_table = Some(UnknownTable::Counter { name: Arc::clone(name) }),
+            MissingPlanInput::Counter => {
+                self.unknown_table = Some(PendingTableLookup::Counter { name: Arc::clone(name) })
+            }
             MissingPlanInput::Guess(guessed) => {
                 self.warn_or_fail_on_guessed_columns(selection, name, &guessed.columns)?;
                 self.tables.store_guessed_definition(id, guessed.table);
@@ -278,7 +280,7 @@ impl BinlogAssembler {
             pos: self.place.pos,
             commit_time_us: group.commit_time_us,
         };
-        self.unknown_table = Some(UnknownTable::Names {
+        self.unknown_table = Some(PendingTableLookup::Names {
             asked: Box::new(asked),
             kept: kept.filter(|_| !group.done),
         });

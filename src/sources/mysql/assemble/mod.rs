@@ -44,13 +44,13 @@ use super::binlog::{
 };
 use super::error::MysqlError;
 use super::history::SchemaTracker;
-use super::rows::MapFlavor;
+use super::rows::TableMapFlavor;
 use held::{TransactionEventBuffer, event_memory_bytes};
 use open_transaction::OpenTransaction;
 use tables::BinlogTables;
 use xa::PreparedTransactions;
 
-pub(super) use self::columns::UnknownTable;
+pub(super) use self::columns::PendingTableLookup;
 pub(super) use self::gtid_switch::GtidSwitch;
 
 pub(super) const MAX_PREPARED_BYTES: usize = 256 << 20;
@@ -83,7 +83,7 @@ pub(super) struct BinlogAssembler {
     payload: Option<PayloadReader>,
     prepared: PreparedTransactions,
     /// A table whose columns must be looked up before the next binlog event is applied.
-    unknown_table: Option<UnknownTable>,
+    unknown_table: Option<PendingTableLookup>,
     /// The rows event that waits for the lookup of its table's columns. An oversized event waits in `large` instead.
     waiting: Option<RowsEvent>,
     large: Option<Box<LargeRows>>,
@@ -460,8 +460,10 @@ impl BinlogAssembler {
                 Ok(())
             }
             BinlogEvent::FormatDescription(format) => {
-                self.tables
-                    .begin_file(MapFlavor::from_server_version(&format.server_version, format.mariadb));
+                self.tables.begin_file(TableMapFlavor::from_server_version(
+                    &format.server_version,
+                    format.mariadb,
+                ));
                 self.store_current_file_in_position(header);
                 // A server that crashed while writing a transaction starts a new binlog file. The partly written
                 // transaction was never committed.

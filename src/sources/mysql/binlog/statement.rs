@@ -32,7 +32,7 @@ pub(crate) struct QueryEvent {
 
 /// The settings of a client connection that affect the meaning of its DDL statements.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct ClientSession {
+pub(crate) struct ClientSessionSettings {
     pub sql_mode: u64,
     /// A collation id that identifies the client's character set (`character_set_client`).
     pub collation: Option<u16>,
@@ -43,7 +43,7 @@ pub(crate) struct ClientSession {
     pub is_unfinished_alter: bool,
 }
 
-impl ClientSession {
+impl ClientSessionSettings {
     /// Reads one status variable of a QUERY event. A variable's length depends on its code, so parsing must stop at an
     /// unknown code.
     fn read_status_variable(&mut self, rest: &mut &[u8]) -> Option<()> {
@@ -102,8 +102,8 @@ impl ClientSession {
 }
 
 impl QueryEvent {
-    pub(crate) fn parse_client_session(&self) -> ClientSession {
-        let (mut session, mut rest) = (ClientSession::default(), &self.variables[..]);
+    pub(crate) fn parse_client_session(&self) -> ClientSessionSettings {
+        let (mut session, mut rest) = (ClientSessionSettings::default(), &self.variables[..]);
         while session.read_status_variable(&mut rest).is_some() {}
         session
     }

@@ -7,7 +7,7 @@ use tokio::io::AsyncReadExt;
 use tokio::time::timeout;
 
 use crate::clients::mysql::MysqlClientError;
-use crate::clients::mysql::client::StartedDump;
+use crate::clients::mysql::client::BinlogDumpConnection;
 use crate::clients::mysql::packet::{HEADER_BYTES, MAX_PAYLOAD, MysqlServerError, payload_len};
 use crate::model::position::{BinlogCoordinates, ByFile, MysqlBase, TransactionId};
 use crate::sources::mysql::assemble::file_offset_from_low_32_bits;
@@ -24,7 +24,7 @@ const CHUNK: usize = 256 << 10;
 
 #[derive(Debug)]
 pub(crate) struct LogReader {
-    connection: StartedDump,
+    connection: BinlogDumpConnection,
     decoder: EventDecoder,
     payload: Option<PayloadReader>,
     /// The end position of the last event whose header had a file offset.
@@ -182,7 +182,7 @@ impl LogReader {
     }
 
     async fn read_packet(&mut self) -> Result<Bytes, MysqlError> {
-        let StartedDump { transport, buffer, .. } = &mut self.connection;
+        let BinlogDumpConnection { transport, buffer, .. } = &mut self.connection;
         loop {
             if let Some(length) = payload_len(buffer).filter(|length| buffer.len() >= HEADER_BYTES + length) {
                 buffer.advance(HEADER_BYTES);

@@ -7,7 +7,7 @@ use super::log_reader::LogReader;
 use crate::model::position::{BinlogCoordinates, LogCoordinates};
 use crate::sources::mysql::binlog::BinlogEvent;
 use crate::sources::mysql::error::MysqlError;
-use crate::sources::mysql::rows::{MapFlavor, TableMap};
+use crate::sources::mysql::rows::{TableMap, TableMapFlavor};
 use crate::sources::mysql::sql::ddl::{Ddl, DdlDialect, fold_name_case, split_schema_and_table};
 use crate::sources::mysql::sql::statement::Statement;
 use crate::sources::select::ChangeSelector;
@@ -49,7 +49,7 @@ impl DdlScan {
             name_case: selector.name_case(),
             ..DdlDialect::default()
         };
-        let mut flavor = MapFlavor::MySql;
+        let mut flavor = TableMapFlavor::MySql;
         let (mut start, mut commit_time_us) = (self.end.clone(), 0);
         while let Some((header, event)) = reader.next_event().await? {
             if let Some(transaction) = reader.transaction_started_by(&header, &event) {
@@ -62,7 +62,7 @@ impl DdlScan {
             match event {
                 BinlogEvent::FormatDescription(format) => {
                     dialect.is_mariadb = format.mariadb;
-                    flavor = MapFlavor::from_server_version(&format.server_version, format.mariadb);
+                    flavor = TableMapFlavor::from_server_version(&format.server_version, format.mariadb);
                 }
                 BinlogEvent::Query(query)
                     if matches!(Statement::parse(&query.text, &query.schema), Ok(Statement::Other)) =>

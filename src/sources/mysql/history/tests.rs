@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::config::NamePattern;
 use crate::model::position::CheckpointTables;
-use crate::sources::mysql::rows::MapFlavor;
+use crate::sources::mysql::rows::TableMapFlavor;
 use crate::sources::mysql::sql::ddl::{Ddl, DdlDialect};
 use crate::sources::select::ChangeSelector;
 
@@ -60,7 +60,7 @@ fn traced(statements: &str) -> Option<String> {
             .map(|ddl| (place(), ddl))
             .collect::<Vec<_>>(),
     );
-    let map = TableMap::parse(&Bytes::from_static(MAP), MapFlavor::MySql).unwrap();
+    let map = TableMap::parse(&Bytes::from_static(MAP), TableMapFlavor::MySql).unwrap();
     Some(names(&sketches.get("s.t")?.infer_table_map_column_names(&map)?.table))
 }
 

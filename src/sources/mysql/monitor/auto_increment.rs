@@ -12,7 +12,7 @@ const ACTION: &str = "read a table's AUTO_INCREMENT column from information_sche
 
 /// When an AUTO_INCREMENT column begins at 1 again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum CounterRestart {
+pub(crate) enum AutoIncrementRestart {
     /// BLACKHOLE keeps no row from which it could count on.
     InEachStatement,
     /// MEMORY loses its rows and its counter.
@@ -21,7 +21,7 @@ pub(crate) enum CounterRestart {
     ForEachGroup,
 }
 
-impl CounterRestart {
+impl AutoIncrementRestart {
     /// Completes the words "the counter restarts".
     pub(crate) fn describe_when_counter_restarts(self) -> &'static str {
         match self {
@@ -49,7 +49,7 @@ pub(crate) async fn query_auto_increment_restart(
     client: &mut MysqlClient,
     table: &str,
     column: &str,
-) -> Result<Option<CounterRestart>, MysqlError> {
+) -> Result<Option<AutoIncrementRestart>, MysqlError> {
     let (schema, name) = split_schema_and_table(table);
     let of_table = format!(
         "TABLE_SCHEMA = {} AND TABLE_NAME = {}",
@@ -67,14 +67,14 @@ pub(crate) async fn query_auto_increment_restart(
             .pop();
     }
     let restart = match engine.as_deref() {
-        Some("BLACKHOLE") => CounterRestart::InEachStatement,
-        Some("MEMORY") => CounterRestart::WithTheServer,
+        Some("BLACKHOLE") => AutoIncrementRestart::InEachStatement,
+        Some("MEMORY") => AutoIncrementRestart::WithTheServer,
         Some("MyISAM" | "Aria") => {
             let places = query_information_schema(client, "SEQ_IN_INDEX", "STATISTICS", &of_column).await?;
             if places.iter().any(|place| place == "1") {
                 return Ok(None);
             }
-            CounterRestart::ForEachGroup
+            AutoIncrementRestart::ForEachGroup
         }
         _ => return Ok(None),
     };

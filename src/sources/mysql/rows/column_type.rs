@@ -7,7 +7,7 @@
 use std::fmt;
 
 use super::decimal::{self, DecimalError};
-use super::table_map::MapFlavor;
+use super::table_map::TableMapFlavor;
 use crate::sources::mysql::byte_reader::{ByteReader, ReadError};
 
 /// How a column's cells are laid out in a rows event.
@@ -180,10 +180,10 @@ impl ColumnType {
 
     /// Whether the column has an entry in the table map's DEFAULT_CHARSET and COLUMN_CHARSET fields. VECTOR and
     /// MariaDB's GEOMETRY have one, although they hold no text.
-    pub(super) fn has_charset_in_table_map(self, flavor: MapFlavor) -> bool {
+    pub(super) fn has_charset_in_table_map(self, flavor: TableMapFlavor) -> bool {
         match self {
             Self::Vector { .. } => true,
-            Self::Geometry { .. } => flavor == MapFlavor::MariaDb,
+            Self::Geometry { .. } => flavor == TableMapFlavor::MariaDb,
             _ => self.is_string(),
         }
     }

@@ -2,11 +2,11 @@
 
 use super::column_type::ColumnType;
 use super::described::DescribedColumn;
-use super::table_map::MapColumn;
+use super::table_map::TableMapColumn;
 use crate::model::row::{DeclaredType, SqlScalar};
 
 /// `described` supplies the details that the binlog lacks.
-pub(super) fn declared_type(mapped: &MapColumn, described: Option<&DescribedColumn>) -> DeclaredType {
+pub(super) fn declared_type(mapped: &TableMapColumn, described: Option<&DescribedColumn>) -> DeclaredType {
     let text = described.map(DescribedColumn::type_text);
     let described_digits = || text.and_then(|text| text.fractional_digits()).unwrap_or(0);
     DeclaredType::Scalar(match mapped.kind {

@@ -1,4 +1,4 @@
-//! Decodes the rows in the binlog. A TABLE_MAP event becomes a [`TablePlan`], which is used to decode the following
+//! Decodes the rows in the binlog. A TABLE_MAP event becomes a [`TableDecodePlan`], which is used to decode the following
 //! rows events.
 //!
 //! This module does no I/O. Values are formatted as the server prints them (`CAST(… AS CHAR)`, in UTF-8, with TIMESTAMP
@@ -43,9 +43,9 @@ pub use super::byte_reader::ReadError;
 pub use cell::CellError;
 pub use charset::CharsetError;
 pub use column_type::TypeError;
-pub use compressed::CompressedError;
+pub use compressed::CompressedColumnError;
 pub use decimal::DecimalError;
-pub use jsonb::{JsonbError, OpaqueError};
+pub use jsonb::{JsonbError, JsonbOpaqueValueError};
 pub use optional_metadata::MetadataError;
 pub use plan::PlanError;
 pub use table_map::TableMapError;
@@ -57,6 +57,6 @@ pub(crate) use described::{DescribedColumn, DescribedTable};
 pub(in crate::sources) use float::{write_double, write_float};
 #[cfg(feature = "bench")]
 pub(super) use jsonb::write_as_json_text as render_json;
-pub(crate) use plan::TablePlan;
-pub(crate) use table_map::{GuessedColumn, GuessedTable, MapFlavor, RetypedColumn, TableMap};
+pub(crate) use plan::TableDecodePlan;
+pub(crate) use table_map::{GuessedColumn, GuessedTable, RetypedColumn, TableMap, TableMapFlavor};
 pub(crate) use walk::{RowIterator, RowPair, RowSplitter, SplitRow, count_rows};

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use super::column_type::ColumnType;
-use super::table_map::{MapColumn, MapFlavor};
+use super::table_map::{TableMapColumn, TableMapFlavor};
 use crate::sources::mysql::byte_reader::{ByteReader, ReadError, is_bit_set};
 
 /// Why the optional metadata of a table map is malformed or does not match the table's columns.
@@ -40,11 +40,11 @@ const PRIMARY_KEY: &str = "PRIMARY_KEY";
 /// decoding does not need are skipped.
 pub(super) fn apply_optional_metadata_to_columns(
     mut reader: ByteReader<'_>,
-    flavor: MapFlavor,
+    flavor: TableMapFlavor,
     body: &Bytes,
-    columns: &mut [MapColumn],
+    columns: &mut [TableMapColumn],
 ) -> Result<bool, MetadataError> {
-    let is_character = |column: &MapColumn| column.kind.has_charset_in_table_map(flavor);
+    let is_character = |column: &TableMapColumn| column.kind.has_charset_in_table_map(flavor);
     let mut has_key = false;
     while !reader.is_empty() {
         let field = reader.read_u8("metadata field type")?;
@@ -61,20 +61,25 @@ pub(super) fn apply_optional_metadata_to_columns(
                 value,
                 "ENUM_AND_SET_DEFAULT_CHARSET",
                 columns,
-                MapColumn::is_enum_or_set,
+                TableMapColumn::is_enum_or_set,
             )?,
-            11 => parse_column_charsets(value, "ENUM_AND_SET_COLUMN_CHARSET", columns, MapColumn::is_enum_or_set)?,
+            11 => parse_column_charsets(
+                value,
+                "ENUM_AND_SET_COLUMN_CHARSET",
+                columns,
+                TableMapColumn::is_enum_or_set,
+            )?,
             _ => {}
         }
     }
     Ok(has_key)
 }
 
-fn is_sql_set_column(column: &MapColumn) -> bool {
+fn is_sql_set_column(column: &TableMapColumn) -> bool {
     matches!(column.kind, ColumnType::Set { .. })
 }
 
-fn is_enum(column: &MapColumn) -> bool {
+fn is_enum(column: &TableMapColumn) -> bool {
     matches!(column.kind, ColumnType::Enum { .. })
 }
 
@@ -82,11 +87,11 @@ fn is_enum(column: &MapColumn) -> bool {
 /// YEAR column may or may not have a bit, so the signedness of later columns stays unknown.
 fn parse_signedness(
     mut value: ByteReader<'_>,
-    flavor: MapFlavor,
-    columns: &mut [MapColumn],
+    flavor: TableMapFlavor,
+    columns: &mut [TableMapColumn],
 ) -> Result<(), MetadataError> {
-    let is_year = |column: &MapColumn| matches!(column.kind, ColumnType::Year);
-    let all_told = flavor != MapFlavor::MySql8 || !columns.iter().any(is_year);
+    let is_year = |column: &TableMapColumn| matches!(column.kind, ColumnType::Year);
+    let all_told = flavor != TableMapFlavor::MySql8 || !columns.iter().any(is_year);
     let numeric: Vec<_> = columns
         .iter_mut()
         .filter(|column| column.kind.is_numeric())
@@ -108,8 +113,8 @@ fn parse_signedness(
 fn parse_default_charset(
     mut value: ByteReader<'_>,
     field: &'static str,
-    columns: &mut [MapColumn],
-    of_class: impl Fn(&MapColumn) -> bool,
+    columns: &mut [TableMapColumn],
+    of_class: impl Fn(&TableMapColumn) -> bool,
 ) -> Result<(), MetadataError> {
     let default = value.read_length_encoded(field)?;
     let mut class: Vec<_> = columns.iter_mut().filter(|column| of_class(column)).collect();
@@ -130,8 +135,8 @@ fn parse_default_charset(
 fn parse_column_charsets(
     mut value: ByteReader<'_>,
     field: &'static str,
-    columns: &mut [MapColumn],
-    of_class: impl Fn(&MapColumn) -> bool,
+    columns: &mut [TableMapColumn],
+    of_class: impl Fn(&TableMapColumn) -> bool,
 ) -> Result<(), MetadataError> {
     for column in columns.iter_mut().filter(|column| of_class(column)) {
         column.collation = Some(value.read_length_encoded(field)?);
@@ -139,7 +144,7 @@ fn parse_column_charsets(
     check_fully_read(value, field)
 }
 
-fn parse_column_names(mut value: ByteReader<'_>, columns: &mut [MapColumn]) -> Result<(), MetadataError> {
+fn parse_column_names(mut value: ByteReader<'_>, columns: &mut [TableMapColumn]) -> Result<(), MetadataError> {
     for column in columns.iter_mut() {
         let name = str::from_utf8(value.read_length_encoded_bytes(COLUMN_NAME)?);
         let name = name.map_err(|_| MetadataError::NotUtf8 { field: COLUMN_NAME })?;
@@ -154,8 +159,8 @@ fn parse_enum_or_set_members(
     field: &'static str,
     expected: usize,
     body: &Bytes,
-    columns: &mut [MapColumn],
-    of_class: impl Fn(&MapColumn) -> bool,
+    columns: &mut [TableMapColumn],
+    of_class: impl Fn(&TableMapColumn) -> bool,
 ) -> Result<(), MetadataError> {
     for column in columns.iter_mut().filter(|column| of_class(column)) {
         let found = value.read_length_encoded(field)?;
@@ -178,7 +183,7 @@ fn parse_enum_or_set_members(
 fn mark_primary_key_columns(
     mut value: ByteReader<'_>,
     with_prefixes: bool,
-    columns: &mut [MapColumn],
+    columns: &mut [TableMapColumn],
 ) -> Result<bool, MetadataError> {
     let expected = columns.len();
     let mut has_key = false;

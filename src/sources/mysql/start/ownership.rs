@@ -13,7 +13,7 @@ use crate::sources::mysql::connection::server::MysqlServerInfo;
 use crate::sources::mysql::error::MysqlError;
 use crate::sources::mysql::history::log_reader::LogReader;
 use crate::sources::mysql::monitor::lock::PipelineLock;
-use crate::sources::ownership::{EarlierRuns, IdentityLocks, PipelineIdentity, ReadAdmission};
+use crate::sources::ownership::{ApprovedStart, EarlierRuns, IdentityLocks, PipelineIdentity};
 use crate::stores::marks::EarlierRunMark;
 
 /// A pipeline that wants to read one server's binlog.
@@ -25,8 +25,8 @@ pub(crate) struct BinlogOwnershipCheck<'a> {
 
 /// The terms for a start, with what is known of earlier runs.
 #[derive(Debug)]
-pub(crate) struct BinlogAdmission {
-    pub(crate) terms: ReadAdmission,
+pub(crate) struct ApprovedBinlogStart {
+    pub(crate) terms: ApprovedStart,
     pub(crate) earlier: EarlierRun,
 }
 
@@ -71,7 +71,7 @@ impl BinlogOwnershipCheck<'_> {
         from: Option<&Position>,
         marks: Vec<EarlierRunMark>,
         word: RecoveryOverride,
-    ) -> Result<BinlogAdmission, MysqlError> {
+    ) -> Result<ApprovedBinlogStart, MysqlError> {
         let mut runs = self.identity.classify_earlier_runs(marks, None);
         if !runs.own.is_empty() || !runs.alike.is_empty() {
             let mut client = self.endpoint.connect().await?;
@@ -104,7 +104,7 @@ impl BinlogOwnershipCheck<'_> {
             (RecoveryOverride::AcceptGap, None, Some(error)) => EarlierRun::Skipped { gap: error.to_string() },
             (RecoveryOverride::Nothing, None, Some(error)) => return Err(error.into()),
         };
-        Ok(BinlogAdmission { terms, earlier })
+        Ok(ApprovedBinlogStart { terms, earlier })
     }
 
     /// Drops the marks of other servers, such as those of a staging system with the same names.

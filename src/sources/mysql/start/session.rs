@@ -7,7 +7,7 @@ use super::identity;
 use super::ownership::BinlogOwnershipCheck;
 use super::setup::{plan_start, plan_start_after_binlog_mismatch};
 use crate::clients::mysql::MysqlClientError;
-use crate::clients::mysql::client::{MysqlClient, StartedDump};
+use crate::clients::mysql::client::{BinlogDumpConnection, MysqlClient};
 use crate::clients::password::MYSQL_ACCESS_DENIED;
 use crate::config::{self, MysqlStart};
 use crate::model::event::SelectedAs;
@@ -29,7 +29,7 @@ use crate::sources::mysql::monitor::coverage::{self, ListedTable};
 use crate::sources::mysql::monitor::lock::{HeldLock, PipelineLock};
 use crate::sources::mysql::sql::ddl::fold_name_case;
 use crate::sources::{LogChannel, PipelineIdentity, RecoveryOverride, SourceOptions};
-use crate::stores::marks::StateNoteKind;
+use crate::stores::marks::StateFileKind;
 
 /// The server sends a heartbeat after this much time without an event.
 pub(crate) const HEARTBEAT: Duration = Duration::from_secs(1);
@@ -41,7 +41,7 @@ const MAX_SEEDS: usize = 64;
 #[derive(Debug)]
 pub(crate) struct MysqlConnection {
     pub(crate) held: HeldLock,
-    pub(crate) started: StartedDump,
+    pub(crate) started: BinlogDumpConnection,
     pub(crate) endpoint: MysqlEndpoint,
     pub(crate) facts: MysqlServerInfo,
     pub(crate) position: MysqlPosition,
@@ -91,7 +91,7 @@ pub(crate) async fn connect_and_lock(
     // If this instance finds no checkpoint at its take-over, it must not skip to the end of the binlog.
     let is_taken = matches!(held, Err(MysqlError::InUse { .. } | MysqlError::LockBusy { .. }));
     if is_taken && config.start == MysqlStart::Latest {
-        identity.write_state_file_for_later_starts(StateNoteKind::StoodBy, "another instance of this pipeline has run");
+        identity.write_state_file_for_later_starts(StateFileKind::StoodBy, "another instance of this pipeline has run");
     }
     Ok(LockedServer { held: held?, endpoint })
 }

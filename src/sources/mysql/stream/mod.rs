@@ -18,7 +18,7 @@ use tokio::io::AsyncReadExt;
 use tokio::sync::Notify;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep};
 
-use super::assemble::{BinlogAssembler, UnknownTable};
+use super::assemble::{BinlogAssembler, PendingTableLookup};
 use super::connection::endpoint::MysqlEndpoint;
 use super::connection::server::Flavor;
 use super::error::MysqlError;
@@ -27,7 +27,7 @@ use super::history::schema;
 use super::monitor::MonitorHandle;
 use super::monitor::auto_increment;
 use crate::clients::mysql::MysqlClientError;
-use crate::clients::mysql::client::StartedDump;
+use crate::clients::mysql::client::BinlogDumpConnection;
 use crate::clients::mysql::packet::{HEADER_BYTES, payload_len};
 use crate::clients::transport::Transport;
 use crate::config;
@@ -36,9 +36,9 @@ use crate::model::position::{BinlogCoordinates, MysqlPosition};
 use crate::sources::read_ahead::SMALL_READ;
 use crate::sources::select::ChangeSelector;
 use crate::sources::{DatabaseHosting, LogChannel, TableCoverageReport};
-use pace::ReadRate;
-use progress::{BinlogProgress, ReadProgress};
-use semi_sync::CommitGate;
+use pace::ReadRateMeter;
+use progress::{BinlogStallDetector, ReadProgress};
+use semi_sync::SemiSyncCommitTracker;
 
 /// Interval for checking whether the server is silent or a batch has waited too long.
 const TICK: Duration = Duration::from_secs(1);
@@ -77,7 +77,7 @@ pub(super) struct BinlogStream {
     message_limit: u64,
     /// A large event that is still being received.
     large: Option<LargeEventReader>,
-    pace: ReadRate,
+    pace: ReadRateMeter,
     heard: Instant,
     timer: Interval,
     /// Whether the server has accepted the start position and the start of streaming was announced.
@@ -85,9 +85,9 @@ pub(super) struct BinlogStream {
     /// Whether the pipeline's status may still show a problem, possibly from an earlier connection, that progress
     /// should clear.
     troubled: bool,
-    progress: BinlogProgress,
+    progress: BinlogStallDetector,
     resolver: ColumnNameResolver,
-    gate: CommitGate,
+    gate: SemiSyncCommitTracker,
 }
 
 /// An event that is received in pieces, because it is large or spans several packets.
@@ -150,8 +150,12 @@ impl BinlogStreamOptions {
 }
 
 impl BinlogStream {
-    pub(super) fn new(started: StartedDump, assembler: BinlogAssembler, options: &BinlogStreamOptions) -> Self {
-        let StartedDump { transport, buffer, .. } = started;
+    pub(super) fn new(
+        started: BinlogDumpConnection,
+        assembler: BinlogAssembler,
+        options: &BinlogStreamOptions,
+    ) -> Self {
+        let BinlogDumpConnection { transport, buffer, .. } = started;
         let mut timer = interval(TICK);
         timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
@@ -160,14 +164,14 @@ impl BinlogStream {
             assembler,
             message_limit: options.config.max_message_bytes,
             large: None,
-            pace: ReadRate::new(Instant::now()),
+            pace: ReadRateMeter::new(Instant::now()),
             heard: Instant::now(),
             timer,
             begun: false,
             troubled: true,
             resolver: ColumnNameResolver::new(options.endpoint.clone(), options.selector.clone()),
-            gate: CommitGate::new(options.endpoint.clone(), options.flavor),
-            progress: BinlogProgress::new(options.progress_timeout, Instant::now()),
+            gate: SemiSyncCommitTracker::new(options.endpoint.clone(), options.flavor),
+            progress: BinlogStallDetector::new(options.progress_timeout, Instant::now()),
         }
     }
 
@@ -193,9 +197,9 @@ impl BinlogStream {
                     .send_batch_once_committed(batch, log, &mut watched, options)
                     .await?
                 {
-                    BinlogHandOver::Done => {}
-                    BinlogHandOver::Stopped => break 'stream BinlogStreamEnd::Stopped,
-                    BinlogHandOver::GivenUp { batch, error } => {
+                    BinlogSendOutcome::Done => {}
+                    BinlogSendOutcome::Stopped => break 'stream BinlogStreamEnd::Stopped,
+                    BinlogSendOutcome::GivenUp { batch, error } => {
                         return self.disconnect_then_send_batch(batch, *error, log, &mut watched).await;
                     }
                 }
@@ -287,18 +291,18 @@ impl BinlogStream {
 
     async fn look_up_unknown_table(
         &mut self,
-        table: UnknownTable,
+        table: PendingTableLookup,
         options: &BinlogStreamOptions,
     ) -> Result<(), MysqlError> {
         match table {
-            UnknownTable::Types { id, name } => self
+            PendingTableLookup::Types { id, name } => self
                 .assembler
                 .resume_with_table_description(id, schema::describe_table(&options.endpoint, &name).await?),
-            UnknownTable::Counter { name } => {
+            PendingTableLookup::Counter { name } => {
                 let id_restarts = auto_increment::query_whether_id_counter_restarts(&options.endpoint, &name).await?;
                 self.assembler.resume_with_id_restart_answer(name, id_restarts)
             }
-            UnknownTable::Names { asked, kept } => self
+            PendingTableLookup::Names { asked, kept } => self
                 .assembler
                 .resume_with_column_names(&asked, self.resolver.resolve_columns(&asked, kept).await?),
         }
@@ -312,7 +316,7 @@ impl BinlogStream {
         log: &mut LogChannel,
         watched: &mut MonitorHandle,
         options: &BinlogStreamOptions,
-    ) -> Result<BinlogHandOver, MysqlError> {
+    ) -> Result<BinlogSendOutcome, MysqlError> {
         let (since, mut pause) = (Instant::now(), None);
         while let Some(wait_point) = watched
             .semi_sync_wait_point()
@@ -320,7 +324,7 @@ impl BinlogStream {
         {
             if let Some(committed) = self.gate.split_off_committed(&mut batch) {
                 match self.send_batch_to_relay(committed, log, watched, options).await? {
-                    BinlogHandOver::Done => {}
+                    BinlogSendOutcome::Done => {}
                     ended => return Ok(ended),
                 }
             }
@@ -346,7 +350,7 @@ impl BinlogStream {
             });
             match log.stop.run_until_cancelled(asking).await {
                 Some(asked) => asked?,
-                None => return Ok(BinlogHandOver::Stopped),
+                None => return Ok(BinlogSendOutcome::Stopped),
             }
             pause = Some(pause.map_or(*COMMIT_POLL.start(), |pause| (pause * 2).min(*COMMIT_POLL.end())));
             watched.clone_lock_status_view().is_certainly_held()?;
@@ -391,7 +395,7 @@ impl BinlogStream {
         log: &mut LogChannel,
         watched: &mut MonitorHandle,
         options: &BinlogStreamOptions,
-    ) -> Result<BinlogHandOver, MysqlError> {
+    ) -> Result<BinlogSendOutcome, MysqlError> {
         let since = Instant::now();
         let lock = watched.clone_lock_status_view();
         let mut batch = Some(batch);
@@ -402,12 +406,12 @@ impl BinlogStream {
                 if since.elapsed() >= TICK {
                     self.progress.restart_timeout(self.heard);
                 }
-                return Ok(BinlogHandOver::Done);
+                return Ok(BinlogSendOutcome::Done);
             }
             let sure = lock.is_certainly_held()?;
             tokio::select! {
                 biased; // check for a stop first, then for a lost lock, then for room in the channel
-                () = log.stop.cancelled() => return Ok(BinlogHandOver::Stopped),
+                () = log.stop.cancelled() => return Ok(BinlogSendOutcome::Stopped),
                 () = watched.wait_for_status_update() => {}
                 () = lock.send_batch_if_held(&mut batch, &mut log.batches), if sure => {}
                 _ = self.timer.tick() => {
@@ -419,7 +423,7 @@ impl BinlogStream {
                 }
             }
         };
-        Ok(BinlogHandOver::GivenUp { batch, error })
+        Ok(BinlogSendOutcome::GivenUp { batch, error })
     }
 
     /// Closes the connection, then waits until the relay has room for the batch. An open connection would block the
@@ -449,7 +453,7 @@ impl BinlogStream {
 }
 
 /// The result of trying to send a batch to the relay.
-enum BinlogHandOver {
+enum BinlogSendOutcome {
     Done,
     /// The stream was stopped first, so the batch will be read again at the next start.
     Stopped,
@@ -465,7 +469,7 @@ enum BinlogHandOver {
 async fn read_from_socket(
     transport: &mut Transport,
     buffer: &mut BytesMut,
-    pace: &ReadRate,
+    pace: &ReadRateMeter,
     busy_chunk: usize,
 ) -> Result<usize, MysqlError> {
     let reading = |source| {

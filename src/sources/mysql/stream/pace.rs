@@ -17,7 +17,7 @@ const PACE_WINDOW: Duration = Duration::from_millis(4);
 
 /// Measures the rate of data from the server to detect a backlog.
 #[derive(Debug)]
-pub(crate) struct ReadRate {
+pub(crate) struct ReadRateMeter {
     last_read: usize,
     filled: bool,
     since: Instant,
@@ -25,7 +25,7 @@ pub(crate) struct ReadRate {
     is_high: bool,
 }
 
-impl ReadRate {
+impl ReadRateMeter {
     pub(crate) fn new(now: Instant) -> Self {
         Self {
             last_read: 0,
@@ -74,7 +74,7 @@ mod tests {
     fn one_large_read_or_many_rapid_small_reads_mark_the_stream_as_busy() {
         let begun = Instant::now();
         let after = |micros| begun + Duration::from_micros(micros);
-        let mut pace = ReadRate::new(begun);
+        let mut pace = ReadRateMeter::new(begun);
         (1..=100).for_each(|read| pace.record_socket_read(400, false, after(read * 1000)));
         assert!(!pace.needs_larger_buffer(), "a thousand a second");
         (1..=100).for_each(|read| pace.record_socket_read(400, false, after(100_000 + read * 40)));

@@ -32,7 +32,7 @@ pub(crate) struct ReportedBinlogEnd {
 
 /// Detects that the server's binlog grows while the stream receives none of it.
 #[derive(Debug)]
-pub(crate) struct BinlogProgress {
+pub(crate) struct BinlogStallDetector {
     patience: Duration,
     /// The read position at the last check, or `None` before the first check.
     reached: Option<ReadProgress>,
@@ -47,7 +47,7 @@ pub(crate) struct BinlogProgress {
     made: bool,
 }
 
-impl BinlogProgress {
+impl BinlogStallDetector {
     pub(crate) fn new(patience: Duration, now: Instant) -> Self {
         Self {
             patience,
@@ -113,7 +113,7 @@ mod tests {
     struct Watch {
         begun: Instant,
         seconds: u64,
-        progress: BinlogProgress,
+        progress: BinlogStallDetector,
     }
 
     impl Watch {
@@ -122,7 +122,7 @@ mod tests {
             Self {
                 begun,
                 seconds: 0,
-                progress: BinlogProgress::new(Duration::from_secs(10), begun),
+                progress: BinlogStallDetector::new(Duration::from_secs(10), begun),
             }
         }
 

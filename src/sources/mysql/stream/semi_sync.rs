@@ -62,7 +62,7 @@ enum CommittedTransactions {
 }
 
 #[derive(Debug)]
-pub(crate) struct CommitGate {
+pub(crate) struct SemiSyncCommitTracker {
     endpoint: MysqlEndpoint,
     flavor: Flavor,
     client: Option<MysqlClient>,
@@ -72,7 +72,7 @@ pub(crate) struct CommitGate {
     awaited: Option<(LogCoordinates, u64)>,
 }
 
-impl CommitGate {
+impl SemiSyncCommitTracker {
     pub(crate) fn new(endpoint: MysqlEndpoint, flavor: Flavor) -> Self {
         Self {
             endpoint,

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::rows::{RowOutcome, RowParts};
+use super::rows::{RawRowChange, RowOutcome};
 use super::{PgoutputAssembler, unexpected_message_error};
 use crate::model::event::{Change, ChangeOrigin, Operation, SelectedAs};
 use crate::model::position::{Lsn, PostgresPosition};
@@ -27,7 +27,7 @@ const MAX_HELD_BYTES: usize = 64 << 20;
 const CHANGE_BYTES: usize = 512;
 
 #[derive(Debug, Default)]
-pub(super) struct Adoptions {
+pub(super) struct TableAdoptionTracker {
     publication: String,
     /// The LSN reached by a stream that started at the slot's position; `None` if the stream started at the checkpoint.
     reread: Option<Lsn>,
@@ -64,7 +64,7 @@ struct CopyInProgress {
     also_held: HashMap<Vec<CellValue>, usize>,
 }
 
-impl Adoptions {
+impl TableAdoptionTracker {
     pub(super) fn new(publication: String, rereads: bool) -> Self {
         Self {
             publication,
@@ -261,7 +261,7 @@ impl PgoutputAssembler {
                 "an Insert message",
             ));
         };
-        let parts = RowParts {
+        let parts = RawRowChange {
             operation: Operation::Insert,
             old: None,
             new: Some(new),

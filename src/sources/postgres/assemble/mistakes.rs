@@ -13,12 +13,12 @@ const MAX_SHOWN_CHARACTERS: usize = 200;
 
 /// The mistakes that a stream has already warned about.
 #[derive(Debug, Default)]
-pub(super) struct MessageMistakes {
+pub(super) struct MessageMistakeWarnings {
     near_prefixes: HashSet<String>,
     has_non_transactional: bool,
 }
 
-impl MessageMistakes {
+impl MessageMistakeWarnings {
     /// Warns once for each prefix that is nearly a selected one.
     #[cold]
     pub(super) fn warn_of_similar_prefix(&mut self, prefix: &str, selector: &ChangeSelector) {
@@ -62,7 +62,7 @@ mod tests {
     fn the_prefixes_remembered_for_typo_warnings_are_limited_in_number_and_length() {
         let selector =
             ChangeSelector::from_patterns(vec![PrefixPattern::parse("outbox").unwrap()], Vec::new(), Vec::new());
-        let mut mistakes = MessageMistakes::default();
+        let mut mistakes = MessageMistakeWarnings::default();
         for number in 0..1000 {
             mistakes.warn_of_similar_prefix(&format!("outbox.{number}{}", "x".repeat(1000)), &selector);
         }

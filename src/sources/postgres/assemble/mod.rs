@@ -32,14 +32,14 @@ use crate::model::position::{
 };
 use crate::model::skip::{SkipCounts, SkipReason};
 
-use self::adoption::Adoptions;
-use self::mistakes::MessageMistakes;
-use self::rows::{RowOutcome, RowParts};
+use self::adoption::TableAdoptionTracker;
+use self::mistakes::MessageMistakeWarnings;
+use self::rows::{RawRowChange, RowOutcome};
 use self::tables::StreamTables;
 use super::error::PostgresError;
 use super::monitor::lookup::{CatalogLookup, LookupAnswer};
 use super::pgoutput::encoding::{Encoding, TranscodedMessage, Transcoder};
-use super::pgoutput::oversized::OversizedHead;
+use super::pgoutput::oversized::OversizedFrameHead;
 use super::pgoutput::{LogicalMessage, decode};
 use super::publication::adoption::is_add_table_message_prefix;
 use super::start::recognition::{SameLogCheck, SameLogStatus, log_identity_marker_of_message};
@@ -61,13 +61,13 @@ pub(super) struct PgoutputAssembler {
     earlier_outboxes: EarlierOutboxes,
     /// `None` if the database is in UTF-8.
     transcoder: Option<Transcoder>,
-    adoptions: Adoptions,
+    adoptions: TableAdoptionTracker,
     /// An open catalog lookup, which must be answered before the next message is applied.
     lookup: Option<CatalogLookup>,
     /// The message to apply again after the lookup is answered, with its start LSN and send time.
     deferred: Option<(Lsn, i64, Bytes)>,
     prefixes: HashMap<Box<str>, Option<Arc<str>>>,
-    mistakes: MessageMistakes,
+    mistakes: MessageMistakeWarnings,
     position: PostgresPosition,
     /// The comparison with the log before the position; `None` once that log is recognised.
     recognition: Option<SameLogCheck>,
@@ -127,11 +127,11 @@ impl PgoutputAssembler {
             selector,
             earlier_outboxes: EarlierOutboxes::default(),
             transcoder: None,
-            adoptions: Adoptions::default(),
+            adoptions: TableAdoptionTracker::default(),
             lookup: None,
             deferred: None,
             prefixes: HashMap::new(),
-            mistakes: MessageMistakes::default(),
+            mistakes: MessageMistakeWarnings::default(),
             position,
             recognition: None,
             unit: None,
@@ -149,7 +149,7 @@ impl PgoutputAssembler {
         self.transcoder = Transcoder::new(facts.encoding);
         self.tables.known = facts.tables;
         self.earlier_outboxes = facts.earlier_outboxes;
-        self.adoptions = Adoptions::new(facts.publication, facts.rereads);
+        self.adoptions = TableAdoptionTracker::new(facts.publication, facts.rereads);
         self.recognition = facts.recognition;
         self
     }
@@ -353,7 +353,7 @@ impl PgoutputAssembler {
         received: &Bytes,
     ) -> Result<(), PostgresError> {
         let message = decode(payload).map_err(|source| PostgresError::Decode { lsn: start, source })?;
-        let parts = |operation, old, new| RowParts { operation, old, new };
+        let parts = |operation, old, new| RawRowChange { operation, old, new };
         match message {
             LogicalMessage::Message {
                 transactional: true,
@@ -452,7 +452,7 @@ impl PgoutputAssembler {
         &mut self,
         start: Lsn,
         sent_us: i64,
-        head: &OversizedHead,
+        head: &OversizedFrameHead,
         bytes: u64,
         limit: u64,
     ) -> Result<(), PostgresError> {
@@ -465,7 +465,7 @@ impl PgoutputAssembler {
             })
         };
         match head {
-            OversizedHead::Message { transactional, prefix } => {
+            OversizedFrameHead::Message { transactional, prefix } => {
                 let prefix = &match self
                     .transcoder
                     .as_mut()
@@ -503,7 +503,7 @@ impl PgoutputAssembler {
                     self.advance_past_change(start, index);
                 }
             }
-            OversizedHead::Row {
+            OversizedFrameHead::Row {
                 relation,
                 operation,
                 inserted,

@@ -12,7 +12,7 @@ use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::pgoutput::tuple::{OldTuple, Tuple, TupleError};
 
 /// A row change as pgoutput sends it.
-pub(super) struct RowParts {
+pub(super) struct RawRowChange {
     pub(super) operation: Operation,
     pub(super) old: Option<OldTuple>,
     pub(super) new: Option<Tuple>,
@@ -23,7 +23,7 @@ pub(super) enum RowOutcome {
     Skip(SkipReason),
 }
 
-impl RowParts {
+impl RawRowChange {
     pub(super) fn decode_change(&self, table: &Arc<Table>) -> Result<Change, TupleError> {
         let before = self.old.as_ref().map(|old| old.to_row(table)).transpose();
         let after = self.new.as_ref().map(|new| new.to_row(table)).transpose();
@@ -71,7 +71,12 @@ impl RowParts {
 }
 
 impl PgoutputAssembler {
-    pub(super) fn process_row_change(&mut self, lsn: Lsn, relation: u32, parts: RowParts) -> Result<(), PostgresError> {
+    pub(super) fn process_row_change(
+        &mut self,
+        lsn: Lsn,
+        relation: u32,
+        parts: RawRowChange,
+    ) -> Result<(), PostgresError> {
         self.process_row_with_decoder(lsn, relation, parts.operation, |table| parts.decode_change(table))
     }
 

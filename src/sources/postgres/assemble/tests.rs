@@ -481,7 +481,7 @@ fn the_position_does_not_advance_past_an_undecodable_change() {
     let apply =
         |assembler: &mut PgoutputAssembler, payload: &Bytes| assembler.process_message(Lsn(10), SENT_US, payload);
     let too_large = |assembler: &mut PgoutputAssembler| {
-        let head = OversizedHead::Row {
+        let head = OversizedFrameHead::Row {
             inserted: None,
             relation: 99,
             operation: Operation::Insert,

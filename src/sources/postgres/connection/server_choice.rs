@@ -28,7 +28,7 @@ use crate::sources::postgres::start::wal_level;
 use crate::sources::postgres::stream::starter::ReplicationStarter;
 
 /// The state of a search for a usable server among those in the DSN.
-pub(crate) struct ServerChoice<'a> {
+pub(crate) struct UsableServerSearch<'a> {
     config: &'a Arc<config::PostgresSourceConfig>,
     tls: Arc<ClientConfig>,
     /// The DSN has more than one server.
@@ -45,7 +45,7 @@ struct CandidateServer {
 }
 
 /// A server that passed the checks, with an open connection to it.
-pub(crate) struct ReachedServer {
+pub(crate) struct ConnectedServer {
     pub(crate) starter: ReplicationStarter,
     pub(crate) control: ControlConnection,
     pub(crate) in_recovery: bool,
@@ -53,7 +53,7 @@ pub(crate) struct ReachedServer {
     pub(crate) slot: Option<SlotFacts>,
 }
 
-impl<'a> ServerChoice<'a> {
+impl<'a> UsableServerSearch<'a> {
     pub(crate) fn new(config: &'a Arc<config::PostgresSourceConfig>) -> Result<Self, PostgresError> {
         let endpoints = PostgresEndpoint::list_from_dsn(&config.dsn);
         let round = |attributes| {
@@ -75,7 +75,7 @@ impl<'a> ServerChoice<'a> {
     ///
     /// # Errors
     /// No server is left, or a server failed in a way that trying another cannot fix.
-    pub(crate) async fn connect_to_next(&mut self) -> Result<(ReachedServer, ReplicationClient), PostgresError> {
+    pub(crate) async fn connect_to_next(&mut self) -> Result<(ConnectedServer, ReplicationClient), PostgresError> {
         while let Some(candidate) = self.untried.pop_front() {
             match Box::pin(self.connect_and_inspect(&candidate)).await {
                 Ok(reached) => return Ok(reached),
@@ -105,7 +105,7 @@ impl<'a> ServerChoice<'a> {
     async fn connect_and_inspect(
         &self,
         candidate: &CandidateServer,
-    ) -> Result<(ReachedServer, ReplicationClient), PostgresError> {
+    ) -> Result<(ConnectedServer, ReplicationClient), PostgresError> {
         let config = self.config;
         let CandidateServer { endpoint, attributes } = candidate;
         let control = ControlConnection::connect(&config.dsn, endpoint, &self.tls).await?;
@@ -145,7 +145,7 @@ impl<'a> ServerChoice<'a> {
             }
             _ => {}
         }
-        let reached = ReachedServer {
+        let reached = ConnectedServer {
             starter: ReplicationStarter {
                 config: Arc::clone(config),
                 endpoint: endpoint.clone(),

@@ -42,7 +42,7 @@ pub(crate) struct CatalogEntry {
 
 /// The stream's handle for sending catalog lookups to the monitor.
 #[derive(Debug)]
-pub(crate) struct CatalogLookups(mpsc::Sender<LookupRequest>);
+pub(crate) struct CatalogLookupSender(mpsc::Sender<LookupRequest>);
 
 pub(crate) type LookupRequests = mpsc::Receiver<LookupRequest>;
 
@@ -52,13 +52,13 @@ pub(crate) struct LookupRequest {
     answer: oneshot::Sender<Result<LookupAnswer, PostgresError>>,
 }
 
-pub(crate) fn channel() -> (CatalogLookups, LookupRequests) {
+pub(crate) fn channel() -> (CatalogLookupSender, LookupRequests) {
     // The stream waits for an answer before it asks again.
     let (sender, requests) = mpsc::channel(1);
-    (CatalogLookups(sender), requests)
+    (CatalogLookupSender(sender), requests)
 }
 
-impl CatalogLookups {
+impl CatalogLookupSender {
     /// # Errors
     /// The server reports a permanent error. After a connection failure, the lookup is retried instead.
     pub(crate) async fn request_lookup(&self, lookup: CatalogLookup) -> Result<LookupAnswer, PostgresError> {

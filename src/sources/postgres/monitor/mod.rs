@@ -32,7 +32,7 @@ use crate::sources::select::ChangeSelector;
 use crate::status::{RetainedLog, SourceStatus};
 use large_transaction::LargeTransactionWatch;
 use lookup::{LookupRequest, LookupRequests};
-use table_watch::TableWatch;
+use table_watch::TableCoverageWatch;
 
 const POLL: Duration = Duration::from_secs(2);
 /// An observation of the server that is older than this is stale.
@@ -109,7 +109,7 @@ impl PostgresMonitor {
         let ReplicationStarter {
             config, endpoint, tls, ..
         } = &self.starter;
-        let (mut tables, adopting) = TableWatch::new(
+        let (mut tables, adopting) = TableCoverageWatch::new(
             self.revision,
             TableAdopter {
                 starter: &self.starter,
@@ -120,7 +120,7 @@ impl PostgresMonitor {
         );
         let watching = async {
             let mut control = Some(control);
-            let mut asked = OpenLookups { requests, open: None };
+            let mut asked = PendingCatalogLookups { requests, open: None };
             loop {
                 let connection = match control.take() {
                     Some(connection) => Ok(connection),
@@ -154,8 +154,8 @@ impl PostgresMonitor {
         &self,
         mut control: ControlConnection,
         observed: &watch::Sender<PostgresObservation>,
-        asked: &mut OpenLookups,
-        tables: &mut TableWatch<'_>,
+        asked: &mut PendingCatalogLookups,
+        tables: &mut TableCoverageWatch<'_>,
     ) -> PostgresError {
         let mut timer = interval(POLL);
         timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -221,7 +221,7 @@ impl PostgresMonitor {
         &self,
         control: &ControlConnection,
         observed: &watch::Sender<PostgresObservation>,
-        tables: &mut TableWatch<'_>,
+        tables: &mut TableCoverageWatch<'_>,
         decoding: &mut LargeTransactionWatch<'_>,
     ) -> Result<(), PostgresError> {
         let end = control.query_log_end().await?;
@@ -261,13 +261,13 @@ impl PostgresMonitor {
 }
 
 /// The stream's unanswered catalog lookups.
-struct OpenLookups {
+struct PendingCatalogLookups {
     requests: LookupRequests,
     /// A lookup to retry, because the connection failed before it was answered.
     open: Option<LookupRequest>,
 }
 
-impl OpenLookups {
+impl PendingCatalogLookups {
     /// Waits for the next lookup, forever if the stream is gone. Cancel safe.
     async fn next_lookup_request(&mut self) -> LookupRequest {
         if let Some(request) = self.open.take() {

@@ -17,7 +17,7 @@ use crate::model::report::error_text::error_chain;
 use crate::model::report::finding::Finding;
 use crate::sources::SourceError;
 use crate::sources::postgres::connection::control::{ControlConnection, SlotFacts, quote_identifier, quote_literal};
-use crate::sources::postgres::connection::server_choice::ServerChoice;
+use crate::sources::postgres::connection::server_choice::UsableServerSearch;
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::pgoutput::wire::EPOCH_US;
 use crate::status::RequiredAccess;
@@ -106,7 +106,7 @@ impl ReplaySlot {
     /// Advances the slot once. `warned` is the time of the last warning about a failure that still lasts.
     pub(crate) async fn advance_once(&self, warned: &mut Option<Instant>) {
         let advancing = async {
-            let (reached, _) = ServerChoice::new(&self.config)?.connect_to_next().await?;
+            let (reached, _) = UsableServerSearch::new(&self.config)?.connect_to_next().await?;
             let control = &reached.control;
             let advanced = match reached.slot.and_then(|slot| slot.confirmed) {
                 Some(published) => advance_slot(control, self, published).await,

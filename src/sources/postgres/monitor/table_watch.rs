@@ -17,7 +17,7 @@ use crate::sources::postgres::publication::{PublicationCoverage, query_catalog_f
 /// a renamed column.
 const FULL_COMPARISON: Duration = Duration::from_secs(30);
 
-pub(crate) struct TableWatch<'a> {
+pub(crate) struct TableCoverageWatch<'a> {
     adopter: TableAdopter<'a>,
     wake_adopter: mpsc::Sender<()>,
     obstacles: watch::Receiver<Vec<String>>,
@@ -29,7 +29,7 @@ pub(crate) struct TableWatch<'a> {
     pub(crate) outbox_ids: BTreeSet<u32>,
 }
 
-impl<'a> TableWatch<'a> {
+impl<'a> TableCoverageWatch<'a> {
     /// Returns the watcher, and the future that adds new tables to the publication.
     pub(crate) fn new(
         revision: Option<PublicationRevision>,

@@ -86,7 +86,7 @@ impl Transcoder {
     /// # Errors
     /// Returns the unknown characters, which the caller must first look up on the server.
     pub(crate) fn transcode_message(&mut self, payload: &Bytes) -> Result<TranscodedMessage, Vec<Character>> {
-        let mut rewriter = MessageRewriter {
+        let mut rewriter = MessageTranscoder {
             transcoder: self,
             rest: payload,
             out: Vec::with_capacity(payload.len()),
@@ -155,14 +155,14 @@ impl Transcoder {
 }
 
 /// Copies one pgoutput message. Each step returns `None` if the message is truncated.
-struct MessageRewriter<'a> {
+struct MessageTranscoder<'a> {
     transcoder: &'a mut Transcoder,
     rest: &'a [u8],
     out: Vec<u8>,
     has_bad_content: bool,
 }
 
-impl<'a> MessageRewriter<'a> {
+impl<'a> MessageTranscoder<'a> {
     fn transcode_message(&mut self) -> Option<()> {
         match self.copy_bytes(1)? {
             // A logical message has flags, an LSN, a prefix and content.

@@ -13,7 +13,7 @@ pub(crate) const HEAD_BYTES: usize = 64 << 10;
 
 /// The message prefix or the table that an oversized frame belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum OversizedHead {
+pub(crate) enum OversizedFrameHead {
     Message {
         transactional: bool,
         /// The message's prefix, in the database's encoding.
@@ -31,7 +31,7 @@ pub(crate) enum OversizedHead {
 /// or table.
 ///
 /// Returns `None` if the frame is neither a logical message nor a row.
-pub(crate) fn parse_frame_head(mut body: &[u8]) -> Option<(Lsn, i64, OversizedHead)> {
+pub(crate) fn parse_frame_head(mut body: &[u8]) -> Option<(Lsn, i64, OversizedFrameHead)> {
     if body.try_get_u8().ok()? != b'w' {
         return None;
     }
@@ -43,7 +43,7 @@ pub(crate) fn parse_frame_head(mut body: &[u8]) -> Option<(Lsn, i64, OversizedHe
             let transactional = body.try_get_u8().ok()? & 1 == 1;
             let _lsn = body.try_get_u64().ok()?;
             let length = memchr::memchr(0, body).unwrap_or(body.len());
-            OversizedHead::Message {
+            OversizedFrameHead::Message {
                 transactional,
                 prefix: body.get(..length)?.to_vec(),
             }
@@ -62,7 +62,7 @@ pub(crate) fn parse_frame_head(mut body: &[u8]) -> Option<(Lsn, i64, OversizedHe
                 )),
                 _ => None,
             };
-            OversizedHead::Row {
+            OversizedFrameHead::Row {
                 relation,
                 operation,
                 inserted,

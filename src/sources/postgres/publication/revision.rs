@@ -15,7 +15,7 @@ use crate::sources::postgres::pgoutput::relation::RelationName;
 
 /// A publication's row in the catalog, and its entries.
 #[derive(Debug)]
-pub(super) struct PublicationRows {
+pub(super) struct PublicationCatalogRows {
     id: u32,
     set_by: u32,
     entries: Vec<PublicationEntry>,
@@ -34,7 +34,7 @@ struct PublicationEntry {
     is_from_creation: bool,
 }
 
-impl PublicationRows {
+impl PublicationCatalogRows {
     /// `None` if the publication does not exist.
     pub(super) async fn read(control: &ControlConnection, publication: &str) -> Result<Option<Self>, PostgresError> {
         const ACTION: &str = "read the publication's entries";

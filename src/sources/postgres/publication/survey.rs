@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::catalog::{MatchedRelations, PublicationFacts, PublishedTable, PublishedTables, TableFacts, UNLOGGED};
-use super::revision::PublicationRows;
+use super::revision::PublicationCatalogRows;
 use super::statements::{quoted_table_names, replica_identity_full_statements};
 use crate::config::{self, NamePattern, OutboxTable, Severity, UnsuitableColumn};
 use crate::model::event::SelectedAs;
@@ -26,7 +26,7 @@ pub(crate) struct PublicationCoverage<'a> {
     pub(super) catalog: MatchedRelations,
     pub(super) published: PublishedTables,
     /// `None` if the publication is missing, or the pipeline selects no table.
-    pub(super) rows: Option<PublicationRows>,
+    pub(super) rows: Option<PublicationCatalogRows>,
 }
 
 /// A table pattern for which no rows can arrive at present.
@@ -68,7 +68,7 @@ impl<'a> PublicationCoverage<'a> {
             },
             publication: PublicationFacts::read(control, &config.publication).await?,
             rows: match selector.selects_any_table() {
-                true => PublicationRows::read(control, &config.publication).await?,
+                true => PublicationCatalogRows::read(control, &config.publication).await?,
                 false => None,
             },
         })

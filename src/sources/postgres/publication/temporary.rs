@@ -9,7 +9,7 @@ use super::survey::{CaptureGap, PublicationCoverage};
 use crate::config;
 use crate::model::report::error_text::error_chain;
 use crate::sources::postgres::connection::control::{ControlConnection, first_cell};
-use crate::sources::postgres::connection::server_choice::ServerChoice;
+use crate::sources::postgres::connection::server_choice::UsableServerSearch;
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::select::ChangeSelector;
 
@@ -85,7 +85,7 @@ impl TemporaryPublication {
 }
 
 async fn connect(config: &Arc<config::PostgresSourceConfig>) -> Result<ControlConnection, PostgresError> {
-    let (reached, _) = Box::pin(ServerChoice::new(config)?.connect_to_next()).await?;
+    let (reached, _) = Box::pin(UsableServerSearch::new(config)?.connect_to_next()).await?;
     Ok(reached.control)
 }
 

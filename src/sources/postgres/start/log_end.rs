@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::config;
 use crate::model::position::{Lsn, PostgresPosition};
-use crate::sources::postgres::connection::server_choice::ServerChoice;
+use crate::sources::postgres::connection::server_choice::UsableServerSearch;
 use crate::sources::postgres::error::PostgresError;
 
 pub(crate) struct ReadableLog {
@@ -22,7 +22,7 @@ pub(crate) async fn query_readable_lsn_range(
     config: &config::PostgresSourceConfig,
 ) -> Result<ReadableLog, PostgresError> {
     let config = Arc::new(config.clone());
-    let (reached, _) = ServerChoice::new(&config)?.connect_to_next().await?;
+    let (reached, _) = UsableServerSearch::new(&config)?.connect_to_next().await?;
     let server = reached.starter.server;
     let slot = reached.slot.filter(|slot| slot.invalidation_cause().is_none());
     Ok(ReadableLog {

@@ -15,7 +15,7 @@ use crate::model::report::error_text::error_chain;
 use crate::model::scope::Scope;
 use crate::sources::RecoveryOverride;
 use crate::sources::ownership::{
-    EarlierRuns, IdentityLocks, LockHolder, OwnerEvidence, OwnershipError, PipelineIdentity, ReadAdmission, SECOND_LOOK,
+    ApprovedStart, EarlierRuns, IdentityLocks, LockHolder, OwnerEvidence, OwnershipError, PipelineIdentity, SECOND_LOOK,
 };
 use crate::sources::postgres::connection::client::ReplicationClient;
 use crate::sources::postgres::connection::control::{ControlConnection, SlotFacts, column_value, first_cell};
@@ -23,7 +23,7 @@ use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::publication::age::check_publication_predates_slot;
 use crate::sources::postgres::publication::readers;
 use crate::sources::postgres::publication::remembered::WatchedOutboxes;
-use crate::stores::marks::{EarlierRunMark, StateNoteKind};
+use crate::stores::marks::{EarlierRunMark, StateFileKind};
 
 /// A pipeline that wants to read its slot on one server.
 #[derive(Clone, Copy)]
@@ -37,7 +37,7 @@ pub(crate) struct SlotOwnershipCheck<'a> {
 /// The terms for a start, with what is known of earlier runs.
 #[derive(Debug)]
 pub(crate) struct SlotAdmission {
-    pub(crate) terms: ReadAdmission,
+    pub(crate) terms: ApprovedStart,
     /// The place that shows an earlier run of a pipeline without a checkpoint.
     pub(crate) has_run: Option<String>,
     /// The furthest position that this earlier run is known to have reached.
@@ -337,7 +337,7 @@ impl SlotOwnershipCheck<'_> {
         };
         if !has_checkpoint {
             self.identity
-                .write_state_file_for_later_starts(StateNoteKind::ForeignSlot, &slot);
+                .write_state_file_for_later_starts(StateFileKind::ForeignSlot, &slot);
         }
         let own = self.identity.name().to_owned();
         Ok(Box::new(OwnershipError::SlotReadByOther { slot, own, other, pid }).into())

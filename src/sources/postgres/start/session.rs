@@ -20,7 +20,7 @@ use crate::sources::backfill::{BackfillPlan, ExistingRowsDecision};
 use crate::sources::postgres::assemble::{DatabaseFacts, EarlierOutboxes, outbox_ids_to_remember};
 use crate::sources::postgres::connection::client::ReplicationClient;
 use crate::sources::postgres::connection::control::ControlConnection;
-use crate::sources::postgres::connection::server_choice::{ReachedServer, ServerChoice};
+use crate::sources::postgres::connection::server_choice::{ConnectedServer, UsableServerSearch};
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::monitor::replay_slot;
 use crate::sources::postgres::publication::adoption::TableAdopter;
@@ -73,7 +73,7 @@ pub(crate) async fn open_wal_stream(
         view: log.view.clone(),
         backfill: log.diversion.as_ref().map(|diversion| Arc::clone(&diversion.plan)),
     };
-    let mut choice = ServerChoice::new(&source.config)?;
+    let mut choice = UsableServerSearch::new(&source.config)?;
     loop {
         let (reached, client) = choice.connect_to_next().await?;
         match Box::pin(opening.open_on_server(reached, client, log)).await {
@@ -109,7 +109,7 @@ impl StreamOpener<'_> {
     /// others start over.
     async fn open_on_server(
         &self,
-        mut reached: ReachedServer,
+        mut reached: ConnectedServer,
         mut client: ReplicationClient,
         log: &mut LogChannel,
     ) -> Result<PostgresConnection, SourceError> {
@@ -187,7 +187,7 @@ impl StreamOpener<'_> {
 
     /// Whether a stream can start at the slot's own position. The server ends it at a row that is older than the
     /// publication.
-    async fn is_slot_readable(&self, reached: &ReachedServer) -> Result<bool, PostgresError> {
+    async fn is_slot_readable(&self, reached: &ConnectedServer) -> Result<bool, PostgresError> {
         let (config, control, starter) = (self.config, &reached.control, &reached.starter);
         let connect = Box::pin(ReplicationClient::connect(&config.dsn, &starter.endpoint, &starter.tls));
         Ok(check_publication_predates_slot(control, connect, config, Lsn::ZERO)
@@ -198,7 +198,7 @@ impl StreamOpener<'_> {
     /// Gets the start position while `link` locks the slot, and then reads the slot again.
     async fn await_start_position_with_slot_locked(
         &self,
-        reached: &mut ReachedServer,
+        reached: &mut ConnectedServer,
         link: &mut ReplicationSocket,
         log: &mut LogChannel,
     ) -> Result<PositionOrMarks, SourceError> {
@@ -227,7 +227,7 @@ impl StreamOpener<'_> {
 
     async fn check_ownership_and_start_stream(
         &self,
-        reached: &ReachedServer,
+        reached: &ConnectedServer,
         replication: ReplicationPhase,
         PositionOrMarks { from, marks }: PositionOrMarks,
     ) -> Result<(ReplicationSocket, StreamStart), SourceError> {
@@ -278,14 +278,14 @@ impl StreamOpener<'_> {
     /// runs.
     async fn ensure_slot_and_stream(
         &self,
-        reached: &ReachedServer,
+        reached: &ConnectedServer,
         mut replication: ReplicationPhase,
         from: Option<&PostgresPosition>,
         admission: SlotAdmission,
         old_rows: Option<ExistingRowsDecision>,
     ) -> Result<(ReplicationSocket, StreamStart), PostgresError> {
         let (config, options, word) = (self.config, self.source.options, admission.terms.word);
-        let ReachedServer {
+        let ConnectedServer {
             control, starter, slot, ..
         } = reached;
         let is_first = from.is_none() && admission.has_run.is_none();
@@ -419,7 +419,7 @@ impl StreamOpener<'_> {
     /// Creates the slot, after dropping an unusable one if `drop_first` is set. Events before `from` are skipped.
     async fn start_in_new_slot(
         &self,
-        reached: &ReachedServer,
+        reached: &ConnectedServer,
         replication: ReplicationPhase,
         drop_first: bool,
         from: Lsn,
@@ -450,7 +450,7 @@ impl StreamOpener<'_> {
     /// Starts the stream. If another process has taken the slot meanwhile, the error says who that is.
     async fn start_stream(
         &self,
-        reached: &ReachedServer,
+        reached: &ConnectedServer,
         client: ReplicationClient,
         from: Lsn,
         has_checkpoint: bool,
@@ -474,7 +474,7 @@ impl StreamOpener<'_> {
     /// Names this pipeline as the slot's reader. A failure does not stop the pipeline.
     async fn register_as_slot_reader(
         &self,
-        reached: &ReachedServer,
+        reached: &ConnectedServer,
         survey: &PublicationCoverage<'_>,
         position: &PostgresPosition,
     ) {
@@ -486,7 +486,7 @@ impl StreamOpener<'_> {
         }
     }
 
-    fn slot_ownership_check<'w>(&'w self, reached: &'w ReachedServer) -> SlotOwnershipCheck<'w> {
+    fn slot_ownership_check<'w>(&'w self, reached: &'w ConnectedServer) -> SlotOwnershipCheck<'w> {
         SlotOwnershipCheck {
             identity: &self.source.identity,
             config: self.config,
@@ -495,7 +495,7 @@ impl StreamOpener<'_> {
         }
     }
 
-    fn start_settings<'w>(&'w self, reached: &'w ReachedServer, word: RecoveryOverride) -> StartSettings<'w> {
+    fn start_settings<'w>(&'w self, reached: &'w ConnectedServer, word: RecoveryOverride) -> StartSettings<'w> {
         StartSettings {
             slot: &self.config.slot,
             database: &reached.database,

@@ -24,7 +24,7 @@ const FINAL_CHECK_WAIT: Duration = Duration::from_secs(2);
 const CONNECT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
-pub(super) struct Confirmations {
+pub(super) struct LsnConfirmationState {
     state: watch::Sender<StreamState>,
     confirmed: Lsn,
     /// The time since which a position has been waiting for its confirmation.
@@ -32,7 +32,7 @@ pub(super) struct Confirmations {
     is_restart_due: bool,
 }
 
-impl Confirmations {
+impl LsnConfirmationState {
     pub(super) fn new(state: watch::Sender<StreamState>) -> Self {
         Self {
             state,

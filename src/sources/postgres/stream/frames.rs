@@ -8,7 +8,7 @@ use crate::clients::postgres::PostgresClientError;
 use crate::clients::postgres::PostgresServerError;
 use crate::clients::postgres::backend::{log_notice, parse_error_or_notice};
 use crate::sources::postgres::error::PostgresError;
-use crate::sources::postgres::pgoutput::oversized::{self, HEAD_BYTES, OversizedHead};
+use crate::sources::postgres::pgoutput::oversized::{self, HEAD_BYTES, OversizedFrameHead};
 use crate::sources::postgres::pgoutput::wire::ReplicationMessage;
 use crate::sources::postgres::publication::adoption::MARKER_PREFIX;
 
@@ -132,7 +132,7 @@ impl WalStream {
             }));
         };
         if total <= MAX_REPORT
-            && matches!(&head, OversizedHead::Message { prefix, .. } if prefix == MARKER_PREFIX.as_bytes())
+            && matches!(&head, OversizedFrameHead::Message { prefix, .. } if prefix == MARKER_PREFIX.as_bytes())
         {
             return Ok(OversizedFrameOutcome::Kept);
         }

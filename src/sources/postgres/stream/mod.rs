@@ -24,11 +24,11 @@ use crate::model::position::{EventPosition, Lsn};
 use crate::model::time::timer::sleep_until_or_forever;
 use crate::sources::{LogChannel, TableCoverageReport};
 
-use self::confirm::Confirmations;
+use self::confirm::LsnConfirmationState;
 use super::assemble::PgoutputAssembler;
 use super::connection::control::{WalsenderState, is_slot_lost_or_at_risk};
 use super::error::PostgresError;
-use super::monitor::lookup::{CatalogLookup, CatalogLookups};
+use super::monitor::lookup::{CatalogLookup, CatalogLookupSender};
 use super::monitor::{PostgresObservation, StreamState};
 use progress::WalProgress;
 use socket::{BACKLOG_LAG, ReplicationSocket, STATUS_INTERVAL, peek_frame_tag_and_len};
@@ -64,11 +64,11 @@ pub(super) enum WalStreamEnd {
 pub(super) struct WalStream {
     link: ReplicationSocket,
     assembler: PgoutputAssembler,
-    lookups: CatalogLookups,
+    lookups: CatalogLookupSender,
     /// The number of bytes of an oversized frame that remain to be discarded.
     discard: u64,
     message_limit: u64,
-    confirmations: Confirmations,
+    confirmations: LsnConfirmationState,
     reply_due: bool,
     progress: WalProgress,
     /// The time of the last monitor observation that was passed to `progress`.
@@ -106,7 +106,7 @@ impl WalStream {
     pub(super) fn new(
         link: ReplicationSocket,
         assembler: PgoutputAssembler,
-        lookups: CatalogLookups,
+        lookups: CatalogLookupSender,
         state: watch::Sender<StreamState>,
         message_limit: u64,
     ) -> Self {
@@ -118,7 +118,7 @@ impl WalStream {
             lookups,
             discard: 0,
             message_limit,
-            confirmations: Confirmations::new(state),
+            confirmations: LsnConfirmationState::new(state),
             reply_due: false,
             progress: WalProgress::new(),
             observed_at: None,
@@ -179,9 +179,9 @@ impl WalStream {
             {
                 self.warn_if_start_latest_is_ignored(&batch, options);
                 match self.send_batch(batch, log, &mut observed, options).await? {
-                    WalHandOver::Done => self.progress.reset_stall_timer(),
-                    WalHandOver::Stopped => break WalStreamEnd::Stopped,
-                    WalHandOver::GivenUp { batch, error } => {
+                    BatchSendOutcome::Done => self.progress.reset_stall_timer(),
+                    BatchSendOutcome::Stopped => break WalStreamEnd::Stopped,
+                    BatchSendOutcome::GivenUp { batch, error } => {
                         return self.disconnect_then_send_batch(batch, *error, log).await;
                     }
                 }
@@ -276,14 +276,14 @@ impl WalStream {
         log: &mut LogChannel,
         observed: &mut watch::Receiver<PostgresObservation>,
         options: &WalStreamOptions,
-    ) -> Result<WalHandOver, PostgresError> {
+    ) -> Result<BatchSendOutcome, PostgresError> {
         let since = Instant::now();
         let mut batch = Some(batch);
         let error = loop {
             tokio::select! {
                 biased; // the stop, then room, which ends the wait; a status is written whole, never cancelled
-                () = log.stop.cancelled() => return Ok(WalHandOver::Stopped),
-                () = log.batches.send_batch(&mut batch) => return Ok(WalHandOver::Done),
+                () = log.stop.cancelled() => return Ok(BatchSendOutcome::Stopped),
+                () = log.batches.send_batch(&mut batch) => return Ok(BatchSendOutcome::Done),
                 Ok(()) = log.confirmed.changed() => self.ask_permission_to_confirm(log),
                 Ok(()) = observed.changed() => {
                     fail_if_shutting_down(observed)?;
@@ -305,7 +305,7 @@ impl WalStream {
             }
         };
         let error = Box::new(error);
-        Ok(WalHandOver::GivenUp { batch, error })
+        Ok(BatchSendOutcome::GivenUp { batch, error })
     }
 
     /// Closes the connection, then waits for room for the batch. An unread socket would block the server's checkpointer
@@ -431,7 +431,7 @@ impl WalStream {
 }
 
 /// The outcome of sending a batch to the relay.
-enum WalHandOver {
+enum BatchSendOutcome {
     Done,
     /// The pipeline was stopped before the batch was sent. Its events will be read again.
     Stopped,

@@ -14,7 +14,7 @@ use tokio_postgres::error::SqlState;
 
 use super::connection::client::TEXT_SETTINGS;
 use super::connection::control::{ControlConnection, first_cell, parse_lsn};
-use super::connection::server_choice::{ReachedServer, ServerChoice};
+use super::connection::server_choice::{ConnectedServer, UsableServerSearch};
 use super::error::PostgresError;
 use super::publication::PublicationCoverage;
 use super::stream::starter::ReplicationStarter;
@@ -56,8 +56,8 @@ pub(in crate::sources) struct PostgresTableConnection {
 impl PostgresTableConnection {
     pub(in crate::sources) async fn connect(config: &config::PostgresSourceConfig) -> Result<Self, PostgresError> {
         let config = Arc::new(config.clone());
-        let (reached, _) = ServerChoice::new(&config)?.connect_to_next().await?;
-        let ReachedServer {
+        let (reached, _) = UsableServerSearch::new(&config)?.connect_to_next().await?;
+        let ConnectedServer {
             starter,
             control,
             in_recovery,

@@ -21,7 +21,7 @@ use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::position::Position;
 
 use super::document::{Document, VERSION};
-use super::{AcceptedGap, CheckpointError, CheckpointOwner, CheckpointStore};
+use super::{AcceptedGapTracker, CheckpointError, CheckpointOwner, CheckpointStore};
 
 pub(crate) use record::{PARTITION, PositionRecord};
 
@@ -119,7 +119,7 @@ pub struct KafkaStore {
     own: Option<StoreProducer>,
     /// Whether a position is known to have been saved, by this instance or a former one.
     is_saved: bool,
-    gap: AcceptedGap,
+    gap: AcceptedGapTracker,
 }
 
 /// The store's own producer, which is created when the checkpoint is loaded. Lock it only on blocking threads.
@@ -163,7 +163,7 @@ impl KafkaStore {
                 writer: Arc::default(),
             }),
             is_saved: false,
-            gap: AcceptedGap::default(),
+            gap: AcceptedGapTracker::default(),
         }
     }
 

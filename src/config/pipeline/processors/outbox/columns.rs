@@ -2,7 +2,7 @@
 
 use super::headers::reserve_trace_headers;
 use crate::config::document::NodeValue;
-use crate::config::key::{AcceptedValue, ValueType, is_text, keys, keyword_enum, mapping, non_empty_text};
+use crate::config::key::{ConfigValueParser, ValueDescription, is_text, keys, keyword_enum, mapping, non_empty_text};
 use crate::config::pipeline::TimeUnit;
 use crate::model::row::Table;
 
@@ -135,7 +135,7 @@ keys! {
     }
 }
 
-pub(super) fn columns_parser() -> ValueType<OutboxColumns> {
+pub(super) fn columns_parser() -> ConfigValueParser<OutboxColumns> {
     let columns = ColumnKeys::section().with_cross_key_check(|reader, _, keys| {
         let facts = &mut reader.facts;
         facts.topic_keys.extend(
@@ -154,13 +154,13 @@ pub(super) fn columns_parser() -> ValueType<OutboxColumns> {
     mapping(columns.map_to_settings())
 }
 
-fn event_id_field_parser() -> ValueType<EventIdField> {
-    let null = ValueType::new(AcceptedValue::Null, |_, _| Ok(EventIdField::None));
+fn event_id_field_parser() -> ConfigValueParser<EventIdField> {
+    let null = ConfigValueParser::new(ValueDescription::Null, |_, _| Ok(EventIdField::None));
     let name = non_empty_text().map(EventIdField::Named);
     name.or(null, |value| matches!(value, NodeValue::Null))
 }
 
-fn timestamp_column_parser() -> ValueType<TimestampColumn> {
+fn timestamp_column_parser() -> ConfigValueParser<TimestampColumn> {
     let name = non_empty_text().map(|name| TimestampColumn { name, unit: None });
     name.or(mapping(TimestampKeys::section().map_to_settings()), |value| {
         !is_text(value)

@@ -3,7 +3,7 @@
 use serde::Deserialize;
 
 use crate::config::key::{
-    ValueType, boolean, describe_text_format, is_mapping, keys, keyword_enum, mapping, text_parsed_with,
+    ConfigValueParser, boolean, describe_text_format, is_mapping, keys, keyword_enum, mapping, text_parsed_with,
 };
 use crate::config::pipeline::template::template_parser;
 use crate::config::syntax::template::Template;
@@ -133,7 +133,7 @@ impl ConnectSchemaSource {
 }
 
 /// `None` stands for the text that the server prints.
-pub(super) fn column_formats_parser() -> ValueType<Option<DebeziumFormats>> {
+pub(super) fn column_formats_parser() -> ConfigValueParser<Option<DebeziumFormats>> {
     let by_name =
         keyword_enum([("server", false), ("debezium", true)]).map(|is_set| is_set.then(DebeziumFormats::default));
     by_name.or(
@@ -142,13 +142,13 @@ pub(super) fn column_formats_parser() -> ValueType<Option<DebeziumFormats>> {
     )
 }
 
-pub(super) fn cloudevent_parser() -> ValueType<DebeziumCloudEvent> {
+pub(super) fn cloudevent_parser() -> ConfigValueParser<DebeziumCloudEvent> {
     mapping(DebeziumCloudEventKeys::section().map_to_settings())
 }
 
 /// A fixed schema is given as a string, so that its members keep their order. Only its `type` is checked; the rest is
 /// left to the consumers.
-pub(super) fn connect_schema_parser() -> ValueType<ConnectSchemaSource> {
+pub(super) fn connect_schema_parser() -> ConfigValueParser<ConnectSchemaSource> {
     const SCHEMA: &str = "a Connect schema as JSON, such as '{\"type\": \"string\", \"optional\": true}', or `derived`";
     #[derive(Deserialize)]
     struct ConnectSchemaKeys {

@@ -4,11 +4,11 @@ use std::collections::HashSet;
 
 use crate::config::document::NodeValue;
 use crate::config::key::{
-    AcceptedValue, Section, ValueType, free_form_mapping_with_reader, is_text, keys, list, mapping, non_empty_text,
-    text,
+    ConfigValueParser, Section, ValueDescription, free_form_mapping_with_reader, is_text, keys, list, mapping,
+    non_empty_text, text,
 };
 use crate::config::pipeline::template::template_parser;
-use crate::config::pipeline::{FileFacts, OutboxColumns};
+use crate::config::pipeline::{CrossKeyCheckState, OutboxColumns};
 use crate::config::reader::{ConfigField, ConfigReader, KeyLocation, ReadResult};
 use crate::config::syntax::template::Template;
 
@@ -92,14 +92,18 @@ const OF_DEAD_LETTER: &str =
     "header names that begin with `tailpost-dlq-` are reserved for dead letters: choose another name";
 const OF_PROCESSOR: &str = "tailpost sets this header itself: expected another name";
 
-pub(super) fn reserve_trace_headers(facts: &mut FileFacts) {
+pub(super) fn reserve_trace_headers(facts: &mut CrossKeyCheckState) {
     facts
         .taken_headers
         .extend(OutboxColumns::TRACE_HEADERS.map(|name| (name.to_owned(), OF_TRACE)));
 }
 
 /// Records the header names that the key at `at` adds to each record.
-fn reserve_header_names<'a>(facts: &mut FileFacts, at: &KeyLocation, names: impl IntoIterator<Item = &'a str>) {
+fn reserve_header_names<'a>(
+    facts: &mut CrossKeyCheckState,
+    at: &KeyLocation,
+    names: impl IntoIterator<Item = &'a str>,
+) {
     for name in names {
         facts.taken_headers.push((name.to_owned(), OF_PROCESSOR));
         facts.headers.push((name.to_owned(), at.clone()));
@@ -107,13 +111,13 @@ fn reserve_header_names<'a>(facts: &mut FileFacts, at: &KeyLocation, names: impl
 }
 
 /// Returns the error message for a header name that is not available, or `None` if the name is free.
-fn header_conflict_message(facts: &FileFacts, name: &str) -> Option<&'static str> {
+fn header_conflict_message(facts: &CrossKeyCheckState, name: &str) -> Option<&'static str> {
     let taken = facts.taken_headers.iter().find(|(taken, _)| taken == name);
     let message = taken.map(|(_, message)| *message);
     message.or(name.starts_with("tailpost-dlq-").then_some(OF_DEAD_LETTER))
 }
 
-pub(super) fn header_names_parser() -> ValueType<HeaderNames> {
+pub(super) fn header_names_parser() -> ConfigValueParser<HeaderNames> {
     mapping(HeaderNameKeys::section().map_to_settings()).and_then(|reader, field, names| {
         let distinct: HashSet<&str> = names.iter().collect();
         if distinct.len() < names.iter().count() {
@@ -128,14 +132,14 @@ pub(super) fn header_names_parser() -> ValueType<HeaderNames> {
 }
 
 /// The name of a standard header. A null disables that header.
-fn header_name_parser() -> ValueType<Option<String>> {
+fn header_name_parser() -> ConfigValueParser<Option<String>> {
     let name = non_empty_text().and_then(
         |reader, field, name| match header_conflict_message(&reader.facts, &name) {
             Some(message) => Err(reader.refuse_value(field, message)),
             None => Ok(Some(name)),
         },
     );
-    let null = ValueType::new(AcceptedValue::Null, |_, _| Ok(None));
+    let null = ConfigValueParser::new(ValueDescription::Null, |_, _| Ok(None));
     name.or(null, |value| matches!(value, NodeValue::Null))
 }
 
@@ -145,15 +149,18 @@ impl Default for HeaderNames {
     }
 }
 
-pub(super) fn additional_headers_parser() -> ValueType<Vec<(String, String)>> {
+pub(super) fn additional_headers_parser() -> ConfigValueParser<Vec<(String, String)>> {
     header_mapping_parser("`{header: column}`", non_empty_text())
 }
 
-pub(super) fn fixed_headers_parser() -> ValueType<Vec<(String, String)>> {
+pub(super) fn fixed_headers_parser() -> ConfigValueParser<Vec<(String, String)>> {
     header_mapping_parser("`{header: text}`", text())
 }
 
-fn header_mapping_parser(type_name: &'static str, values: ValueType<String>) -> ValueType<Vec<(String, String)>> {
+fn header_mapping_parser(
+    type_name: &'static str,
+    values: ConfigValueParser<String>,
+) -> ConfigValueParser<Vec<(String, String)>> {
     let headers = free_form_mapping_with_reader(type_name, values, |reader, field, name, values| {
         let value = values.read(reader, field);
         let empty = name.is_empty().then_some("expected a header name that is not empty");
@@ -192,7 +199,7 @@ fn build_idempotency_config(
 }
 
 /// A field name, or a mapping with the templates to hash.
-fn idempotency_key_parser() -> ValueType<IdempotencyKey> {
+fn idempotency_key_parser() -> ConfigValueParser<IdempotencyKey> {
     let hash = HashKeys::section().and_then(|_, _, keys| {
         let (parts, separator) = (keys.sha256.value?, keys.separator.value?);
         Ok(IdempotencyKey::Sha256 { parts, separator })

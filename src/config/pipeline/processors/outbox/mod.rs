@@ -10,7 +10,7 @@ use jiff::tz::TimeZone;
 
 use super::{check_processor_id_unique, define_processor_id_key};
 use crate::config::key::{
-    Section, ValueType, boolean, free_form_mapping_with_reader, keys, keyword_enum, list, name_pattern_list,
+    ConfigValueParser, Section, boolean, free_form_mapping_with_reader, keys, keyword_enum, list, name_pattern_list,
     non_empty_text,
 };
 use crate::config::pipeline::TableLayout;
@@ -174,7 +174,7 @@ pub(crate) fn outbox_section() -> Section<OutboxConfig> {
         .map_to_settings()
 }
 
-fn time_zone_parser() -> ValueType<TimeZone> {
+fn time_zone_parser() -> ConfigValueParser<TimeZone> {
     non_empty_text().and_then(|reader, field, name| {
         TimeZone::get(&name)
             .map_err(|_| reader.refuse_value(field, "expected the name of a time zone, such as `Europe/Berlin`"))
@@ -286,7 +286,7 @@ fn remember_keys_for_later_checks(reader: &mut ConfigReader<'_>, _: &ConfigField
     }
 }
 
-fn outbox_patterns_parser() -> ValueType<Vec<OutboxPattern>> {
+fn outbox_patterns_parser() -> ConfigValueParser<Vec<OutboxPattern>> {
     name_pattern_list(OutboxPattern::parse).and_then(|reader, field, patterns| {
         let locations = reader.read_list(field)?.into_iter().map(|item| item.at);
         reader
@@ -297,7 +297,7 @@ fn outbox_patterns_parser() -> ValueType<Vec<OutboxPattern>> {
     })
 }
 
-fn envelope_fields_parser() -> ValueType<Vec<(String, String)>> {
+fn envelope_fields_parser() -> ConfigValueParser<Vec<(String, String)>> {
     free_form_mapping_with_reader("`{name: column}`", non_empty_text(), |reader, field, name, values| {
         let column = values.read(reader, field);
         match name {

@@ -1,7 +1,7 @@
 //! The keys `topic` and `route` of an `outbox` processor.
 
 use crate::config::key::{
-    Section, ValueType, describe_text_format, keys, list, mapping, non_empty_text, unexpanded_text,
+    ConfigValueParser, Section, describe_text_format, keys, list, mapping, non_empty_text, unexpanded_text,
 };
 use crate::config::pipeline::template::{remember_topic_if_constant, topic_template_parser};
 use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
@@ -83,14 +83,14 @@ fn build_topic_rename(
         .map_err(|err| reader.refuse_value(&at, err.to_string()))
 }
 
-fn regex_parser() -> ValueType<String> {
+fn regex_parser() -> ConfigValueParser<String> {
     unexpanded_text()
         .documented_as(describe_text_format("regular expression", ""))
         .with_missing_key_hint("a regular expression")
 }
 
 /// A topic template with regex groups. Java's `$1` syntax is rejected, because it would be taken as literal text.
-fn topic_replacement_parser() -> ValueType<Template> {
+fn topic_replacement_parser() -> ConfigValueParser<Template> {
     let replacement = topic_template_parser().wrap_read_function(|reader, field, template| {
         match find_java_group_reference(reader.read_unexpanded_text(field)?) {
             Some(digit) => Err(reader.refuse_value(

@@ -7,8 +7,8 @@ use reqwest::Url;
 use super::{EncodingConfig, EncodingInput, SchemaChoice, SchemaFormat, SinkEncoding, WrittenEncoding};
 use crate::config::error::FileProblem;
 use crate::config::key::{
-    Section, TypeTagKey, TypeTagVariant, ValueType, boolean, constant_section, integer, is_mapping, is_text, keys,
-    keyword_enum, non_empty_text, secret,
+    ConfigValueParser, Section, TypeTagKey, TypeTagVariant, boolean, constant_section, integer, is_mapping, is_text,
+    keys, keyword_enum, non_empty_text, secret,
 };
 use crate::config::pipeline::schema_registry::registry_url_parser;
 use crate::config::pipeline::template::template_with_metadata_parser;
@@ -239,14 +239,14 @@ fn build_encoding(
     Ok(config)
 }
 
-fn non_empty_template_parser() -> ValueType<Template> {
+fn non_empty_template_parser() -> ConfigValueParser<Template> {
     template_with_metadata_parser().and_then(|reader, field, template| match template.parts().is_empty() {
         true => Err(reader.report_unexpected_value(field, "a name", "an empty text".to_owned())),
         false => Ok(template),
     })
 }
 
-fn schema_version_parser() -> ValueType<SchemaChoice> {
+fn schema_version_parser() -> ConfigValueParser<SchemaChoice> {
     let text = template_with_metadata_parser()
         .with_dummy_value("1")
         .and_then(

@@ -3,7 +3,7 @@
 use super::{EncodingConfig, EncodingInput, SinkEncoding};
 use crate::config::pipeline::sink::ParsedSink;
 use crate::config::pipeline::{
-    Envelope, HttpBodyFormat, KeyEncoding, OutboxConfig, ProcessorConfig, SinkConfig, SinkPayload, SourceConfig,
+    Envelope, HttpBodyFormat, KeyEncoding, OutboxConfig, ProcessorConfig, SinkConfig, SinkPayloadSource, SourceConfig,
 };
 use crate::config::reader::{ConfigReader, KeyLocation};
 use crate::config::syntax::template::Template;
@@ -148,7 +148,7 @@ fn describe_likely_mistake(
         .filter_map(<[String]>::first);
     let has_native_envelope = !outbox.raw_payload
         && *sink.envelope() == Envelope::Native
-        && !matches!(sink.payload_source(), SinkPayload::Template(_));
+        && !matches!(sink.payload_source(), SinkPayloadSource::Template(_));
     match part {
         RecordPart::Key if fields.any(|name| !same_for_aggregate.contains(&name.as_str())) => Some(
             "the schema's id is part of the key: if two events of one aggregate choose different schemas, they can reach \

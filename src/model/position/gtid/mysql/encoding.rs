@@ -10,7 +10,7 @@
 use bytes::{Buf, BufMut, BytesMut, TryGetError};
 
 use super::set::{GtidInterval, GtidSet};
-use super::{GtidTag, MAX_NUMBER, ParseGtidError, SourceId, Tsid};
+use super::{GtidSourceUuid, GtidTag, MAX_NUMBER, ParseGtidError, Tsid};
 
 const UNTAGGED: u8 = 0;
 const TAGGED: u8 = 1;
@@ -118,7 +118,7 @@ fn decode_intervals_of_uuid(
     tagged: bool,
     intervals: &mut Vec<GtidInterval>,
 ) -> Result<(), DecodeGtidSetError> {
-    let mut source = SourceId([0; 16]);
+    let mut source = GtidSourceUuid([0; 16]);
     rest.try_copy_to_slice(&mut source.0)?;
     let tag = if tagged { decode_tag(rest)? } else { GtidTag::NONE };
     let tsid = Tsid { source, tag };

@@ -1,4 +1,4 @@
-//! MySQL's GTIDs: the origin of a transaction ([`SourceId`] and [`GtidTag`]) and the transaction's number at that origin.
+//! MySQL's GTIDs: the origin of a transaction ([`GtidSourceUuid`] and [`GtidTag`]) and the transaction's number at that origin.
 //!
 //! [`set`] has sets of GTIDs, and [`encoding`] has the binary form of a set. Every [`Gtid`] is validated when it is
 //! created, and the set relies on this.
@@ -43,14 +43,14 @@ pub enum ParseGtidError {
 
 /// The UUID of a MySQL server or of a replication group.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct SourceId(pub [u8; 16]);
+pub struct GtidSourceUuid(pub [u8; 16]);
 
-impl SourceId {
+impl GtidSourceUuid {
     /// In the text of a UUID, a dash comes before the bytes at these indexes.
     const DASHES: [usize; 4] = [4, 6, 8, 10];
 }
 
-impl fmt::Display for SourceId {
+impl fmt::Display for GtidSourceUuid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, byte) in self.0.iter().enumerate() {
             if Self::DASHES.contains(&index) {
@@ -62,13 +62,13 @@ impl fmt::Display for SourceId {
     }
 }
 
-impl fmt::Debug for SourceId {
+impl fmt::Debug for GtidSourceUuid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
 }
 
-impl FromStr for SourceId {
+impl FromStr for GtidSourceUuid {
     type Err = ParseGtidError;
 
     /// Parses a UUID with dashes, in upper or lower case. MySQL accepts no other form inside a GTID.
@@ -167,7 +167,7 @@ impl fmt::Debug for GtidTag {
 /// prints and encodes it: by UUID, with the untagged identifier first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Tsid {
-    source: SourceId,
+    source: GtidSourceUuid,
     tag: GtidTag,
 }
 
@@ -191,7 +191,7 @@ pub struct Gtid {
 impl Gtid {
     /// # Errors
     /// `number` is not a valid transaction number: it is 0, or greater than 2^63 - 2.
-    pub fn new(source: SourceId, tag: GtidTag, number: u64) -> Result<Self, ParseGtidError> {
+    pub fn new(source: GtidSourceUuid, tag: GtidTag, number: u64) -> Result<Self, ParseGtidError> {
         if (1..=MAX_NUMBER).contains(&number) {
             let tsid = Tsid { source, tag };
             Ok(Self { tsid, number })
@@ -201,7 +201,7 @@ impl Gtid {
         }
     }
 
-    pub fn source(&self) -> SourceId {
+    pub fn source(&self) -> GtidSourceUuid {
         self.tsid.source
     }
 
@@ -238,7 +238,7 @@ impl FromStr for Gtid {
     }
 }
 
-serde_as_text!(SourceId, Gtid, GtidSet);
+serde_as_text!(GtidSourceUuid, Gtid, GtidSet);
 
 /// Parses a decimal transaction number. A leading zero is refused: MySQL would read the number as octal, and never
 /// prints it that way.

@@ -67,7 +67,10 @@ fn a_parsed_gtid_is_printed_in_canonical_form() {
 
     let source = serde_json::to_string(&tagged.source()).unwrap();
     assert_eq!(source, format!("{A:?}"));
-    assert_eq!(serde_json::from_str::<SourceId>(&source).unwrap(), tagged.source());
+    assert_eq!(
+        serde_json::from_str::<GtidSourceUuid>(&source).unwrap(),
+        tagged.source()
+    );
 }
 
 #[test]
@@ -332,7 +335,7 @@ fn any_gtid() -> impl Strategy<Value = Gtid> {
     let tag = prop_oneof![Just(""), Just("a"), Just("a_"), Just("b")];
     let number = prop_oneof![1..=12_u64, (MAX_NUMBER - 3)..=MAX_NUMBER];
     (source, tag, number)
-        .prop_map(|(source, tag, number)| Gtid::new(SourceId(source), tag.parse().unwrap(), number).unwrap())
+        .prop_map(|(source, tag, number)| Gtid::new(GtidSourceUuid(source), tag.parse().unwrap(), number).unwrap())
 }
 
 fn any_model() -> impl Strategy<Value = BTreeSet<Gtid>> {
@@ -350,7 +353,7 @@ fn from_model(model: &BTreeSet<Gtid>) -> GtidSet {
 proptest! {
     #[test]
     fn a_gtid_round_trips_through_text(source: [u8; 16], tag in "([a-z_][a-z0-9_]{0,31})?", number in 1..=MAX_NUMBER) {
-        let gtid = Gtid::new(SourceId(source), tag.parse().unwrap(), number).unwrap();
+        let gtid = Gtid::new(GtidSourceUuid(source), tag.parse().unwrap(), number).unwrap();
         prop_assert_eq!(gtid.to_string().parse(), Ok(gtid));
         prop_assert_eq!(gtid.tag().to_string(), tag);
     }

@@ -16,7 +16,7 @@ use super::answers::StreamAnswer;
 use super::{JetstreamClient, build_headers};
 use crate::clients::nats::NatsConnection;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
-use crate::sinks::engine::{AnswerVerdict, AttemptFailure, DeliveryJob};
+use crate::sinks::engine::{AttemptFailure, DeliveryJob, DeliveryVerdict};
 use method::OrderedBatchMethod;
 use streams::{OrderedBatchPlan, OrderedBatchSupport, SETTINGS_AGE};
 
@@ -28,10 +28,10 @@ const AFTER_FAILED_LOOKUP: Duration = Duration::from_secs(30);
 const AFTER_DENIED_LOOKUP: Duration = Duration::from_secs(600);
 /// No stream reaches this sequence number.
 const IMPOSSIBLE_SEQUENCE: &str = "900000000000000000";
-const ACCEPTED: Option<StreamAnswer> = Some(StreamAnswer::Clear(AnswerVerdict::Accepted));
+const ACCEPTED: Option<StreamAnswer> = Some(StreamAnswer::Clear(DeliveryVerdict::Accepted));
 
 fn postponed_answer(alone: bool) -> Option<StreamAnswer> {
-    Some(StreamAnswer::Clear(AnswerVerdict::Postponed { alone }))
+    Some(StreamAnswer::Clear(DeliveryVerdict::Postponed { alone }))
 }
 
 impl JetstreamClient {
@@ -151,7 +151,7 @@ impl JetstreamClient {
 
     /// A bad event or a repeat breaks only one run, so it does not shorten the next ones.
     fn note_ordered_batch_result(&self, plan: &OrderedBatchPlan, answers: &[Option<StreamAnswer>]) {
-        let is_repeat = |answer: &Option<StreamAnswer>| *answer == Some(StreamAnswer::Clear(AnswerVerdict::Repeat));
+        let is_repeat = |answer: &Option<StreamAnswer>| *answer == Some(StreamAnswer::Clear(DeliveryVerdict::Repeat));
         let is_whole = answers
             .iter()
             .all(|answer| *answer == ACCEPTED || *answer == postponed_answer(false));
@@ -209,13 +209,13 @@ impl JetstreamClient {
 }
 
 fn is_refusal(answer: Option<&StreamAnswer>) -> bool {
-    matches!(answer, Some(StreamAnswer::Clear(AnswerVerdict::Refused { .. })))
+    matches!(answer, Some(StreamAnswer::Clear(DeliveryVerdict::Refused { .. })))
 }
 
 fn is_connection_broken(answer: Option<&StreamAnswer>) -> bool {
     matches!(
         answer,
-        Some(StreamAnswer::Clear(AnswerVerdict::Later {
+        Some(StreamAnswer::Clear(DeliveryVerdict::Later {
             how: AttemptFailure::Cut,
             ..
         }))

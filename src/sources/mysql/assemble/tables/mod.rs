@@ -15,7 +15,8 @@ use crate::model::skip::SkipReason;
 use crate::sources::mysql::binlog::RowsKind;
 use crate::sources::mysql::history::ResolvedColumns;
 use crate::sources::mysql::rows::{
-    DescribedTable, GuessedTable, MapFlavor, PlanError, RetypedColumn, TableMap, TableMapError, TablePlan, count_rows,
+    DescribedTable, GuessedTable, PlanError, RetypedColumn, TableDecodePlan, TableMap, TableMapError, TableMapFlavor,
+    count_rows,
 };
 use crate::sources::mysql::sql::ddl::{Ddl, fold_name_case};
 use crate::sources::mysql::sql::statement::TableName;
@@ -37,7 +38,7 @@ pub(crate) const TABLE_TYPES: &str = "'BASE TABLE', 'SYSTEM VERSIONED'";
 #[derive(Debug)]
 pub(crate) struct BinlogTables {
     selector: ChangeSelector,
-    flavor: MapFlavor,
+    flavor: TableMapFlavor,
     by_id: HashMap<u64, LoggedTable>,
     /// The latest definition from information_schema that was used to decode each table's rows, by table name.
     known: HashMap<Arc<str>, DescribedTable>,
@@ -72,9 +73,9 @@ pub(crate) struct LoggedTable {
     /// The guessed definition, used if the definition from information_schema does not fit the rows.
     guessed: Option<DescribedTable>,
     /// A plan that does not know yet whether the column `id` restarts.
-    draft: Option<TablePlan>,
+    draft: Option<TableDecodePlan>,
     /// The plan for decoding rows. It is built when it is first needed.
-    plan: Option<Arc<TablePlan>>,
+    plan: Option<Arc<TableDecodePlan>>,
 }
 
 /// The reason why a table has no decoding plan yet.
@@ -107,7 +108,7 @@ impl BinlogTables {
         Self {
             selector,
             // This is a placeholder until the stream's format description tells the real server type.
-            flavor: MapFlavor::MySql,
+            flavor: TableMapFlavor::MySql,
 
             by_id: HashMap::new(),
             known: HashMap::new(),
@@ -118,7 +119,7 @@ impl BinlogTables {
 
     /// Resets the table ids for a new binlog file. Ids are valid only within a file, and another server may have
     /// written it.
-    pub(crate) fn begin_file(&mut self, flavor: MapFlavor) {
+    pub(crate) fn begin_file(&mut self, flavor: TableMapFlavor) {
         self.flavor = flavor;
         self.by_id.clear();
     }
@@ -174,7 +175,7 @@ impl BinlogTables {
                 .ok()?
                 .with_indexes_as_column_names();
             count_rows(
-                &TablePlan::new(&map, Some(&map.guess_table_definition(None).table)).ok()?,
+                &TableDecodePlan::new(&map, Some(&map.guess_table_definition(None).table)).ok()?,
                 kind,
                 body?,
             )
@@ -227,7 +228,7 @@ impl BinlogTables {
     }
 
     /// Returns the plan for decoding the table's rows, or the information that is missing to build it.
-    pub(crate) fn cached_or_new_decode_plan(&mut self, id: u64) -> Result<Arc<TablePlan>, MissingPlanInput> {
+    pub(crate) fn cached_or_new_decode_plan(&mut self, id: u64) -> Result<Arc<TableDecodePlan>, MissingPlanInput> {
         match self.by_id.get(&id).and_then(|described| described.plan.as_ref()) {
             Some(plan) => Ok(Arc::clone(plan)),
             None => self.build_decode_plan(id),
@@ -235,7 +236,7 @@ impl BinlogTables {
     }
 
     #[cold]
-    fn build_decode_plan(&mut self, id: u64) -> Result<Arc<TablePlan>, MissingPlanInput> {
+    fn build_decode_plan(&mut self, id: u64) -> Result<Arc<TableDecodePlan>, MissingPlanInput> {
         let draft = self.take_or_build_draft_decode_plan(id)?;
         let described = self.by_id.get_mut(&id).ok_or(MissingPlanInput::Description)?;
         let may_count =
@@ -254,7 +255,7 @@ impl BinlogTables {
     }
 
     /// Returns the table's draft of a plan, which is built if there is none.
-    fn take_or_build_draft_decode_plan(&mut self, id: u64) -> Result<TablePlan, MissingPlanInput> {
+    fn take_or_build_draft_decode_plan(&mut self, id: u64) -> Result<TableDecodePlan, MissingPlanInput> {
         let described = self.by_id.get_mut(&id).ok_or(MissingPlanInput::Description)?;
         if let Some(draft) = described.draft.take() {
             return Ok(draft);
@@ -275,12 +276,12 @@ impl BinlogTables {
             _ => None,
         };
         let planned = match (
-            TablePlan::new(&map, described.guessed.as_ref().or(now)),
+            TableDecodePlan::new(&map, described.guessed.as_ref().or(now)),
             &described.guessed,
         ) {
             (Err(error), None) => {
                 let guessed = map.guess_table_definition(now);
-                match TablePlan::new(&map, Some(&guessed.table)) {
+                match TableDecodePlan::new(&map, Some(&guessed.table)) {
                     Ok(_) if guessed.columns.is_empty() => Err(error),
                     Ok(_) if described.from_schema == Some(TableLookupResult::Gone) => {
                         return Err(MissingPlanInput::GuessOfGone(guessed));
@@ -311,7 +312,7 @@ impl BinlogTables {
         map: &TableMap,
         resolved: &ResolvedColumns,
     ) -> Result<(), PlanFailure> {
-        let mut plan = TablePlan::with_columns(map, &resolved.table.columns)
+        let mut plan = TableDecodePlan::with_columns(map, &resolved.table.columns)
             .map_err(|error| PlanFailure::Plan(Box::new(error)))?;
         plan.flaw.clone_from(&resolved.flaw);
         if let Some(described) = self.by_id.get_mut(&id) {
@@ -325,7 +326,7 @@ impl BinlogTables {
     }
 
     pub(crate) fn is_mariadb(&self) -> bool {
-        self.flavor == MapFlavor::MariaDb
+        self.flavor == TableMapFlavor::MariaDb
     }
 
     /// Stores the result of looking a table up in information_schema.

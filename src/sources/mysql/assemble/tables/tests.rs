@@ -7,12 +7,16 @@ const BODY: &[u8] = b"\x01s\0\x01t\0\x01\xfe\x02\xfe\x10\0\x02\x01\x3f\x04\x03\x
 
 fn tables() -> BinlogTables {
     let mut tables = BinlogTables::new(ChangeSelector::from_patterns(Vec::new(), Vec::new(), Vec::new()));
-    tables.begin_file(MapFlavor::MariaDb);
+    tables.begin_file(TableMapFlavor::MariaDb);
     tables
 }
 
 /// Registers the table map under this id, supplies the database's answer, and returns the plan.
-fn answered(tables: &mut BinlogTables, id: u64, answer: TableLookupResult) -> Result<Arc<TablePlan>, MissingPlanInput> {
+fn answered(
+    tables: &mut BinlogTables,
+    id: u64,
+    answer: TableLookupResult,
+) -> Result<Arc<TableDecodePlan>, MissingPlanInput> {
     tables.store_table_map(id, &Bytes::from_static(BODY)).unwrap();
     assert!(matches!(
         tables.cached_or_new_decode_plan(id),
@@ -33,7 +37,7 @@ fn column(name: &str, column_type: &str) -> TableLookupResult {
     })
 }
 
-fn kind(plan: Result<Arc<TablePlan>, MissingPlanInput>) -> ColumnKind {
+fn kind(plan: Result<Arc<TableDecodePlan>, MissingPlanInput>) -> ColumnKind {
     plan.unwrap().table().columns[0].kind
 }
 

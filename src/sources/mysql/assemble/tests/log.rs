@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 
-use crate::model::position::gtid::{Gtid, GtidTag, MariadbGtid, SourceId};
+use crate::model::position::gtid::{Gtid, GtidSourceUuid, GtidTag, MariadbGtid};
 use crate::model::position::{ByFile, ServerIdentity, TransactionId};
 use crate::sources::mysql::assemble::*;
 use crate::sources::mysql::binlog::EventKind;
 
 pub(crate) const SERVER: u32 = 7;
-const UUID: SourceId = SourceId([0x5a; 16]);
+const UUID: GtidSourceUuid = GtidSourceUuid([0x5a; 16]);
 pub(crate) const COMMIT_US: i64 = 1_700_000_000_000_000;
 
 /// How the log's transactions are named, and with it how a place in it is asked for.

@@ -8,7 +8,7 @@ use super::error::BinlogError;
 use super::kind::EventKind;
 use super::reader::EventReader;
 use super::varlen;
-use crate::model::position::gtid::{Gtid, GtidTag, SourceId};
+use crate::model::position::gtid::{Gtid, GtidSourceUuid, GtidTag};
 
 /// GTID event flag: the transaction may contain changes that were logged as statements instead of rows.
 const MAY_HAVE_STATEMENTS: u8 = 1;
@@ -59,7 +59,7 @@ impl GtidEvent {
     /// Parses a GTID or ANONYMOUS_GTID event, and ignores the fields after the transaction length.
     pub(super) fn parse(reader: &mut EventReader<'_>) -> Result<Self, BinlogError> {
         let flags = reader.read_u8("flags")?;
-        let source = SourceId(reader.read_array("source id")?);
+        let source = GtidSourceUuid(reader.read_array("source id")?);
         let number = reader.read_u64("transaction number")?;
         let gtid = match reader.kind() {
             EventKind::ANONYMOUS_GTID if number != 0 => {
@@ -178,12 +178,12 @@ impl GtidEvent {
 }
 
 /// Reads the source UUID of a GTID_TAGGED event: 16 variable-length integers of one or two bytes each.
-fn read_source_id(reader: &mut EventReader<'_>) -> Result<SourceId, BinlogError> {
+fn read_source_id(reader: &mut EventReader<'_>) -> Result<GtidSourceUuid, BinlogError> {
     let mut source = [0; 16];
     for byte in &mut source {
         *byte = varlen::read_u8(reader, "source id")?;
     }
-    Ok(SourceId(source))
+    Ok(GtidSourceUuid(source))
 }
 
 fn read_time_us(reader: &mut EventReader<'_>, field: &'static str) -> Result<i64, BinlogError> {

@@ -6,18 +6,18 @@
 use bytes::{Bytes, BytesMut};
 
 use super::charset::{Charset, CharsetError};
-use super::compressed::{CompressedError, Inflater};
+use super::compressed::{CompressedColumnError, Inflater};
 use super::decimal::DecimalError;
 use super::format::TextFormat;
 use super::jsonb::JsonbError;
-use super::plan::TablePlan;
+use super::plan::TableDecodePlan;
 use super::temporal::TemporalError;
 use crate::model::row::{CellValue, ColumnKind};
 use crate::sources::mysql::byte_reader::{ByteReader, ReadError, uint_le};
 
 /// How to extract and decode the cells of one column.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct CellPlan {
+pub(super) struct CellDecodePlan {
     pub(super) width: CellWidth,
     pub(super) reading: CellDecoding,
 }
@@ -85,7 +85,7 @@ pub enum CellError {
     #[error(transparent)]
     Json(#[from] JsonbError),
     #[error("cannot decompress the value of a COMPRESSED column")]
-    Compressed(#[from] CompressedError),
+    Compressed(#[from] CompressedColumnError),
     #[error("an ENUM value has the index {found}, expected at most {expected}")]
     Enum { found: u64, expected: usize },
     #[error("a SET value has a bit for a member that does not exist: the column has {expected} members")]
@@ -111,7 +111,7 @@ impl StringEncoding {
     }
 }
 
-impl CellPlan {
+impl CellDecodePlan {
     /// Whether the column holds MySQL's binary JSON. MariaDB stores JSON as plain text, which does not count.
     pub(super) fn is_binary_json(self) -> bool {
         matches!(self.reading, CellDecoding::Printed(TextFormat::Json))
@@ -128,7 +128,7 @@ impl CellPlan {
 
 /// Converts the cells of one rows event to values.
 pub(super) struct CellDecoder<'p> {
-    plan: &'p TablePlan,
+    plan: &'p TableDecodePlan,
     /// The body of the rows event. Values that need no conversion are slices of it.
     body: Bytes,
     /// A temporary buffer for one cell's text, used until its length is known.
@@ -149,7 +149,7 @@ const MAX_CHUNK_BYTES: usize = 8 << 10;
 const FIRST_CHUNK_BYTES: usize = 128;
 
 impl<'p> CellDecoder<'p> {
-    pub(super) fn new(plan: &'p TablePlan, body: Bytes) -> Self {
+    pub(super) fn new(plan: &'p TableDecodePlan, body: Bytes) -> Self {
         Self {
             plan,
             body,
@@ -162,7 +162,7 @@ impl<'p> CellDecoder<'p> {
     }
 
     /// Decodes one cell. `raw` must be a slice of this event's body.
-    pub(super) fn decode_cell(&mut self, cell: CellPlan, raw: &[u8]) -> Result<CellValue, CellError> {
+    pub(super) fn decode_cell(&mut self, cell: CellDecodePlan, raw: &[u8]) -> Result<CellValue, CellError> {
         match cell.reading {
             CellDecoding::Content(content) => self.decode_string_bytes(content, self.body.slice_ref(raw)),
             CellDecoding::Padded { bytes } => self.pad_binary(raw, usize::from(bytes)),

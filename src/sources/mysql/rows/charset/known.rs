@@ -7,7 +7,7 @@
 use encoding_rs::Encoding;
 
 use super::multi_byte::{self, EncodingWithOverrides};
-use super::single_byte::{self, UpperHalf};
+use super::single_byte::{self, HighByteCodePoints};
 
 pub(super) struct CharsetDefinition {
     pub(super) name: &'static str,
@@ -20,7 +20,7 @@ pub(super) enum CharsetDecoding {
     Utf8,
     Binary,
     /// A single-byte character set, decoded with a lookup table.
-    Table(&'static UpperHalf),
+    Table(&'static HighByteCodePoints),
     Swe7,
     /// A character set that equals an encoding of the WHATWG Encoding Standard.
     Standard(&'static Encoding),

@@ -10,7 +10,7 @@ use crate::sources::mysql::byte_reader::{ByteReader, ReadError, uint_be};
 
 /// Why a value of a `COMPRESSED` column cannot be decompressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum CompressedError {
+pub enum CompressedColumnError {
     #[error("the compression method of a column value is {found}, expected 0 or 8")]
     Method { found: u8 },
     #[error(transparent)]
@@ -41,14 +41,14 @@ impl Inflater {
         raw: &'r [u8],
         limit: u32,
         out: &mut Vec<u8>,
-    ) -> Result<Option<&'r [u8]>, CompressedError> {
+    ) -> Result<Option<&'r [u8]>, CompressedColumnError> {
         let Some((header, rest)) = raw.split_first() else {
             return Ok(Some(raw));
         };
         match header >> 4 {
             0 => return Ok(Some(rest)),
             8 => {}
-            found => return Err(CompressedError::Method { found }),
+            found => return Err(CompressedColumnError::Method { found }),
         }
         let mut reader = ByteReader::new(rest);
         let length = uint_be(reader.read_slice("uncompressed length", usize::from(header & 0x7))?);
@@ -56,7 +56,7 @@ impl Inflater {
         // Check the stated length against what the stream can expand to, because that length is allocated next.
         let expected = u64::from(limit).min(MAX_GROWTH.saturating_mul(stream.len() as u64));
         if length > expected {
-            return Err(CompressedError::TooLong {
+            return Err(CompressedColumnError::TooLong {
                 found: length,
                 expected,
             });
@@ -71,8 +71,8 @@ impl Inflater {
         has_header: bool,
         length: u64,
         out: &mut Vec<u8>,
-    ) -> Result<(), CompressedError> {
-        let damaged = CompressedError::Stream { expected: length };
+    ) -> Result<(), CompressedColumnError> {
+        let damaged = CompressedColumnError::Stream { expected: length };
         let inflater = self.stream.get_or_insert_with(|| Decompress::new(has_header));
         inflater.reset(has_header);
         let capacity = usize::try_from(length).map_err(|_| damaged)?;

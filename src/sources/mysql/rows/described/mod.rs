@@ -8,7 +8,7 @@ use std::borrow::Cow;
 
 use super::charset::Charset;
 use super::column_type::ColumnType;
-use super::table_map::{BINARY, MapColumn};
+use super::table_map::{BINARY, TableMapColumn};
 pub(crate) use crate::model::position::DescribedColumn;
 
 /// The columns of a table as the database describes them, in table order.
@@ -19,7 +19,7 @@ pub(crate) struct DescribedTable {
 
 /// A MariaDB column type that the binlog shows as plain BINARY, so that only the database's description reveals it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum HiddenType {
+pub(super) enum UuidOrInetType {
     Uuid,
     Inet4,
     Inet6,
@@ -27,7 +27,7 @@ pub(super) enum HiddenType {
 
 /// A `COLUMN_TYPE` string from `information_schema`, split into name, arguments and attributes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct TypeText<'t> {
+pub(super) struct ColumnTypeText<'t> {
     name: &'t str,
     /// The text in parentheses, such as `10,2` in `decimal(10,2)`.
     arguments: &'t str,
@@ -36,12 +36,12 @@ pub(super) struct TypeText<'t> {
 }
 
 impl DescribedColumn {
-    pub(super) fn type_text(&self) -> TypeText<'_> {
-        TypeText::parse(&self.column_type)
+    pub(super) fn type_text(&self) -> ColumnTypeText<'_> {
+        ColumnTypeText::parse(&self.column_type)
     }
 
     /// Whether this description matches the type, signedness and character set of a column in the table map.
-    pub(super) fn matches_binlog_column(&self, column: &MapColumn) -> bool {
+    pub(super) fn matches_binlog_column(&self, column: &TableMapColumn) -> bool {
         let text = self.type_text();
         let sign_fits = column.unsigned.is_none_or(|unsigned| unsigned == text.is_unsigned());
         let strings = column.strings.as_ref().map(Vec::len);
@@ -54,7 +54,7 @@ impl DescribedColumn {
 
     /// A lenient form of [`Self::matches_binlog_column`] for a description that was derived from DDL. Such a description may lack the
     /// type or the character set, and the server may have chosen another size for a TEXT column.
-    pub(super) fn may_match_binlog_column(&self, column: &MapColumn) -> bool {
+    pub(super) fn may_match_binlog_column(&self, column: &TableMapColumn) -> bool {
         let text = self.type_text();
         let is_blob = blob_length_prefix_width(text.name).is_some() && matches!(column.kind, ColumnType::Blob { .. });
         // The character set is unknown, so try one set for each maximum character length, from 1 to 4 bytes.
@@ -70,7 +70,7 @@ impl DescribedColumn {
     }
 
     /// Returns the parts of this description that are still valid for rows written before the column was redefined.
-    pub(super) fn description_before_alter(&self, column: &MapColumn) -> Self {
+    pub(super) fn description_before_alter(&self, column: &TableMapColumn) -> Self {
         let name = self.type_text().name;
         // Do not trust an integer, ENUM or SET type: a change of signedness or of the allowed strings leaves the cell
         // layout unchanged.
@@ -93,7 +93,7 @@ impl DescribedColumn {
         }
     }
 
-    fn charset_matches_binlog_column(&self, column: &MapColumn) -> bool {
+    fn charset_matches_binlog_column(&self, column: &TableMapColumn) -> bool {
         let Some(collation) = column.collation else { return true };
         match &self.charset {
             None => collation == BINARY,
@@ -106,7 +106,7 @@ impl DescribedColumn {
     }
 }
 
-impl<'t> TypeText<'t> {
+impl<'t> ColumnTypeText<'t> {
     fn parse(column_type: &'t str) -> Self {
         let (name, rest) = match column_type.find(['(', ' ']) {
             Some(end) => column_type.split_at(end),
@@ -135,11 +135,11 @@ impl<'t> TypeText<'t> {
     }
 
     /// Recognizes UUID, INET4 and INET6, which the binlog shows as BINARY(4) or BINARY(16).
-    pub(super) fn uuid_or_inet_type(self) -> Option<HiddenType> {
+    pub(super) fn uuid_or_inet_type(self) -> Option<UuidOrInetType> {
         match self.name {
-            "uuid" => Some(HiddenType::Uuid),
-            "inet4" => Some(HiddenType::Inet4),
-            "inet6" => Some(HiddenType::Inet6),
+            "uuid" => Some(UuidOrInetType::Uuid),
+            "inet4" => Some(UuidOrInetType::Inet4),
+            "inet6" => Some(UuidOrInetType::Inet6),
             _ => None,
         }
     }

@@ -1,12 +1,12 @@
 use super::*;
 
 fn strings(column_type: &str) -> Option<Vec<String>> {
-    let strings = TypeText::parse(column_type).enum_or_set_members()?;
+    let strings = ColumnTypeText::parse(column_type).enum_or_set_members()?;
     Some(strings.into_iter().map(Cow::into_owned).collect())
 }
 
-fn column(kind: ColumnType) -> MapColumn {
-    MapColumn {
+fn column(kind: ColumnType) -> TableMapColumn {
+    TableMapColumn {
         kind,
         name: None,
         unsigned: None,
@@ -150,7 +150,7 @@ fn a_column_matches_only_if_the_logged_sign_charset_and_member_count_agree() {
         (false, "int unsigned zerofill", false),
     ] {
         let unsigned = Some(unsigned);
-        let mapped = MapColumn {
+        let mapped = TableMapColumn {
             unsigned,
             ..column(kind)
         };
@@ -172,7 +172,7 @@ fn a_column_matches_only_if_the_logged_sign_charset_and_member_count_agree() {
         (45, "blob", None, false),
     ] {
         let collation = Some(collation);
-        let mapped = MapColumn {
+        let mapped = TableMapColumn {
             collation,
             ..column(kind)
         };
@@ -186,7 +186,7 @@ fn a_column_matches_only_if_the_logged_sign_charset_and_member_count_agree() {
     let kind = ColumnType::Enum { bytes: 1 };
     for (count, expected) in [(1, false), (2, true), (3, false)] {
         let strings = Some(vec![Default::default(); count]);
-        let mapped = MapColumn {
+        let mapped = TableMapColumn {
             strings,
             ..column(kind)
         };

@@ -14,7 +14,7 @@ mod opaque;
 #[cfg(test)]
 mod tests;
 
-pub use opaque::OpaqueError;
+pub use opaque::JsonbOpaqueValueError;
 
 use super::float;
 use crate::json::unescaped_prefix_len;
@@ -78,7 +78,7 @@ pub enum JsonbError {
     #[error("the binary JSON number at byte {at} is not finite")]
     NotFinite { at: usize },
     #[error("cannot decode the binary JSON value at byte {at}")]
-    Opaque { at: usize, source: OpaqueError },
+    Opaque { at: usize, source: JsonbOpaqueValueError },
     #[error("the binary JSON document contains text that is not valid UTF-8")]
     NotUtf8,
 }

@@ -22,7 +22,7 @@ const LINE_BYTES: usize = LINE_LEN / 4 * 3;
 
 /// Why an opaque value in binary JSON is not valid for its column type.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum OpaqueError {
+pub enum JsonbOpaqueValueError {
     #[error(
         "a DECIMAL value in a JSON document is truncated: found {found} bytes, expected 3 or more, with precision \
          and scale"
@@ -40,19 +40,21 @@ pub enum OpaqueError {
 ///
 /// # Errors
 /// The bytes are not a valid value of `column_type`. Partial output stays in `out`.
-pub(super) fn write(column_type: u8, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), OpaqueError> {
+pub(super) fn write(column_type: u8, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), JsonbOpaqueValueError> {
     match column_type {
         NEWDECIMAL => {
             let &[precision, scale, ref digits @ ..] = bytes else {
-                return Err(OpaqueError::NoShape { found: bytes.len() });
+                return Err(JsonbOpaqueValueError::NoShape { found: bytes.len() });
             };
-            decimal::write_decimal(digits, precision, scale, out).map_err(|source| OpaqueError::Decimal { source })?;
+            decimal::write_decimal(digits, precision, scale, out)
+                .map_err(|source| JsonbOpaqueValueError::Decimal { source })?;
         }
         DATE | TIME | DATETIME | TIMESTAMP => {
             let packed = bytes
                 .try_into()
-                .map_err(|_| OpaqueError::TemporalLength { found: bytes.len() })?;
-            let temporal = Temporal::unpack(column_type, i64::from_le_bytes(packed)).ok_or(OpaqueError::Temporal)?;
+                .map_err(|_| JsonbOpaqueValueError::TemporalLength { found: bytes.len() })?;
+            let temporal =
+                Temporal::unpack(column_type, i64::from_le_bytes(packed)).ok_or(JsonbOpaqueValueError::Temporal)?;
             out.push(b'"');
             temporal.write(out);
             out.push(b'"');

@@ -9,14 +9,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::cell::{CellDecoding, CellPlan, CellWidth, StringEncoding};
+use super::cell::{CellDecodePlan, CellDecoding, CellWidth, StringEncoding};
 use super::charset::{Charset, CharsetError};
 use super::column_type::ColumnType;
 use super::declared::declared_type;
-use super::described::{DescribedColumn, DescribedTable, HiddenType};
+use super::described::{DescribedColumn, DescribedTable, UuidOrInetType};
 use super::format::TextFormat;
 use super::old_temporal;
-use super::table_map::{MapColumn, TableMap};
+use super::table_map::{TableMap, TableMapColumn};
 use super::temporal;
 use super::walk::RowPair;
 use crate::model::event::UnreadableReason;
@@ -24,9 +24,9 @@ use crate::model::row::{CellValue, Column, ColumnKind, NameCase, Row, Table};
 
 /// How to decode the rows of a table, computed from one table map.
 #[derive(Debug, Clone)]
-pub(crate) struct TablePlan {
+pub(crate) struct TableDecodePlan {
     table: Arc<Table>,
-    cells: Vec<CellPlan>,
+    cells: Vec<CellDecodePlan>,
     /// The allowed strings of each ENUM and SET column, in UTF-8.
     choices: Vec<Vec<Bytes>>,
     /// Set if the names of some columns are not known.
@@ -98,7 +98,7 @@ pub enum PlanError {
     },
 }
 
-impl TablePlan {
+impl TableDecodePlan {
     /// Builds a table's decoding plan from its table map, and takes missing details from the database's description.
     ///
     /// If the binlog has column names, the description is matched by name. It then only supplies details that the
@@ -120,7 +120,7 @@ impl TablePlan {
             }
             _ => {}
         }
-        let mut planner = TablePlanner {
+        let mut planner = DecodePlanBuilder {
             map,
             choices: Vec::new(),
         };
@@ -177,7 +177,7 @@ impl TablePlan {
                 ..DescribedColumn::untyped("row_end".to_owned())
             });
         }
-        let mut planner = TablePlanner {
+        let mut planner = DecodePlanBuilder {
             map,
             choices: Vec::new(),
         };
@@ -249,7 +249,7 @@ impl TablePlan {
         &self.table
     }
 
-    pub(super) fn column_decode_plans(&self) -> &[CellPlan] {
+    pub(super) fn column_decode_plans(&self) -> &[CellDecodePlan] {
         &self.cells
     }
 
@@ -265,7 +265,7 @@ const CURRENT: [&[u8]; 2] = [b"2038-01-19 03:14:07.999999", b"2106-02-07 06:28:1
 /// The maximum size of any value, which is the upper limit of the servers' `max_allowed_packet`.
 const MAX_VALUE_BYTES: u32 = 1 << 30;
 
-struct TablePlanner<'m> {
+struct DecodePlanBuilder<'m> {
     map: &'m TableMap,
     choices: Vec<Vec<Bytes>>,
 }
@@ -273,12 +273,12 @@ struct TablePlanner<'m> {
 /// Everything known about one column, from the table map and from the database's description.
 struct ColumnFacts<'f> {
     name: &'f str,
-    mapped: &'f MapColumn,
+    mapped: &'f TableMapColumn,
     described: Option<&'f DescribedColumn>,
 }
 
-impl TablePlanner<'_> {
-    fn finish(self, columns: Vec<Column>, cells: Vec<CellPlan>) -> TablePlan {
+impl DecodePlanBuilder<'_> {
+    fn finish(self, columns: Vec<Column>, cells: Vec<CellDecodePlan>) -> TableDecodePlan {
         let is_versioned = matches!(&columns[..], [.., start, end] if start.name == "row_start" && end.name == "row_end")
             && self.map.has_period_columns_at(columns.len() - 2);
         let row_end = is_versioned.then(|| columns.len() - 1);
@@ -291,7 +291,7 @@ impl TablePlanner<'_> {
             id_restarts: false,
             columns,
         };
-        TablePlan {
+        TableDecodePlan {
             table: Arc::new(table),
             cells,
             choices: self.choices,
@@ -305,7 +305,7 @@ impl TablePlanner<'_> {
     /// decode the column.
     fn find_description_by_name<'d>(
         &self,
-        mapped: &MapColumn,
+        mapped: &TableMapColumn,
         name: &str,
         described: &'d DescribedTable,
     ) -> Result<Option<&'d DescribedColumn>, PlanError> {
@@ -325,7 +325,7 @@ impl TablePlanner<'_> {
 
     fn find_description_by_index<'d>(
         &self,
-        mapped: &MapColumn,
+        mapped: &TableMapColumn,
         index: usize,
         described: &'d DescribedTable,
     ) -> Result<Option<&'d DescribedColumn>, PlanError> {
@@ -335,7 +335,7 @@ impl TablePlanner<'_> {
         }
     }
 
-    fn type_mismatch_error(&self, mapped: &MapColumn, found: &DescribedColumn) -> PlanError {
+    fn type_mismatch_error(&self, mapped: &TableMapColumn, found: &DescribedColumn) -> PlanError {
         let charset = found.charset.as_ref();
         let sign = match mapped.unsigned {
             Some(true) => ", unsigned",
@@ -354,7 +354,7 @@ impl TablePlanner<'_> {
         }
     }
 
-    fn plan_column_decoding(&mut self, facts: &ColumnFacts<'_>) -> Result<(CellPlan, ColumnKind), PlanError> {
+    fn plan_column_decoding(&mut self, facts: &ColumnFacts<'_>) -> Result<(CellDecodePlan, ColumnKind), PlanError> {
         Ok(match facts.mapped.kind {
             ColumnType::Integer { bytes } => {
                 let unsigned = self.is_unsigned(facts)?;
@@ -450,13 +450,13 @@ impl TablePlanner<'_> {
     }
 
     /// Plans the decoding of a text or binary string column, whose cells have a length prefix.
-    fn plan_string_decoding(&self, facts: &ColumnFacts<'_>) -> Result<(CellPlan, ColumnKind), PlanError> {
+    fn plan_string_decoding(&self, facts: &ColumnFacts<'_>) -> Result<(CellDecodePlan, ColumnKind), PlanError> {
         let hidden = facts.described.and_then(|it| it.type_text().uuid_or_inet_type());
         if let (ColumnType::Char { bytes }, Some(hidden)) = (facts.mapped.kind, hidden) {
             let (format, kind) = match hidden {
-                HiddenType::Uuid => (TextFormat::Uuid, ColumnKind::Uuid),
-                HiddenType::Inet4 => (TextFormat::Inet4, ColumnKind::Text),
-                HiddenType::Inet6 => (TextFormat::Inet6, ColumnKind::Text),
+                UuidOrInetType::Uuid => (TextFormat::Uuid, ColumnKind::Uuid),
+                UuidOrInetType::Inet4 => (TextFormat::Inet4, ColumnKind::Text),
+                UuidOrInetType::Inet6 => (TextFormat::Inet6, ColumnKind::Text),
             };
             return Ok(cell_plan_with_kind(
                 CellWidth::for_string_of_max_bytes(bytes),
@@ -587,11 +587,11 @@ impl TablePlanner<'_> {
     }
 }
 
-fn cell_plan_with_kind(width: CellWidth, reading: CellDecoding, kind: ColumnKind) -> (CellPlan, ColumnKind) {
-    (CellPlan { width, reading }, kind)
+fn cell_plan_with_kind(width: CellWidth, reading: CellDecoding, kind: ColumnKind) -> (CellDecodePlan, ColumnKind) {
+    (CellDecodePlan { width, reading }, kind)
 }
 
-fn fixed_width_text_cell_plan(bytes: u8, format: TextFormat, kind: ColumnKind) -> (CellPlan, ColumnKind) {
+fn fixed_width_text_cell_plan(bytes: u8, format: TextFormat, kind: ColumnKind) -> (CellDecodePlan, ColumnKind) {
     cell_plan_with_kind(CellWidth::Fixed(bytes), CellDecoding::Printed(format), kind)
 }
 

@@ -1,9 +1,9 @@
 use super::*;
-use crate::sources::mysql::rows::table_map::MapFlavor;
+use crate::sources::mysql::rows::table_map::TableMapFlavor;
 use crate::sources::mysql::rows::tests::golden::GOLDEN;
 use crate::sources::mysql::rows::tests::sample::{SampleColumn, bare_map, full_map};
 
-fn map(body: Vec<u8>, flavor: MapFlavor) -> TableMap {
+fn map(body: Vec<u8>, flavor: TableMapFlavor) -> TableMap {
     TableMap::parse(&body.into(), flavor).unwrap()
 }
 
@@ -28,18 +28,18 @@ fn varchar() -> SampleColumn {
 }
 
 fn error(map: &TableMap, described: Option<&DescribedTable>) -> String {
-    TablePlan::new(map, described).unwrap_err().to_string()
+    TableDecodePlan::new(map, described).unwrap_err().to_string()
 }
 
 #[test]
 fn a_table_map_without_column_names_needs_the_table_definition_from_the_database() {
-    let map = map(bare_map(&[bytes16(), varchar()]), MapFlavor::MySql);
+    let map = map(bare_map(&[bytes16(), varchar()]), TableMapFlavor::MySql);
     assert_eq!(
         error(&map, None),
         "the binlog has no column names for `s.t`. Remedy: set binlog_row_metadata=FULL on the server"
     );
     let described = described(&[("id", "binary(16)", None), ("note", "varchar(10)", Some("utf8mb4"))]);
-    let plan = TablePlan::new(&map, Some(&described)).unwrap();
+    let plan = TableDecodePlan::new(&map, Some(&described)).unwrap();
     let column = |name: &str, kind, key| Column {
         name: name.to_owned(),
         declared: Default::default(),
@@ -64,7 +64,7 @@ fn a_table_map_without_column_names_needs_the_table_definition_from_the_database
 #[test]
 fn building_a_row_decoder_fails_if_the_table_was_altered_after_the_rows_were_logged() {
     let columns = [bytes16(), varchar(), SampleColumn::new(3, b"")];
-    let map = map(bare_map(&columns), MapFlavor::MySql);
+    let map = map(bare_map(&columns), TableMapFlavor::MySql);
     let mut columns = vec![
         ("id", "binary(16)", None),
         ("note", "varchar(20)", Some("utf8mb4")),
@@ -119,7 +119,7 @@ fn building_a_row_decoder_fails_if_a_column_type_differs_between_database_and_bi
                 if name(column_type) == name(&column.column_type) {
                     continue;
                 }
-                match TablePlan::new(&map, Some(&altered)) {
+                match TableDecodePlan::new(&map, Some(&altered)) {
                     Err(PlanError::DoesNotFit { column: found, .. }) => assert_eq!(found, column.name),
                     found => panic!("{} as {column_type}: {found:?}", column.column_type),
                 }
@@ -133,9 +133,9 @@ fn building_a_row_decoder_fails_if_a_column_type_differs_between_database_and_bi
 #[test]
 fn column_types_that_the_binlog_hides_are_taken_from_the_table_description() {
     let body = full_map(&[bytes16(), bytes16(), varchar()]);
-    let maria = map(body.clone(), MapFlavor::MariaDb);
+    let maria = map(body.clone(), TableMapFlavor::MariaDb);
     let kinds = |described: &DescribedTable| {
-        let plan = TablePlan::new(&maria, Some(described)).unwrap();
+        let plan = TableDecodePlan::new(&maria, Some(described)).unwrap();
         plan.table()
             .columns
             .iter()
@@ -154,7 +154,7 @@ fn column_types_that_the_binlog_hides_are_taken_from_the_table_description() {
     // If the log has column names, the key also comes from the log.
     let mut rekeyed = described(&[("c0", "uuid", None), ("c1", "uuid", None)]);
     rekeyed.columns[0].key = true;
-    assert!(!TablePlan::new(&maria, Some(&rekeyed)).unwrap().table().keyed);
+    assert!(!TableDecodePlan::new(&maria, Some(&rekeyed)).unwrap().table().keyed);
 
     let gone = described(&[("c0", "uuid", None)]);
     assert_eq!(
@@ -174,30 +174,30 @@ fn column_types_that_the_binlog_hides_are_taken_from_the_table_description() {
     );
 
     // MySQL has no such types.
-    let plan = TablePlan::new(&map(body, MapFlavor::MySql), None).unwrap();
+    let plan = TableDecodePlan::new(&map(body, TableMapFlavor::MySql), None).unwrap();
     assert_eq!(plan.table().columns[0].kind, ColumnKind::Binary);
 }
 
 #[test]
 fn building_a_row_decoder_fails_for_a_legacy_time_column_of_unknown_precision() {
-    let map = map(full_map(&[SampleColumn::new(11, b"")]), MapFlavor::MariaDb);
+    let map = map(full_map(&[SampleColumn::new(11, b"")]), TableMapFlavor::MariaDb);
     assert_eq!(
         error(&map, None),
         "cannot find the number of fractional digits of column `c0` of `s.t` in the binlog or in the database"
     );
-    assert!(TablePlan::new(&map, Some(&described(&[("c0", "time(6)", None)]))).is_ok());
+    assert!(TableDecodePlan::new(&map, Some(&described(&[("c0", "time(6)", None)]))).is_ok());
 }
 
 #[test]
 fn an_unknown_charset_gives_an_error_that_names_it() {
-    let unknown = map(full_map(&[varchar().in_collation(9999)]), MapFlavor::MySql);
+    let unknown = map(full_map(&[varchar().in_collation(9999)]), TableMapFlavor::MySql);
     assert_eq!(
         error(&unknown, None),
         "column `c0` of `s.t` has the collation 9999, whose charset tailpost does not know"
     );
     let described = described(&[("c", "varchar(40)", Some("klingon"))]);
     assert_eq!(
-        error(&map(bare_map(&[varchar()]), MapFlavor::MySql), Some(&described)),
+        error(&map(bare_map(&[varchar()]), TableMapFlavor::MySql), Some(&described)),
         "column `c` of `s.t` has the charset `klingon`, which tailpost does not know"
     );
 }
@@ -207,7 +207,7 @@ fn enum_members_that_are_invalid_in_the_column_charset_are_an_error() {
     let mut column = SampleColumn::new(254, &[247, 1]);
     column.strings = vec![b"ok".to_vec(), b"\xFF".to_vec()];
     assert_eq!(
-        error(&map(full_map(&[column]), MapFlavor::MySql), None),
+        error(&map(full_map(&[column]), TableMapFlavor::MySql), None),
         "the ENUM or SET members of column `c0` of `s.t` are not valid text in the column's charset"
     );
 }

@@ -17,7 +17,7 @@ use crate::sources::mysql::byte_reader::{ByteReader, ReadError};
 
 /// The kind of server that wrote a table map. It affects parsing, but the table map does not state it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum MapFlavor {
+pub(crate) enum TableMapFlavor {
     MySql,
     /// MySQL 8. Some releases have no signedness bit for YEAR columns (8.0.15 has none, 9.7 has one), so the signedness
     /// of the columns after a YEAR is unknown.
@@ -26,7 +26,7 @@ pub(crate) enum MapFlavor {
     MariaDb,
 }
 
-impl MapFlavor {
+impl TableMapFlavor {
     /// Determines the kind of server from the version that the binlog file states.
     pub(crate) fn from_server_version(version: &str, mariadb: bool) -> Self {
         match version.split('.').next() {
@@ -40,17 +40,17 @@ impl MapFlavor {
 /// A table's name and columns, as described by a TABLE_MAP event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TableMap {
-    flavor: MapFlavor,
+    flavor: TableMapFlavor,
     pub(super) schema: String,
     pub(super) table: String,
-    pub(super) columns: Vec<MapColumn>,
+    pub(super) columns: Vec<TableMapColumn>,
     /// Whether the table map's metadata lists the columns of a primary key.
     pub(super) has_key: bool,
 }
 
 /// A column in a table map: its type, and whatever optional metadata the server logged for it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct MapColumn {
+pub(super) struct TableMapColumn {
     pub(super) kind: ColumnType,
     pub(super) name: Option<String>,
     pub(super) unsigned: Option<bool>,
@@ -121,7 +121,7 @@ impl TableMap {
     ///
     /// # Errors
     /// The body is malformed, or has a column type that no table of MySQL 8 or MariaDB 10 can have.
-    pub(crate) fn parse(body: &Bytes, flavor: MapFlavor) -> Result<Self, TableMapError> {
+    pub(crate) fn parse(body: &Bytes, flavor: TableMapFlavor) -> Result<Self, TableMapError> {
         let mut reader = ByteReader::new(body);
         let (schema, table) = read_schema_and_table(&mut reader)?;
         let full_name = || format!("{schema}.{table}");
@@ -144,7 +144,7 @@ impl TableMap {
                 number: index + 1,
                 source,
             })?;
-            columns.push(MapColumn::from_type(kind));
+            columns.push(TableMapColumn::from_type(kind));
         }
         if !metadata.is_empty() {
             return Err(TableMapError::TrailingMetadata {
@@ -219,8 +219,9 @@ impl TableMap {
     /// hash for each long unique key.
     pub(crate) fn may_have_only_hidden_columns_from(&self, index: usize) -> bool {
         let first_hash = index + if self.has_period_columns_at(index) { 2 } else { 0 };
-        let is_hash =
-            |column: &MapColumn| self.flavor == MapFlavor::MariaDb && column.kind == ColumnType::Integer { bytes: 8 };
+        let is_hash = |column: &TableMapColumn| {
+            self.flavor == TableMapFlavor::MariaDb && column.kind == ColumnType::Integer { bytes: 8 }
+        };
         self.columns
             .get(first_hash..)
             .is_some_and(|rest| rest.iter().all(is_hash))
@@ -237,7 +238,7 @@ impl TableMap {
     /// The indexes of the columns that have the type of those two.
     pub(super) fn period_column_candidates(&self) -> impl Iterator<Item = usize> {
         let is_time = |at: &usize| {
-            self.flavor == MapFlavor::MariaDb && self.columns[*at].kind == ColumnType::Timestamp { digits: 6 }
+            self.flavor == TableMapFlavor::MariaDb && self.columns[*at].kind == ColumnType::Timestamp { digits: 6 }
         };
         (0..self.columns.len()).filter(is_time)
     }
@@ -305,7 +306,7 @@ impl TableMap {
     }
 
     /// Whether the table map lacks the signedness, character set, or ENUM or SET strings needed to decode this column.
-    pub(super) fn lacks_column_metadata(&self, column: &MapColumn) -> bool {
+    pub(super) fn lacks_column_metadata(&self, column: &TableMapColumn) -> bool {
         let sign = matches!(column.kind, ColumnType::Integer { .. }) && column.unsigned.is_none();
         let is_text = column.kind.is_string() || column.is_enum_or_set();
         sign || (is_text && column.collation.is_none()) || (column.is_enum_or_set() && column.strings.is_none())
@@ -313,11 +314,11 @@ impl TableMap {
 
     /// Whether only the database knows how to decode this column. The binlog never records the fractional digits of old
     /// temporal types, and cannot tell MariaDB's UUID, INET4 and INET6 from BINARY.
-    pub(super) fn has_ambiguous_type(&self, column: &MapColumn) -> bool {
+    pub(super) fn has_ambiguous_type(&self, column: &TableMapColumn) -> bool {
         match column.kind {
             ColumnType::OldTime | ColumnType::OldDateTime | ColumnType::OldTimestamp => true,
             ColumnType::Char { bytes: 4 | 16 } => {
-                self.flavor == MapFlavor::MariaDb && column.collation.is_none_or(|collation| collation == BINARY)
+                self.flavor == TableMapFlavor::MariaDb && column.collation.is_none_or(|collation| collation == BINARY)
             }
             _ => false,
         }
@@ -328,7 +329,7 @@ impl TableMap {
     }
 }
 
-impl MapColumn {
+impl TableMapColumn {
     fn from_type(kind: ColumnType) -> Self {
         Self {
             kind,

@@ -3,12 +3,12 @@ use std::error::Error;
 use proptest::prelude::*;
 
 use super::*;
-use crate::sources::mysql::rows::plan::TablePlan;
+use crate::sources::mysql::rows::plan::TableDecodePlan;
 use crate::sources::mysql::rows::tests::golden::{Captured, GOLDEN, cuts};
 use crate::sources::mysql::rows::tests::sample::{SampleColumn, bare_map, field, full_map, lenenc_bytes};
 
 fn parse(body: &[u8]) -> Result<TableMap, TableMapError> {
-    TableMap::parse(&Bytes::copy_from_slice(body), MapFlavor::MySql)
+    TableMap::parse(&Bytes::copy_from_slice(body), TableMapFlavor::MySql)
 }
 
 /// The message with its causes.
@@ -30,7 +30,7 @@ fn varchar() -> SampleColumn {
     SampleColumn::new(15, &[40, 0])
 }
 
-fn golden_maps() -> impl Iterator<Item = (&'static Bytes, MapFlavor)> {
+fn golden_maps() -> impl Iterator<Item = (&'static Bytes, TableMapFlavor)> {
     GOLDEN.iter().flat_map(|golden| {
         golden.events.iter().filter_map(|event| match event {
             Captured::Map { body, .. } => Some((body, golden.flavor())),
@@ -85,10 +85,13 @@ fn default_charset_exceptions_are_indexed_among_character_columns_only() {
         let map = TableMap::parse(&body, flavor).unwrap();
         map.columns.iter().map(|column| column.collation).collect::<Vec<_>>()
     };
-    assert_eq!(collations(MapFlavor::MySql), [None, Some(45), None, Some(8), Some(255)]);
+    assert_eq!(
+        collations(TableMapFlavor::MySql),
+        [None, Some(45), None, Some(8), Some(255)]
+    );
     // MariaDB counts GEOMETRY as a character column, here the second one.
     assert_eq!(
-        collations(MapFlavor::MariaDb),
+        collations(TableMapFlavor::MariaDb),
         [None, Some(45), Some(8), Some(255), Some(45)]
     );
 }
@@ -109,16 +112,16 @@ fn a_table_map_with_missing_or_ambiguous_metadata_needs_a_table_definition_looku
         map.needs_schema_lookup()
     };
     let bytes = || SampleColumn::new(254, &[254, 16]).in_collation(63);
-    assert!(!needs(&[int(), varchar(), bytes()], MapFlavor::MySql, true));
-    assert!(needs(&[int()], MapFlavor::MySql, false));
+    assert!(!needs(&[int(), varchar(), bytes()], TableMapFlavor::MySql, true));
+    assert!(needs(&[int()], TableMapFlavor::MySql, false));
     let year = || SampleColumn::new(13, b"");
-    assert!(needs(&[int(), year(), int()], MapFlavor::MySql8, true));
-    assert!(!needs(&[int(), year(), int()], MapFlavor::MySql, true));
-    assert!(!needs(&[int(), int(), year()], MapFlavor::MySql8, true));
-    assert!(needs(&[bytes()], MapFlavor::MariaDb, true));
-    assert!(!needs(&[bytes().in_collation(45)], MapFlavor::MariaDb, true));
+    assert!(needs(&[int(), year(), int()], TableMapFlavor::MySql8, true));
+    assert!(!needs(&[int(), year(), int()], TableMapFlavor::MySql, true));
+    assert!(!needs(&[int(), int(), year()], TableMapFlavor::MySql8, true));
+    assert!(needs(&[bytes()], TableMapFlavor::MariaDb, true));
+    assert!(!needs(&[bytes().in_collation(45)], TableMapFlavor::MariaDb, true));
     for old in [7, 11, 12] {
-        assert!(needs(&[SampleColumn::new(old, b"")], MapFlavor::MariaDb, true));
+        assert!(needs(&[SampleColumn::new(old, b"")], TableMapFlavor::MariaDb, true));
     }
     let names_alone = [bare_map(&[int()]), field(4, b"\x01a")].concat();
     assert!(parse(&names_alone).unwrap().needs_schema_lookup());
@@ -226,7 +229,7 @@ proptest! {
             changed[place] = byte;
         }
         if let Ok(map) = TableMap::parse(&changed.into(), flavor)
-            && let Ok(plan) = TablePlan::new(&map, None)
+            && let Ok(plan) = TableDecodePlan::new(&map, None)
         {
             prop_assert_eq!(plan.table().columns.len(), map.columns.len());
         }

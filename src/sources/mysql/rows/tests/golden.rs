@@ -37,7 +37,7 @@ pub(crate) enum Captured {
 /// A row, with the table map and the plan that decoded it.
 struct ReadRow {
     map: TableMap,
-    plan: TablePlan,
+    plan: TableDecodePlan,
     pair: RowPair,
 }
 
@@ -93,22 +93,22 @@ impl Golden {
         }
     }
 
-    pub(crate) fn flavor(&self) -> MapFlavor {
+    pub(crate) fn flavor(&self) -> TableMapFlavor {
         if self.name.ends_with(".mysql") {
-            MapFlavor::MySql
+            TableMapFlavor::MySql
         } else {
-            MapFlavor::MariaDb
+            TableMapFlavor::MariaDb
         }
     }
 
     /// MariaDB keeps a long unique key's hash in a column that the log shows and the database does not.
     fn hides_columns(&self) -> bool {
-        self.flavor() == MapFlavor::MariaDb && self.name.starts_with("rows-hidden") && !self.name.contains("-full")
+        self.flavor() == TableMapFlavor::MariaDb && self.name.starts_with("rows-hidden") && !self.name.contains("-full")
     }
 
-    fn plan(&self, map: &TableMap) -> Result<TablePlan, PlanError> {
+    fn plan(&self, map: &TableMap) -> Result<TableDecodePlan, PlanError> {
         let described = self.described.get(&map.table);
-        TablePlan::new(map, described.filter(|_| map.needs_schema_lookup()))
+        TableDecodePlan::new(map, described.filter(|_| map.needs_schema_lookup()))
     }
 
     /// Each table map with the database's description.
@@ -124,7 +124,7 @@ impl Golden {
     }
 
     /// Each rows event with its table's plan.
-    pub(crate) fn planned(&self) -> Vec<(TableMap, TablePlan, RowsKind, Bytes)> {
+    pub(crate) fn planned(&self) -> Vec<(TableMap, TableDecodePlan, RowsKind, Bytes)> {
         let (mut plans, mut planned) = (HashMap::new(), Vec::new());
         for event in &self.events {
             match event {
@@ -140,7 +140,7 @@ impl Golden {
                     }
                 }
                 Captured::Rows { head, body } => {
-                    let known: Option<&(TableMap, TablePlan)> = plans.get(&head.table_id);
+                    let known: Option<&(TableMap, TableDecodePlan)> = plans.get(&head.table_id);
                     planned.extend(known.map(|(map, plan)| (map.clone(), plan.clone(), head.kind, body.clone())));
                 }
             }
@@ -176,7 +176,7 @@ impl Golden {
 
     /// Each row as the texts of its sides: `kind table before -> after`.
     fn shown(&self) -> Vec<String> {
-        let side = |plan: &TablePlan, row: &Option<Row>| match row {
+        let side = |plan: &TableDecodePlan, row: &Option<Row>| match row {
             Some(row) => {
                 let columns = plan.table().columns.iter().zip(&row.values);
                 let cells = columns.map(|(column, value)| format!("{}={}", column.name, plainly(value)));
@@ -564,8 +564,8 @@ fn hidden_columns_of_mariadb_are_left_out() {
     let Captured::Map { body, .. } = &captured.events[0] else {
         panic!("the sample begins with no table map")
     };
-    let map = TableMap::parse(body, MapFlavor::MariaDb).unwrap();
-    let unnamed = TablePlan::with_columns(&map, &captured.described["hi"].columns).unwrap();
+    let map = TableMap::parse(body, TableMapFlavor::MariaDb).unwrap();
+    let unnamed = TableDecodePlan::with_columns(&map, &captured.described["hi"].columns).unwrap();
     for plan in [named, unnamed] {
         let names: Vec<_> = plan.table().columns.iter().map(|column| column.name.as_str()).collect();
         assert_eq!(names, ["a", "b", "j"]);

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use super::sample::{self, SampleColumn, lenenc, text};
 use crate::model::row::CellValue;
 use crate::sources::mysql::RowsKind;
-use crate::sources::mysql::rows::plan::TablePlan;
+use crate::sources::mysql::rows::plan::TableDecodePlan;
 
 /// One event, and the rows that are in it.
 #[derive(Debug, Clone)]
@@ -27,7 +27,7 @@ pub(crate) struct ModelRow {
 type Cell = Option<(Vec<u8>, CellValue)>;
 
 impl Model {
-    pub(crate) fn plan(&self) -> TablePlan {
+    pub(crate) fn plan(&self) -> TableDecodePlan {
         sample::plan(&self.columns)
     }
 }

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use crate::model::row::CellValue;
-use crate::sources::mysql::rows::plan::TablePlan;
-use crate::sources::mysql::rows::table_map::{MapFlavor, TableMap};
+use crate::sources::mysql::rows::plan::TableDecodePlan;
+use crate::sources::mysql::rows::table_map::{TableMap, TableMapFlavor};
 
 /// A column of a made-up map, with all its metadata.
 #[derive(Debug, Clone)]
@@ -126,13 +126,13 @@ pub(crate) fn full_map(columns: &[SampleColumn]) -> Vec<u8> {
     .concat()
 }
 
-pub(crate) fn plan(columns: &[SampleColumn]) -> TablePlan {
-    let map = TableMap::parse(&full_map(columns).into(), MapFlavor::MySql).unwrap();
-    TablePlan::new(&map, None).unwrap()
+pub(crate) fn plan(columns: &[SampleColumn]) -> TableDecodePlan {
+    let map = TableMap::parse(&full_map(columns).into(), TableMapFlavor::MySql).unwrap();
+    TableDecodePlan::new(&map, None).unwrap()
 }
 
 /// The plan of one column of this type.
-pub(crate) fn plan_of(column: SampleColumn) -> TablePlan {
+pub(crate) fn plan_of(column: SampleColumn) -> TableDecodePlan {
     plan(&[column])
 }
 

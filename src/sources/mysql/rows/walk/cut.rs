@@ -12,7 +12,7 @@ use crate::model::row::{CellValue, Row};
 use crate::sources::mysql::RowsKind;
 use crate::sources::mysql::byte_reader::{ByteReader, is_bit_set, uint_le};
 use crate::sources::mysql::rows::cell::{CellDecoder, CellWidth};
-use crate::sources::mysql::rows::plan::TablePlan;
+use crate::sources::mysql::rows::plan::TableDecodePlan;
 
 /// How many bytes of an oversized row are decoded.
 const HEAD_BYTES: usize = 64 << 10;
@@ -28,7 +28,7 @@ pub(crate) enum SplitRow {
 
 #[derive(Debug)]
 pub(crate) struct RowSplitter {
-    plan: Arc<TablePlan>,
+    plan: Arc<TableDecodePlan>,
     kind: RowsKind,
     limit: usize,
     /// The column count and the bitmaps that precede the rows; empty until those bytes have arrived.
@@ -47,7 +47,7 @@ pub(crate) struct RowSplitter {
 }
 
 impl RowSplitter {
-    pub(crate) fn new(plan: Arc<TablePlan>, kind: RowsKind, limit: usize) -> Self {
+    pub(crate) fn new(plan: Arc<TableDecodePlan>, kind: RowsKind, limit: usize) -> Self {
         Self {
             plan,
             kind,
@@ -162,7 +162,7 @@ fn decode_leading_cells(walk: &RowLayout<'_>, head: &Bytes) -> Option<Row> {
 mod tests {
     use proptest::prelude::*;
 
-    use super::super::super::{MapFlavor, TableMap};
+    use super::super::super::{TableMap, TableMapFlavor};
     use super::*;
 
     /// `s.t` with one BLOB.
@@ -175,8 +175,8 @@ mod tests {
             lengths in prop::collection::vec([prop::option::of(0..60_u8), prop::option::of(0..9_u8)], 1..8),
             piece_len in 1..50_usize,
         ) {
-            let map = TableMap::parse(&Bytes::from_static(MAP), MapFlavor::MySql).unwrap();
-            let mut cutter = RowSplitter::new(Arc::new(TablePlan::new(&map, None).unwrap()), RowsKind::Update, LIMIT);
+            let map = TableMap::parse(&Bytes::from_static(MAP), TableMapFlavor::MySql).unwrap();
+            let mut cutter = RowSplitter::new(Arc::new(TableDecodePlan::new(&map, None).unwrap()), RowsKind::Update, LIMIT);
             let image = |length: Option<u8>| length.map_or(vec![1], |length| [vec![0, length, 0], vec![7; length.into()]].concat());
             let rows: Vec<Vec<u8>> = lengths.iter().map(|images| images.map(image).concat()).collect();
             let mut found = Vec::new();

@@ -13,7 +13,7 @@ use std::mem;
 use bytes::Bytes;
 
 use super::cell::{CellDecoder, CellError};
-use super::plan::TablePlan;
+use super::plan::TableDecodePlan;
 use crate::model::event::UnreadableReason;
 use crate::model::report::error_text::error_chain;
 use crate::model::row::{CellValue, Row};
@@ -75,7 +75,7 @@ pub(crate) struct RowIterator<'p> {
 
 /// The layout of the rows in one event: which images they have, and which columns those contain.
 struct RowLayout<'p> {
-    plan: &'p TablePlan,
+    plan: &'p TableDecodePlan,
     before: Option<ImageColumns>,
     after: Option<ImageColumns>,
     /// Whether each new row image begins with value options, as in a PARTIAL_UPDATE_ROWS event.
@@ -127,7 +127,7 @@ impl<'p> RowIterator<'p> {
     ///
     /// # Errors
     /// The event does not match the plan's table, or its rows cannot be delimited.
-    pub(crate) fn new(plan: &'p TablePlan, kind: RowsKind, body: Bytes) -> Result<Self, RowError> {
+    pub(crate) fn new(plan: &'p TableDecodePlan, kind: RowsKind, body: Bytes) -> Result<Self, RowError> {
         let (walk, at) = RowLayout::new(plan, kind, &body)?;
         let printer = CellDecoder::new(plan, body.clone());
         Ok(Self {
@@ -189,7 +189,7 @@ impl<'p> RowIterator<'p> {
 ///
 /// # Errors
 /// Fails like [`RowIterator::new`], and also if a row is truncated.
-pub(crate) fn count_rows(plan: &TablePlan, kind: RowsKind, body: &Bytes) -> Result<u64, RowError> {
+pub(crate) fn count_rows(plan: &TableDecodePlan, kind: RowsKind, body: &Bytes) -> Result<u64, RowError> {
     let (walk, at) = RowLayout::new(plan, kind, body)?;
     let mut reader = ByteReader::new(body.get(at..).unwrap_or_default());
     let mut count = u64::from(walk.has_no_columns());
@@ -218,7 +218,7 @@ impl Iterator for RowIterator<'_> {
 }
 
 impl<'p> RowLayout<'p> {
-    fn new(plan: &'p TablePlan, kind: RowsKind, body: &Bytes) -> Result<(Self, usize), RowError> {
+    fn new(plan: &'p TableDecodePlan, kind: RowsKind, body: &Bytes) -> Result<(Self, usize), RowError> {
         let mut reader = ByteReader::new(body);
         let in_event = |source| RowError::Event {
             table: qualified_table_name(plan),
@@ -435,7 +435,7 @@ impl<'p> RowLayout<'p> {
     }
 }
 
-fn qualified_table_name(plan: &TablePlan) -> String {
+fn qualified_table_name(plan: &TableDecodePlan) -> String {
     let table = plan.table();
     format!("{}.{}", table.schema, table.name)
 }

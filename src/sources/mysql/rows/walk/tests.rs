@@ -5,7 +5,7 @@ use crate::sources::mysql::rows::tests::golden::{GOLDEN, cuts};
 use crate::sources::mysql::rows::tests::model::{ModelRow, model};
 use crate::sources::mysql::rows::tests::sample::{SampleColumn, plan, rows, text};
 
-fn table() -> TablePlan {
+fn table() -> TableDecodePlan {
     plan(&[
         SampleColumn::new(3, b""),
         SampleColumn::new(15, &[40, 0]),
@@ -19,7 +19,7 @@ fn row(values: &[CellValue]) -> Row {
     }
 }
 
-fn read(plan: &TablePlan, kind: RowsKind, body: &[u8]) -> Vec<Result<RowPair, RowError>> {
+fn read(plan: &TableDecodePlan, kind: RowsKind, body: &[u8]) -> Vec<Result<RowPair, RowError>> {
     match RowIterator::new(plan, kind, Bytes::copy_from_slice(body)) {
         Ok(rows) => rows.collect(),
         Err(error) => vec![Err(error)],
