@@ -14,7 +14,7 @@ use super::output;
 use super::pipeline_choice::{StateFolderArgument, resolve_pipeline_path};
 use super::progress::ProgressBar;
 use crate::config::environment::OptionalSecrets;
-use crate::config::lookup::list_files_with_pipeline_names;
+use crate::config::pipeline_names::list_files_with_pipeline_names;
 use crate::config::{self, ProcessEnvironment};
 use crate::model::report::error_text::error_chain;
 use crate::stores::audit::{

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 
-use crate::config::lookup::{NamedPipelineFile, list_files_with_pipeline_names};
+use crate::config::pipeline_names::{NamedPipelineFile, list_files_with_pipeline_names};
 use crate::config::{LoadedPipeline, Pipeline, ProcessEnvironment};
 pub(super) use crate::model::report::shell::quote_for_shell;
 use crate::stores::marks::{OneLineStateFile, StateFileKind};

@@ -2,6 +2,7 @@
 
 pub(crate) mod aws;
 pub mod backoff;
+pub(crate) mod certificate_renewal;
 pub(crate) mod hosting;
 pub mod http;
 pub mod kafka;
@@ -12,7 +13,6 @@ pub mod otlp;
 pub mod password;
 pub(crate) mod postgres;
 pub(crate) mod redis;
-pub(crate) mod renewal;
 pub mod schema_registry;
 pub mod tls;
 pub(crate) mod transport;

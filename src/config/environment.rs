@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 
-use crate::model::client_memory::ClientCache;
+use crate::model::client_cache::ClientCache;
 
 /// The variables that a pipeline file can refer to.
 pub trait Environment {

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use sha2::{Digest, Sha256};
 
 use super::environment::Environment;
-use crate::model::client_memory::ClientCache;
+use crate::model::client_cache::ClientCache;
 
 /// More than any file that a pipeline may refer to.
 const MOST_BYTES: u64 = 8 << 20;

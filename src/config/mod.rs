@@ -17,16 +17,16 @@ mod document;
 pub mod dsn;
 pub mod environment;
 pub mod error;
+mod error_text;
 mod inputs;
 mod key;
-pub(crate) mod lookup;
 mod outbox_fields;
 pub mod payload_schemas;
 pub mod pipeline;
+pub(crate) mod pipeline_names;
 mod reader;
 mod reload;
 mod schema;
-mod shown;
 pub(crate) mod small_file;
 mod suggest;
 pub mod syntax;
@@ -66,7 +66,7 @@ pub use syntax::pattern::{NamePattern, OutboxPattern, PrefixPattern};
 pub use syntax::route::{RegexRewrite, Route};
 pub use syntax::template::{Template, TemplatePart};
 
-use crate::model::client_memory::ClientCache;
+use crate::model::client_cache::ClientCache;
 use reader::{ConfigReader, UnlocatedFinding};
 
 /// Maximum number of violations reported for one file. Nobody would read more.

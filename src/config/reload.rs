@@ -9,7 +9,7 @@ use super::environment::Environment;
 use super::error::{ConfigError, FileProblem};
 use super::inputs::{FileTrackingEnvironment, InputFiles};
 use super::{LoadedPipeline, find_conflicts, list_pipeline_files, load, load_text};
-use crate::model::client_memory::ClientCache;
+use crate::model::client_cache::ClientCache;
 
 /// The files and folders that a process was started with, and the pipelines that it should run.
 #[derive(Debug)]

@@ -4,7 +4,7 @@
 
 pub mod acks;
 pub mod batch;
-pub mod client_memory;
+pub mod client_cache;
 pub mod dead_letter;
 pub mod delivery;
 pub mod encoded;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use super::roster::PipelineRegistry;
+use super::pipeline_registry::PipelineRegistry;
 use crate::model::histogram::Histogram;
 use crate::status::{PipelineStatus, StatusSnapshot};
 

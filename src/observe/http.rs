@@ -18,9 +18,9 @@ use super::give_up::{self, GiveUp};
 use super::history::TrendHistory;
 use super::metrics::{self, MetricPrefix};
 use super::page::{self, PageQuery};
+use super::pipeline_registry::{PipelineRegistry, ReloadResponder};
 use super::ready::ReadinessLimits;
 use super::report::{PipelineReport, Report};
-use super::roster::{PipelineRegistry, ReloadResponder};
 
 pub use super::control::{ControlAccess, REQUEST_HEADER};
 pub use super::port::{HttpError, listen};

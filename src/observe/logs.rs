@@ -63,6 +63,34 @@ const MOVED: &[(&str, &str)] = &[
         "sources::postgres::monitor::table_watch",
     ),
     ("sources::stored", "sources::table_access"),
+    ("clients::aws::search", "clients::aws::credential_search"),
+    ("clients::kafka::asking", "clients::kafka::bootstrap_state"),
+    (
+        "clients::kafka::group::exchange",
+        "clients::kafka::group::file_comparer",
+    ),
+    ("clients::redis::uncopied", "clients::redis::unreplicated_writes"),
+    ("relay::search", "relay::refusal_search"),
+    ("relay::turns", "relay::main_loop"),
+    ("sinks::engine::dropped", "sinks::engine::dropped_duplicates"),
+    ("sinks::worker", "sinks::writer_thread"),
+    ("sources::backfill::diversion", "sources::backfill::log_redirect"),
+    ("sources::backfill::reading", "sources::backfill::row_sender"),
+    ("sources::capture", "sources::table_coverage"),
+    ("sources::cleanup::give_up", "sources::cleanup::delete_unpublished"),
+    (
+        "sources::mysql::history::decide",
+        "sources::mysql::history::choose_columns",
+    ),
+    (
+        "sources::postgres::assemble::mistakes",
+        "sources::postgres::assemble::message_warnings",
+    ),
+    ("stores::audit::book", "stores::audit::shared_log"),
+    ("stores::audit::journal", "stores::audit::handles"),
+    ("stores::delivered::book", "stores::delivered::note_store"),
+    ("stores::delivered::keeper", "stores::delivered::store_task"),
+    ("supervisor::census", "supervisor::metric_tasks"),
 ];
 
 /// Switches off the logs of client libraries, unless a filter names them. They repeat tailpost's own messages, and at

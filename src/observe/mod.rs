@@ -2,16 +2,16 @@
 
 pub mod alerts;
 mod control;
-mod facts;
 pub mod give_up;
 mod history;
 pub mod http;
 pub mod logs;
 pub mod metrics;
 mod page;
+pub mod pipeline_registry;
 mod port;
 pub mod ready;
 pub mod report;
-pub mod roster;
+mod status_lines;
 pub mod text;
 pub(crate) mod text_table;

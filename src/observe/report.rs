@@ -27,10 +27,10 @@ pub struct Report {
     pub now: u64,
     pub pipelines: Vec<PipelineReport>,
     #[serde(default)]
-    pub invalid_files: Vec<super::roster::InvalidFile>,
+    pub invalid_files: Vec<super::pipeline_registry::InvalidFile>,
     /// The slots that deleted pipeline files have left behind.
     #[serde(default)]
-    pub abandoned_slots: Vec<super::roster::AbandonedSlot>,
+    pub abandoned_slots: Vec<super::pipeline_registry::AbandonedSlot>,
     /// `None` unless the process runs with `--group`. `pipelines` then has only the pipelines of this machine.
     #[serde(default)]
     pub group: Option<GroupView>,

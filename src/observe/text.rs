@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
-use super::facts::{describe_state_and_age, status_detail_lines};
 use super::report::Report;
+use super::status_lines::{describe_state_and_age, status_detail_lines};
 use crate::status::group_view::GroupView;
 
 /// Width of the label column, in characters.

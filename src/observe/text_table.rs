@@ -1,7 +1,7 @@
 //! The cells of a table with one line for each pipeline.
 
-use super::facts::{StatusSeverity, format_age, format_size, status_severity};
 use super::report::PipelineReport;
+use super::status_lines::{StatusSeverity, format_age, format_size, status_severity};
 use crate::model::report::diagnosis::Diagnosis;
 use crate::model::report::finding::FindingLevel;
 

@@ -13,15 +13,15 @@ mod error;
 mod field;
 mod field_lookup;
 mod filter;
+mod inspected_change;
 mod mask;
 mod outbox;
 mod replay_filter;
 mod routing;
 mod sink_payload;
-mod subject;
 mod table;
 mod template;
-mod unknown;
+mod unknown_columns;
 mod unreadable;
 mod validate;
 
@@ -39,7 +39,7 @@ pub use error::{
 };
 pub use outbox::OutboxProcessor;
 pub(crate) use replay_filter::{DeadLetteredEvents, WantedEventIds};
-pub(crate) use unknown::UnknownColumn;
+pub(crate) use unknown_columns::UnknownColumn;
 
 use crate::clients::schema_registry::{RegistryAndFormat, RegistryAnswer, SchemaRequest};
 use crate::config::pipeline::{self, Pipeline};

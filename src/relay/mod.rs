@@ -19,16 +19,16 @@ mod gates;
 mod halt;
 mod intake;
 mod listeners;
+mod main_loop;
 mod news;
 mod operator;
 mod policy;
 mod processing;
+mod refusal_search;
 mod reports;
-mod search;
 mod sending;
 mod sent_events;
 mod transaction;
-mod turns;
 pub mod window;
 
 use std::sync::Arc;
@@ -50,7 +50,7 @@ use news::RelayUpdate;
 use operator::OperatorControls;
 use policy::RelayErrorPolicies;
 use processing::ProcessorRunner;
-use search::RefusalSearch;
+use refusal_search::RefusalSearch;
 use sending::UnsentRecord;
 use sent_events::SentEvents;
 use transaction::SinkTransaction;
@@ -58,8 +58,8 @@ use window::{InFlightWindow, UnsettledCommit};
 
 pub use halt::HaltError;
 pub use policy::{KnownRefusedEvent, RecordRefusal};
-pub(crate) use search::RefusalSearchProgress;
-pub use search::RefusalSearchState;
+pub(crate) use refusal_search::RefusalSearchProgress;
+pub use refusal_search::RefusalSearchState;
 
 /// The result of a relay's run.
 #[derive(Debug)]

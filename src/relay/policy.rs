@@ -22,7 +22,7 @@ use crate::model::outgoing::OutgoingRecord;
 use crate::model::position::EventPosition;
 use crate::model::record::Record;
 use crate::model::report::diagnosis::Diagnosis;
-use crate::model::report::repeats::{LogLineQuota, LogThrottle};
+use crate::model::report::log_throttle::{LogLineQuota, LogThrottle};
 use crate::model::skip::SkipReason;
 use crate::processors::{DeadLetterBuilder, ProcessError};
 use crate::sinks::Sink;

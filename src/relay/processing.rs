@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use crate::clients::schema_registry::{RegistryError, SchemaFetcher};
-use crate::model::report::repeats::LogThrottle;
+use crate::model::report::log_throttle::LogThrottle;
 use crate::processors::{ProcessorChain, UnknownColumn};
 use crate::status::PipelineStatus;
 

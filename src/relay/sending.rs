@@ -12,7 +12,7 @@ use super::Relay;
 use super::intake::ResumePoint;
 use super::news::{RelayUpdate, SentRecord};
 use super::policy::RecordRefusal;
-use super::search::InFlightLimit;
+use super::refusal_search::InFlightLimit;
 use super::transaction::SinkTransaction;
 
 /// Number of events that the relay handles before it checks for acknowledgements again.

@@ -11,7 +11,7 @@ use super::engine::EngineSink;
 use super::kafka::{KafkaSink, KafkaSinkParts, UnknownTopicPolicy};
 use super::lines::{FileLineWriter, StdoutLineWriter};
 use super::queues::{self, RedisExactlyOnceSink, RedisTransactionParts, StreamsToTrim};
-use super::worker::WriterThreadHandle;
+use super::writer_thread::WriterThreadHandle;
 use super::{ExactlyOnce, ReturnedRecord, Sink, SinkError, http};
 use crate::config::{self, Pipeline, QueueTarget};
 use crate::model::acks::{Acks, Seq};

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::worker::BlockingWriter;
+use super::writer_thread::BlockingWriter;
 use crate::config::{DeadLetterFile, DeadLetterStorage, Pipeline, SharedStorage};
 use crate::model::dead_letter::DeadLetter;
 use crate::model::delivery::DeliveryError;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use tokio_util::sync::CancellationToken;
 
 use super::json_line;
-use super::worker::BlockingWriter;
+use super::writer_thread::BlockingWriter;
 use crate::config;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::record::Record;

@@ -10,7 +10,7 @@ pub mod kafka;
 mod lines;
 mod queues;
 pub(crate) mod read_back;
-mod worker;
+mod writer_thread;
 
 use std::collections::BTreeMap;
 

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc;
 
-use super::chronicle::RunHistoryRecorder;
+use super::checkpoint_echo::CheckpointEchoFilter;
 use super::cleanup::RowFingerprinter;
-use super::echo::CheckpointEchoFilter;
 use super::layouts::LayoutUnpacker;
 use super::read_ahead::{ReadAhead, ReadAheadShare};
 use super::replay::ReplayFilter;
+use super::run_history::RunHistoryRecorder;
 use crate::config::OutboxFields;
 use crate::model::batch::LogBatch;
 use crate::model::position::Position;

@@ -5,20 +5,20 @@
 
 pub(crate) mod backfill;
 mod batches;
-mod capture;
-mod chronicle;
+mod checkpoint_echo;
 pub(crate) mod cleanup;
 pub(crate) mod database;
 pub(crate) mod discovery;
-mod echo;
 pub(crate) mod layouts;
 pub mod mysql;
 mod ownership;
 pub mod postgres;
 mod read_ahead;
 pub(crate) mod replay;
+mod run_history;
 mod select;
 mod table_access;
+mod table_coverage;
 pub(crate) mod test_log;
 mod type_name;
 
@@ -38,7 +38,6 @@ pub use crate::clients::hosting::DatabaseHosting;
 pub use crate::clients::tls::TlsSetupError;
 pub use backfill::BackfillRedirectRequest;
 pub use batches::BatchSender;
-pub use capture::TableCoverageReport;
 pub use mysql::MysqlError;
 pub(crate) use ownership::PositionOrMarks;
 pub use ownership::{GivenFlag, OwnershipError, PipelineIdentity};
@@ -46,6 +45,7 @@ pub use postgres::PostgresError;
 pub use read_ahead::ReadAhead;
 pub use table_access::TableError;
 pub(crate) use table_access::{LogEnd, TimeRange};
+pub use table_coverage::TableCoverageReport;
 
 /// Tails one database's log.
 pub trait Source: Send + 'static {

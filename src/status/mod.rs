@@ -14,7 +14,7 @@ mod refusals;
 mod snapshot;
 mod source_view;
 mod state;
-mod stock;
+mod stored_counts;
 mod target_loss;
 mod totals;
 pub mod trace;
@@ -42,7 +42,7 @@ use trace::tracer::Tracer;
 
 pub(crate) use self::access::RequiredAccess;
 pub use self::snapshot::{SinkSnapshot, StatusSnapshot};
-pub use self::stock::{DeadLetterCounts, KeptRows, OutboxSize};
+pub use self::stored_counts::{DeadLetterCounts, KeptRows, OutboxSize};
 pub(crate) use self::target_loss::{AcknowledgedWrites, ReplicaDoubt, TargetLoss, TargetLossState, TargetLossStore};
 pub use self::totals::Totals;
 pub use self::waiting::{

@@ -6,7 +6,6 @@
 //! starts at the last acknowledged position. The checkpoint store outlives all sessions, and so does its lock, which
 //! keeps other processes out.
 
-mod census;
 mod claim;
 mod clean_stop;
 mod connect;
@@ -15,6 +14,7 @@ mod errors;
 mod fan_out;
 mod give_up;
 mod loss_note;
+mod metric_tasks;
 mod optional_sink;
 mod parts;
 mod pipeline_sink;
@@ -91,7 +91,7 @@ pub async fn run(
         status.allow_waiting_for_access();
     }
     let journal = span.in_scope(|| AuditHandle::start(&pipeline, &options.state_dir, &status));
-    let mut census = span.in_scope(|| census::start_metric_tasks(&pipeline, &options.state_dir, &status));
+    let mut census = span.in_scope(|| metric_tasks::start_metric_tasks(&pipeline, &options.state_dir, &status));
     let mut upkeep = span.in_scope(|| MaintenanceTasks::start(&pipeline, &file, &options, &status));
     let clean_stop = CleanStopMarker::record_run_start(&pipeline, &options.state_dir, &status);
     let sinks = PipelineSink::all_from_pipeline(&pipeline, &status);

@@ -63,7 +63,7 @@ const QUIET_CALLS: &[&str] = &[
     "has_column(",
     "info!(",
     "with_description(",
-    "print_text(",
+    "print_unless_json(",
     "says(",
     "unreachable!(",
 ];
@@ -76,7 +76,7 @@ const QUIET_MODULES: &[&str] = &[
     "config/schema",
     "convert",
     "encoding/protobuf/known_imports",
-    "observe/facts",
+    "observe/status_lines",
     "observe/metrics",
     "observe/page",
 ];

@@ -131,6 +131,6 @@ fn database_specific_code_outside_the_sources_is_a_violation() {
             violations("cli", 2, "src/cli/check.rs", text),
             ["src/cli/check.rs:1: names one database; call `sources::database`"]
         );
-        assert!(violations("sources", 2, "src/sources/echo.rs", text).is_empty());
+        assert!(violations("sources", 2, "src/sources/checkpoint_echo.rs", text).is_empty());
     }
 }

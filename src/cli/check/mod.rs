@@ -1,7 +1,7 @@
 //! `tailpost check`: checks, before a pipeline runs, everything that it needs on the servers and on the local disk.
 
 mod report;
-mod row_trial;
+mod row_dry_run;
 mod schemas;
 
 use std::path::Path;
@@ -13,7 +13,7 @@ use clap::Args;
 use tokio::time::timeout;
 
 use self::report::CheckReport;
-use self::row_trial::{ExampleRecord, SampleRowDryRun};
+use self::row_dry_run::{ExampleRecord, SampleRowDryRun};
 use super::group_options::{self, GroupArguments};
 use super::pipeline_choice::PipelineListArguments;
 use crate::clients::kafka;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use super::row_trial::ExampleRecord;
+use super::row_dry_run::ExampleRecord;
 use crate::cli::output::{colour_by_level, escape_control_chars, print_or_report_error, stdout_shows_colours};
 use crate::config::LoadedPipeline;
 use crate::model::encoded::RecordPart;

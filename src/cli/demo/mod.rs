@@ -9,10 +9,10 @@ mod count;
 mod database;
 mod error;
 mod folder;
-mod page;
+mod printer;
 mod process;
 mod relay;
-mod story;
+mod steps;
 mod wait;
 
 use std::process::ExitCode;
@@ -23,8 +23,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::model::report::error_text::error_chain;
 use database::DemoDatabase;
 use error::DemoError;
-use page::DemoPrinter;
-use story::DemoResources;
+use printer::DemoPrinter;
+use steps::DemoResources;
 
 #[derive(Debug, Args)]
 pub(super) struct DemoArguments {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::remake::{RebuildOutcome, fetch_schema};
+use super::rebuild::{RebuildOutcome, fetch_schema};
 use crate::clients::schema_registry::SchemaFetcher;
 use crate::config::Pipeline;
 use crate::model::record::Record;

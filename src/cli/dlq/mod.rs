@@ -7,13 +7,13 @@
 mod encoder;
 mod error;
 mod filter;
+mod formatting;
 pub(super) mod given_up;
 mod letter_store;
 mod purge;
-pub(super) mod remake;
+pub(super) mod rebuild;
 mod replay;
 mod sender;
-mod shown;
 mod stats;
 
 use std::io::{self, Write};
@@ -181,16 +181,16 @@ async fn run_subcommand(pipeline: &Pipeline, command: &DlqCommand) -> Result<Exi
         DlqCommand::List(arguments) => {
             let letters = stored.read_matching(&arguments.filter).await?;
             match arguments.json {
-                true => print(&[shown::to_json_array(&letters)?, b"\n".to_vec()].concat())?,
-                false => print(shown::format_table(&letters).as_bytes())?,
+                true => print(&[formatting::to_json_array(&letters)?, b"\n".to_vec()].concat())?,
+                false => print(formatting::format_table(&letters).as_bytes())?,
             }
             stored.report_dead_letters_of_other_pipelines();
         }
         DlqCommand::Show(arguments) => {
             let listed = stored.read_by_id(arguments.id).await?;
             match arguments.json {
-                true => print(&[shown::to_pretty_json(&listed)?, b"\n".to_vec()].concat())?,
-                false => print(shown::format_details(&listed).as_bytes())?,
+                true => print(&[formatting::to_pretty_json(&listed)?, b"\n".to_vec()].concat())?,
+                false => print(formatting::format_details(&listed).as_bytes())?,
             }
         }
         DlqCommand::Replay(arguments) => return replay::run(pipeline, &mut stored, arguments).await,
@@ -205,7 +205,7 @@ async fn run_subcommand(pipeline: &Pipeline, command: &DlqCommand) -> Result<Exi
         }
         DlqCommand::Export(arguments) => {
             for listed in stored.read_matching(&arguments.filter).await? {
-                print(&[shown::to_json_line(&listed)?, b"\n".to_vec()].concat())?;
+                print(&[formatting::to_json_line(&listed)?, b"\n".to_vec()].concat())?;
             }
         }
     }

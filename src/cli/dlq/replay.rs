@@ -18,7 +18,7 @@ use super::encoder::ReplayEncoder;
 use super::error::DlqError;
 use super::filter::{DlqFilterArguments, YesNo};
 use super::letter_store::{OpenedDeadLetterStore, OpenedDeadLetters};
-use super::remake::{RebuildOptions, RebuildOutcome, rebuild_record};
+use super::rebuild::{RebuildOptions, RebuildOutcome, rebuild_record};
 use super::sender::{ReplayDelivery, ReplaySender};
 use crate::cli::progress::ProgressBar;
 use crate::cli::{self, output};

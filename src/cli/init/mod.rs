@@ -2,7 +2,6 @@
 //!
 //! The file goes to stdout. Questions, notes and the SQL go to stderr. No output has a password or a cell's value.
 
-mod cautions;
 mod dialogue;
 mod error;
 mod field;
@@ -16,6 +15,7 @@ mod target;
 mod tests;
 mod topic;
 mod variable;
+mod warnings;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -124,7 +124,7 @@ async fn generate_pipeline_file_and_sql(arguments: &InitArguments) -> Result<Exi
         .clone()
         .unwrap_or_else(|| file::default_pipeline_name(database_name, &outbox, arguments));
     if arguments.name.is_none() {
-        cautions::warn_of_pipelines_on_same_outbox(&outbox_name, &name, &mut dialogue);
+        warnings::warn_of_pipelines_on_same_outbox(&outbox_name, &name, &mut dialogue);
     }
     let draft = PipelineFileDraft {
         id_prefix: format!(
@@ -147,7 +147,7 @@ async fn generate_pipeline_file_and_sql(arguments: &InitArguments) -> Result<Exi
     let setup = database
         .plan_setup(&pipeline.source, &outbox, draft.backfill.is_some())
         .await?;
-    cautions::add_target_and_start_warnings(&draft, &setup, &mut dialogue);
+    warnings::add_target_and_start_warnings(&draft, &setup, &mut dialogue);
     database.close().await;
     report::save_setup_sql(&setup, arguments.sql.as_deref())?;
     let text = dialogue.warnings_as_yaml_comments() + &text;

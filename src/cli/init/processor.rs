@@ -7,7 +7,7 @@ use super::file::{escaped_text_node, format_placeholder};
 use super::mapping::ColumnMapping;
 use super::table_choice::{has_columns, recognize_library_layout};
 use super::target::{SinkTarget, SinkType};
-use super::{InitArguments, cautions, topic};
+use super::{InitArguments, topic, warnings};
 use crate::config::TableLayout;
 use crate::convert::yaml::{YamlMapping, YamlNode};
 use crate::model::row::Table;
@@ -68,7 +68,7 @@ pub(super) fn plan_processor(
         plan.add_column_mapping_settings(&mapping);
         let unsent = plan.map_context_columns_to_headers(&mapping, target);
         plan.add_payload_format_settings(mapping.column(EventField::Payload));
-        cautions::add_column_mapping_warnings(&mapping, &unsent, dialogue);
+        warnings::add_column_mapping_warnings(&mapping, &unsent, dialogue);
     }
     if arguments.backfill.is_none() {
         dialogue.add_note("The table's present rows are not sent. --backfill sends them.");

@@ -15,8 +15,8 @@ use crate::clients::http;
 use crate::config::syntax::url::{PORT_AS_HOST, host_is_port_number};
 use crate::observe::give_up::{GiveUp, GivenUp};
 use crate::observe::http::{Paused, REQUEST_HEADER};
+use crate::observe::pipeline_registry::ReloadReport;
 use crate::observe::report::Report;
-use crate::observe::roster::ReloadReport;
 
 /// The timeout of an HTTP request to a running tailpost process.
 const PATIENCE: Duration = Duration::from_secs(10);

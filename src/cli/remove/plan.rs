@@ -17,7 +17,7 @@ use crate::cli::pipeline_choice::pipeline_file_of_last_run;
 use crate::cli::position::{PositionError, peek_checkpoint};
 use crate::clients::kafka::group::leftovers::ControlTopic;
 use crate::config::environment::OptionalSecrets;
-use crate::config::lookup::list_files_with_pipeline_names;
+use crate::config::pipeline_names::list_files_with_pipeline_names;
 use crate::config::{
     self, CheckpointConfig, DeadLetterStorage, LoadedPipeline, Pipeline, ProcessEnvironment, SinkConfig,
 };

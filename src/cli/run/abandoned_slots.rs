@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use crate::cli::pipeline_choice::pipeline_file_of_last_run;
 use crate::config::SourceConfig;
-use crate::observe::roster::{AbandonedSlot, PipelineRegistry};
+use crate::observe::pipeline_registry::{AbandonedSlot, PipelineRegistry};
 use crate::sources::database::leftovers::{is_slot_idle, slot_name};
 use crate::stores::checkpoints::Document;
 use crate::stores::leftovers::read_checkpoint_copies;

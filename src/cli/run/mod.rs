@@ -1,8 +1,8 @@
 //! `tailpost run`: runs several independent pipelines in one process.
 
 mod abandoned_slots;
-mod changes;
 mod pipelines;
+mod reload_watcher;
 mod restarts;
 mod signals;
 mod systemd;
@@ -211,7 +211,7 @@ async fn run_pipelines(
     };
     let (reload, requests) = tokio::sync::mpsc::channel(1);
     let listen = || {
-        changes::spawn_reload_watcher(
+        reload_watcher::spawn_reload_watcher(
             files,
             arguments.watch,
             requests,

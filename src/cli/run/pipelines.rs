@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::abandoned_slots::{SourcesByPipeline, watch_for_abandoned_slots};
-use super::changes::ReloadedFiles;
+use super::reload_watcher::ReloadedFiles;
 use super::restarts::RestartPlan;
 use crate::cli::group_options;
 use crate::clients::kafka::group::GroupChannels;
@@ -18,8 +18,8 @@ use crate::clients::otlp::{DispatchLogExporters, OtlpError, TraceExporter};
 use crate::config::{CommitPolicy, LoadedPipeline};
 use crate::model::report::error_text::error_chain;
 use crate::model::time::timer::sleep_until_or_forever;
+use crate::observe::pipeline_registry::{InvalidFile, PipelineRegistry, ReloadReport};
 use crate::observe::ready::MaxDeadLetters;
-use crate::observe::roster::{InvalidFile, PipelineRegistry, ReloadReport};
 use crate::sources::RecoveryOverride;
 use crate::status::{PipelineStatus, State};
 use crate::stores::marks::PipelinePresence;

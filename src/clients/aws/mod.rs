@@ -1,8 +1,8 @@
 //! Signed requests to one AWS service.
 
+mod credential_search;
 mod endpoint;
 mod environment;
-mod search;
 mod sources;
 pub(crate) mod tokens;
 
@@ -15,9 +15,9 @@ use super::http as http_client;
 use crate::config::AwsConfig;
 use crate::model::delivery::DeliveryError;
 use crate::model::report::error_text::error_chain;
-use search::CredentialSearch;
+use credential_search::CredentialSearch;
 
-pub(crate) use search::force_credential_renewal;
+pub(crate) use credential_search::force_credential_renewal;
 
 #[derive(Debug)]
 pub(crate) struct AwsClient {

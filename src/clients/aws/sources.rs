@@ -12,7 +12,7 @@ use reqsign_aws_v4::{
 use reqsign_core::{Context, ProvideCredential, Signer};
 use tokio::time::timeout;
 
-use crate::model::client_memory::ClientCache;
+use crate::model::client_cache::ClientCache;
 use crate::model::report::error_text::{error_chain, one_line_excerpt};
 
 /// Shorter than a delivery attempt, so that the last credentials can still serve that attempt.

@@ -11,7 +11,7 @@ use reqsign_aws_v4::Credential;
 use reqsign_core::hash::{hex_hmac_sha256, hex_sha256, hmac_sha256};
 use reqsign_core::time::Timestamp;
 
-use super::search::CredentialSearch;
+use super::credential_search::CredentialSearch;
 use crate::clients::http::RESERVED;
 use crate::config::{AwsIdentity, TlsSettings};
 use crate::model::delivery::DeliveryError;

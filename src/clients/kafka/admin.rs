@@ -21,12 +21,12 @@ use crate::clients::kafka::brokers::BootstrapBrokers;
 use crate::config;
 use crate::model::delivery::DeliveryError;
 
-use super::asking::BootstrapState;
+use super::bootstrap_state::BootstrapState;
 use super::connection::client_config;
 use super::login::TokenRenewingClient;
 use super::metadata::{REQUEST, contains_topic, first_broker_id, unavailable_error};
-use super::obstacle::KafkaLookupError;
-use super::service::KafkaProvider;
+use super::provider::KafkaProvider;
+use super::wait_reason::KafkaLookupError;
 
 /// How long the admin client is kept after its last use. Topic lookups tend to come in bursts.
 const KEPT: Duration = Duration::from_secs(10);

@@ -4,7 +4,7 @@ use std::fmt;
 use std::ops::Deref;
 
 use crate::config;
-use crate::model::client_memory::ClientCache;
+use crate::model::client_cache::ClientCache;
 
 /// The broker addresses of the pipeline file.
 #[derive(Debug, Clone)]

@@ -13,8 +13,8 @@ use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use super::admin::KafkaAdmin;
 use super::metadata::{contains_topic, first_broker_id, unavailable_error};
 use super::native::creation::{TopicCreationError, TopicCreationMode, WantedTopic, create_topic};
-use super::obstacle::KafkaLookupError;
 use super::settings::{KafkaSettings, SettingsResource, fetch_settings};
+use super::wait_reason::KafkaLookupError;
 
 /// Settings for a new checkpoint topic. Small segments are compacted sooner, which keeps reading fast. Only the first
 /// setting is required.

@@ -6,7 +6,7 @@ use secrecy::ExposeSecret;
 
 use crate::clients::kafka::brokers::BootstrapBrokers;
 use crate::clients::kafka::login;
-use crate::clients::kafka::service::KafkaProvider;
+use crate::clients::kafka::provider::KafkaProvider;
 use crate::config;
 use crate::model::delivery::DeliveryErrorKind;
 

@@ -1,7 +1,7 @@
 //! The parts of a Kafka client that the sink, the checkpoint store and the dead-letter topic share.
 
 pub mod admin;
-pub mod asking;
+pub mod bootstrap_state;
 pub(crate) mod brokers;
 pub mod checkpoint_topic;
 pub mod connection;
@@ -10,9 +10,9 @@ pub(crate) mod group;
 pub(crate) mod login;
 pub mod metadata;
 pub(crate) mod native;
-pub mod obstacle;
+pub mod provider;
 pub mod remedies;
 pub mod replicas;
-pub mod service;
 pub mod settings;
 pub mod transaction;
+pub mod wait_reason;

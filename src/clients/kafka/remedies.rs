@@ -3,7 +3,7 @@
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use secrecy::ExposeSecret;
 
-use crate::clients::kafka::service::KafkaProvider;
+use crate::clients::kafka::provider::KafkaProvider;
 use crate::config;
 use crate::config::small_file::describe_read_error;
 

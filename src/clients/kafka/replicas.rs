@@ -6,7 +6,7 @@
 use rdkafka::metadata::{Metadata, MetadataTopic};
 
 use super::admin::KafkaAdmin;
-use super::service::KafkaProvider;
+use super::provider::KafkaProvider;
 use super::settings::{SettingsResource, fetch_settings};
 
 /// The state of one partition.

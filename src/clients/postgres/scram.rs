@@ -19,7 +19,7 @@ pub(super) use postgres_protocol::authentication::sasl::{
     SCRAM_SHA_256 as PLAIN_MECHANISM, SCRAM_SHA_256_PLUS as PLUS_MECHANISM,
 };
 
-use crate::model::client_memory::ClientCache;
+use crate::model::client_cache::ClientCache;
 
 /// The limit on hash iterations, which take a few seconds at this count. The server sets the count before it is
 /// authenticated, and hashing cannot be cancelled.

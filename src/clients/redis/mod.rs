@@ -9,11 +9,11 @@ mod info;
 mod nodes;
 mod sentinels;
 mod socket;
-mod uncopied;
+mod unreplicated_writes;
 mod wire;
 
 pub(crate) use connection::{RedisConnection, reply_text};
 pub(crate) use failure::{NEEDS_MINID, RedisFailure};
 pub(crate) use nodes::{RedisNodes, hash_slot};
-pub(crate) use uncopied::spawn_replica_watch;
+pub(crate) use unreplicated_writes::spawn_replica_watch;
 pub(crate) use wire::PackedCommands;

@@ -14,7 +14,7 @@ use super::connection::{RedisConnection, RedisLogin};
 use super::failure::RedisFailure;
 use super::info::ServerInfo;
 use super::nodes::parse_node_address;
-use super::uncopied::{
+use super::unreplicated_writes::{
     report_writes_lost_in_failover, track_replicated_writes, track_unreplicated_writes, warning_if_info_denied,
 };
 use crate::clients::tls;

@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use crate::clients::http::oauth::fetch_token;
 use crate::config::OauthClient;
-use crate::model::client_memory::ClientCache;
+use crate::model::client_cache::ClientCache;
 use crate::model::delivery::DeliveryError;
 
 #[derive(Clone, Default)]

@@ -9,7 +9,7 @@ mod mysql;
 mod postgres;
 mod rewrites;
 mod syntax;
-mod written;
+mod unexpanded;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -23,7 +23,7 @@ pub(crate) use any::DatabaseDsn;
 pub use mysql::{MysqlDsn, MysqlHost};
 pub use postgres::PostgresDsn;
 pub(crate) use syntax::percent_encode;
-pub(crate) use written::parse_unexpanded_settings;
+pub(crate) use unexpanded::parse_unexpanded_settings;
 
 /// A mistake in a DSN.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]

@@ -26,8 +26,8 @@ pub(super) use tagged::{TypeTagKey, TypeTagVariant};
 pub(super) use value::*;
 
 use super::document::{DocumentNode, NodeValue};
+use super::error_text::join_key_path;
 use super::reader::{ConfigField, ConfigReader, Mapping, ReadResult};
-use super::shown::join_key_path;
 use description::{AllowedFormats, KeyDescription, WhenAbsent};
 
 /// One key of a mapping: its description, and how to get its value.

@@ -1,6 +1,6 @@
 //! Compares the fields that a pipeline file reads with the columns of an outbox table.
 
-use super::wanted::{FieldPurpose, ReferencedField};
+use super::referenced::{FieldPurpose, ReferencedField};
 use super::{OutboxFields, ProcessorFields};
 use crate::config::pipeline::{TableLayout, is_same_column};
 use crate::config::suggest::closest_match;

@@ -1,17 +1,17 @@
 //! Collects the columns that the outbox processors read, so that a source can check its tables before any row arrives.
 
 mod comparison;
-mod wanted;
+mod referenced;
 
 pub use comparison::{ColumnProblem, OutboxTable, Severity, UnsuitableColumn};
 
-use self::wanted::{InspectedFields, ReferencedField};
+use self::referenced::{InspectedFields, ReferencedField};
 use super::pipeline::{
     AuditConfig, CleanupConfig, EventIdField, ProcessorConfig, SinkConfig, SourceConfig, TableLayout, is_same_column,
 };
 use super::syntax::pattern::OutboxPattern;
 use crate::model::row::{NameCase, Table};
-use crate::model::time::moment::TimeFormat;
+use crate::model::time::time_format::TimeFormat;
 
 /// The fields that each outbox processor reads, in the order of the pipeline file.
 #[derive(Debug, Clone, Default)]
@@ -80,8 +80,8 @@ impl OutboxFields {
         let outboxes = processors.iter().filter_map(ProcessorConfig::as_outbox);
         let fields = outboxes.map(|outbox| ProcessorFields {
             tables: outbox.tables.clone(),
-            fields: wanted::fields_needed_for_record(outbox, &sinks),
-            delivery_fields: wanted::fields_needed_for_delivery(outbox, source, &sinks, audit),
+            fields: referenced::fields_needed_for_record(outbox, &sinks),
+            delivery_fields: referenced::fields_needed_for_delivery(outbox, source, &sinks, audit),
             layout: outbox.layout,
             layout_options: LayoutOptions {
                 keep_envelope: outbox.keep_envelope,
@@ -98,7 +98,7 @@ impl OutboxFields {
             processors: fields.collect(),
             inspected: processors
                 .iter()
-                .filter_map(|processor| wanted::fields_read_by_processor(processor, source))
+                .filter_map(|processor| referenced::fields_read_by_processor(processor, source))
                 .collect(),
             cleanup: cleanup.cloned(),
             has_masks: processors

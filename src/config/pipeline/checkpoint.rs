@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::shared;
+use super::shared_stores;
 use super::sink::define_replication_factor_key;
 use super::template::topic_name_parser;
 use crate::config::key::{
@@ -50,7 +50,7 @@ pub(super) fn checkpoint_parser() -> ConfigValueParser<ParsedCheckpointConfig> {
         TypeTagVariant::new(&["file"], constant_section(CheckpointConfig::File)),
         TypeTagVariant::new(&["kafka"], Section::from_key(config).map(CheckpointConfig::Kafka)),
     ];
-    choices.extend(shared::shared_storage_types().map(|shared| {
+    choices.extend(shared_stores::shared_storage_types().map(|shared| {
         let config = match shared.needs_config {
             true => mapping(shared.keys)
                 .with_missing_key_hint("a mapping with a dsn")

@@ -3,12 +3,12 @@
 use serde_json::Value;
 
 use crate::config::document::NodeValue;
+use crate::config::error_text::describe_value;
 use crate::config::key::{
     ConfigValueParser, Section, TypeTagKey, TypeTagVariant, ValueDescription, constant_section, is_mapping, is_text,
     keys, keyword_enum, text, validated_text,
 };
 use crate::config::reader::{ConfigReader, KeyLocation};
-use crate::config::shown::describe_value;
 
 /// The default prefix of a CloudEvent's `type` attribute.
 pub const DEFAULT_TYPE_PREFIX: &str = "tailpost";

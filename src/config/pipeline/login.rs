@@ -16,7 +16,7 @@ use crate::config::key::{
     non_empty_text, secret, text, validated_text,
 };
 use crate::config::pipeline::TlsSettings;
-use crate::model::client_memory::ClientCache;
+use crate::model::client_cache::ClientCache;
 
 keys! {
     /// Selects AWS credentials and a region. What is `None` is found as the AWS tools find it.

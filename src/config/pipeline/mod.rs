@@ -4,18 +4,18 @@
 //! JSON Schema and in docs/reference, so its links are relative to the page with its table.
 
 mod audit;
+mod backfill_replay_cleanup;
 mod checkpoint;
 mod delivery;
 mod destination;
 mod envelope;
-mod errors;
+mod error_policies;
 mod facts;
 mod http_client;
 mod login;
-mod past;
 mod processors;
 mod schema_registry;
-mod shared;
+mod shared_stores;
 mod sink;
 mod sinks;
 mod source;
@@ -31,19 +31,19 @@ use std::sync::Arc;
 use crate::config::syntax::template::Template;
 use top_level::{IGNORED, define_ignored_deltaforge_key, nest_under_required_config_key};
 
-pub use crate::model::time::moment::TimeUnit;
+pub use crate::model::time::time_format::TimeUnit;
 pub use audit::{AuditConfig, AuditFieldNames, DispatchOutputConfig, WITHOUT_OTLP};
+pub use backfill_replay_cleanup::{BackfillConfig, CleanupConfig, ExistingRows};
 pub use checkpoint::{CheckpointConfig, CheckpointTopic};
 pub use delivery::{BackoffConfig, DeliveryConfig};
 pub use envelope::{ChangeTypeFormat, CloudEvents, CloudEventsMode, DEFAULT_TYPE_PREFIX, DebeziumSchema, Envelope};
-pub use errors::{
+pub use error_policies::{
     DeadLetterConfig, DeadLetterFile, DeadLetterStorage, ErrorPolicies, ErrorPolicy, OversizedDeadLetter, WebhookConfig,
 };
 pub(super) use facts::CrossKeyCheckState;
 pub use http_client::HttpAuth;
 pub(crate) use http_client::RESERVED_HEADERS;
 pub use login::{AwsIdentity, KafkaLogin, OauthClient, PasswordSource};
-pub use past::{BackfillConfig, CleanupConfig, ExistingRows};
 pub use processors::{
     BinaryMode, BrokenRuleAction, Comparison, ConnectSchemaSource, DebeziumCloudEvent, DebeziumFormats, DecimalMode,
     EventIdField, FieldTest, FilterCondition, FilterConfig, FilterLiteral, HeaderEncoding, HeaderNames,
@@ -54,7 +54,7 @@ pub use processors::{
     UniqueConfig, ValidateConfig, find_column, is_same_column,
 };
 pub use schema_registry::{RegistryKeyNames, RegistryLogin, RegistryTiming, SchemaRegistry};
-pub use shared::{NatsBucket, SharedStorage, StateTable};
+pub use shared_stores::{NatsBucket, SharedStorage, StateTable};
 pub use sink::{
     AwsConfig, AwsService, BatchFormat, CreateTopics, FileSinkConfig, HostPort, HttpBatch, HttpBodyFormat, HttpMethod,
     HttpSinkConfig, HttpStatusSet, KafkaConfig, NatsConfig, NatsLogin, OnFenced, OrderingConfig, QueueConfig,

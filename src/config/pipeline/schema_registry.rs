@@ -14,7 +14,7 @@ use super::{HttpAuth, OauthClient, TlsSettings};
 use crate::config::key::{
     ConfigKey, ConfigValueParser, HOUR, Section, TypeTagVariant, constant_section, duration, file_path, keys, mapping,
 };
-use crate::model::client_memory::ClientCache;
+use crate::model::client_cache::ClientCache;
 
 const SHORTEST_TIME: Duration = Duration::from_millis(100);
 

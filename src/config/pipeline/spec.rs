@@ -5,11 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::checkpoint::{self, ParsedCheckpointConfig};
-use super::errors::{self, ErrorPolicyKeys};
+use super::error_policies::{self, ErrorPolicyKeys};
 use super::processors::{self, order};
 use super::sink::{ParsedSink, SinkKind, check_and_prune_encodings, check_one_format_per_topic};
 use super::sinks::{self, ParsedSinks};
-use super::{audit, define_ignored_deltaforge_key, delivery, envelope, past, schema_registry, source, transactions};
+use super::{
+    audit, backfill_replay_cleanup, define_ignored_deltaforge_key, delivery, envelope, schema_registry, source,
+    transactions,
+};
 use crate::config::OutboxFields;
 use crate::config::key::{Section, keys, mapping};
 use crate::config::pipeline::{
@@ -30,9 +33,9 @@ keys! {
         processors: Vec<ProcessorConfig> = processors::processors_parser().or_empty(),
         sinks: ParsedSinks = sinks::sinks_section(),
         /// [The policies](#specerrors) for an event that cannot be delivered.
-        errors: ErrorPolicyKeys = errors::error_policies_parser().or_empty_mapping(),
+        errors: ErrorPolicyKeys = error_policies::error_policies_parser().or_empty_mapping(),
         /// [Where dead letters are stored](#specdead_letter).
-        dead_letter: Option<DeadLetterConfig> = errors::dead_letter_parser().optional(),
+        dead_letter: Option<DeadLetterConfig> = error_policies::dead_letter_parser().optional(),
         /// The [audit log](#specaudit), a file with one line for each event. A chain of hashes links the lines.
         audit: Option<AuditConfig> = audit::audit_parser().optional(),
         /// Where to write [dispatch records](#specdispatches), which describe each delivery.
@@ -46,14 +49,14 @@ keys! {
         /// [How long to wait](#specrestart) before a source or sink is restarted after a temporary failure.
         restart: BackoffConfig = mapping(delivery::restart_section()).or_empty_mapping(),
         /// Whether the rows are sent that a table already has, at the first start or when you add it to the file later.
-        existing_rows: Option<ExistingRows> = past::existing_rows_parser()
+        existing_rows: Option<ExistingRows> = backfill_replay_cleanup::existing_rows_parser()
             .optional()
             .only_in_tailpost_files()
             .with_documented_default("[see Backfill](../operate/backfill.md#the-rows-that-a-table-already-has)"),
         /// [How long PostgreSQL keeps published events](#specreplay) for `tailpost replay`.
-        replay: Option<Duration> = past::replay_retention_parser().optional().only_in_tailpost_files(),
+        replay: Option<Duration> = backfill_replay_cleanup::replay_retention_parser().optional().only_in_tailpost_files(),
         /// [Deletes delivered rows](#speccleanup) from the outbox tables.
-        cleanup: Option<CleanupConfig> = past::cleanup_parser().optional().only_in_tailpost_files(),
+        cleanup: Option<CleanupConfig> = backfill_replay_cleanup::cleanup_parser().optional().only_in_tailpost_files(),
     }
 }
 
@@ -93,10 +96,10 @@ pub(super) fn spec_section() -> Section<PipelineSpec> {
 }
 
 fn build_spec(reader: &mut ConfigReader<'_>, keys: SpecKeys) -> ReadResult<PipelineSpec> {
-    errors::require_dead_letter_store_if_used(reader, &keys.dead_letter);
+    error_policies::require_dead_letter_store_if_used(reader, &keys.dead_letter);
     let errors = keys.errors.value;
     let errors =
-        errors.and_then(|policies| errors::fill_in_default_error_policies(reader, policies, &keys.dead_letter));
+        errors.and_then(|policies| error_policies::fill_in_default_error_policies(reader, policies, &keys.dead_letter));
     let checkpoint = match &keys.sinks.value {
         Ok(sinks) => {
             check_kafka_checkpoint_has_sink(reader, sinks, &keys.checkpoint.value);
@@ -118,9 +121,9 @@ fn build_spec(reader: &mut ConfigReader<'_>, keys: SpecKeys) -> ReadResult<Pipel
     let (mut source, mut processors) = (keys.source.value?, keys.processors.value?);
     processors::eventuate::adapt_field_paths_to_eventuate(&mut processors);
     reconcile_processors_with_source(reader, &mut source)?;
-    let backfill = past::resolve_backfill(reader, &source, &keys.existing_rows);
-    let replay = past::set_source_replay_retention(reader, keys.replay, &mut source);
-    let cleanup = past::check_cleanup_against_source(reader, keys.cleanup, &source);
+    let backfill = backfill_replay_cleanup::resolve_backfill(reader, &source, &keys.existing_rows);
+    let replay = backfill_replay_cleanup::set_source_replay_retention(reader, keys.replay, &mut source);
+    let cleanup = backfill_replay_cleanup::check_cleanup_against_source(reader, keys.cleanup, &source);
     replay?;
     if let (Some(at), Some(mismatch)) = (source_at, source.describe_outbox_processor_mismatch(&processors)) {
         reader.add_warning(&at, mismatch);
@@ -139,7 +142,7 @@ fn build_spec(reader: &mut ConfigReader<'_>, keys: SpecKeys) -> ReadResult<Pipel
     for processor in &processors {
         if let (Some(at), Some(text)) = (
             &processors_at,
-            processors::surprises::describe_likely_mistake(processor, &source, has_sink_topic),
+            processors::likely_mistakes::describe_likely_mistake(processor, &source, has_sink_topic),
         ) {
             reader.add_warning(at, text);
         }

@@ -1,8 +1,8 @@
 //! Converts the settings of Debezium's `CloudEventsConverter`.
 
+use super::conversion_state::ConversionState;
 use super::settings::{ConnectorOption, split_comma_list};
 use super::transforms::Transform;
-use super::work::ConversionState;
 use crate::convert::yaml::{YamlMapping, YamlNode};
 
 const PATH: &str = "spec.processors[].debezium_cloudevent";

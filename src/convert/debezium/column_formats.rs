@@ -1,7 +1,7 @@
 //! Converts the options that choose Debezium's formats of times, decimals and bytes.
 
+use super::conversion_state::ConversionState;
 use super::settings::ConnectorOption;
-use super::work::ConversionState;
 use crate::config::pipeline::{BinaryMode, DecimalMode, IntervalMode, TimeMode};
 use crate::convert::yaml::{YamlMapping, YamlNode};
 

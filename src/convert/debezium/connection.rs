@@ -1,8 +1,8 @@
 //! Builds the source's DSN (connection string) from the connector's `database.*` options.
 
 use super::ConnectorDatabase;
+use super::conversion_state::ConversionState;
 use super::settings::ConnectorOption;
-use super::work::ConversionState;
 use crate::config::dsn::percent_encode;
 use crate::convert::yaml::{YamlMapping, YamlNode};
 

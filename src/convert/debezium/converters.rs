@@ -2,10 +2,10 @@
 //! formats.
 
 use super::cloudevents::CloudEventOptions;
+use super::conversion_state::ConversionState;
 use super::input::Platform;
 use super::registry::{RegistryConverterClass, RegistryConverters};
 use super::settings::ConnectorOption;
-use super::work::ConversionState;
 
 pub(super) struct RecordFormats {
     pub(super) key: KeyFormat,

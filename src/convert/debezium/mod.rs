@@ -12,38 +12,38 @@
 //! The meaning of each option comes from Debezium's documentation of its connectors and of "Outbox Event Router", and
 //! from the observed behavior of version 3.6.
 
-mod captured;
+mod capture_lists;
 mod cloudevents;
 mod column_formats;
+mod column_placements;
 mod connection;
+mod conversion_state;
 mod converters;
 mod expressions;
 mod input;
-mod java;
-mod known;
-mod names;
-mod others;
-mod placed;
+mod java_regex;
+mod name_patterns;
+mod other_transforms;
+mod output_validation;
 mod queues;
 mod record_edits;
 mod registry;
+mod remaining_options;
 mod router;
 mod settings;
 mod sink;
 mod source;
 mod transforms;
-mod validated;
-mod work;
 
 use thiserror::Error;
 
-use self::captured::ConnectorCaptureLists;
+use self::capture_lists::ConnectorCaptureLists;
+use self::conversion_state::ConversionState;
 use self::input::{ConnectorInput, Platform};
 use self::router::RoutedOutboxes;
 use self::settings::ConnectorOption;
 use self::source::SourceSelection;
 use self::transforms::Transform;
-use self::work::ConversionState;
 use super::Conversion;
 use super::report::{ConversionReport, OptionOutcome};
 use super::yaml::{YamlMapping, YamlNode};
@@ -139,9 +139,9 @@ pub fn convert(connector: Connector<'_>) -> Result<Conversion, ConvertError> {
     let chain = transforms::take_and_parse_transforms(&mut work);
     let pipeline = build_pipeline(&mut work, database, chain)?;
     converters::discard_shared_format_options(&mut work);
-    known::report_remaining_options(&mut work);
+    remaining_options::report_remaining_options(&mut work);
     let pipeline = format!("{HEAD}{}", pipeline.to_text());
-    validated::report_violations(&mut work.report, &pipeline);
+    output_validation::report_violations(&mut work.report, &pipeline);
     Ok(Conversion {
         pipeline,
         report: work.report,
@@ -172,7 +172,7 @@ fn build_pipeline(
     if let Some(decoder) = decoder {
         formats.messages_keep_nulls = convert_message_decoder(work, decoder);
     }
-    let trace = tracer.map(|tracer| others::convert_tracing_transform(work, tracer));
+    let trace = tracer.map(|tracer| other_transforms::convert_tracing_transform(work, tracer));
     let captured = ConnectorCaptureLists::take_from_options(work, database, decodes);
     let takes_all = routers.iter().any(|router| router.predicate.is_none());
     let shares: Vec<RouterAssignment> = routers
@@ -190,7 +190,7 @@ fn build_pipeline(
     let column_formats = column_formats::convert_column_format_options(work, formats.numeric_decimals.as_ref());
     let table_prefix = format!("{}{}", prefix.given.value, captured.delimiter);
     let is_only = shares.len() == 1;
-    let mut processors: Vec<YamlMapping> = others::convert_skipped_operations(work, has_outbox_tables)
+    let mut processors: Vec<YamlMapping> = other_transforms::convert_skipped_operations(work, has_outbox_tables)
         .into_iter()
         .collect();
     for mut share in shares {
@@ -205,14 +205,14 @@ fn build_pipeline(
             table_prefix: &table_prefix,
         };
         processors.push(router::build_outbox_processor(work, &mut share.router, &outboxes));
-        others::report_predicate_and_unknown_options(work, share.router);
+        other_transforms::report_predicate_and_unknown_options(work, share.router);
     }
     for other in others {
         if formats.cloudevents.is_some() && cloudevents::only_copies_metadata_to_headers(&other) {
             let text = "tailpost writes CloudEvents without these headers, and does not send them";
-            others::report_outcome_for_transform(work, other, OptionOutcome::Different, text.to_owned());
+            other_transforms::report_outcome_for_transform(work, other, OptionOutcome::Different, text.to_owned());
         } else {
-            others::report_unconverted_transform(work, other);
+            other_transforms::report_unconverted_transform(work, other);
         }
     }
     let ordinary = work.has_ordinary.then_some((&prefix.given, database));
@@ -323,7 +323,7 @@ impl TransformChain {
             match transform.class.as_str() {
                 router::CLASS => chain.routers.push(transform),
                 DECODER => chain.decoder = Some(transform),
-                others::TRACER => chain.tracer = Some(transform),
+                other_transforms::TRACER => chain.tracer = Some(transform),
                 record_edits::INSERT_HEADER | record_edits::REGEX_ROUTER => chain.record_edits.push(transform),
                 _ => chain.others.push(transform),
             }
@@ -461,8 +461,8 @@ fn split_outboxes_and_tables(
         work.report_converted(option, place);
     }
     let named: Vec<String> = outboxes.iter().chain(&ordinary).cloned().collect();
-    captured::report_case_matching_difference(work, database, option, &named);
-    captured::report_case_matching_difference(work, database, &captured.prefixes_option, &prefixes);
+    capture_lists::report_case_matching_difference(work, database, option, &named);
+    capture_lists::report_case_matching_difference(work, database, &captured.prefixes_option, &prefixes);
     SourceSelection {
         outboxes,
         ordinary,
@@ -482,7 +482,7 @@ fn convert_message_decoder(work: &mut ConversionState, mut decoder: Transform) -
         work.report_converted(&given.option, "spec.processors[].drop_null_members");
         given.value_eq_ignore_case("true")
     });
-    others::report_predicate_and_unknown_options(work, decoder);
+    other_transforms::report_predicate_and_unknown_options(work, decoder);
     keeps_nulls
 }
 

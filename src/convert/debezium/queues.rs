@@ -3,9 +3,9 @@
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::ConnectorDatabase;
+use super::conversion_state::ConversionState;
 use super::settings::ConnectorOption;
 use super::sink::{PATH, set_non_outbox_topic_and_envelope};
-use super::work::ConversionState;
 use crate::convert::yaml::{YamlMapping, YamlNode};
 
 /// The conversion of one sink's options.

@@ -1,11 +1,11 @@
 //! Converts the transforms `InsertHeader` and `RegexRouter`, which change the records of an event router.
 
-use super::java;
-use super::others::report_outcome_for_transform;
+use super::conversion_state::ConversionState;
+use super::java_regex;
+use super::other_transforms::report_outcome_for_transform;
 use super::router::{PROCESSOR, translate_java_replacement};
 use super::settings::ConnectorOption;
 use super::transforms::{Transform, matches_topics_with_prefix};
-use super::work::ConversionState;
 use crate::convert::report::OptionOutcome;
 use crate::convert::yaml::{YamlMapping, YamlNode};
 use crate::json::format_java_double;
@@ -95,7 +95,7 @@ impl HeaderAndTopicEdits {
             .get("regex")
             .zip(settings.get("replacement"))
             .ok_or("the transform needs `regex` and `replacement`")?;
-        let expression = java::java_regex_to_rust(&regex.value)
+        let expression = java_regex::java_regex_to_rust(&regex.value)
             .ok_or("the regular expression has a possessive quantifier: write it without one into `route.renames`")?;
         if uses_two_digit_capture_group(&expression, &replacement.value) {
             return Err(

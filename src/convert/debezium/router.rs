@@ -1,14 +1,16 @@
 //! Converts the options of Debezium's outbox event router into an outbox processor.
 
 use super::ConnectorDatabase;
+use super::column_placements::{
+    ColumnPlacements, parse_column_placements, set_additional_columns, set_json_column_format,
+};
+use super::conversion_state::ConversionState;
 use super::converters::{KeyFormat, PayloadFormat, RecordFormats};
-use super::java;
-use super::others::TRACE_COLUMN;
-use super::placed::{ColumnPlacements, parse_column_placements, set_additional_columns, set_json_column_format};
+use super::java_regex;
+use super::other_transforms::TRACE_COLUMN;
 use super::record_edits::HeaderAndTopicEdits;
 use super::settings::ConnectorOption;
 use super::transforms::Transform;
-use super::work::ConversionState;
 use crate::config::{RegexRewrite, Template};
 use crate::convert::yaml::{YamlMapping, YamlNode};
 
@@ -105,7 +107,7 @@ fn build_route(work: &mut ConversionState, router: &mut Transform) -> YamlMappin
     set_from_router_option(work, &mut route, &path, "by", YamlNode::text(column), &by);
     let regex = take_router_option(router, "route.topic.regex", "(?<routedByValue>.*)");
     let replacement = take_router_option(router, "route.topic.replacement", "outbox.event.${routedByValue}");
-    let expression = java::java_regex_to_rust(&regex.value);
+    let expression = java_regex::java_regex_to_rust(&regex.value);
     // Check the replacement without its variable placeholders, because their values are not known yet.
     let groups = translate_java_replacement(&strip_provider_placeholders(&replacement.value));
     match Template::parse(&groups) {

@@ -4,9 +4,9 @@ use rdkafka::ClientConfig;
 use rdkafka::error::KafkaError;
 
 use super::ConnectorDatabase;
+use super::conversion_state::ConversionState;
 use super::input::Platform;
 use super::settings::ConnectorOption;
-use super::work::ConversionState;
 use crate::convert::yaml::{YamlMapping, YamlNode};
 
 pub(super) const PATH: &str = "spec.sinks[].config";

@@ -1,10 +1,10 @@
 //! Builds the pipeline's source from the connector's options: slot, publication, server id and start position.
 
 use super::ConnectorDatabase;
-use super::captured::ConnectorCaptureLists;
+use super::capture_lists::ConnectorCaptureLists;
 use super::connection::set_dsn;
+use super::conversion_state::ConversionState;
 use super::input::Platform;
-use super::work::ConversionState;
 use crate::convert::yaml::{YamlMapping, YamlNode};
 
 const PATH: &str = "spec.source.config";

@@ -1,9 +1,9 @@
 //! Reads a connector's chain of transforms, and the predicates that limit each transform to certain topics.
 
-use super::captured::EVERY_TABLE;
-use super::names;
+use super::capture_lists::EVERY_TABLE;
+use super::conversion_state::ConversionState;
+use super::name_patterns;
 use super::settings::{ConnectorOption, ConnectorOptions, split_comma_list};
-use super::work::ConversionState;
 use crate::convert::report::OptionOutcome;
 
 /// One Kafka Connect transform in a connector's chain.
@@ -51,10 +51,10 @@ pub(super) fn matches_topics_with_prefix(expression: &str, prefix: &str) -> Opti
         return None;
     }
     let head = expression.trim_end_matches(['$', ')']).strip_suffix(".*");
-    if head.is_some_and(|head| !head.ends_with('\\')) && names::matches_whole_text(expression, prefix)? {
+    if head.is_some_and(|head| !head.ends_with('\\')) && name_patterns::matches_whole_text(expression, prefix)? {
         return Some(true);
     }
-    let parsed = regex_syntax::parse(&super::java::java_regex_to_rust(expression)?).ok()?;
+    let parsed = regex_syntax::parse(&super::java_regex::java_regex_to_rust(expression)?).ok()?;
     let beginnings = regex_syntax::hir::literal::Extractor::new().extract(&parsed);
     let differs = |beginning: &[u8]| {
         beginning
@@ -95,7 +95,7 @@ impl Predicate {
     pub(super) fn accepts_topic(&self, topic: &str) -> Option<bool> {
         match &self.condition {
             TransformCondition::Topic(expression) => {
-                Some(names::matches_whole_text(expression, topic)? != self.is_negated)
+                Some(name_patterns::matches_whole_text(expression, topic)? != self.is_negated)
             }
             TransformCondition::Tombstone => Some(self.is_negated),
             TransformCondition::Other(_) => None,
@@ -106,7 +106,7 @@ impl Predicate {
     pub(super) fn accepted_table_patterns(&self, prefix: &str) -> Option<Vec<String>> {
         match &self.condition {
             TransformCondition::Topic(expression) if !self.is_negated => {
-                names::topic_regex_to_tables(expression, prefix)
+                name_patterns::topic_regex_to_tables(expression, prefix)
             }
             TransformCondition::Tombstone if self.is_negated => Some(vec![EVERY_TABLE.to_owned()]),
             TransformCondition::Tombstone => Some(Vec::new()),

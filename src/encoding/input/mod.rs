@@ -1,7 +1,7 @@
 //! Reads the values of a JSON document exactly, for the encoders of the binary formats.
 
 mod bytes;
-mod misfit;
+mod mismatch;
 mod number;
 mod time;
 
@@ -11,7 +11,7 @@ use super::SchemaMismatch;
 use crate::json::{JsonReadError, JsonReader, find_syntax_error};
 
 pub(super) use bytes::{decode_base64_or_hex, parse_uuid};
-pub(super) use misfit::ValueMismatch;
+pub(super) use mismatch::ValueMismatch;
 pub(super) use number::{
     DecimalText, MAX_DIGITS, ShortDecimal, is_canonical_integer, parse_f32, parse_f64, parse_integer,
 };

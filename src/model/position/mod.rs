@@ -12,7 +12,7 @@ mod landmark;
 mod mysql;
 mod parts;
 mod postgres;
-mod read_by;
+mod reader_identity;
 mod selections;
 
 use std::fmt;
@@ -30,7 +30,7 @@ pub use mysql::{
 };
 pub use parts::{InRowPosition, RowMessagePosition};
 pub use postgres::{Lsn, ParseLsnError, Partial, PostgresEventPosition, PostgresPosition};
-pub use read_by::{
+pub use reader_identity::{
     CreatedSlots, PublicationRevision, ReaderIdentity, RecoveryFlag, RecoveryFlagUsage, SlotIdentity,
     UnprefixedIdOutbox,
 };

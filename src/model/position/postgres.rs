@@ -152,7 +152,7 @@ pub struct PostgresEventPosition {
 }
 
 impl PostgresEventPosition {
-    fn to_landmark(&self) -> Landmark {
+    fn to_landmark(self) -> Landmark {
         match self.partial.zip(self.xid) {
             Some((Partial { commit, .. }, xid)) => Landmark::Transaction {
                 commit,

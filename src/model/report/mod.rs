@@ -4,5 +4,5 @@ pub mod diagnosis;
 pub mod error_text;
 pub mod finding;
 pub(crate) mod leftover;
-pub(crate) mod repeats;
+pub(crate) mod log_throttle;
 pub(crate) mod shell;

@@ -1,5 +1,5 @@
 //! Dates, the times that applications write, and short waits.
 
 pub mod calendar;
-pub mod moment;
+pub mod time_format;
 pub mod timer;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::facts::{format_age, format_size as format_rounded_size};
 use super::report::{PipelineReport, Report};
+use super::status_lines::{format_age, format_size as format_rounded_size};
 use crate::config::alert_limits::{AlertLimit, AlertOverrides};
 use crate::config::syntax::quantity::{format_duration, format_size};
 use crate::model::skip::SkipReason;

@@ -12,7 +12,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
-use super::roster::PipelineRegistry;
+use super::pipeline_registry::PipelineRegistry;
 use crate::model::dead_letter::DeadLetterReason;
 use crate::model::histogram::Histogram;
 use crate::status::group_view::GroupView;

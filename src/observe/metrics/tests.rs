@@ -26,12 +26,12 @@ pub(in crate::observe) fn rendered() -> BTreeMap<String, BTreeSet<String>> {
     let roster = PipelineRegistry {
         pipelines: vec![status],
         group: Some(tokio::sync::watch::channel(GroupView::default()).1),
-        abandoned_slots: vec![crate::observe::roster::AbandonedSlot {
+        abandoned_slots: vec![crate::observe::pipeline_registry::AbandonedSlot {
             slot: "old_slot".to_owned(),
             pipeline: "old".to_owned(),
             text: String::new(),
         }],
-        invalid_files: vec![crate::observe::roster::InvalidFile {
+        invalid_files: vec![crate::observe::pipeline_registry::InvalidFile {
             path: "a.yaml".to_owned(),
             errors: Vec::new(),
         }],

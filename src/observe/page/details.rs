@@ -3,13 +3,13 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::figures::format_count;
 use super::health::Urgency;
 use super::html::{HtmlEscaped, escape_with_code_spans};
+use super::number_format::format_count;
 use super::{PipelineView, errors, events, flow, graph};
 use crate::model::dead_letter::DeadLetterReason;
-use crate::observe::facts::{StatusLine, describe_state_and_age, format_age, status_detail_lines};
 use crate::observe::report::PipelineReport;
+use crate::observe::status_lines::{StatusLine, describe_state_and_age, format_age, status_detail_lines};
 use crate::status::State;
 use crate::status::events::PipelineOutline;
 

@@ -3,7 +3,7 @@
 use super::html::escape_with_code_spans;
 use super::{PipelineView, remedy};
 use crate::model::report::diagnosis::Diagnosis;
-use crate::observe::facts::format_age;
+use crate::observe::status_lines::format_age;
 use crate::status::State;
 
 /// The causes of the pipeline's fault or warning, each with its remedy.

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use super::PipelineView;
 use super::html::{HtmlEscaped, escape_with_code_spans};
 use crate::model::progress::RecordOutcome;
-use crate::observe::facts::format_utc_time;
+use crate::observe::status_lines::format_utc_time;
 use crate::status::events::{ListedEvent, RecentEvents};
 
 /// The columns that only a reader with the token sees.

@@ -1,8 +1,8 @@
 //! Draws the flow of a pipeline's events from the database's log to its sinks, and marks where they wait or are blocked.
 
 use super::PipelineView;
-use super::figures::{format_bytes, format_count, format_count_with_noun, format_duration};
 use super::html::HtmlEscaped;
+use super::number_format::{format_bytes, format_count, format_count_with_noun, format_duration};
 use crate::observe::report::{PipelineReport, SinkReport};
 use crate::status::{PipelinePart, RetainedLog, State};
 

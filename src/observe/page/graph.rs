@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use super::PipelineView;
-use super::figures::{format_bytes, format_count, format_duration, format_rate};
+use super::number_format::{format_bytes, format_count, format_duration, format_rate};
 use crate::observe::history::{SPAN, STEP, TrendPoint};
 
 /// The size of a graph in its own coordinates.

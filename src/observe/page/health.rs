@@ -1,9 +1,9 @@
 //! Judges a pipeline: how urgently a person should look at it, and why.
 
 use crate::model::skip::SkipReason;
-use crate::observe::facts::{StatusSeverity, status_severity};
 use crate::observe::history::Trend;
 use crate::observe::report::PipelineReport;
+use crate::observe::status_lines::{StatusSeverity, status_severity};
 use crate::status::{NotReady, PipelinePart, State};
 
 /// A ready pipeline is late if its oldest unpublished event is this old.

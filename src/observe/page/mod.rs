@@ -3,11 +3,11 @@
 mod details;
 mod errors;
 mod events;
-mod figures;
 mod flow;
 mod graph;
 mod health;
 mod html;
+mod number_format;
 mod overview;
 mod query;
 mod remedy;
@@ -17,9 +17,9 @@ use tokio::time::Instant;
 use self::health::Health;
 use self::html::{HtmlEscaped, fill_template};
 use super::control::ReaderRights;
-use super::facts::format_utc_time;
 use super::history::Trend;
 use super::report::{PipelineReport, Report};
+use super::status_lines::format_utc_time;
 use crate::status::events::PipelineEvents;
 
 pub(super) use self::query::PageQuery;

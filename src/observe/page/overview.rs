@@ -1,8 +1,8 @@
 //! All pipelines at a glance: how many are healthy, the problems of the others, and a tile for each.
 
-use super::figures::{format_count_with_noun, format_duration, format_rate};
 use super::health::Urgency;
 use super::html::HtmlEscaped;
+use super::number_format::{format_count_with_noun, format_duration, format_rate};
 use super::{PageQuery, PipelineView, errors, graph};
 use crate::status::PipelinePart;
 

@@ -1,9 +1,9 @@
 use super::health::Urgency;
 use super::*;
-use crate::observe::facts::status_detail_lines;
 use crate::observe::history::{STEP, TrendPoint};
 use crate::observe::ready::ReadinessLimits;
 use crate::observe::report::tests::eventful;
+use crate::observe::status_lines::status_detail_lines;
 use crate::status::{BusyKey, PipelineStatus, RetainedLog, SourceStatus, State};
 
 /// The report of a pipeline that streams, after this change to its status.

@@ -7,7 +7,7 @@ use crate::config::pipeline::{MaskAction, MaskConfig, MaskRule, ProcessorConfig}
 use crate::config::syntax::path::PathStep;
 use crate::model::event::{Change, ChangeEvent};
 use crate::processors::ProcessError;
-use crate::processors::subject::InspectedChange;
+use crate::processors::inspected_change::InspectedChange;
 
 /// A pipeline's masks, each with its number among the processors.
 #[derive(Debug, Default)]

@@ -20,8 +20,8 @@ use std::sync::Arc;
 
 use super::field::{FieldRegistry, FieldText, FieldValue};
 use super::field_lookup::{ChangeFieldRef, FieldLookup, FieldLookupResult};
-use super::subject::InspectedChange;
-use super::unknown::{UnknownColumn, UnknownColumns};
+use super::inspected_change::InspectedChange;
+use super::unknown_columns::{UnknownColumn, UnknownColumns};
 use super::{ProcessError, ProcessEvent, ProcessOutcome, StepOutcome};
 use crate::config::pipeline::{self, Comparison, FieldTest, FilterLiteral, KeptTables, MatchMode};
 use crate::config::syntax::pattern::OutboxPattern;

@@ -26,8 +26,8 @@ use sha2::Sha256;
 
 use super::error::{EventProblem, MaskFailure, PartialRecord};
 use super::field::{FieldRegistry, FieldSlot, FieldValue};
-use super::subject::InspectedChange;
-use super::unknown::{UnknownColumn, UnknownColumns};
+use super::inspected_change::InspectedChange;
+use super::unknown_columns::{UnknownColumn, UnknownColumns};
 use super::{ProcessError, ProcessEvent, StepOutcome};
 use crate::config::pipeline::{self, MaskAction, MaskValue, OnMismatch};
 use crate::config::syntax::path::{self, EventPath};

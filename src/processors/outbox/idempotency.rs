@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
 
-use super::connect;
+use super::connect_json;
 use crate::config::pipeline::{HeaderEncoding, IdempotencyConfig as Config, IdempotencyKey};
 use crate::json;
 use crate::model::record::Header;
@@ -58,10 +58,10 @@ impl IdempotencyHeader {
             KeySource::Field(slot) => {
                 let field = fields.field(*slot);
                 let text = field_text_or_error(field, names.name(*slot))?.filter(|text| !text.as_str().is_empty());
-                text.and_then(|text| connect::encode_header(form, field, Some(text)))
+                text.and_then(|text| connect_json::encode_header(form, field, Some(text)))
             }
             KeySource::Digest { parts, separator } => {
-                hash_key_parts(parts, separator, fields)?.map(|digits| connect::encode_text_header(form, &digits))
+                hash_key_parts(parts, separator, fields)?.map(|digits| connect_json::encode_text_header(form, &digits))
             }
         };
         headers.extend(value.map(|value| Header {

@@ -12,17 +12,17 @@
 //! - In an envelope, a payload of unknown type (a text or binary column, or a message that is not an object) is
 //!   embedded as JSON if it parses as JSON. Otherwise it becomes a JSON string.
 
-mod carried;
-mod connect;
+mod connect_json;
 mod debezium;
+mod duplicate_ids;
+mod field_headers;
 mod id_scope;
 mod idempotency;
+mod library_envelope;
 mod missing_key;
-mod own_retry;
 mod payload;
 mod record_parts;
-mod shared_ids;
-mod wrapper;
+mod retry_overrides;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ use super::field::{EventFields, FieldRegistry, FieldSlot};
 use super::field_lookup::{ChangeProperties, OutboxField};
 use super::routing::exchange::ExchangeTemplate;
 use super::routing::ordering::CompiledOrdering;
-use super::routing::topic::{ProcessorTopic, SinkTopic, TopicNames, TopicResolver};
+use super::routing::topic::{ProcessorTopic, SinkTopic, TopicNameBuilder, TopicResolver};
 use super::routing::url::UrlTemplate;
 use super::template::CompiledTemplate;
 use super::{ProcessEvent, ProcessOutcome, SinkRecordSettings, SinkTarget, StepOutcome, UnknownColumn, sink_payload};
@@ -46,16 +46,16 @@ use crate::config::syntax::template::Template;
 use crate::model::event::{Change, ChangeEvent, LogMessage, Operation, RowChange, SelectedAs};
 use crate::model::record::{EventMetadata, OrderingKey, Record};
 use crate::model::skip::SkipReason;
-use carried::TraceColumn;
-use connect::SchemaEnvelope;
+use connect_json::SchemaEnvelope;
 use debezium::{DebeziumColumnReader, DebeziumValueWrapper, build_fixed_headers};
+use duplicate_ids::DuplicateIdDetector;
+use field_headers::TraceColumn;
 pub(super) use id_scope::EventIdNamespaces;
 use idempotency::IdempotencyHeader;
 use missing_key::KeylessEventTracker;
-use own_retry::RetryFieldSlots;
 use payload::PayloadEncoder;
 use record_parts::{ColumnSlots, HeaderMapping, RecordMapping, StandardFieldTexts, register_required_fields};
-use shared_ids::DuplicateIdDetector;
+use retry_overrides::RetryFieldSlots;
 
 /// A processor of type `outbox`.
 #[derive(Debug)]
@@ -118,7 +118,7 @@ impl OutboxDestinationResolver {
                 .map(|name| names.register_name_or_dotted_path(name)),
             default_topic: config.default_topic.clone(),
             strict: config.strict,
-            names: TopicNames::for_sink(sink.naming),
+            names: TopicNameBuilder::for_sink(sink.naming),
         };
         match sink.naming.exchange {
             None => Self::Topic(cascade),
@@ -566,7 +566,7 @@ impl ProcessEvent for OutboxProcessor {
         self.taken += 1;
         let record = match self.library {
             None => self.build_record(&event, change),
-            Some(library) => wrapper::wrap_in_library_envelope(library, &event).and_then(|wrapped| {
+            Some(library) => library_envelope::wrap_in_library_envelope(library, &event).and_then(|wrapped| {
                 let event = wrapped.as_ref().unwrap_or(&event);
                 let change = self.matching_outbox_change(event).unwrap_or(change);
                 self.build_record(event, change)

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::connect::{self, SchemaEnvelope};
+use super::connect_json::{self, SchemaEnvelope};
 use super::debezium::{ConnectValue, DebeziumColumnReader};
 use crate::config::pipeline::{self, JsonFieldEncoding, OmittedMembers, PayloadEncoding};
 use crate::json;
@@ -148,7 +148,7 @@ impl PayloadEncoder {
                     .as_ref()
                     .and_then(|debezium| debezium.read_value(fields, member.slot));
                 let json = converted.map(ConnectValue::into_json);
-                match json.or_else(|| connect::encode_raw_json_value(self.json_as, field)) {
+                match json.or_else(|| connect_json::encode_raw_json_value(self.json_as, field)) {
                     Some(json) => out.extend_from_slice(&json),
                     None => write_field_as_json(&mut out, field, &member.field)?,
                 }
@@ -214,7 +214,7 @@ impl PayloadEncoder {
         };
         let expanded = |text: &str| json::expand_like_debezium(text, self.left_out).map(Bytes::from);
         let FieldValue::Json { .. } = payload else {
-            return Ok(expanded(written).unwrap_or_else(|| connect::encode_json_string(written)));
+            return Ok(expanded(written).unwrap_or_else(|| connect_json::encode_json_string(written)));
         };
         // The payload is a member of a JSON message, so its JSON type decides how it is written.
         let mut out = Vec::new();
@@ -225,7 +225,9 @@ impl PayloadEncoder {
                 }
                 json::reescape_like_kafka_connect(&mut out, written);
             }
-            Some(b'{' | b'[') => return Ok(expanded(written).unwrap_or_else(|| connect::encode_json_string(written))),
+            Some(b'{' | b'[') => {
+                return Ok(expanded(written).unwrap_or_else(|| connect_json::encode_json_string(written)));
+            }
             Some(b't' | b'f') => out.extend_from_slice(written.as_bytes()),
             _ => json::write_number(&mut out, written),
         }
@@ -241,7 +243,7 @@ fn is_json_string_in_message(payload: FieldValue<'_>) -> bool {
 
 fn quote_as_json_string(bytes: &[u8], name: &str) -> Result<Bytes, EventProblem> {
     let text = std::str::from_utf8(bytes).map_err(|_| not_text_error(name, TextFault::NotUtf8))?;
-    Ok(connect::encode_json_string(text))
+    Ok(connect_json::encode_json_string(text))
 }
 
 fn not_text_error(name: &str, fault: TextFault) -> EventProblem {

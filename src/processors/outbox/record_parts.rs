@@ -5,16 +5,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::OutboxChange;
-use super::carried::{self, TraceColumn};
-use super::connect::{self, SchemaEnvelope};
+use super::connect_json::{self, SchemaEnvelope};
 use super::debezium::{DebeziumColumnReader, wrap_with_inferred_schema};
+use super::field_headers::{self, TraceColumn};
 use super::idempotency::IdempotencyHeader;
-use super::own_retry::RetryFieldSlots;
+use super::retry_overrides::RetryFieldSlots;
 use crate::config::pipeline::{self, HeaderEncoding, JsonFieldEncoding, KeyEncoding, OnNull};
 use crate::json::strip_connect_schema;
 use crate::model::event::ChangeEvent;
 use crate::model::record::{EventMetadata, Header, OrderingKey, RetryOverrides};
-use crate::model::time::moment::TimeFormat;
+use crate::model::time::time_format::TimeFormat;
 use crate::processors::envelope::OutboxEvent;
 use crate::processors::error::EventProblem;
 use crate::processors::field::{
@@ -279,7 +279,7 @@ impl RecordMapping {
         let names = &self.headers;
         let value = |slot, text| {
             self.encode_field_header(fields, slot, || {
-                connect::encode_header(names.form, fields.field(slot), text)
+                connect_json::encode_header(names.form, fields.field(slot), text)
             })
         };
         let mut headers = Vec::with_capacity(4 + names.additional.len() + names.fixed.len());
@@ -291,7 +291,7 @@ impl RecordMapping {
         };
         if let Some(name) = &names.event_id {
             let derived = || {
-                let id = connect::encode_text_header(names.form, &event.position.to_string());
+                let id = connect_json::encode_text_header(names.form, &event.position.to_string());
                 Some(if names.has_schemas {
                     wrap_with_inferred_schema(name, &id)
                 } else {
@@ -314,7 +314,7 @@ impl RecordMapping {
         }
         for (name, slot) in &names.additional {
             let field = fields.field(*slot);
-            if let Some(json) = connect::encode_raw_json_header(names.form, names.json_as, field) {
+            if let Some(json) = connect_json::encode_raw_json_header(names.form, names.json_as, field) {
                 push(name, self.encode_field_header(fields, *slot, || Some(json)));
                 continue;
             }
@@ -381,7 +381,7 @@ impl RecordMapping {
         }
         self.columns.headers.map_or(Ok(()), |slot| {
             let keeps_null = self.headers.on_null == OnNull::Keep;
-            let carried = carried::HeaderMapSettings {
+            let carried = field_headers::HeaderMapSettings {
                 keeps_null,
                 form: self.headers.form,
                 json_as: self.headers.json_as,
@@ -505,7 +505,7 @@ impl RecordMapping {
         if self.key.is_none() && fields.field(self.columns.aggregate_id).is_number_or_boolean() {
             return text;
         }
-        connect::encode_json_string(&String::from_utf8_lossy(&text))
+        connect_json::encode_json_string(&String::from_utf8_lossy(&text))
     }
 
     fn key_text<'a>(

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use super::topic::TopicNames;
+use super::topic::TopicNameBuilder;
 use crate::config::syntax::template::Template;
 use crate::processors::error::EventProblem;
 use crate::processors::field::FieldText;
@@ -14,14 +14,14 @@ use crate::processors::template::{CompiledTemplate, RenderOutcome};
 #[derive(Debug)]
 pub(crate) struct ExchangeTemplate<F> {
     template: CompiledTemplate<F>,
-    names: TopicNames,
+    names: TopicNameBuilder,
 }
 
 impl<F> ExchangeTemplate<F> {
     pub(crate) fn new(template: &Template, place: impl FnMut(&[String]) -> F) -> Self {
         Self {
             template: CompiledTemplate::new(template, place),
-            names: TopicNames::default(),
+            names: TopicNameBuilder::default(),
         }
     }
 

@@ -30,7 +30,7 @@ pub(crate) struct TopicResolver {
     pub(crate) sink_key: &'static str,
     /// If true, only the processor's own rule and the event's field may give the topic.
     pub(crate) strict: bool,
-    pub(crate) names: TopicNames,
+    pub(crate) names: TopicNameBuilder,
 }
 
 /// The sink's topic template, which is the last candidate for an outbox event's topic.
@@ -244,7 +244,7 @@ fn join_with_and(mut tried: Vec<String>) -> String {
 
 /// Validates topic names. Consecutive events with the same topic share one string.
 #[derive(Default)]
-pub(crate) struct TopicNames {
+pub(crate) struct TopicNameBuilder {
     draft: String,
     last: Option<Arc<str>>,
     /// Whether every name is allowed here, because the sink checks it.
@@ -252,15 +252,15 @@ pub(crate) struct TopicNames {
 }
 
 /// Omits the draft, because a refused topic name may contain data from a row.
-impl fmt::Debug for TopicNames {
+impl fmt::Debug for TopicNameBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TopicNames")
+        f.debug_struct("TopicNameBuilder")
             .field("last", &self.last)
             .finish_non_exhaustive()
     }
 }
 
-impl TopicNames {
+impl TopicNameBuilder {
     pub(crate) fn for_sink(naming: TopicNaming<'_>) -> Self {
         Self {
             allows_all: !naming.is_of_kafka,
@@ -320,7 +320,7 @@ mod tests {
     use super::*;
 
     fn name(text: &str) -> Result<Arc<str>, TopicFault> {
-        let mut names = TopicNames::default();
+        let mut names = TopicNameBuilder::default();
         names.clear_and_borrow_name_buffer().push_str(text);
         names.validated_name_from_buffer()
     }
@@ -351,7 +351,7 @@ mod tests {
 
     #[test]
     fn consecutive_equal_topic_names_share_one_allocation() {
-        let mut names = TopicNames::default();
+        let mut names = TopicNameBuilder::default();
         let mut next = |text: &str| {
             names.clear_and_borrow_name_buffer().push_str(text);
             names.validated_name_from_buffer()

@@ -4,7 +4,7 @@
 use std::fmt::Write as _;
 use std::sync::Arc;
 
-use super::topic::TopicNames;
+use super::topic::TopicNameBuilder;
 use crate::config::syntax::template::Template;
 use crate::processors::error::EventProblem;
 use crate::processors::field::FieldText;
@@ -15,14 +15,14 @@ use crate::processors::template::{CompiledTemplate, RenderOutcome};
 pub(crate) struct UrlTemplate<F> {
     template: CompiledTemplate<F>,
     /// Lets consecutive events with the same URL share one string.
-    texts: TopicNames,
+    texts: TopicNameBuilder,
 }
 
 impl<F> UrlTemplate<F> {
     pub(crate) fn new(template: &Template, place: impl FnMut(&[String]) -> F) -> Self {
         Self {
             template: CompiledTemplate::new(template, place),
-            texts: TopicNames::default(),
+            texts: TopicNameBuilder::default(),
         }
     }
 

@@ -14,10 +14,10 @@ use super::field::{FieldRegistry, FieldValue};
 use super::field_lookup::{ChangeFieldRef, FieldLookup, FieldLookupResult};
 use super::routing::exchange::ExchangeTemplate;
 use super::routing::ordering::CompiledOrdering;
-use super::routing::topic::TopicNames;
+use super::routing::topic::TopicNameBuilder;
 use super::routing::url::UrlTemplate;
 use super::template::{CompiledTemplate, RenderOutcome};
-use super::unknown::{UnknownColumn, UnknownColumns};
+use super::unknown_columns::{UnknownColumn, UnknownColumns};
 use super::{SinkRecordSettings, SinkTarget, sink_payload};
 use crate::config::SinkPayloadSource;
 use crate::model::event::{ChangeEvent, Operation, RowChange};
@@ -47,7 +47,7 @@ enum TableTarget {
         template: Option<CompiledTemplate<ChangeFieldRef>>,
         /// The sink's key for the template, for messages.
         key: &'static str,
-        names: TopicNames,
+        names: TopicNameBuilder,
         exchange: Option<ExchangeTemplate<ChangeFieldRef>>,
     },
     Url(UrlTemplate<ChangeFieldRef>),
@@ -71,7 +71,7 @@ impl TableRecordBuilder {
             SinkTarget::Topic(topic) => TableTarget::Topic {
                 template: topic.map(|template| CompiledTemplate::new(template, &mut place)),
                 key: sink.naming.key,
-                names: TopicNames::for_sink(sink.naming),
+                names: TopicNameBuilder::for_sink(sink.naming),
                 exchange: sink
                     .naming
                     .exchange

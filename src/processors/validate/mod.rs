@@ -9,7 +9,7 @@
 
 mod faults;
 mod registry;
-mod remembered;
+mod rule_key;
 mod sequence;
 mod unique;
 
@@ -21,7 +21,7 @@ use serde_json::Value;
 
 use super::error::{EventProblem, PartialRecord};
 use super::field::{EventFields, FieldPath, FieldRegistry, FieldText, FieldValue};
-use super::subject::InspectedChange;
+use super::inspected_change::InspectedChange;
 use super::{ProcessError, ProcessEvent, StepOutcome};
 use crate::clients::schema_registry::{RegistryAndFormat, RegistryAnswer, SchemaCache, SchemaRequest, SchemaSelector};
 use crate::config::payload_schemas::PayloadSchemas;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use sha2::{Digest, Sha256};
 
-use super::{field_text, remembered};
+use super::{field_text, rule_key};
 use crate::config::pipeline::{self, BrokenRuleAction};
 use crate::model::position::EventPosition;
 use crate::processors::error::EventProblem;
@@ -73,7 +73,7 @@ impl UniqueRule {
         if payload == FieldValue::Missing || self.key.iter().all(is_empty) {
             return Ok(());
         }
-        let Some(key) = remembered::join_fields_into_key(&self.key, fields) else {
+        let Some(key) = rule_key::join_fields_into_key(&self.key, fields) else {
             return Ok(());
         };
         let digest = payload_digest(payload);

@@ -10,14 +10,14 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 use super::busy_key::BusyKeyDetector;
-use super::dropped::DroppedDuplicates;
-use super::followers::requeue_later_records_of_key;
+use super::dropped_duplicates::DroppedDuplicates;
 use super::missing_topics::MissingTopics;
 use super::ordering_queues::{DeliveryJob, OrderingQueues, QueuedRecord, RecordsPerKey};
 use super::pause::TargetPause;
+use super::requeue::requeue_later_records_of_key;
 use super::retried::{RetriedJob, RetriedJobs};
 use super::verdict::{AttemptFailure, AttemptVerdicts, DeliveryVerdict};
-use super::{ConcurrencyLimit, EngineSettings, TargetClient, schedule};
+use super::{ConcurrencyLimit, EngineSettings, TargetClient, retry_limits};
 use crate::clients::backoff::retry_delay;
 use crate::clients::tls;
 use crate::config::RetryConfig;
@@ -255,7 +255,7 @@ impl<C: TargetClient> Dispatcher<C> {
     }
 
     fn is_expired(&self, job: &DeliveryJob, now: Instant) -> bool {
-        schedule::retry_deadline(&self.retry, job).is_some_and(|deadline| deadline <= now)
+        retry_limits::retry_deadline(&self.retry, job).is_some_and(|deadline| deadline <= now)
     }
 
     fn fail_expired_job(&mut self, job: DeliveryJob) {
@@ -279,7 +279,7 @@ impl<C: TargetClient> Dispatcher<C> {
 
     /// Schedules the job for `moment`, or for its deadline if that is earlier.
     fn schedule_job_retry(&mut self, moment: Instant, job: DeliveryJob) {
-        let moment = schedule::retry_deadline(&self.retry, &job).map_or(moment, |deadline| deadline.min(moment));
+        let moment = retry_limits::retry_deadline(&self.retry, &job).map_or(moment, |deadline| deadline.min(moment));
         self.number += 1;
         self.waiting.insert((moment, self.number), job);
     }
@@ -431,7 +431,7 @@ impl<C: TargetClient> Dispatcher<C> {
                 retry_delay(&self.retry.delays, count)
             });
         }
-        let retry = schedule::job_retry_settings(&self.retry, &job);
+        let retry = retry_limits::job_retry_settings(&self.retry, &job);
         let (attempts, most) = (job.attempts, retry.max_attempts);
         let is_batch = job.items.len() > 1;
         job.reached += u32::from(

@@ -8,13 +8,13 @@
 mod busy_key;
 mod concurrency;
 mod dispatch;
-mod dropped;
-mod followers;
+mod dropped_duplicates;
 mod missing_topics;
 mod ordering_queues;
 mod pause;
+mod requeue;
 mod retried;
-mod schedule;
+mod retry_limits;
 #[cfg(test)]
 mod tests;
 mod verdict;

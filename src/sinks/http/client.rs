@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use reqwest::Client;
 
+use crate::clients::certificate_renewal::CertificateFileStamps;
 use crate::clients::http::{self, HttpClientError};
-use crate::clients::renewal::CertificateFileStamps;
 use crate::config;
 use crate::model::report::error_text::error_chain;
 

@@ -12,14 +12,14 @@ use rdkafka::producer::{DeliveryResult, ProducerContext};
 use secrecy::ExposeSecret;
 
 use super::diagnosis::Destinations;
-use super::diagnosis::pulse::{GROUP_END, POSITION, ProducerActivity, SEQ};
+use super::diagnosis::producer_activity::{GROUP_END, POSITION, ProducerActivity, SEQ};
 use super::error::{checkpoint_delivery_error, delivery_error, missing_key_error, unknown_partition_error};
-use crate::clients::kafka::asking::BootstrapState;
+use crate::clients::kafka::bootstrap_state::BootstrapState;
 use crate::clients::kafka::connection::{ConnectionProblem, client_config};
 use crate::clients::kafka::metadata::unavailable_error;
 use crate::clients::kafka::native::topic_handle::TopicHandle;
 use crate::clients::kafka::native::tuning::ThrottleListener;
-use crate::clients::kafka::obstacle::{KafkaWaitReason, SinkWaitReason, throttled_message};
+use crate::clients::kafka::wait_reason::{KafkaWaitReason, SinkWaitReason, throttled_message};
 use crate::config;
 use crate::model::acks::{Acks, Seq};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};

@@ -6,7 +6,7 @@ use crate::clients::kafka::remedies::{advice_for_rejection, explain_client_error
 use crate::config;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 
-use crate::clients::kafka::service::KafkaProvider;
+use crate::clients::kafka::provider::KafkaProvider;
 use crate::clients::kafka::transaction::{TransactionError, TransactionErrorKind, is_fenced};
 
 /// Why the sink ended.

@@ -16,7 +16,7 @@ use rdkafka::error::KafkaError;
 use tokio::time::Instant;
 
 use super::client::SinkProducerContext;
-use super::diagnosis::pulse::{GROUP_END, SEQ};
+use super::diagnosis::producer_activity::{GROUP_END, SEQ};
 use crate::clients::kafka::native::calls::partition_for_key;
 use crate::clients::kafka::native::topic_handle::TopicHandle;
 use crate::model::record::Record;

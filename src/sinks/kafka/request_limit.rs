@@ -7,7 +7,7 @@ use crate::config;
 
 use super::client::configured_client_property;
 use crate::clients::kafka::admin::KafkaAdmin;
-use crate::clients::kafka::service::KafkaProvider;
+use crate::clients::kafka::provider::KafkaProvider;
 use crate::clients::kafka::settings::{KafkaSettings, SettingsResource, fetch_settings};
 
 /// The request limit in bytes that Azure Event Hubs documents. Its broker settings cannot be queried.

@@ -1,11 +1,11 @@
 //! The sinks for queues. Each is a client behind the [delivery engine](super::engine).
 
 mod aws;
-mod link;
 mod message;
 mod nats;
 mod rabbitmq;
 mod redis;
+mod shared_connection;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -6,21 +6,21 @@
 //! position. The backfill leaves those rows out. They come from the log afterwards, once and in commit order. The diverted
 //! stream also holds the pipeline's lock, and it confirms nothing.
 
-mod choice;
 mod chunks;
-mod diversion;
+mod cursor_cipher;
 mod inserted;
 mod key_file;
 mod key_query;
 mod keys;
+mod log_redirect;
 mod order;
 mod plan;
 mod preflight;
-mod reading;
 mod replay;
+mod row_sender;
 pub(crate) mod sample;
-mod seal;
 mod snapshot;
+mod start_decision;
 mod unsent;
 
 use std::sync::Arc;
@@ -34,12 +34,12 @@ use crate::model::batch::LogBatch;
 use crate::model::position::{BackfillPosition, Position};
 use crate::model::skip::SkipCounts;
 
-pub(super) use choice::ExistingRowsDecision;
-pub use diversion::BackfillRedirectRequest;
-use diversion::{BackfillChannels, StartOutcome};
+pub use log_redirect::BackfillRedirectRequest;
+use log_redirect::{BackfillChannels, StartOutcome};
 pub(crate) use plan::{BackfillPlan, BackfillPurpose};
 pub(crate) use preflight::check_new_tables;
 pub(crate) use replay::RowReplay;
+pub(super) use start_decision::ExistingRowsDecision;
 
 /// A backfill that waits for one connection of the source to start streaming.
 pub(crate) struct Backfill {
@@ -144,7 +144,7 @@ async fn send_rows_then_log_position(
     }
     if is_abandoned {
         diverted.fail_unless_gap_accepted(TableError::Abandoned)?;
-    } else if !reading::send_remaining_rows(plan, diverted, stall_timeout).await? {
+    } else if !row_sender::send_remaining_rows(plan, diverted, stall_timeout).await? {
         return Ok(false);
     }
     let (log, rows) = (diverted.position.log.clone(), diverted.position.rows);

@@ -1,8 +1,8 @@
 //! Decides which rows of which tables a backfill reads.
 
+use super::cursor_cipher::{self, CursorCipher};
 use super::order::RowOrder;
 use super::replay::RowReplay;
-use super::seal::{self, CursorCipher};
 use crate::config::{BackfillConfig, NamePattern, Pipeline, SourceConfig};
 use crate::model::event::SelectedAs;
 use crate::model::position::{BackfillScope, TableCursor, TiedRows};
@@ -210,7 +210,7 @@ impl BackfillPlan {
             BackfillPurpose::None | BackfillPurpose::Replay(_) => &[],
         };
         let mut planned = TableToBackfill {
-            is_masked: seal::is_any_column_masked(processors, &table.table, &order.names),
+            is_masked: cursor_cipher::is_any_column_masked(processors, &table.table, &order.names),
             seal: CursorCipher::new(processors),
             time: time.filter(|_| self.replay_settings().is_some()),
             after: Vec::new(),

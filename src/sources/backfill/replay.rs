@@ -6,9 +6,9 @@ use super::plan::pattern_matches_table;
 use crate::config::{BackfillConfig, TableFields};
 use crate::model::position::OutboxHistory;
 use crate::model::row::ColumnKind;
-use crate::model::time::moment::TimeFormat;
-use crate::sources::chronicle::integer_key_column;
+use crate::model::time::time_format::TimeFormat;
 use crate::sources::replay::{PublishHistory, ReplayedTable, SharedReplayFindings, truncate_to_second};
+use crate::sources::run_history::integer_key_column;
 use crate::sources::table_access::{
     TableConnection, TableDescription, TableError, TimeColumn, TimeRange, join_with_and,
 };

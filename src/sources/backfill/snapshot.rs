@@ -1,7 +1,7 @@
 //! Takes the snapshot of a backfill, and finds out what it must send.
 
-use super::diversion::{BackfillChannels, RedirectedLogStream};
 use super::inserted::InsertedRows;
+use super::log_redirect::{BackfillChannels, RedirectedLogStream};
 use super::plan::{BackfillPlan, TableToBackfill};
 use crate::model::position::{BackfillPosition, BackfillScope};
 use crate::model::row::NameCase;

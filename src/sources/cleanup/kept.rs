@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::table::TableToClean;
-use super::unnoted::RowsNotMarkedDelivered;
+use super::unmarked_rows::RowsNotMarkedDelivered;
 use super::{CleanupContext, OutboxCleaner, table_index, timestamp_ago};
 use crate::model::batch::LogBatch;
 use crate::model::position::{Position, ReaderIdentity};

@@ -4,14 +4,14 @@
 //! delivered. Each row in the stream gets a receipt, the sinks sign it, and a signed receipt becomes a stored note. The
 //! clean-up deletes the rows of those notes, and only counts the others.
 
-mod give_up;
+mod delete_unpublished;
 mod kept;
 mod partitions;
 mod preflight;
 mod receipts;
 mod round;
 mod table;
-mod unnoted;
+mod unmarked_rows;
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -32,7 +32,7 @@ use crate::status::{PipelineStatus, State};
 use crate::stores::delivered::{DeliveryNotes, NoteId};
 use table::TableToClean;
 
-pub(crate) use give_up::DeleteUnpublishedTrigger;
+pub(crate) use delete_unpublished::DeleteUnpublishedTrigger;
 pub(crate) use kept::{KeptRowSet, ManualCleanup};
 pub(crate) use preflight::check_cleanup;
 pub(super) use receipts::RowFingerprinter;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::table::TableToClean;
-use super::unnoted::RowsNotMarkedDelivered;
+use super::unmarked_rows::RowsNotMarkedDelivered;
 use super::{OutboxCleaner, timestamp_ago};
 use crate::sources::SourceError;
 use crate::sources::postgres::{OldPartition, PartitionAttachment};

@@ -9,7 +9,7 @@ use crate::model::batch::LogBatch;
 use crate::model::event::{ChangeEvent, SelectedAs};
 use crate::model::receipt::{DeliveryReceipt, PrintedTable, RowFingerprint, RowTimes};
 use crate::model::row::{CellValue, Table};
-use crate::model::time::moment::EarliestTime;
+use crate::model::time::time_format::EarliestTime;
 use crate::sources::layouts;
 
 /// MariaDB adds this hidden column to the key of a table with system versioning.

@@ -3,9 +3,9 @@
 mod given_position;
 mod grantee;
 pub(crate) mod leftovers;
-mod maker;
 mod shown_position;
-mod visit;
+mod source_factory;
+mod temporary_reader;
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -25,9 +25,9 @@ pub(crate) use given_position::{
     GivenPosition, GivenPositionError, inherit_last_event_end_lsn, require_same_database_kind, resolve_given_position,
 };
 pub(crate) use grantee::insert_db_user_into_advice;
-pub(crate) use maker::SourceFactory;
 pub(crate) use shown_position::position_display_fields;
-pub(crate) use visit::{TemporaryReaderStart, config_for_temporary_reader, create_temporary_publication};
+pub(crate) use source_factory::SourceFactory;
+pub(crate) use temporary_reader::{TemporaryReaderStart, config_for_temporary_reader, create_temporary_publication};
 
 /// The findings of `tailpost check` about the database. `first_start` is `None` if the pipeline has a checkpoint.
 pub(crate) async fn check_source_setup(

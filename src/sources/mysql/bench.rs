@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::assemble::held::MAX_HELD_BYTES;
+use super::assemble::event_buffer::MAX_HELD_BYTES;
 use super::assemble::{AssemblerOptions, BATCH_EVENTS, BinlogAssembler, MAX_PREPARED_BYTES, PendingTableLookup};
 use super::error::MysqlError;
 use super::rows::{JsonbError, render_json};

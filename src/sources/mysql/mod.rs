@@ -143,7 +143,7 @@ impl MysqlSource {
         let assembler_options = AssemblerOptions {
             max_message_bytes: self.config.max_message_bytes,
             accepted_until: self.accepted.0.get().cloned(),
-            max_held_bytes: assemble::held::MAX_HELD_BYTES,
+            max_held_bytes: assemble::event_buffer::MAX_HELD_BYTES,
             max_prepared_bytes: assemble::MAX_PREPARED_BYTES,
             batch_events: assemble::BATCH_EVENTS,
         };
@@ -179,11 +179,13 @@ impl MysqlSource {
         };
         match result {
             Ok(_) => Ok(()),
-            Err(error) => Err(
-                Box::pin(start::identity::explain_binlog_reset(error, &options.endpoint, saved))
-                    .await
-                    .into(),
-            ),
+            Err(error) => Err(Box::pin(start::binlog_mismatch::explain_binlog_reset(
+                error,
+                &options.endpoint,
+                saved,
+            ))
+            .await
+            .into()),
         }
     }
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock, PoisonError};
 
 use jiff::Timestamp;
 
-use super::flag::RecoveryFlagHistory;
+use super::recovery_flag::RecoveryFlagHistory;
 use super::{EarlierRuns, OwnershipError, PipelineIdentity};
 use crate::model::position::{
     CreatedSlots, FirstRun, Position, PublicationRevision, ReaderIdentity, RetentionWindow, SlotIdentity,

@@ -3,10 +3,10 @@
 //! The rules here are the same for every database. Each source adds what only it can ask: its slot, its lock, its log.
 
 mod admission;
-mod badge;
 mod error;
 mod first_start;
-mod flag;
+mod identity_locks;
+mod recovery_flag;
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -23,13 +23,13 @@ use crate::model::position::{Position, ReaderIdentity, RecoveryFlag, UnprefixedI
 use crate::model::report::error_text::error_chain;
 use crate::model::scope::Scope;
 use crate::stores::marks::{EarlierRunSearch, FoundMarks, StateFileKind};
-use flag::RecoveryFlagHistory;
+use recovery_flag::RecoveryFlagHistory;
 
 pub(super) use admission::{ApprovedStart, OwnerEvidence};
-pub(super) use badge::{IdentityLocks, LockHolder, SECOND_LOOK};
 pub use error::OwnershipError;
 pub(super) use first_start::EarlierRuns;
-pub use flag::GivenFlag;
+pub(super) use identity_locks::{IdentityLocks, LockHolder, SECOND_LOOK};
+pub use recovery_flag::GivenFlag;
 
 /// How long a start waits for its first look at a shared checkpoint. The checkpoint is compared again when it is claimed.
 const GLANCE: Duration = Duration::from_secs(3);

@@ -1,8 +1,8 @@
 //! Reads and deletes the rows that the selected tables store. The backfill, the replay and the clean-up use this module.
 
+mod cheap_queries;
 mod error;
 mod explain;
-mod glance;
 mod lock_watch;
 mod sql;
 mod table;
@@ -19,9 +19,9 @@ use crate::config::SourceConfig;
 use crate::model::position::{LogCoordinates, Lsn, Position, ServerIdentity};
 use crate::status::SourceStatus;
 
+pub(crate) use cheap_queries::RowChoice;
 pub use error::TableError;
 pub(super) use explain::PlannedSort;
-pub(crate) use glance::RowChoice;
 pub(crate) use sql::TimeRange;
 pub(super) use sql::{SqlDialect, join_with_and};
 pub(super) use table::{CatalogColumn, ColumnUse, TableDescription, TimeColumn};

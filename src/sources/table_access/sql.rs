@@ -8,7 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 use super::{ColumnUse, QueryRow, TableDescription, TableError, TimeColumn};
 use crate::json;
 use crate::model::row::{CellValue, ColumnKind};
-use crate::model::time::moment::{TimeFormat, TimeUnit};
+use crate::model::time::time_format::{TimeFormat, TimeUnit};
 use crate::sources::{mysql, postgres};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

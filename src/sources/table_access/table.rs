@@ -6,7 +6,7 @@ use super::{SqlDialect, TableError};
 use crate::config::pipeline::find_column;
 use crate::model::event::SelectedAs;
 use crate::model::row::{CellValue, ColumnKind, NameCase, Table};
-use crate::model::time::moment::TimeFormat;
+use crate::model::time::time_format::TimeFormat;
 
 /// A selected table, with the columns that the log has too.
 #[derive(Debug, Clone)]

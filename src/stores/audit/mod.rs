@@ -17,16 +17,16 @@
 //! One thread writes for all sinks of a pipeline (`writer`). The relay gives it entries (`journal`), and holds back
 //! their position until they are written. The hash chain of the lines (`chain`) can be verified on its own (`verify`).
 
-mod book;
 mod chain;
 mod dispatches;
 mod entry;
 mod files;
 mod furthest;
-mod journal;
+mod handles;
 mod log_file;
 mod preflight;
 mod prepared;
+mod shared_log;
 mod verify;
 mod writer;
 
@@ -34,7 +34,7 @@ pub use chain::{HashChainHead, LineHash};
 pub(crate) use dispatches::DispatchLog;
 pub use entry::{AuditEntry, AuditOutcome};
 pub use files::{is_audit_log_locked, list_rotated_files, rotation_number};
-pub use journal::{AuditHandle, AuditSender};
+pub use handles::{AuditHandle, AuditSender};
 pub use log_file::AuditLogError;
 pub(crate) use preflight::check_audit_files;
 pub use verify::{AuditVerifier, LineFault};

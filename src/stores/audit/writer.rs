@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use super::book::SharedAuditLog;
 use super::dispatches::{DispatchOutput, DispatchTarget};
 use super::entry::AuditEntry;
-use super::journal::{AuditSenderState, SinkAuditState};
+use super::handles::{AuditSenderState, SinkAuditState};
 use super::log_file::AuditLogError;
 use super::prepared::PreparedLinesFile;
+use super::shared_log::SharedAuditLog;
 use crate::clients::backoff::Backoff;
 use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;

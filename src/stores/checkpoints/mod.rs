@@ -2,9 +2,9 @@
 //!
 //! The order is essential: a position is acknowledged, then saved, and only then given to the source to be confirmed.
 
+mod checkpoint_owner;
 mod document;
 pub mod file;
-mod heading;
 pub mod kafka;
 pub mod shared;
 
@@ -21,9 +21,9 @@ use file::FileStore;
 use kafka::{KafkaStore, WrittenBy};
 use shared::SharedCheckpointStore;
 
+pub use checkpoint_owner::CheckpointOwner;
 pub use document::{Document, DocumentError};
 pub use file::FileStoreError;
-pub use heading::CheckpointOwner;
 pub use kafka::KafkaStoreError;
 pub use shared::SharedStoreError;
 

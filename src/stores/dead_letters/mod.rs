@@ -1,6 +1,6 @@
 //! Dead letters as an operator sees them, whether they are stored in an SQLite file, a Kafka topic or a shared store.
 
-mod census;
+mod counter;
 pub(crate) mod notifier;
 mod shared;
 mod store;
@@ -20,7 +20,7 @@ use crate::model::report::finding::Finding;
 use crate::model::time::calendar::format_rfc3339_millis;
 use crate::stores::disk::RequiredWritablePath;
 
-pub(crate) use census::{DeadLetterCounter, given_up_events_file_name};
+pub(crate) use counter::{DeadLetterCounter, given_up_events_file_name};
 pub(crate) use shared::SharedDeadLetters;
 pub use store::{DeadLetterRow, DeadLetterStore, DeadLetterStoreError};
 pub(crate) use topic::{

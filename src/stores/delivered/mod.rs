@@ -3,11 +3,11 @@
 //! Notes are kept beside the checkpoint, and are written before it. If that fails or takes long, the delivery goes on,
 //! and the rows stay in their table.
 
-mod book;
 mod checkpoint;
-mod keeper;
 mod note;
+mod note_store;
 pub(super) mod storage;
+mod store_task;
 mod topic;
 
 use std::path::Path;
@@ -26,7 +26,7 @@ use crate::model::receipt::DeliveryReceipt;
 use crate::model::report::finding::Finding;
 use crate::status::PipelineStatus;
 use crate::stores::shared::{DocumentCollection, SharedStoreClient};
-use keeper::{DeliveryNoteStoreTask, NoteRequest};
+use store_task::{DeliveryNoteStoreTask, NoteRequest};
 
 pub(crate) use checkpoint::StoreWithNotes;
 pub(crate) use note::{DeliveryNote, NoteId, NoteSection};
@@ -108,7 +108,7 @@ impl DeliveryNotes {
             is_slow: AtomicBool::new(false),
         });
         let keeper = DeliveryNoteStoreTask {
-            book: book::DeliveryNoteStore::new(pipeline, cleanup, state_dir),
+            book: note_store::DeliveryNoteStore::new(pipeline, cleanup, state_dir),
             shared: Arc::clone(&notes),
             status: Arc::clone(status),
             warned: None,

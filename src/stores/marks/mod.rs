@@ -2,10 +2,10 @@
 
 mod copy;
 pub(super) mod folder;
-mod lasting;
 mod notes;
-mod origin;
+mod presence;
 mod servers;
+mod temporary_folder;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use crate::stores::checkpoints::{self, CheckpointError, Document};
 
 pub(crate) use copy::StoreWithLocalCopy;
 pub(crate) use notes::{OneLineStateFile, StateFileKind};
-pub(crate) use origin::PipelinePresence;
+pub(crate) use presence::PipelinePresence;
 
 /// A trace that a pipeline has left.
 #[derive(Debug, Clone)]
@@ -139,7 +139,7 @@ impl EarlierRunSearch {
 
     /// Why the state folder may not outlast this machine or container; `None` if nothing suggests that.
     pub(crate) fn why_state_folder_is_temporary(&self) -> Option<&'static str> {
-        lasting::why_folder_is_temporary(&self.state_dir)
+        temporary_folder::why_folder_is_temporary(&self.state_dir)
     }
 
     pub(crate) fn has_checkpoint_copy(&self) -> bool {

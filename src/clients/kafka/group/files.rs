@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use super::announcement::{Announcement, Announcements, MachineId, encode};
+use super::assignment::ScopeComparison;
 use super::comparison::{
     PipelineFileVersions, choose_machine_with_wider_selection, table_selections_of_other_machines,
 };
 use super::description::DescribedMember;
-use super::share::ScopeComparison;
 use crate::status::group_view::FileSummary;
 
 /// How long a new member's announcement is awaited. It never comes if Kafka refuses that member's write.

@@ -17,12 +17,12 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::announcement::MachineId;
-use super::exchange::{FileComparerChannels, GroupFileComparer, MemberConsumer};
+use super::assignment::{MachineAssignment, ProposedPipelines};
+use super::file_comparer::{FileComparerChannels, GroupFileComparer, MemberConsumer};
 use super::monitor::{GroupMonitor, MemberState};
-use super::share::{MachineAssignment, ProposedPipelines};
 use super::{GroupCluster, GroupName};
 use crate::clients::kafka::admin::KafkaAdmin;
-use crate::clients::kafka::asking::BootstrapState;
+use crate::clients::kafka::bootstrap_state::BootstrapState;
 use crate::clients::kafka::connection::{ConnectionProblem, client_config};
 use crate::clients::kafka::login::TokenRenewingClient;
 use crate::clients::kafka::metadata::REQUEST;

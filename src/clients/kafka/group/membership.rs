@@ -10,7 +10,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::member::{MemberChannels, MemberTasks};
 use super::{GroupChannels, GroupCluster};
-use crate::clients::renewal::CertificateFileStamps;
+use crate::clients::certificate_renewal::CertificateFileStamps;
 use crate::config;
 use crate::status::group_view::GroupView;
 

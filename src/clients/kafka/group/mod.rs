@@ -11,9 +11,10 @@
 //! costs a wait and never a second writer.
 
 mod announcement;
+mod assignment;
 mod comparison;
 mod description;
-mod exchange;
+mod file_comparer;
 mod files;
 pub(crate) mod leftovers;
 mod member;
@@ -21,7 +22,6 @@ mod membership;
 mod monitor;
 mod offsets;
 mod preflight;
-mod share;
 mod topics;
 
 use std::str::FromStr;
@@ -29,7 +29,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use self::share::ProposedPipelines;
+use self::assignment::ProposedPipelines;
 use crate::config;
 use crate::status::group_view::{FileSummaries, GroupView, PipelineNames};
 

@@ -9,7 +9,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::description::{DescribedMember, GroupDescription, fetch_group_description};
-use super::exchange::FileComparison;
+use super::file_comparer::FileComparison;
 use super::{GroupCluster, topics};
 use crate::clients::kafka::admin::KafkaAdmin;
 use crate::clients::kafka::native::creation::TopicCreationMode;

@@ -14,9 +14,9 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::native::token::{HasNativeClient, KafkaToken, RegisteredClient, TokenRecipients};
 use crate::clients::aws;
 use crate::clients::backoff::Backoff;
+use crate::clients::certificate_renewal::CertificateFileStamps;
 use crate::clients::http::oauth;
 use crate::clients::kafka::brokers::BootstrapBrokers;
-use crate::clients::renewal::CertificateFileStamps;
 use crate::config::{self, KafkaLogin};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 

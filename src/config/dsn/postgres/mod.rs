@@ -14,7 +14,7 @@ use super::{DsnError, frameworks, parse_keyword, require_non_empty, require_read
 use crate::config::Environment;
 use crate::config::pipeline::{SslMode, TlsSettings};
 use crate::config::suggest::closest_match;
-use crate::model::client_memory::ClientCache;
+use crate::model::client_cache::ClientCache;
 
 const SHAPE: &str = "a URL (`postgres://user@host:5432/database`) or key=value pairs (`host=... user=...`)";
 

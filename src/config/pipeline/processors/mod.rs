@@ -2,11 +2,11 @@
 
 pub(super) mod eventuate;
 mod filter;
-mod library;
+pub(super) mod likely_mistakes;
 mod mask;
 pub(super) mod order;
 mod outbox;
-pub(super) mod surprises;
+mod table_layout;
 mod validate;
 
 use crate::config::key::{ConfigKey, ConfigValueParser, KeyValue, TypeTagKey, TypeTagVariant, list, non_empty_text};
@@ -15,7 +15,6 @@ use crate::config::syntax::pattern::OutboxPattern;
 use order::InspectingProcessor;
 
 pub use filter::{Comparison, FieldTest, FilterCondition, FilterConfig, FilterLiteral, KeptTables, MatchMode};
-pub use library::{TableLayout, find_column, is_same_column};
 pub use mask::{MaskAction, MaskConfig, MaskRule, MaskValue, OnMismatch};
 pub use outbox::{
     BinaryMode, ConnectSchemaSource, DebeziumCloudEvent, DebeziumFormats, DecimalMode, EventIdField, HeaderEncoding,
@@ -23,6 +22,7 @@ pub use outbox::{
     OnMissing, OnNull, OnUpdate, OutboxColumns, OutboxConfig, PayloadEncoding, RetryColumns, TimeMode, TimestampColumn,
     TopicRule,
 };
+pub use table_layout::{TableLayout, find_column, is_same_column};
 pub use validate::{
     BrokenRuleAction, OnMissingSchema, PayloadRequirement, RegistrySubjects, SchemaStorage, SchemasConfig,
     SequenceConfig, UniqueConfig, ValidateConfig,

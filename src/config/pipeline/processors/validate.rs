@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::mask::event_path_parser;
 use super::{check_processor_id_unique, define_processor_id_key};
+use crate::config::error_text::quote_or_redact;
 use crate::config::key::{
     ConfigKey, ConfigValueParser, Section, integer, keys, keyword_enum, list, mapping, name_pattern_list,
     non_empty_text,
@@ -13,7 +14,6 @@ use crate::config::pipeline::schema_registry::registry_section;
 use crate::config::pipeline::template::template_parser;
 use crate::config::pipeline::{ProcessorConfig, SchemaRegistry};
 use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
-use crate::config::shown::quote_or_redact;
 use crate::config::syntax::path::EventPath;
 use crate::config::syntax::pattern::{OutboxPattern, PrefixPattern};
 use crate::config::syntax::schema_version::SchemaVersion;

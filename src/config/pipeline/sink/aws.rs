@@ -38,7 +38,7 @@ keys! {
             .optional()
             .with_documented_default("`AWS_ENDPOINT_URL`, or the region's endpoint"),
         tls: TlsSettings = define_tls_key().with_description("Certificate files in PEM format, used for an `https` endpoint."),
-        connect_timeout: Duration = super::sending::define_connect_timeout_key(),
+        connect_timeout: Duration = super::ordering_and_retry::define_connect_timeout_key(),
         /// The size limit for a message with its attributes, and for a batch. A larger event is
         /// [`rejected`](pipeline-file.md#specerrors).
         max_message_bytes: u64 = byte_size(1024..=1 << 20).with_default(largest),

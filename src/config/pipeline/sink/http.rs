@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::encoding::{EncodableParts, SinkEncoding, encoding_section};
 use crate::config::document::NodeValue;
 use crate::config::error::FileProblem;
+use crate::config::error_text::describe_value;
 use crate::config::key::{
     ConfigKey, ConfigValueParser, DummyValuePattern, Section, byte_size, describe_text_format, integer, keys,
     keyword_enum, list, mapping, secret, text_parsed_with,
@@ -21,7 +22,6 @@ use crate::config::pipeline::{
     Envelope, HttpAuth, OrderingConfig, RetryConfig, SinkConfig, SinkPayloadSource, TlsSettings,
 };
 use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
-use crate::config::shown::describe_value;
 use crate::config::syntax::template::{Template, TemplatePart};
 
 keys! {
@@ -55,7 +55,7 @@ keys! {
         /// answer or a failure.
         concurrency: Option<usize> = integer(1..=1000).optional()
             .with_documented_default("`8`, unless the target keeps up: then up to `64`"),
-        connect_timeout: Duration = super::sending::define_connect_timeout_key(),
+        connect_timeout: Duration = super::ordering_and_retry::define_connect_timeout_key(),
         /// The statuses that acknowledge an event.
         success: HttpStatusSet = status_set_parser().with_default(["2xx"]),
         /// The statuses that cause a retry.
@@ -68,8 +68,8 @@ keys! {
         /// combined with `batch`.
         signature: Vec<SecretString> =
             mapping(SignatureKeys::section().and_then(|_, _, keys| keys.secrets.value)).or_empty(),
-        ordering: OrderingConfig = super::sending::ordering_section(),
-        retry: RetryConfig = super::sending::define_retry_key(),
+        ordering: OrderingConfig = super::ordering_and_retry::ordering_section(),
+        retry: RetryConfig = super::ordering_and_retry::define_retry_key(),
     }
 }
 

@@ -13,7 +13,7 @@ use crate::config::pipeline::template::{remember_topic_if_constant, topic_with_m
 use crate::config::pipeline::{Envelope, KafkaLogin, SinkConfig, SinkPayloadSource, define_ignored_deltaforge_key};
 use crate::config::reader::{ConfigField, ConfigReader};
 use crate::config::syntax::template::Template;
-use crate::model::client_memory::ClientCache;
+use crate::model::client_cache::ClientCache;
 
 keys! {
     /// A sink of type `kafka`.

@@ -6,12 +6,12 @@ mod client_conf;
 mod encoding;
 mod http;
 mod kafka;
-mod lines;
 mod nats;
+mod ordering_and_retry;
 mod queue;
 mod rabbitmq;
 mod redis;
-mod sending;
+mod stdout_and_file;
 
 use super::facts::SinkFacts;
 use super::nest_under_required_config_key;
@@ -31,12 +31,12 @@ pub(super) use encoding::{WrittenEncoding, check_and_prune_encodings, check_one_
 pub use http::{BatchFormat, HttpBatch, HttpBodyFormat, HttpMethod, HttpSinkConfig, HttpStatusSet};
 pub(super) use kafka::define_replication_factor_key;
 pub use kafka::{CreateTopics, KafkaConfig, OnFenced};
-pub use lines::{FileSinkConfig, StdoutSinkConfig};
 pub use nats::{NatsConfig, NatsLogin};
+pub use ordering_and_retry::{OrderingConfig, RetryConfig};
 pub use queue::{HostPort, QueueConfig, QueueSendConfig, QueueServers, QueueTarget};
 pub use rabbitmq::RabbitmqConfig;
 pub use redis::{RedisConfig, RedisDurability, RedisEntry, RedisSentinel, RedisTopology, RedisTrim, cluster_hash_tag};
-pub use sending::{OrderingConfig, RetryConfig};
+pub use stdout_and_file::{FileSinkConfig, StdoutSinkConfig};
 
 /// Where one sink takes its records' values from.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -60,8 +60,8 @@ fn sink_types() -> Vec<TypeTagVariant<ParsedSink>> {
         define_sink_type(&["sqs"], SinkKind::Queue, aws::sqs_section()),
         define_sink_type(&["sns"], SinkKind::Queue, aws::sns_section()),
         define_sink_type(&["redis"], SinkKind::Queue, redis::redis_section()),
-        define_sink_type(&["file"], SinkKind::Lines, lines::file_section()),
-        define_sink_type(&["stdout"], SinkKind::Lines, lines::stdout_section()),
+        define_sink_type(&["file"], SinkKind::Lines, stdout_and_file::file_section()),
+        define_sink_type(&["stdout"], SinkKind::Lines, stdout_and_file::stdout_section()),
     ]
 }
 

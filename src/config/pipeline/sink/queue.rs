@@ -8,7 +8,7 @@ use reqwest::Url;
 use secrecy::SecretString;
 
 use super::encoding::{EncodableParts, SinkEncoding, encoding_section};
-use super::sending;
+use super::ordering_and_retry;
 use crate::config::key::{
     ConfigKey, ConfigValueParser, Section, describe_text_format, integer, keys, non_empty_text, secret, validated_text,
 };
@@ -20,7 +20,7 @@ use crate::config::pipeline::{
 };
 use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
 use crate::config::syntax::template::Template;
-use crate::model::client_memory::ClientCache;
+use crate::model::client_cache::ClientCache;
 
 keys! {
     /// A sink of type `nats`, `rabbitmq`, `sqs`, `sns` or `redis`.
@@ -107,8 +107,8 @@ keys! {
         batch_size: usize = integer(1..=sizes.largest_batch).with_default(sizes.batch),
         /// The maximum number of batches that wait for an answer at the same time.
         concurrency: usize = integer(1..=1000).with_default(sizes.concurrency),
-        ordering: OrderingConfig = sending::ordering_section(),
-        retry: RetryConfig = sending::define_retry_key(),
+        ordering: OrderingConfig = ordering_and_retry::ordering_section(),
+        retry: RetryConfig = ordering_and_retry::define_retry_key(),
     }
 }
 
@@ -219,7 +219,7 @@ keys! {
         /// The password, if `url` has none. Take it from the environment or a file.
         password: Option<SecretString> = secret("text").map(SecretString::from).optional(),
         tls: TlsSettings = define_tls_key().with_description("Certificate files in PEM format. Needs a `url` with the scheme for TLS."),
-        connect_timeout: Duration = sending::define_connect_timeout_key(),
+        connect_timeout: Duration = ordering_and_retry::define_connect_timeout_key(),
     }
 }
 

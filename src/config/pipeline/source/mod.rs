@@ -171,7 +171,7 @@ fn start_position_section<T: 'static>(value: fn() -> ConfigValueParser<T>) -> Se
 
 /// The key `start.backfill`.
 fn define_backfill_key() -> ConfigKey<Option<()>> {
-    super::past::backfill_parser().optional().with_description(
+    super::backfill_replay_cleanup::backfill_parser().optional().with_description(
         "[Publish the rows](../operate/backfill.md) that the tables have at the first start, and then the log. Write \
          `true`, or a mapping. Cannot be combined with a position.",
     )

@@ -1,8 +1,8 @@
 //! Converts the settings by which Apicurio's converter chooses a schema, and writes its id.
 
 use super::{RegistryConverter, SchemaVersionOptions};
+use crate::convert::debezium::conversion_state::ConversionState;
 use crate::convert::debezium::converters::simple_class_name;
-use crate::convert::debezium::work::ConversionState;
 use crate::convert::yaml::YamlMapping;
 
 pub(super) const URL: &str = "apicurio.registry.url";

@@ -1,8 +1,8 @@
 //! Converts the settings by which Confluent's converters choose a schema, and write its id.
 
 use super::{RegistryConverter, SchemaVersionOptions};
+use crate::convert::debezium::conversion_state::ConversionState;
 use crate::convert::debezium::converters::simple_class_name;
-use crate::convert::debezium::work::ConversionState;
 use crate::convert::yaml::YamlMapping;
 
 /// Also sets the encoding's subject.

@@ -1,8 +1,8 @@
 //! Builds `spec.schema_registry` from a converter's address, login and certificates.
 
 use super::{ConverterVendor, RegistryConverter, apicurio};
+use crate::convert::debezium::conversion_state::ConversionState;
 use crate::convert::debezium::settings::{ConnectorOption, ConnectorOptions};
-use crate::convert::debezium::work::ConversionState;
 use crate::convert::yaml::{YamlMapping, YamlNode};
 
 const PATH: &str = "spec.schema_registry";

@@ -7,9 +7,9 @@ mod apicurio;
 mod confluent;
 mod login;
 
+use super::conversion_state::ConversionState;
 use super::settings::{ConnectorOption, ConnectorOptions};
 use super::sink::PATH;
-use super::work::ConversionState;
 use crate::config::SchemaFormat;
 use crate::convert::yaml::{YamlMapping, YamlNode};
 

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::config::pipeline::{HeaderEncoding, OutboxConfig};
 use crate::json::{self, ConnectSchema};
 use crate::model::record::Header;
-use crate::processors::outbox::connect::encode_json_string;
+use crate::processors::outbox::connect_json::encode_json_string;
 
 pub(in crate::processors::outbox) fn build_fixed_headers(config: &OutboxConfig) -> Vec<Header> {
     let headers = config.fixed_headers.iter().map(|(name, text)| {

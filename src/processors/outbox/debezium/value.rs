@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use crate::json;
 use crate::processors::field::FieldText;
-use crate::processors::outbox::connect::encode_json_string;
+use crate::processors::outbox::connect_json::encode_json_string;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::processors::outbox) enum ConnectValue<'a> {

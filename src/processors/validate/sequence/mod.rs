@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::{field_text, remembered};
+use super::{field_text, rule_key};
 use crate::config::pipeline::{self, BrokenRuleAction};
 use crate::model::position::EventPosition;
 use crate::model::sequence_fault::SequenceFault;
@@ -80,7 +80,7 @@ impl SequenceRule {
             let field = self.name.clone();
             return Err(EventProblem::NoSequenceNumber { field });
         };
-        let Some(aggregate) = remembered::join_fields_into_key(&self.per, fields) else {
+        let Some(aggregate) = rule_key::join_fields_into_key(&self.per, fields) else {
             return Ok(());
         };
         let mut numbers = self.numbers.lock().unwrap_or_else(PoisonError::into_inner);

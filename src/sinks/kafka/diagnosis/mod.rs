@@ -1,6 +1,6 @@
 //! Uses separate clients to find out why a producer is stalled. librdkafka retries most failures without naming them.
 
-pub(super) mod pulse;
+pub(super) mod producer_activity;
 pub(super) mod reachability;
 
 use std::collections::BTreeSet;
@@ -15,9 +15,9 @@ use super::request_limit;
 use crate::clients::kafka::admin::LazyKafkaAdmin;
 use crate::clients::kafka::connection::RENEWED;
 use crate::clients::kafka::native::calls::has_received_metadata;
-use crate::clients::kafka::obstacle::SinkWaitReason;
+use crate::clients::kafka::provider::KafkaProvider;
 use crate::clients::kafka::replicas;
-use crate::clients::kafka::service::KafkaProvider;
+use crate::clients::kafka::wait_reason::SinkWaitReason;
 use crate::config;
 
 /// Interval between two checks of the producer. A broker has twice this time to answer.

@@ -15,7 +15,7 @@ use crate::clients::kafka::brokers::BootstrapBrokers;
 use crate::clients::kafka::connection::{ConnectionProblem, client_config, no_answer_message};
 use crate::clients::kafka::login::TokenRenewingClient;
 use crate::clients::kafka::native::queue::NativeQueue;
-use crate::clients::kafka::service::KafkaProvider;
+use crate::clients::kafka::provider::KafkaProvider;
 use crate::config;
 use crate::sinks::kafka::error::producer_creation_error;
 

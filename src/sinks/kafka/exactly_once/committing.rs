@@ -14,16 +14,16 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 
 use super::budget::TransactionBudget;
-use crate::clients::kafka::obstacle::SinkWaitReason;
 use crate::clients::kafka::transaction;
 use crate::clients::kafka::transaction::{TransactionError, TransactionErrorKind};
+use crate::clients::kafka::wait_reason::SinkWaitReason;
 use crate::config::{self, CheckpointTopic};
 use crate::model::acks::{Acks, Seq};
 use crate::model::delivery::DeliveryErrorKind;
 use crate::model::failpoint;
 use crate::model::position::Position;
 use crate::sinks::kafka::client::transaction_timeout;
-use crate::sinks::kafka::diagnosis::pulse::POSITION;
+use crate::sinks::kafka::diagnosis::producer_activity::POSITION;
 use crate::sinks::kafka::error::{KafkaSinkError, transaction_error};
 use crate::sinks::kafka::producer::{Producer, SharedProducer};
 use crate::stores::checkpoints::CheckpointOwner;

@@ -18,8 +18,8 @@ use crate::clients::kafka::native::creation::TopicCreationMode;
 use crate::clients::kafka::native::describe::{
     request_broker_settings, request_topic_partitions, request_topic_settings,
 };
-use crate::clients::kafka::obstacle::KafkaLookupError;
 use crate::clients::kafka::settings::KafkaSettings;
+use crate::clients::kafka::wait_reason::KafkaLookupError;
 use crate::config;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 use crate::sinks::kafka::client::configured_client_property;

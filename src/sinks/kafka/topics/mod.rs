@@ -22,7 +22,7 @@ use super::client::configured_client_property;
 use super::partition_queues::TopicWriter;
 use super::producer::SharedProducer;
 use crate::clients::kafka::metadata::unavailable_error;
-use crate::clients::kafka::obstacle::KafkaLookupError;
+use crate::clients::kafka::wait_reason::KafkaLookupError;
 use crate::config;
 use crate::model::delivery::DeliveryError;
 use crate::model::record::Record;

@@ -9,7 +9,7 @@ mod sqs;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::link::SharedConnection;
+use super::shared_connection::SharedConnection;
 use crate::clients::aws::{self, AwsClient};
 use crate::config::{AwsConfig, AwsService};
 use crate::model::delivery::{DeliveryError, RecordFault};

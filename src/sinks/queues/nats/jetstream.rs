@@ -12,14 +12,14 @@ use tokio::time::{Instant, timeout_at};
 use super::answers::{self, StreamAnswer};
 use super::requests::RequestSequencer;
 use super::runs::{KnownStreams, postpone_unstored_records};
-use super::sight::StreamVisibility;
+use super::stream_visibility::StreamVisibility;
 use super::{build_headers, no_stream_error_text, refuse_invalid_subject, too_large_verdict};
 use crate::clients::nats::{NatsConnection, encode_headers};
 use crate::config::NatsConfig;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 use crate::model::record::Record;
 use crate::sinks::engine::{AttemptFailure, AttemptVerdicts, DeliveryJob, DeliveryVerdict, TargetClient};
-use crate::sinks::queues::link::{ConnectionLease, SharedConnection};
+use crate::sinks::queues::shared_connection::{ConnectionLease, SharedConnection};
 
 /// A subject that only a plain subscriber listens to gets no answer at all. After this time, its stream is looked up.
 const SILENCE: Duration = Duration::from_secs(2);

@@ -6,7 +6,7 @@ mod jetstream;
 mod preflight;
 mod requests;
 mod runs;
-mod sight;
+mod stream_visibility;
 
 use async_nats::header::{NATS_EXPECTED_STREAM, NATS_MESSAGE_ID};
 use async_nats::{HeaderMap, HeaderName, HeaderValue};

@@ -14,8 +14,8 @@ use lapin::options::BasicPublishOptions;
 use lapin::types::{AMQPValue, FieldTable, LongString, ShortString};
 use lapin::{BasicProperties, Channel, Confirmation, ErrorKind, PublisherConfirm};
 
-use super::link::SharedConnection;
 use super::message::{event_id, printable_or_hashed_id};
+use super::shared_connection::SharedConnection;
 use crate::config::RabbitmqConfig;
 use crate::model::delivery::{DeliveryError, RecordFault};
 use crate::model::record::{Header, Record};

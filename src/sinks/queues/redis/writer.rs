@@ -22,7 +22,7 @@ use crate::model::dead_letter::DeadLetter;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 use crate::model::failpoint;
 use crate::sinks::dead_letter_store::DeadLetterWriter;
-use crate::sinks::worker::BlockingWriter;
+use crate::sinks::writer_thread::BlockingWriter;
 use crate::stores::shared::new_owner_id;
 
 /// How long Redis may take for one step, including the wait for its replicas.

@@ -9,12 +9,12 @@ use super::open_transaction::OpenTransaction;
 use super::tables::{MissingPlanInput, PlanFailure, TableLookupResult};
 use crate::model::event::SelectedAs;
 use crate::model::position::{KeptTable, TableId};
-use crate::sources::capture::RenamedOutbox;
 use crate::sources::mysql::binlog::{EventHeader, QueryEvent, RowsHeader, RowsKind};
 use crate::sources::mysql::error::MysqlError;
 use crate::sources::mysql::history::{InitialTableDefinition, MapWithoutColumnNames, ResolvedColumns};
 use crate::sources::mysql::rows::{GuessedColumn, RetypedColumn, TableDecodePlan, TableMap};
 use crate::sources::mysql::sql::ddl::{Ddl, DdlDialect, fold_name_case, split_schema_and_table};
+use crate::sources::table_coverage::RenamedOutbox;
 
 const MAX_FORMER_OUTBOXES: usize = 256;
 

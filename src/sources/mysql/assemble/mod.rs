@@ -12,9 +12,9 @@
 
 mod change;
 mod columns;
+pub(super) mod event_buffer;
 mod gtid_switch;
-pub(super) mod held;
-mod large;
+mod large_event;
 mod open_transaction;
 pub(super) mod tables;
 #[cfg(test)]
@@ -34,10 +34,10 @@ use crate::model::event::ChangeEvent;
 use crate::model::position::gtid::{GtidSet, MariadbGtids};
 use crate::model::position::{BinlogCoordinates, FileMark, MysqlBase, MysqlPosition, Position};
 use crate::model::skip::SkipCounts;
-use crate::sources::capture::RenamedOutbox;
 use crate::sources::select::ChangeSelector;
+use crate::sources::table_coverage::RenamedOutbox;
 
-use self::large::LargeRows;
+use self::large_event::LargeRows;
 use super::binlog::{
     BinlogError, BinlogEvent, EventDecoder, EventHeader, EventKind, Heartbeat, HeartbeatPosition, PayloadEvent,
     PayloadReader, RowsEvent,
@@ -45,7 +45,7 @@ use super::binlog::{
 use super::error::MysqlError;
 use super::history::SchemaTracker;
 use super::rows::TableMapFlavor;
-use held::{TransactionEventBuffer, event_memory_bytes};
+use event_buffer::{TransactionEventBuffer, event_memory_bytes};
 use open_transaction::OpenTransaction;
 use tables::BinlogTables;
 use xa::PreparedTransactions;

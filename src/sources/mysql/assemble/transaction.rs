@@ -4,7 +4,7 @@ use std::mem;
 use std::sync::Arc;
 
 use super::BinlogAssembler;
-use super::held::{LateRollbackError, event_memory_bytes};
+use super::event_buffer::{LateRollbackError, event_memory_bytes};
 use super::open_transaction::{OpenTransaction, TransactionHeader};
 use super::xa::PreparedTransaction;
 use crate::model::position::{

@@ -11,9 +11,8 @@
 //! | `decide` | the choice between kept columns and the present ones; pure |
 //! | `scan`, `resolver` | reading the rest of the binlog and information_schema |
 
-mod backward;
-mod decide;
-mod forward;
+mod apply_ddl;
+mod choose_columns;
 pub(super) mod log_reader;
 mod resolver;
 mod scan;
@@ -21,6 +20,7 @@ pub(super) mod schema;
 #[cfg(test)]
 mod tests;
 mod tracker;
+mod undo_ddl;
 
 pub(super) use resolver::ColumnNameResolver;
 pub(super) use tracker::{InitialTableDefinition, SchemaTracker};

@@ -3,12 +3,12 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::backward::{InferredColumns, ddl_source_and_target_tables, undo_ddl_statements};
-use super::decide::{LaterTableChanges, choose_tracked_or_inferred_columns};
+use super::choose_columns::{LaterTableChanges, choose_tracked_or_inferred_columns};
 use super::log_reader::LogReader;
 use super::scan::DdlScan;
 use super::schema::{SchemaConnection, TablePresence};
-use super::{MapWithoutColumnNames, ResolvedColumns, forward};
+use super::undo_ddl::{InferredColumns, ddl_source_and_target_tables, undo_ddl_statements};
+use super::{MapWithoutColumnNames, ResolvedColumns, apply_ddl};
 use crate::model::event::UnreadableReason;
 use crate::model::position::{BinlogCoordinates, CheckpointTables, KeptTable, LogCoordinates, TableId};
 use crate::model::report::error_text::error_chain;
@@ -104,7 +104,7 @@ impl ColumnNameResolver {
         if kept.is_none() && !(fits_exactly && afterwards.row_time.is_none_or(Ordering::is_gt)) {
             let mut tables = self.rebuild_tables_from_binlog_ddl(begin).await?;
             for (_, ddl) in scan.statements.iter().take(scan.ddl_count_before(asked)) {
-                forward::apply_ddl(&mut tables, ddl);
+                apply_ddl::apply_ddl(&mut tables, ddl);
             }
             kept = tables.remove(&asked.table);
             if kept.is_none() && fits_exactly && afterwards.row_time == Some(Ordering::Less) {
@@ -198,7 +198,7 @@ impl ColumnNameResolver {
                 Ok(()) => scan
                     .statements
                     .iter()
-                    .for_each(|(_, ddl)| forward::apply_ddl(&mut tables, ddl)),
+                    .for_each(|(_, ddl)| apply_ddl::apply_ddl(&mut tables, ddl)),
                 // The binlog file was purged in the meantime, or was written under another `gtid_mode`.
                 Err(error) if error.recovery_action() == RecoveryAction::Halt => {
                     tracing::debug!(error = %error_chain(&error), "cannot search an old binlog file for DDL statements");
@@ -231,7 +231,7 @@ impl ColumnNameResolver {
                 .iter()
                 .take(count)
                 .skip(applied)
-                .for_each(|(_, ddl)| forward::apply_ddl(&mut tables, ddl));
+                .for_each(|(_, ddl)| apply_ddl::apply_ddl(&mut tables, ddl));
             applied = count;
             let ResolvedColumns { table, flaw } =
                 self.resolve_columns(asked, tables.get(&asked.table).cloned()).await?;

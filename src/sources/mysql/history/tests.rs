@@ -34,7 +34,7 @@ fn after(statements: &str) -> CheckpointTables {
     let mut tables = CheckpointTables::new();
     parsed(&format!("{CREATE};{statements}"))
         .iter()
-        .for_each(|ddl| forward::apply_ddl(&mut tables, ddl));
+        .for_each(|ddl| apply_ddl::apply_ddl(&mut tables, ddl));
     tables
 }
 
@@ -53,7 +53,7 @@ fn traced(statements: &str) -> Option<String> {
         .into_iter()
         .map(|(name, table)| (name, table.into()))
         .collect();
-    backward::undo_ddl_statements(
+    undo_ddl::undo_ddl_statements(
         &mut sketches,
         &parsed(statements)
             .into_iter()

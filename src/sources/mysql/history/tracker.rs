@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::forward;
+use super::apply_ddl;
 use crate::model::event::SelectedAs;
 use crate::model::position::{BinlogCoordinates, CheckpointTables, KeptTable, LogCoordinates};
 use crate::sources::mysql::sql::ddl::{Ddl, split_schema_and_table};
@@ -84,7 +84,7 @@ impl SchemaTracker {
             .retain(|seed| place.log_coordinates() <= seed.from || !ddl.changes_table(&seed.name));
         match ddl {
             Ddl::Create { table, .. } if !self.should_track_table(table) => drop(self.tables.remove(table)),
-            _ => forward::apply_ddl(&mut self.tables, ddl),
+            _ => apply_ddl::apply_ddl(&mut self.tables, ddl),
         }
         self.shadows.retain(|name| self.tables.contains_key(name));
         for name in self.tables.keys() {

@@ -21,8 +21,8 @@ use crate::sources::mysql::history::schema::quoted_table_name;
 use crate::sources::mysql::monitor::auto_increment;
 use crate::sources::mysql::monitor::coverage::{self, ListedTable};
 use crate::sources::mysql::sql::ddl::split_schema_and_table;
+use crate::sources::mysql::start::binlog_mismatch::next_transaction;
 use crate::sources::mysql::start::given_position::resolve_start_position;
-use crate::sources::mysql::start::identity::next_transaction;
 use crate::sources::select::ChangeSelector;
 
 /// Maximum time that `tailpost check` spends reading the binlog.

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::cell::CellError;
-use super::{decimal, float, jsonb, network, old_temporal, temporal};
+use super::{decimal, float, jsonb, old_temporal, temporal, uuid_and_inet};
 use crate::sources::mysql::byte_reader::uint_le;
 
 /// How to convert a cell's bytes to the text that the server would print.
@@ -70,9 +70,9 @@ impl TextFormat {
             Self::OldTimestamp { digits } => old_temporal::write_timestamp(raw, digits, out)?,
             Self::Set => write_set_column_members(uint_le(raw), strings, out)?,
             Self::Json => jsonb::write_as_json_text(raw, out)?,
-            Self::Uuid => network::write_uuid(to_zero_padded_array(raw)?, out),
-            Self::Inet4 => network::write_inet4(to_zero_padded_array(raw)?, out),
-            Self::Inet6 => network::write_inet6(to_zero_padded_array(raw)?, out),
+            Self::Uuid => uuid_and_inet::write_uuid(to_zero_padded_array(raw)?, out),
+            Self::Inet4 => uuid_and_inet::write_inet4(to_zero_padded_array(raw)?, out),
+            Self::Inet6 => uuid_and_inet::write_inet6(to_zero_padded_array(raw)?, out),
         }
         Ok(())
     }

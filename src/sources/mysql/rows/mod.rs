@@ -24,12 +24,11 @@ mod charset;
 mod column_type;
 mod compressed;
 mod decimal;
-mod declared;
+mod declared_type;
 mod described;
 mod float;
 mod format;
 mod jsonb;
-mod network;
 mod old_temporal;
 mod optional_metadata;
 mod plan;
@@ -37,6 +36,7 @@ mod table_map;
 mod temporal;
 #[cfg(test)]
 mod tests;
+mod uuid_and_inet;
 mod walk;
 
 pub use super::byte_reader::ReadError;

@@ -1,7 +1,7 @@
 //! The checks and decisions before a binlog stream starts.
 
+pub(super) mod binlog_mismatch;
 pub(super) mod given_position;
-pub(super) mod identity;
 pub(super) mod ownership;
 pub(super) mod session;
 pub(super) mod setup;

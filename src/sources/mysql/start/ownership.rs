@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 
-use super::identity::{find_binlog_mismatch, next_transaction};
+use super::binlog_mismatch::{find_binlog_mismatch, next_transaction};
 use super::setup::plan_start;
 use crate::clients::mysql::client::MysqlClient;
 use crate::config::MysqlStart;

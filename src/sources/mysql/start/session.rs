@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::identity;
+use super::binlog_mismatch;
 use super::ownership::BinlogOwnershipCheck;
 use super::setup::{plan_start, plan_start_after_binlog_mismatch};
 use crate::clients::mysql::MysqlClientError;
@@ -14,7 +14,6 @@ use crate::model::event::SelectedAs;
 use crate::model::position::{BinlogCoordinates, MysqlBase, MysqlPosition};
 use crate::model::report::error_text::error_chain;
 use crate::model::row::NameCase;
-use crate::sources::capture::TableCoverageResult;
 use crate::sources::mysql::assemble::GtidSwitch;
 use crate::sources::mysql::connection::dump;
 use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
@@ -28,6 +27,7 @@ use crate::sources::mysql::monitor;
 use crate::sources::mysql::monitor::coverage::{self, ListedTable};
 use crate::sources::mysql::monitor::lock::{HeldLock, PipelineLock};
 use crate::sources::mysql::sql::ddl::fold_name_case;
+use crate::sources::table_coverage::TableCoverageResult;
 use crate::sources::{LogChannel, PipelineIdentity, RecoveryOverride, SourceOptions};
 use crate::stores::marks::StateFileKind;
 
@@ -127,7 +127,7 @@ pub(crate) async fn open_binlog_stream(
     };
     let mismatch = match from.filter(|_| !fresh) {
         Some(saved) => {
-            held.keep_alive_during(identity::find_binlog_mismatch(&endpoint, &facts, saved))
+            held.keep_alive_during(binlog_mismatch::find_binlog_mismatch(&endpoint, &facts, saved))
                 .await??
         }
         None => None,

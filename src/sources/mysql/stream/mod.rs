@@ -4,9 +4,9 @@
 //! purges its binlog by age and size, regardless of its readers. An idle server sends heartbeats, which show that it is
 //! alive and also advance the position.
 
-mod pace;
 mod packets;
 pub(super) mod progress;
+mod read_rate;
 pub(super) mod semi_sync;
 
 use std::ops::RangeInclusive;
@@ -36,8 +36,8 @@ use crate::model::position::{BinlogCoordinates, MysqlPosition};
 use crate::sources::read_ahead::SMALL_READ;
 use crate::sources::select::ChangeSelector;
 use crate::sources::{DatabaseHosting, LogChannel, TableCoverageReport};
-use pace::ReadRateMeter;
 use progress::{BinlogStallDetector, ReadProgress};
+use read_rate::ReadRateMeter;
 use semi_sync::SemiSyncCommitTracker;
 
 /// Interval for checking whether the server is silent or a batch has waited too long.

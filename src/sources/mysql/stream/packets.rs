@@ -6,7 +6,7 @@ use super::{BinlogStream, BinlogStreamOptions, HEAD_BYTES, LargeEventReader, MAX
 use crate::clients::mysql::MysqlClientError;
 use crate::clients::mysql::packet::{HEADER_BYTES, MAX_PAYLOAD, payload_len};
 use crate::sources::mysql::binlog::EventHeader;
-use crate::sources::mysql::connection::refusal::error_from_packet;
+use crate::sources::mysql::connection::dump_error::error_from_packet;
 use crate::sources::mysql::error::MysqlError;
 
 impl BinlogStream {

@@ -10,7 +10,7 @@
 
 mod adoption;
 mod earlier_outboxes;
-mod mistakes;
+mod message_warnings;
 mod rows;
 mod tables;
 
@@ -33,7 +33,7 @@ use crate::model::position::{
 use crate::model::skip::{SkipCounts, SkipReason};
 
 use self::adoption::TableAdoptionTracker;
-use self::mistakes::MessageMistakeWarnings;
+use self::message_warnings::MessageMistakeWarnings;
 use self::rows::{RawRowChange, RowOutcome};
 use self::tables::StreamTables;
 use super::error::PostgresError;
@@ -42,10 +42,10 @@ use super::pgoutput::encoding::{Encoding, TranscodedMessage, Transcoder};
 use super::pgoutput::oversized::OversizedFrameHead;
 use super::pgoutput::{LogicalMessage, decode};
 use super::publication::adoption::is_add_table_message_prefix;
-use super::start::recognition::{SameLogCheck, SameLogStatus, log_identity_marker_of_message};
+use super::start::same_log_check::{SameLogCheck, SameLogStatus, log_identity_marker_of_message};
 use super::stream::socket::BACKLOG_LAG;
-use crate::sources::capture::RenamedOutbox;
 use crate::sources::select::ChangeSelector;
+use crate::sources::table_coverage::RenamedOutbox;
 
 pub(super) use self::earlier_outboxes::{EarlierOutboxes, outbox_ids_to_remember};
 pub(super) use self::tables::KnownTables;

@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use crate::model::event::{Operation, SelectedAs, UnreadableReason};
 use crate::model::row::Table;
-use crate::sources::capture::RenamedOutbox;
 use crate::sources::postgres::monitor::lookup::{CatalogEntry, CatalogLookup};
 use crate::sources::postgres::pgoutput::relation::{RelationName, Relations, UnknownRelation};
 use crate::sources::postgres::pgoutput::{RelationMessage, ReplicaIdentity};
 use crate::sources::select::ChangeSelector;
+use crate::sources::table_coverage::RenamedOutbox;
 
 /// Facts about selected tables that the catalog forgets when a table is renamed or dropped.
 #[derive(Debug, Default)]

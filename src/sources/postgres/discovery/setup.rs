@@ -12,7 +12,7 @@ use crate::sources::postgres::connection::client::ReplicationClient;
 use crate::sources::postgres::connection::control::{column_value, first_cell, quote_identifier};
 use crate::sources::postgres::connection::managed;
 use crate::sources::postgres::error::PostgresError;
-use crate::sources::postgres::publication::first_start::plan_publication_setup;
+use crate::sources::postgres::publication::admin_setup::plan_publication_setup;
 use crate::sources::postgres::start::wal_level;
 
 const ACTION: &str = "find out what the database lacks";

@@ -10,11 +10,11 @@ use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::publication::PublicationCoverage;
 use crate::sources::postgres::publication::age::check_publication_predates_slot;
 use crate::sources::postgres::start::ownership::SlotOwnershipCheck;
-use crate::sources::postgres::start::recognition::SameLogCheck;
+use crate::sources::postgres::start::same_log_check::SameLogCheck;
 use crate::sources::postgres::start::setup::{
     PostgresStartPlan, StartSettings, check_slot_kind, plan_start, slot_failover_advice,
 };
-use crate::sources::postgres::start::{notice, trial};
+use crate::sources::postgres::start::{notice, slot_copy_decoding};
 use crate::sources::select::ChangeSelector;
 use crate::sources::{PositionOrMarks, RecoveryAction, RecoveryOverride};
 
@@ -123,7 +123,7 @@ async fn check_checkpoint_is_resumable(
     let Some(recognition) = recognition else {
         return Ok(None);
     };
-    match trial::verify_same_log(client, claimant.config, recognition).await {
+    match slot_copy_decoding::verify_same_log(client, claimant.config, recognition).await {
         Ok(()) => Ok(None),
         Err(error @ PostgresError::OtherLog { .. }) => Err(error),
         Err(error) => {

@@ -12,7 +12,7 @@ use crate::model::report::error_text::error_chain;
 use crate::sources::postgres::connection::client::ReplicationClient;
 use crate::sources::postgres::connection::control::ControlConnection;
 use crate::sources::postgres::error::PostgresError;
-use crate::sources::postgres::start::trial::decode_from_slot_copy;
+use crate::sources::postgres::start::slot_copy_decoding::decode_from_slot_copy;
 
 /// The number of changes that the trial decodes. Rows older than the publication come first, so a short trial is
 /// enough.

@@ -4,16 +4,16 @@
 //! A selected table that is not in the publication would lose events silently. tailpost adds such a table to its own
 //! publication. With any other publication, the start fails, and a running pipeline becomes not ready.
 
+pub(super) mod admin_setup;
 pub(super) mod adoption;
 pub(super) mod age;
 pub(super) mod catalog;
-pub(super) mod first_start;
+mod coverage;
 pub(super) mod journal;
 pub(super) mod readers;
 pub(super) mod remembered;
 mod revision;
 mod statements;
-mod survey;
 pub(super) mod temporary;
 
 use crate::config;
@@ -22,12 +22,12 @@ use crate::model::report::finding::Finding;
 use crate::sources::backfill::ExistingRowsDecision;
 use crate::sources::select::ChangeSelector;
 
-use self::survey::CaptureGap;
+use self::coverage::CaptureGap;
 use super::connection::control::{ControlConnection, quote_identifier};
 use super::error::PostgresError;
 
 pub(super) use self::catalog::query_catalog_fingerprint;
-pub(super) use self::survey::PublicationCoverage;
+pub(super) use self::coverage::PublicationCoverage;
 
 /// Creates the publication if it is missing, and refuses a start that would miss a selected table.
 ///

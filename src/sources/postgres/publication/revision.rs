@@ -4,8 +4,8 @@
 //! out. So a table that is taken out and put back leaves no trace in the stream. Only its entry in the catalog is new.
 
 use super::catalog::PARTS_OF_TABLES;
+use super::coverage::PublicationCoverage;
 use super::statements::quoted_table_names;
-use super::survey::PublicationCoverage;
 use crate::model::position::PublicationRevision;
 use crate::model::row::NameCase;
 use crate::model::scope::Scope;

@@ -1,7 +1,7 @@
 //! Builds the SQL that creates or repairs a publication. tailpost runs it, or shows it to the operator.
 
 use super::catalog::{GENERATED_COLUMNS, PublicationFacts, TableFacts};
-use super::survey::PublicationCoverage;
+use super::coverage::PublicationCoverage;
 use crate::sources::postgres::connection::control::quote_identifier;
 use crate::sources::postgres::error::PostgresError;
 

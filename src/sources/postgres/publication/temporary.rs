@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use super::check_can_create_publication;
-use super::survey::{CaptureGap, PublicationCoverage};
+use super::coverage::{CaptureGap, PublicationCoverage};
 use crate::config;
 use crate::model::report::error_text::error_chain;
 use crate::sources::postgres::connection::control::{ControlConnection, first_cell};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::long_wait::{IdleConnection, StartStep};
 use super::ownership::{SlotAdmission, SlotOwnershipCheck};
-use super::recognition::SameLogCheck;
+use super::same_log_check::SameLogCheck;
 use super::setup::{
     PostgresStartPlan, StartSettings, check_slot_kind, log_identity_marker_at_start, plan_start, slot_failover_advice,
 };

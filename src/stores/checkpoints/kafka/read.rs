@@ -25,8 +25,8 @@ use crate::clients::kafka::brokers::BootstrapBrokers;
 use crate::clients::kafka::connection::{client_config, no_answer_message};
 use crate::clients::kafka::login::TokenRenewingClient;
 use crate::clients::kafka::metadata::switch_to_advertised_broker;
+use crate::clients::kafka::provider::KafkaProvider;
 use crate::clients::kafka::remedies::{advice_for_rejection, explain_client_error};
-use crate::clients::kafka::service::KafkaProvider;
 use crate::config;
 
 use super::KafkaStoreError;

@@ -12,7 +12,7 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::producer::{BaseRecord, DeliveryResult, Producer, ProducerContext, ThreadedProducer};
 
 use crate::clients::kafka::admin::KafkaAdmin;
-use crate::clients::kafka::asking::BootstrapState;
+use crate::clients::kafka::bootstrap_state::BootstrapState;
 use crate::clients::kafka::connection::{ConnectionProblem, RENEWED, client_config, no_answer_message};
 use crate::clients::kafka::login::TokenRenewingClient;
 use crate::clients::kafka::metadata::switch_to_advertised_broker;

@@ -18,7 +18,7 @@ use crate::config::pipeline::template::{non_checkpoint_topic_parser, template_pa
 use crate::config::reader::{ConfigField, ConfigReader};
 use crate::config::syntax::pattern::OutboxPattern;
 use crate::config::syntax::template::Template;
-use crate::model::time::moment::TimeFormat;
+use crate::model::time::time_format::TimeFormat;
 
 pub use choices::{HeaderEncoding, JsonFieldEncoding, KeyEncoding, OnMissing, OnNull, OnUpdate, PayloadEncoding};
 pub use columns::{EventIdField, OutboxColumns, RetryColumns, TimestampColumn};

@@ -6,6 +6,7 @@ use reqwest::Url;
 
 use super::{EncodingConfig, EncodingInput, SchemaChoice, SchemaFormat, SinkEncoding, WrittenEncoding};
 use crate::config::error::FileProblem;
+use crate::config::error_text::describe_value;
 use crate::config::key::{
     ConfigValueParser, Section, TypeTagKey, TypeTagVariant, boolean, constant_section, integer, is_mapping, is_text,
     keys, keyword_enum, non_empty_text, secret,
@@ -14,7 +15,6 @@ use crate::config::pipeline::schema_registry::registry_url_parser;
 use crate::config::pipeline::template::template_with_metadata_parser;
 use crate::config::pipeline::{HttpAuth, SchemaRegistry, define_ignored_deltaforge_key};
 use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
-use crate::config::shown::describe_value;
 use crate::config::syntax::schema_version::SchemaVersion;
 use crate::config::syntax::template::Template;
 use crate::model::encoded::RecordPart;

@@ -9,7 +9,7 @@ use super::format::{Checksum, FormatDescription};
 use super::gtid::GtidEvent;
 use super::header::EventHeader;
 use super::kind::EventKind;
-use super::large::LargeRowsEventBody;
+use super::large_event::LargeRowsEventBody;
 use super::mariadb::{self, MariadbGtidEvent};
 use super::payload::{self, TransactionPayload};
 use super::position_events::{Heartbeat, RotateEvent};

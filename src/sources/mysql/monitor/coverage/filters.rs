@@ -6,12 +6,12 @@ use crate::clients::mysql::client::MysqlClient;
 use crate::config::NamePattern;
 use crate::model::row::NameCase;
 use crate::sources::DatabaseHosting;
-use crate::sources::capture::TableCoverageResult;
 use crate::sources::mysql::connection::managed;
 use crate::sources::mysql::connection::server::{Flavor, ServerVariables, flavor_from_version};
 use crate::sources::mysql::error::MysqlError;
 use crate::sources::mysql::sql::ddl::fold_name_case;
 use crate::sources::select::ChangeSelector;
+use crate::sources::table_coverage::TableCoverageResult;
 
 #[derive(Debug)]
 pub(super) struct ReplicationFilters {

@@ -18,13 +18,13 @@ use crate::model::event::SelectedAs;
 use crate::model::report::error_text::error_chain;
 use crate::model::row::NameCase;
 use crate::sources::TableCoverageReport;
-use crate::sources::capture::TableCoverageResult;
 use crate::sources::mysql::assemble::tables::{SYSTEM_SCHEMAS, TABLE_TYPES};
 use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
 use crate::sources::mysql::connection::server::{ServerVariables, quote_literal, table_patterns_to_sql_condition};
 use crate::sources::mysql::error::MysqlError;
 use crate::sources::mysql::history::schema::{self, TablePresence};
 use crate::sources::select::ChangeSelector;
+use crate::sources::table_coverage::TableCoverageResult;
 use crate::status::SourceStatus;
 
 /// Interval between two checks of the selected tables. DDL in the binlog also triggers a check; the interval catches

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::cell::{CellDecodePlan, CellDecoding, CellWidth, StringEncoding};
 use super::charset::{Charset, CharsetError};
 use super::column_type::ColumnType;
-use super::declared::declared_type;
+use super::declared_type::declared_type;
 use super::described::{DescribedColumn, DescribedTable, UuidOrInetType};
 use super::format::TextFormat;
 use super::old_temporal;

@@ -6,7 +6,7 @@
 //!
 //! For the format, see `Rows_event` in MySQL's source.
 
-mod cut;
+mod row_splitter;
 
 use std::mem;
 
@@ -20,7 +20,7 @@ use crate::model::row::{CellValue, Row};
 use crate::sources::mysql::RowsKind;
 use crate::sources::mysql::byte_reader::{ByteReader, ReadError, is_bit_set};
 
-pub(crate) use cut::{RowSplitter, SplitRow};
+pub(crate) use row_splitter::{RowSplitter, SplitRow};
 
 /// A changed row, before and after the change. Only an UPDATE has both images.
 #[derive(Debug, Clone, PartialEq, Eq)]

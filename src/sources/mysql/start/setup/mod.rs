@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::identity::BinlogMismatch;
+use super::binlog_mismatch::BinlogMismatch;
 use crate::config::{GtidStart, MysqlStart};
 use crate::model::position::gtid::{GtidSet, MariadbGtid, MariadbGtids};
 use crate::model::position::{BinlogCoordinates, ByFile, LogMark, MysqlBase, MysqlPosition};

@@ -19,8 +19,8 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::catalog::TableFacts;
+use super::coverage::PublicationCoverage;
 use super::journal::{AdoptionJournal, PendingTable};
-use super::survey::PublicationCoverage;
 use crate::clients::backoff::Backoff;
 use crate::model::failpoint;
 use crate::model::position::Lsn;

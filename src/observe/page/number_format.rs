@@ -1,6 +1,6 @@
 //! Numbers in the short forms of the page.
 
-use crate::observe::facts::{format_age, format_size};
+use crate::observe::status_lines::{format_age, format_size};
 
 /// An exact count: `1,234,567`.
 pub(super) fn format_count(count: u64) -> String {

@@ -12,7 +12,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use crate::config::{InputFiles, LoadedPipeline, PipelineFiles, ProcessEnvironment};
-use crate::observe::roster::{InvalidFile, PipelineRegistry, ReloadResponder};
+use crate::observe::pipeline_registry::{InvalidFile, PipelineRegistry, ReloadResponder};
 use crate::status::State;
 
 /// How often `--watch` looks at the files. File system events would miss network drives, and the links that Kubernetes

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::timeout;
 
-use super::recognition::{SameLogCheck, SameLogStatus, log_identity_marker_of_message};
+use super::same_log_check::{SameLogCheck, SameLogStatus, log_identity_marker_of_message};
 use crate::clients::postgres::PostgresClientError;
 use crate::clients::postgres::backend::PostgresTextRow;
 use crate::config;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use java_properties::PropertiesIter;
 
-use super::connect;
+use super::connect_json;
 use crate::config::pipeline::{HeaderEncoding, JsonFieldEncoding, OutboxColumns};
 use crate::json;
 use crate::model::record::Header;
@@ -52,7 +52,7 @@ impl HeaderMapSettings {
         });
         if is_object.is_ok() {
             for (member, value) in members {
-                if let Some(json) = connect::encode_raw_json_header(self.form, self.json_as, value) {
+                if let Some(json) = connect_json::encode_raw_json_header(self.form, self.json_as, value) {
                     Self::push_header_if_absent(headers, &member, Some(json));
                     continue;
                 }
@@ -79,7 +79,7 @@ impl HeaderMapSettings {
         text: Option<FieldText<'_>>,
     ) {
         if text.is_some() || self.keeps_null {
-            Self::push_header_if_absent(headers, name, connect::encode_header(self.form, field, text));
+            Self::push_header_if_absent(headers, name, connect_json::encode_header(self.form, field, text));
         }
     }
 
@@ -153,7 +153,7 @@ impl TraceColumn {
         let mut push = |name: &Arc<str>, value: &str| {
             headers.push(Header {
                 name: Arc::clone(name),
-                value: Some(connect::encode_text_header(form, value)),
+                value: Some(connect_json::encode_text_header(form, value)),
             });
         };
         if is_traceparent(text) {

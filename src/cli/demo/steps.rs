@@ -10,7 +10,7 @@ use super::count::DeliveryCounter;
 use super::database::{DemoConnection, DemoDatabase, DemoScript, DemoServer};
 use super::error::DemoError;
 use super::folder::DemoFolder;
-use super::page::{DemoPrinter, format_thousands};
+use super::printer::{DemoPrinter, format_thousands};
 use super::relay::{DemoRelay, RelayProcess};
 use super::wait;
 

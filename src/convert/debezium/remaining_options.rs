@@ -3,8 +3,8 @@
 //!
 //! The reasons apply to outbox events. The report says so when ordinary tables or the option's value change the answer.
 
+use super::conversion_state::ConversionState;
 use super::settings::ConnectorOption;
-use super::work::ConversionState;
 use crate::convert::report::OptionOutcome;
 
 const BOUNDED: &str = "tailpost streams the log, and `spec.delivery` limits how much is buffered";

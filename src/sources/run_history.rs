@@ -9,7 +9,7 @@ use crate::model::batch::LogBatch;
 use crate::model::event::{ChangeEvent, SelectedAs};
 use crate::model::position::{EventPosition, FirstRun, ReaderIdentity};
 use crate::model::row::{ColumnKind, Row, Table};
-use crate::model::time::moment::EarliestTime;
+use crate::model::time::time_format::EarliestTime;
 
 /// The end of an outbox's rows moves in steps of this size, because each change of the facts writes the checkpoint's copy.
 const STEP_US: i64 = 10_000_000;

@@ -9,12 +9,12 @@ use crate::config::{self, NamePattern, OutboxTable, Severity, UnsuitableColumn};
 use crate::model::event::SelectedAs;
 use crate::model::position::Lsn;
 use crate::model::row::NameCase;
-use crate::sources::capture::TableCoverageResult;
 use crate::sources::postgres::assemble::KnownTables;
 use crate::sources::postgres::connection::control::{ControlConnection, quote_identifier};
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::pgoutput::relation::RelationName;
 use crate::sources::select::ChangeSelector;
+use crate::sources::table_coverage::TableCoverageResult;
 
 #[derive(Debug)]
 pub(crate) struct PublicationCoverage<'a> {

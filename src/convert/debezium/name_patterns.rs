@@ -6,7 +6,7 @@
 
 use regex_syntax::hir::{Class, Dot, Hir, HirKind, Look};
 
-use super::java;
+use super::java_regex;
 use crate::config::PrefixPattern;
 
 /// Maximum number of patterns that one regular expression may expand to. An expression with more alternatives is not
@@ -80,7 +80,7 @@ pub(super) fn split_regex_list(list: &str) -> Vec<String> {
 /// Whether a Java regular expression matches the whole text. Returns `None` if the `regex` crate cannot compile the
 /// expression.
 pub(super) fn matches_whole_text(expression: &str, text: &str) -> Option<bool> {
-    let regex = regex::Regex::new(&format!(r"\A(?:{})\z", java::java_regex_to_rust(expression)?)).ok()?;
+    let regex = regex::Regex::new(&format!(r"\A(?:{})\z", java_regex::java_regex_to_rust(expression)?)).ok()?;
     Some(regex.is_match(text))
 }
 
@@ -158,7 +158,7 @@ pub(super) fn name_part_intersection(one: &str, other: &str) -> Result<Option<St
 fn regex_to_wildcard_alternatives(expression: &str) -> Option<Vec<String>> {
     // Drop a leading `(?i)`, because Debezium ignores case anyway.
     let expression = expression.trim_start_matches("(?i)");
-    expand_alternatives(&regex_syntax::parse(&java::java_regex_to_rust(expression)?).ok()?)
+    expand_alternatives(&regex_syntax::parse(&java_regex::java_regex_to_rust(expression)?).ok()?)
 }
 
 /// Expands a regular expression into all its alternatives, with the markers `ANY` and `RUN` for wildcards.

@@ -6,7 +6,7 @@ use super::DeliveryJob;
 use crate::model::acks::Acks;
 use crate::model::record::{REPLAYED_AT, Record};
 use crate::model::report::error_text::one_line_excerpt;
-use crate::model::report::repeats::LogThrottle;
+use crate::model::report::log_throttle::LogThrottle;
 use crate::status::PipelineStatus;
 
 #[derive(Debug, Default)]

@@ -4,10 +4,10 @@
 //! Without any list, Debezium captures every table.
 
 use super::ConnectorDatabase;
-use super::names::{self, InexpressiblePatternError};
+use super::conversion_state::ConversionState;
+use super::name_patterns::{self, InexpressiblePatternError};
 use super::settings::ConnectorOption;
 use super::transforms::Predicate;
-use super::work::ConversionState;
 
 /// The pattern that matches every table in every schema.
 pub(super) const EVERY_TABLE: &str = "*.*";
@@ -62,8 +62,8 @@ impl ConnectorCaptureLists {
             return;
         };
         self.tables_option.clone_from(&given.option);
-        for expression in names::split_regex_list(&given.value) {
-            match names::regex_to_table_patterns(&expression) {
+        for expression in name_patterns::split_regex_list(&given.value) {
+            match name_patterns::regex_to_table_patterns(&expression) {
                 Some(patterns) => self.tables.extend(patterns),
                 None => work.report_unsupported(
                     &given.option,
@@ -86,7 +86,7 @@ impl ConnectorCaptureLists {
             "database.whitelist",
         ];
         for given in work.settings.take_all_named(&included) {
-            let expressions = names::split_regex_list(&given.value);
+            let expressions = name_patterns::split_regex_list(&given.value);
             self.narrow_table_patterns(work, &given, |table| restrict_pattern_to_schemas(table, &expressions));
             if self.is_every_table {
                 self.is_every_table = false;
@@ -100,15 +100,15 @@ impl ConnectorCaptureLists {
             "database.blacklist",
         ];
         for given in work.settings.take_all_named(&excluded) {
-            let expressions = names::split_regex_list(&given.value);
+            let expressions = name_patterns::split_regex_list(&given.value);
             self.narrow_table_patterns(work, &given, |table| {
                 let (schema, _) = table.split_once('.').ok_or(InexpressiblePatternError)?;
                 keep_pattern_unless_excluded(
                     table,
                     schema,
                     &expressions,
-                    names::regex_to_prefix_patterns,
-                    names::name_part_intersection,
+                    name_patterns::regex_to_prefix_patterns,
+                    name_patterns::name_part_intersection,
                 )
             });
         }
@@ -117,14 +117,14 @@ impl ConnectorCaptureLists {
     fn remove_excluded_tables(&mut self, work: &mut ConversionState) {
         let excluded = ["table.exclude.list", "table.blacklist"];
         for given in work.settings.take_all_named(&excluded) {
-            let expressions = names::split_regex_list(&given.value);
+            let expressions = name_patterns::split_regex_list(&given.value);
             self.narrow_table_patterns(work, &given, |table| {
                 keep_pattern_unless_excluded(
                     table,
                     table,
                     &expressions,
-                    names::regex_to_table_patterns,
-                    names::table_pattern_intersection,
+                    name_patterns::regex_to_table_patterns,
+                    name_patterns::table_pattern_intersection,
                 )
             });
         }
@@ -172,8 +172,8 @@ impl ConnectorCaptureLists {
         match work.take_option("message.prefix.include.list") {
             Some(given) => {
                 self.prefixes_option.clone_from(&given.option);
-                for expression in names::split_regex_list(&given.value) {
-                    match names::regex_to_prefix_patterns(&expression) {
+                for expression in name_patterns::split_regex_list(&given.value) {
+                    match name_patterns::regex_to_prefix_patterns(&expression) {
                         Some(patterns) => self.prefixes.extend(patterns),
                         None => work.report_unsupported(
                             &given.option,
@@ -212,7 +212,7 @@ impl ConnectorCaptureLists {
                 true if self.delimiter != "." => return None,
                 true => {
                     for chosen in predicate.accepted_table_patterns(prefix)? {
-                        taken.extend(names::table_pattern_intersection(table, &chosen).ok()?);
+                        taken.extend(name_patterns::table_pattern_intersection(table, &chosen).ok()?);
                     }
                 }
             }
@@ -228,7 +228,11 @@ impl ConnectorCaptureLists {
     /// Returns the table patterns that no outbox pattern fully covers. A partly covered pattern stays, which is safe
     /// because a table in both lists counts as an outbox.
     pub(super) fn non_outbox_tables(&self, outboxes: &[String]) -> Vec<String> {
-        let is_beside = |table: &&String| !outboxes.iter().any(|outbox| names::table_pattern_covers(outbox, table));
+        let is_beside = |table: &&String| {
+            !outboxes
+                .iter()
+                .any(|outbox| name_patterns::table_pattern_covers(outbox, table))
+        };
         self.tables.iter().filter(is_beside).cloned().collect()
     }
 }
@@ -239,13 +243,13 @@ fn restrict_pattern_to_schemas(table: &str, schemas: &[String]) -> Result<Vec<St
     let mut left = Vec::new();
     for expression in schemas {
         if !schema.contains(['*', '?']) {
-            if names::regex_matches_ignoring_case(expression, schema).ok_or(InexpressiblePatternError)? {
+            if name_patterns::regex_matches_ignoring_case(expression, schema).ok_or(InexpressiblePatternError)? {
                 left.push(table.to_owned());
             }
             continue;
         }
-        for pattern in names::regex_to_prefix_patterns(expression).ok_or(InexpressiblePatternError)? {
-            if let Some(schema) = names::name_part_intersection(schema, &pattern)? {
+        for pattern in name_patterns::regex_to_prefix_patterns(expression).ok_or(InexpressiblePatternError)? {
+            if let Some(schema) = name_patterns::name_part_intersection(schema, &pattern)? {
                 left.push(format!("{schema}.{name}"));
             }
         }
@@ -264,7 +268,7 @@ fn keep_pattern_unless_excluded(
 ) -> Result<Vec<String>, InexpressiblePatternError> {
     for expression in expressions {
         if !compared.contains(['*', '?']) {
-            if names::regex_matches_ignoring_case(expression, compared).ok_or(InexpressiblePatternError)? {
+            if name_patterns::regex_matches_ignoring_case(expression, compared).ok_or(InexpressiblePatternError)? {
                 return Ok(Vec::new());
             }
             continue;
@@ -384,8 +388,8 @@ mod tests {
                 table,
                 schema,
                 &list(names),
-                names::regex_to_prefix_patterns,
-                names::name_part_intersection,
+                name_patterns::regex_to_prefix_patterns,
+                name_patterns::name_part_intersection,
             )
         };
         assert_eq!(without_schemas("shop.outbox", &["Shop"]).unwrap(), Vec::<String>::new());
@@ -397,8 +401,8 @@ mod tests {
                 table,
                 table,
                 &list(names),
-                names::regex_to_table_patterns,
-                names::table_pattern_intersection,
+                name_patterns::regex_to_table_patterns,
+                name_patterns::table_pattern_intersection,
             )
         };
         assert_eq!(

@@ -8,9 +8,9 @@ use jiff::Timestamp;
 use tokio::time::{Instant, timeout};
 
 use super::chunks::{ChunkReader, SnapshotRow};
-use super::diversion::BackfillChannels;
 use super::inserted::InsertedRows;
 use super::keys::KeyPageReader;
+use super::log_redirect::BackfillChannels;
 use super::plan::{BackfillPlan, TableToBackfill};
 use super::snapshot::BackfillSnapshot;
 use super::{empty_batch, position_from_backfill};

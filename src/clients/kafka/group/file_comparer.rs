@@ -11,12 +11,12 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::announcement::MachineId;
+use super::assignment::ScopeComparison;
 use super::comparison::PipelineFileVersions;
 use super::description::{DescribedMember, fetch_group_description};
 use super::files::AnnouncedPipelineFiles;
 use super::member::GroupConsumerContext;
 use super::monitor::MemberState;
-use super::share::ScopeComparison;
 use super::{GroupCluster, offsets};
 use crate::clients::kafka::admin::KafkaAdmin;
 use crate::clients::kafka::login::TokenRenewingClient;

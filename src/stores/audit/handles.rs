@@ -11,11 +11,11 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::book::SharedAuditLog;
 use super::dispatches::DispatchOutput;
 use super::entry::AuditEntry;
 use super::furthest::FurthestPositionFile;
 use super::log_file::AuditLogError;
+use super::shared_log::SharedAuditLog;
 use super::writer::{AuditJob, AuditWriter};
 use crate::config::Pipeline;
 use crate::model::acks::Acks;

@@ -6,7 +6,7 @@
 
 use std::cmp::Ordering;
 
-use super::backward::InferredColumns;
+use super::undo_ddl::InferredColumns;
 use super::{MapWithoutColumnNames, ResolvedColumns};
 use crate::model::position::KeptTable;
 

@@ -1,10 +1,10 @@
 //! Converts the extra columns that an event router puts into headers, into the value, or uses as the partition number.
 
 use super::ConnectorDatabase;
+use super::conversion_state::ConversionState;
 use super::router::{PROCESSOR, RouterOption, set_from_router_option, take_router_option};
 use super::settings::split_comma_list;
 use super::transforms::Transform;
-use super::work::ConversionState;
 use crate::convert::yaml::{YamlMapping, YamlNode};
 
 /// The extra columns that an event router adds to a record, beyond its standard fields.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use secrecy::SecretString;
 
 use super::http_client::headers_parser;
-use super::shared;
+use super::shared_stores;
 use super::template::non_checkpoint_topic_parser;
 use crate::config::key::{
     ConfigKey, ConfigValueParser, DAY, DummyValuePattern, HOUR, KeyValue, SECOND, Section, TypeTagKey, TypeTagVariant,
@@ -190,7 +190,7 @@ pub(super) fn dead_letter_parser() -> ConfigValueParser<DeadLetterConfig> {
         TypeTagVariant::new(&["kafka"], stored_in(topic, named)),
         TypeTagVariant::new(&["sqlite"], stored_in(file, named)),
     ];
-    choices.extend(shared::shared_storage_types().map(|shared| {
+    choices.extend(shared_stores::shared_storage_types().map(|shared| {
         let expected = shared.needs_config.then_some("a mapping with a dsn");
         TypeTagVariant::new(
             shared.words,

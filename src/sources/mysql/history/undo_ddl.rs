@@ -90,7 +90,7 @@ pub(super) fn undo_ddl_statements(
             let sketch = match ddl {
                 Ddl::Create { .. } if copied.remove(&source) => {
                     let mut created = BTreeMap::new();
-                    super::forward::apply_ddl(&mut created, ddl);
+                    super::apply_ddl::apply_ddl(&mut created, ddl);
                     created.remove(heir)?.into()
                 }
                 Ddl::Create { .. } => return None,

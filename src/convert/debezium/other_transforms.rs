@@ -1,8 +1,8 @@
 //! Converts the transforms other than the event router, and the option `skipped.operations`.
 
+use super::conversion_state::ConversionState;
 use super::settings::{ConnectorOption, split_comma_list};
 use super::transforms::Transform;
-use super::work::ConversionState;
 use crate::convert::report::OptionOutcome;
 use crate::convert::yaml::{YamlMapping, YamlNode};
 

@@ -12,7 +12,7 @@ use rdkafka::client::{Client, ClientContext};
 use rdkafka::error::KafkaResult;
 use rdkafka::metadata::Metadata;
 
-use super::service::KafkaProvider;
+use super::provider::KafkaProvider;
 use crate::clients::kafka::brokers::BootstrapBrokers;
 
 /// A client's configured brokers, and how many of its metadata requests in a row have failed.

@@ -8,8 +8,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::DeliveryNotes;
-use super::book::DeliveryNoteStore;
 use super::note::{DeliveryNote, NoteId};
+use super::note_store::DeliveryNoteStore;
 use crate::model::acks::Acks;
 use crate::model::delivery::DeliveryError;
 use crate::status::PipelineStatus;

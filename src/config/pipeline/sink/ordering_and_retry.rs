@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::config::document::NodeValue;
+use crate::config::error_text::describe_value;
 use crate::config::key::{
     ConfigKey, ConfigValueParser, DAY, HOUR, MILLISECOND, SECOND, Section, duration, integer, keys, keyword_enum,
     mapping,
@@ -11,7 +12,6 @@ use crate::config::pipeline::BackoffConfig;
 use crate::config::pipeline::delivery::backoff_section;
 use crate::config::pipeline::template::template_with_metadata_parser;
 use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
-use crate::config::shown::describe_value;
 use crate::config::syntax::template::Template;
 
 /// Defines which events the delivery engine delivers in commit order.
