@@ -60,6 +60,9 @@ pub struct UsedSchema {
     pub version: u32,
     /// The registry's id, which is also in the encoded bytes.
     pub id: u32,
+    /// Tells this schema from another one that gets its id later.
+    #[serde(skip)]
+    pub text_checksum: u32,
     /// The Protobuf message or Avro branch, if the pipeline file names one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,

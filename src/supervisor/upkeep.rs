@@ -53,7 +53,7 @@ impl MaintenanceTasks {
                 let arguments = format!("{} --state-dir {}", file.display(), options.state_dir.display());
                 upkeep
                     .endless
-                    .spawn(OutboxCleaner::new(pipeline, context, arguments).run().in_current_span());
+                    .spawn(OutboxCleaner::new(context, arguments).run().in_current_span());
             }
         }
         if let Some(slot) = database::configured_replay_slot(&pipeline.source, status) {

@@ -104,6 +104,56 @@ fn the_clean_up_keeps_a_row_that_got_a_deleted_schema_id_before_the_next_refresh
 }
 
 #[test]
+fn the_clean_up_keeps_only_the_rows_whose_schema_id_was_deleted_between_two_runs() {
+    let (bed, registry) = (kept_rows::bed(Db::Postgres), TestRegistry::shared());
+    // A registry gives equal schemas one id, even in different subjects.
+    let register = |row: &str, doc: &str| {
+        let subject = format!("{}-{row}", bed.name);
+        let schema = json!({"type": "record", "name": row, "doc": subject.clone() + doc, "fields": []});
+        registry.register(&subject, SchemaType::Avro, &schema.to_string())
+    };
+    let spec = format!(
+        "cleanup: {{after: 0s}}\n  schema_registry: {{url: '{}'}}",
+        registry.url()
+    );
+    let file = kept_rows::pipeline(&bed, "", &spec)
+        .replace("id: k1", "id: k1, encoding: {type: avro, subject: '<name>-${id}'}");
+    let mut relay = bed.relay(&file);
+    relay.run_once();
+    for row in ["lost", "hidden", "intact"] {
+        register(row, "");
+        bed.app()
+            .run(&format!("INSERT INTO events (id, payload) VALUES ('{row}', '{{}}')"));
+    }
+    relay.run_once();
+    for path in ["hidden", "lost", "lost?permanent=true"] {
+        assert_eq!(
+            registry
+                .request("DELETE", &format!("/subjects/{}-{path}", bed.name), "")
+                .code,
+            200
+        );
+    }
+    let new = register("lost", " again");
+    assert!(
+        relay
+            .command(&["replay"], &["--kept"])
+            .stdout
+            .contains("replayed 1 events")
+    );
+    let records = bed.reader(&["events"]).exactly(4).to_vec();
+    assert!(
+        records
+            .iter()
+            .any(|record| record.value == Some(new.with_wire_prefix(&[])))
+    );
+    relay.start_ready();
+    relay.wait_log("the clean-up keeps their rows");
+    kept_rows::wait_kept(&relay, 1);
+    kept_rows::wait_rows(&bed, "events", 1);
+}
+
+#[test]
 fn an_id_that_a_rebuilt_registry_reuses_is_noticed_as_soon_as_the_outage_ends() {
     let (bed, registry, target) = (Bed::new(Db::Postgres), accepting_target(), accepting_target());
     serve_answers(&registry, json!({SUBJECT_A: int_schema(1)}));

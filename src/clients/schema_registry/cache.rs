@@ -21,8 +21,6 @@ pub(super) struct CachedRegistryAnswer {
     pub(super) answer: RegistryAnswer,
     /// The start of the request. The answer includes every schema that was registered before.
     pub(super) asked_at: Instant,
-    /// Whether an event has used an answer to this query since the clean-up last had it confirmed.
-    is_use_unconfirmed: bool,
 }
 
 impl Default for RegistryAnswerCache {
@@ -37,21 +35,16 @@ impl RegistryAnswerCache {
     }
 
     pub(super) fn find(&self, query: &SchemaQuery) -> Option<CachedRegistryAnswer> {
-        let mut answers = self.lock();
-        let known = answers.get_mut(query)?;
-        known.is_use_unconfirmed = true;
-        Some(known.clone())
+        self.lock().get(query).cloned()
     }
 
-    /// The encodings' queries whose answers events have used since the last call.
-    pub(super) fn take_used_encoding_queries(&self, format: SchemaFormat) -> Vec<SchemaQuery> {
-        let mut answers = self.lock();
-        let of_encodings = answers
-            .iter_mut()
-            .filter(|(query, _)| query.purpose == SchemaPurpose::Encoding && query.format == format);
-        of_encodings
-            .filter_map(|(query, known)| std::mem::take(&mut known.is_use_unconfirmed).then(|| query.clone()))
-            .collect()
+    /// The queries that still give this id to new events.
+    pub(super) fn queries_answered_with_id(&self, id: u32) -> Vec<SchemaQuery> {
+        let answers = self.lock();
+        let with_id = answers
+            .iter()
+            .filter(|(_, known)| matches!(&known.answer, RegistryAnswer::Schema(schema) if schema.id.0 == id));
+        with_id.map(|(query, _)| query.clone()).collect()
     }
 
     /// A slow request does not overwrite the answer of a later request. A refresh does not count as a use.
@@ -60,16 +53,7 @@ impl RegistryAnswerCache {
         match answers.peek_mut(query) {
             Some(known) if known.asked_at > asked_at => {}
             Some(known) => (known.answer, known.asked_at) = (answer, asked_at),
-            None => {
-                _ = answers.insert(
-                    query.clone(),
-                    CachedRegistryAnswer {
-                        answer,
-                        asked_at,
-                        is_use_unconfirmed: true,
-                    },
-                )
-            }
+            None => _ = answers.insert(query.clone(), CachedRegistryAnswer { answer, asked_at }),
         }
     }
 

@@ -1,79 +1,133 @@
 //! Confirms the schema ids of published records, before the clean-up deletes their rows.
 //!
-//! An event gets its id from the cache. The registry may have lost that id since the last refresh, and the row is then
-//! the only readable copy of the event.
+//! If the registry has lost such an id, the row is the only readable copy of its event.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::sync::Arc;
 
+use hashlink::LruCache;
+
+use super::cache::MOST_ANSWERS;
+use super::client::RegistryRequestKind;
 use super::id_changes::report_id_changes;
-use super::{RegistryAnswerCache, RegistryClient, RegistryError, SchemaQuery};
+use super::{RegistryAnswerCache, RegistryClient, RegistryError, UNKNOWN_VERSION};
+use crate::config::syntax::schema_version::SchemaVersion;
 use crate::config::{Pipeline, SchemaFormat, SchemaRegistry};
+use crate::model::receipt::SchemaStamp;
+use crate::model::report::error_text::one_line_excerpt;
 use crate::status::PipelineStatus;
 
-/// Does nothing for a pipeline without an encoding.
+#[derive(Clone)]
 pub(crate) struct SchemaIdConfirmer {
-    encodings: Vec<WatchedEncoding>,
+    encodings: Vec<SinkEncodingRegistry>,
+    is_registered: HashMap<SchemaStamp, bool>,
+    logged_losses: LruCache<SchemaStamp, ()>,
 }
 
-struct WatchedEncoding {
+#[derive(Clone)]
+struct SinkEncodingRegistry {
     sink_id: String,
     registry: Arc<SchemaRegistry>,
     format: SchemaFormat,
     /// `None` before the first request, and after a failure.
     client: Option<RegistryClient>,
-    unconfirmed: HashSet<SchemaQuery>,
 }
 
 impl SchemaIdConfirmer {
-    /// Leaves optional sinks out, because the clean-up does not wait for them.
-    pub(crate) fn new(pipeline: &Pipeline, status: &PipelineStatus) -> Self {
-        let is_required = |id: &str| {
-            status
-                .sink_statuses()
-                .any(|status| status.required && status.sink == id)
-        };
-        let encodings = pipeline.sinks().filter(|sink| is_required(sink.id())).flat_map(|sink| {
+    pub(crate) fn new(pipeline: &Pipeline) -> Self {
+        let encodings = pipeline.sinks().flat_map(|sink| {
             sink.encoding()
                 .encodings_by_part()
-                .map(|(_, encoding)| WatchedEncoding {
+                .map(|(_, encoding)| SinkEncodingRegistry {
                     sink_id: sink.id().to_owned(),
                     registry: Arc::clone(&encoding.registry),
                     format: encoding.format,
                     client: None,
-                    unconfirmed: HashSet::new(),
                 })
         });
         Self {
             encodings: encodings.collect(),
+            is_registered: HashMap::new(),
+            logged_losses: LruCache::new(MOST_ANSWERS),
         }
     }
 
-    /// Asks for each schema that was used since the last call. If an id has changed, the pipeline is not ready afterwards.
-    pub(crate) async fn confirm_used_ids(&mut self, status: &PipelineStatus) -> Result<(), RegistryError> {
-        for encoding in &mut self.encodings {
-            encoding.refresh_used_schemas().await?;
-            for sink in status.sink_statuses().filter(|status| status.sink == encoding.sink_id) {
-                report_id_changes(&encoding.registry, encoding.format, sink);
-            }
+    pub(crate) fn clear_cached_answers(&mut self) {
+        self.is_registered.clear();
+    }
+
+    /// Whether the registry of one of the pipeline's encodings has this schema under this id.
+    pub(crate) async fn is_still_registered(
+        &mut self,
+        stamp: SchemaStamp,
+        status: &PipelineStatus,
+    ) -> Result<bool, RegistryError> {
+        if let Some(is_registered) = self.is_registered.get(&stamp) {
+            return Ok(*is_registered);
         }
-        Ok(())
+        let mut is_registered = false;
+        for encoding in &mut self.encodings {
+            is_registered = is_registered || encoding.confirm_id_or_stop_using_it(&stamp, status).await?;
+        }
+        if !is_registered && self.logged_losses.insert(stamp.clone(), ()).is_none() {
+            tracing::warn!(
+                id = stamp.id,
+                subject = one_line_excerpt(stamp.subject.as_bytes()),
+                "published records have a schema id that no registry of the file's encodings confirms, so they may be \
+                 unreadable, and the clean-up keeps their rows. Remedy: restore the registry with its old ids, or send \
+                 the rows again with `tailpost replay --kept`"
+            );
+        }
+        self.is_registered.insert(stamp, is_registered);
+        Ok(is_registered)
     }
 }
 
-impl WatchedEncoding {
-    async fn refresh_used_schemas(&mut self) -> Result<(), RegistryError> {
-        self.unconfirmed
-            .extend(RegistryAnswerCache::shared_for_registry(&self.registry).take_used_encoding_queries(self.format));
-        for query in self.unconfirmed.clone() {
-            let client = self
-                .client
-                .take()
-                .map_or_else(|| RegistryClient::new(&self.registry), Ok)?;
-            client.refresh_answer(&query).await?;
-            self.client = Some(client);
-            self.unconfirmed.remove(&query);
+impl SinkEncodingRegistry {
+    async fn confirm_id_or_stop_using_it(
+        &mut self,
+        stamp: &SchemaStamp,
+        status: &PipelineStatus,
+    ) -> Result<bool, RegistryError> {
+        let client = self
+            .client
+            .take()
+            .map_or_else(|| RegistryClient::new(&self.registry), Ok)?;
+        let is_registered = client.has_schema_under_id(stamp).await?;
+        if !is_registered {
+            for query in RegistryAnswerCache::shared_for_registry(&self.registry).queries_answered_with_id(stamp.id) {
+                client.refresh_answer(&query).await?;
+            }
+            for sink in status.sink_statuses().filter(|status| status.sink == self.sink_id) {
+                report_id_changes(&self.registry, self.format, sink);
+            }
         }
-        Ok(())
+        self.client = Some(client);
+        Ok(is_registered)
+    }
+}
+
+impl RegistryClient {
+    /// Asks by subject first, because the user may lack the right to read by id. A soft delete leaves only the id readable.
+    async fn has_schema_under_id(&self, stamp: &SchemaStamp) -> Result<bool, RegistryError> {
+        let version = match stamp.version {
+            UNKNOWN_VERSION => SchemaVersion::Latest,
+            number => SchemaVersion::Number(number),
+        };
+        let is_login_accepted = match self
+            .fetch_version(&stamp.subject, version, RegistryRequestKind::Read)
+            .await
+        {
+            Ok(Some(found)) if (found.id, found.schema.text_checksum()) == (stamp.id, stamp.text_checksum) => {
+                return Ok(true);
+            }
+            Ok(_) => true,
+            Err(RegistryError::Refused { .. }) => false,
+            Err(error) => return Err(error),
+        };
+        match self.fetch_text_checksum_by_id(stamp.id, &stamp.subject).await {
+            Err(RegistryError::Refused { .. }) if is_login_accepted => Ok(false),
+            checksum => Ok(checksum? == Some(stamp.text_checksum)),
+        }
     }
 }

@@ -195,7 +195,7 @@ impl RegistryClient {
         }
     }
 
-    async fn fetch_version(
+    pub(super) async fn fetch_version(
         &self,
         subject: &str,
         version: SchemaVersion,

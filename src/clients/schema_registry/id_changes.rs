@@ -4,14 +4,13 @@ use std::collections::{BTreeSet, VecDeque};
 
 use hashlink::LruCache;
 use jiff::Timestamp;
-use serde_json::Value;
 use tokio::time::Instant;
 
 use super::cache::MOST_ANSWERS;
 use super::client::{RegistryClient, RegistryRequestKind};
 use super::fetch::RegisteredVersion;
 use super::resolve::StoredSchema;
-use super::{RegistryAnswerCache, SchemaQuery, SchemaSelector};
+use super::{RegistryAnswerCache, RegistryError, SchemaQuery, SchemaSelector};
 use crate::config::{SchemaFormat, SchemaRegistry};
 use crate::model::report::error_text::one_line_excerpt;
 use crate::status::{PipelineStatus, TargetLoss};
@@ -27,7 +26,7 @@ struct SchemaIdHistory {
 struct ConfirmedId {
     id: u32,
     version: u32,
-    schema_text: String,
+    text_checksum: u32,
     asked_at: Instant,
 }
 
@@ -52,7 +51,7 @@ impl SchemaIdHistory {
         if self
             .confirmed
             .peek(query)
-            .is_none_or(|known| (known.id, &known.schema_text) != (old.id, &old.schema_text))
+            .is_none_or(|known| (known.id, known.text_checksum) != (old.id, old.text_checksum))
         {
             return;
         }
@@ -95,7 +94,7 @@ impl RegistryClient {
         let new = ConfirmedId {
             id: found.id,
             version: found.version,
-            schema_text: found.schema.text.clone(),
+            text_checksum: found.schema.text_checksum(),
             asked_at,
         };
         memory.with_private_cache(|history: &mut SchemaIdHistory| {
@@ -114,33 +113,31 @@ impl RegistryClient {
             Some(new) if new.id == old.id => {
                 // A look-up has compared the text already.
                 let is_look_up = matches!(query.selector, SchemaSelector::Text { .. });
-                return !is_look_up && !is_same_schema(&new.schema.text, &old.schema_text);
+                return !is_look_up && new.schema.text_checksum() != old.text_checksum;
             }
             // Keys move even if the old id stays readable.
             Some(_) if !query.selects_latest_version() => return true,
             _ => {}
         }
-        // Each context has its own ids, and the subject selects the context.
-        let call = match query.subject.starts_with(":.") {
-            true => RegistryRequestKind::ReadWith("subject", &query.subject),
-            false => RegistryRequestKind::Read,
-        };
-        match self
-            .request_json::<StoredSchema>(&["schemas", "ids", &old.id.to_string()], call)
-            .await
-        {
-            Ok(stored) => stored.is_none_or(|stored| !is_same_schema(&stored.text, &old.schema_text)),
+        match self.fetch_text_checksum_by_id(old.id, &query.subject).await {
+            Ok(checksum) => checksum != Some(old.text_checksum),
             // The user may lack the right to read by id. A higher version is the usual reason for a new id.
             Err(_) => found.is_some_and(|new| new.version <= old.version),
         }
     }
-}
 
-/// The operations of a registry can print one schema in different layouts.
-fn is_same_schema(one: &str, other: &str) -> bool {
-    let normalize =
-        |text: &str| serde_json::from_str(text).unwrap_or_else(|_| Value::String(text.split_whitespace().collect()));
-    one == other || normalize(one) == normalize(other)
+    /// `None` if the registry lacks the id.
+    pub(super) async fn fetch_text_checksum_by_id(&self, id: u32, subject: &str) -> Result<Option<u32>, RegistryError> {
+        // Each context has its own ids, and the subject selects the context.
+        let kind = match subject.starts_with(":.") {
+            true => RegistryRequestKind::ReadWith("subject", subject),
+            false => RegistryRequestKind::Read,
+        };
+        let stored = self
+            .request_json::<StoredSchema>(&["schemas", "ids", &id.to_string()], kind)
+            .await?;
+        Ok(stored.as_ref().map(StoredSchema::text_checksum))
+    }
 }
 
 /// Reports each change once for each sink that encodes in this format.

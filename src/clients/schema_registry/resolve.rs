@@ -67,6 +67,18 @@ impl StoredSchema {
         }
     }
 
+    /// Ignores the layout, because the operations of a registry can print one schema in different ways. Notes store it.
+    pub(super) fn text_checksum(&self) -> u32 {
+        let normalized = match serde_json::from_str::<serde_json::Value>(&self.text) {
+            Ok(mut json) => {
+                json.sort_all_objects();
+                json.to_string()
+            }
+            Err(_) => self.text.split_whitespace().collect(),
+        };
+        crc32fast::hash(normalized.as_bytes())
+    }
+
     pub(super) fn referenced_versions(&self) -> impl Iterator<Item = SubjectVersion> {
         self.references
             .iter()
@@ -107,6 +119,7 @@ impl StoredSchema {
             Ok(FetchedSchema {
                 id,
                 version,
+                text_checksum: self.text_checksum(),
                 encoder,
                 validator: validator.map(Arc::new),
             })

@@ -227,6 +227,7 @@ impl PartEncoder {
             subject: self.subject.text.clone(),
             version: schema.version,
             id: schema.id.0,
+            text_checksum: schema.text_checksum,
             message: self.last_message_type_name().map(str::to_owned),
         });
         self.recent.truncate(MOST_RECENT_SCHEMAS - 1);

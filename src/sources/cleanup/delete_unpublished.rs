@@ -1,6 +1,6 @@
 //! `cleanup.delete_unpublished`: writes a note for each row that the tables have at the first start with that key.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -81,6 +81,7 @@ async fn mark_all_rows_deletable(context: &CleanupContext) -> Result<usize, Sour
                         committed_us: now_us,
                     },
                     signatures: 0.into(),
+                    schema_stamps: Mutex::default(),
                 });
             }
             context.notes.flush().await;

@@ -42,7 +42,7 @@ impl OutboxCleaner {
                 return Ok(());
             }
             unnoted.latest_us = unnoted.latest_us.max(until.as_microsecond());
-            unnoted.exclude_delivered_rows(&self.context.notes).await?;
+            unnoted.exclude_delivered_rows(&mut self.context).await?;
         }
         let counts = old_rows.iter().enumerate().map(|(at, old)| match *old > MOST_COMPARED {
             true => unnoted.counts[at].max(old.saturating_sub(unnoted.noted[at])),
@@ -155,7 +155,7 @@ impl ManualCleanup {
 
     /// Each table that has rows without a note, with their number.
     pub(crate) async fn count_rows_not_marked_delivered(&mut self) -> Result<Vec<(Arc<str>, u64)>, SourceError> {
-        self.rows.exclude_delivered_rows(&self.context.notes).await?;
+        self.rows.exclude_delivered_rows(&mut self.context).await?;
         Ok(nonzero_counts_by_table(
             &self.rows.tables,
             self.rows.counts.iter().copied(),

@@ -13,7 +13,7 @@ mod round;
 mod table;
 mod unmarked_rows;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,10 +26,11 @@ use super::table_access::{TableConnection, TableError};
 use crate::clients::schema_registry::SchemaIdConfirmer;
 use crate::config::{CleanupConfig, Pipeline, SourceConfig};
 use crate::model::position::Position;
+use crate::model::receipt::SchemaStamp;
 use crate::model::report::error_text::error_chain;
 use crate::status::RequiredAccess;
 use crate::status::{PipelineStatus, State};
-use crate::stores::delivered::{DeliveryNotes, NoteId};
+use crate::stores::delivered::{DeliveryNote, DeliveryNotes, NoteId};
 use table::TableToClean;
 
 pub(crate) use delete_unpublished::DeleteUnpublishedTrigger;
@@ -56,6 +57,7 @@ pub(crate) struct CleanupContext {
     cleanup: CleanupConfig,
     rows_per_second: u32,
     notes: Arc<DeliveryNotes>,
+    schema_ids: SchemaIdConfirmer,
     status: Arc<PipelineStatus>,
 }
 
@@ -74,6 +76,7 @@ impl CleanupContext {
                 rows_per_second: cleanup.rows_per_second.unwrap_or(LEAST_ROWS_PER_SECOND),
                 cleanup,
                 notes,
+                schema_ids: SchemaIdConfirmer::new(pipeline),
                 status,
             },
             keeping,
@@ -82,6 +85,31 @@ impl CleanupContext {
 
     pub(crate) fn delivered_row_store(&self) -> Arc<DeliveryNotes> {
         Arc::clone(&self.notes)
+    }
+
+    /// Reads a note. A row whose record has a lost schema id does not count as delivered, so it is left out.
+    async fn read_note_with_confirmed_schemas(&mut self, id: NoteId) -> Result<DeliveryNote, TableError> {
+        let note = self.notes.read(id).await.map_err(TableError::Notes)?;
+        let mut lost = HashSet::new();
+        for bytes in note.distinct_schema_stamps() {
+            let Some(stamps) = SchemaStamp::parse_all(bytes) else {
+                lost.insert(bytes);
+                continue;
+            };
+            for stamp in stamps {
+                if !Box::pin(self.schema_ids.is_still_registered(stamp, &self.status))
+                    .await
+                    .map_err(Box::new)?
+                {
+                    lost.insert(bytes);
+                }
+            }
+        }
+        Ok(if lost.is_empty() {
+            note
+        } else {
+            note.without_rows_stamped_with(&lost)
+        })
     }
 
     fn max_rows_per_statement(&self) -> usize {
@@ -97,7 +125,6 @@ impl CleanupContext {
 /// The clean-up of a running pipeline.
 pub(crate) struct OutboxCleaner {
     context: CleanupContext,
-    schema_ids: SchemaIdConfirmer,
     /// The pipeline's file and state folder, for the commands in a remedy.
     arguments: String,
     /// The time between two rounds.
@@ -135,9 +162,8 @@ fn table_index(tables: &[TableToClean], name: &str) -> Option<usize> {
 }
 
 impl OutboxCleaner {
-    pub(crate) fn new(pipeline: &Pipeline, context: CleanupContext, arguments: String) -> Self {
+    pub(crate) fn new(context: CleanupContext, arguments: String) -> Self {
         Self {
-            schema_ids: SchemaIdConfirmer::new(pipeline, &context.status),
             pause: (context.cleanup.after / 10).clamp(SHORTEST_PAUSE, LONGEST_PAUSE),
             context,
             arguments,
@@ -193,6 +219,7 @@ impl OutboxCleaner {
 
     /// Returns true if more notes are due.
     async fn run_cleanup_pass(&mut self) -> Result<bool, SourceError> {
+        self.context.schema_ids.clear_cached_answers();
         let (now, cleanup) = (Instant::now(), &self.context.cleanup);
         let old_us = if cleanup.after.is_zero() {
             i64::MAX
@@ -277,18 +304,6 @@ impl OutboxCleaner {
                 }
             }
         }
-    }
-
-    /// Waits until the events of all present rows are delivered, with schema ids that the registry still has. Returns false
-    /// if the rows must stay for now.
-    async fn wait_until_rows_are_deletable(&mut self, connection: &mut TableConnection) -> Result<bool, SourceError> {
-        if !self.wait_for_checkpoint_at_log_end(connection).await? {
-            return Ok(false);
-        }
-        let begun = Instant::now();
-        let confirmed = Box::pin(self.schema_ids.confirm_used_ids(&self.context.status)).await;
-        self.waited += begun.elapsed();
-        Ok(confirmed.inspect_err(|error| self.remember_failure(error)).is_ok() && self.delivered_position().is_some())
     }
 
     /// Remembers a failure. The round goes on with the other tables.

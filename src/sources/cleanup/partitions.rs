@@ -135,10 +135,10 @@ impl OutboxCleaner {
         alone.table.quoted = partition.quoted_name();
         let mut rows = RowsNotMarkedDelivered::new(vec![alone])?;
         rows.scan_table(connection, 0, "TRUE", drop).await?;
-        if !self.wait_until_rows_are_deletable(connection).await? {
+        if !self.wait_for_checkpoint_at_log_end(connection).await? {
             return Ok(None);
         }
-        rows.exclude_delivered_rows(&self.context.notes).await?;
+        rows.exclude_delivered_rows(&mut self.context).await?;
         Ok(Some(rows))
     }
 }

@@ -1,7 +1,7 @@
 //! Gives a receipt to each row that the stream or a backfill inserts into an outbox.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use crate::config::OutboxFields;
 use crate::config::pipeline::find_column;
@@ -157,6 +157,7 @@ impl RowFingerprinter {
                 committed_us: event.commit_time_us,
             },
             signatures: 0.into(),
+            schema_stamps: Mutex::default(),
         })
     }
 }

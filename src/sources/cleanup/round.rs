@@ -31,6 +31,7 @@ const PARTITION_PAUSE: Duration = Duration::from_secs(3600);
 /// A note that this round works on.
 struct ClassifiedDeliveredRows<'a> {
     id: NoteId,
+    note: DeliveryNote,
     rows: usize,
     old: Vec<RowsToDelete<'a>>,
     /// The rows that still need their note.
@@ -75,6 +76,9 @@ impl OutboxCleaner {
         {
             let visit = match self.load_and_classify_delivered_rows(connection, tables, id).await {
                 Ok(visit) => visit,
+                Err(TableError::SchemaIds(error)) if error.is_transient() => {
+                    return Err(TableError::SchemaIds(error).into());
+                }
                 Err(error) => {
                     self.postpone_failed_delivered_row_list(id, &error);
                     // The store may be away, so the further notes wait for the next round.
@@ -86,7 +90,7 @@ impl OutboxCleaner {
             visits.push(visit);
         }
         // The application may have inserted the same row again, and that event may still be on its way.
-        if visits.iter().any(|visit| !visit.old.is_empty()) && !self.wait_until_rows_are_deletable(connection).await? {
+        if visits.iter().any(|visit| !visit.old.is_empty()) && !self.wait_for_checkpoint_at_log_end(connection).await? {
             return Ok(false);
         }
         for mut visit in visits {
@@ -103,7 +107,8 @@ impl OutboxCleaner {
                 self.postponed.insert(visit.id, Instant::now() + visit.wait);
             } else {
                 self.postponed.insert(visit.id, Instant::now() + self.pause);
-                if let Err(error) = self.context.notes.replace(visit.id, visit.rest).await {
+                let rest = visit.rest.with_schema_stamps_from(&visit.note);
+                if let Err(error) = self.context.notes.replace(visit.id, rest).await {
                     self.postpone_failed_delivered_row_list(visit.id, &TableError::Notes(error));
                 }
             }
@@ -123,9 +128,10 @@ impl OutboxCleaner {
         tables: &'a [TableToClean],
         id: NoteId,
     ) -> Result<ClassifiedDeliveredRows<'a>, TableError> {
-        let note = self.context.notes.read(id).await.map_err(TableError::Notes)?;
+        let note = self.context.read_note_with_confirmed_schemas(id).await?;
         let mut visit = ClassifiedDeliveredRows {
             id,
+            note: DeliveryNote::default(),
             rows: 0,
             old: Vec::new(),
             rest: DeliveryNote::default(),
@@ -154,7 +160,7 @@ impl OutboxCleaner {
             }
             visit.keep_fingerprints_for_later(section, section.row_fingerprints(), 5 * self.pause);
         }
-        Ok(visit)
+        Ok(ClassifiedDeliveredRows { note, ..visit })
     }
 
     /// MySQL and MariaDB list no table on which the user has no right. A dropped table is reported only for a short time.

@@ -6,11 +6,10 @@
 use rusqlite::{Connection, params};
 
 use super::table::{FoundRow, ScanPosition, TableToClean};
-use super::table_index;
+use super::{CleanupContext, table_index};
 use crate::model::receipt::RowFingerprint;
 use crate::sources::SourceError;
 use crate::sources::table_access::{TableConnection, TableError, open_temporary_database};
-use crate::stores::delivered::DeliveryNotes;
 
 #[derive(Debug)]
 pub(super) struct RowsNotMarkedDelivered {
@@ -93,13 +92,13 @@ impl RowsNotMarkedDelivered {
         Ok(removed > 0)
     }
 
-    pub(super) async fn exclude_delivered_rows(&mut self, notes: &DeliveryNotes) -> Result<(), TableError> {
+    pub(super) async fn exclude_delivered_rows(&mut self, context: &mut CleanupContext) -> Result<(), TableError> {
         let (ids, latest_us) = (
-            notes.flush_and_list_ids().await.map_err(TableError::Notes)?,
+            context.notes.flush_and_list_ids().await.map_err(TableError::Notes)?,
             self.latest_us,
         );
         for id in ids.into_iter().take_while(|id| id.earliest_us() <= latest_us) {
-            for section in notes.read(id).await.map_err(TableError::Notes)?.sections {
+            for section in context.read_note_with_confirmed_schemas(id).await?.sections {
                 let Some(at) = table_index(&self.tables, &section.table.name) else {
                     continue;
                 };

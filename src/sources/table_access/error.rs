@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::clients::schema_registry::RegistryError;
 use crate::model::delivery::DeliveryError;
 use crate::sources::{RecoveryAction, SourceError};
 
@@ -110,6 +111,8 @@ pub enum TableError {
     Unseen { table: String },
     #[error("cannot use the notes of delivered rows")]
     Notes(#[source] DeliveryError),
+    #[error("cannot confirm the schema ids of delivered rows")]
+    SchemaIds(#[from] Box<RegistryError>),
     #[error("the partitions of `{table}` cannot be dropped: {reason}")]
     Partitions { table: String, reason: String },
     #[error(

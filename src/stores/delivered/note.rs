@@ -1,6 +1,6 @@
 //! A note: the prints of some delivered rows, and the form in which they are stored.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use base64::Engine;
@@ -47,12 +47,23 @@ impl NoteId {
 pub(crate) struct NoteSection {
     pub(crate) table: Arc<PrintedTable>,
     pub(crate) times: RowTimes,
+    /// The rows that were sent without a schema.
     prints: Vec<u8>,
+    /// The other rows. Each print is followed by the row's schema stamps.
+    stamped_prints: Vec<u8>,
 }
 
 impl NoteSection {
+    fn prints_with_schema_stamps(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let mut parts = length_prefixed_parts(&self.stamped_prints);
+        std::iter::from_fn(move || parts.next().zip(parts.next()))
+    }
+
     pub(crate) fn row_fingerprints(&self) -> impl Iterator<Item = RowFingerprint> {
-        length_prefixed_parts(&self.prints).map(|bytes| RowFingerprint(bytes.into()))
+        let stamped = self.prints_with_schema_stamps().map(|(print, _)| print);
+        length_prefixed_parts(&self.prints)
+            .chain(stamped)
+            .map(|bytes| RowFingerprint(bytes.into()))
     }
 }
 
@@ -80,6 +91,9 @@ struct StoredSection {
     times: RowTimes,
     /// Compressed with zstd, in Base64.
     prints: String,
+    /// In the same form. An earlier version of tailpost ignores these rows, and so keeps them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    stamped_prints: Option<String>,
 }
 
 impl DeliveryNote {
@@ -89,13 +103,76 @@ impl DeliveryNote {
         let _ = push_length_prefixed(&mut self.ensure_table_section(table, times).prints, &print.0);
     }
 
-    pub(super) fn merge(&mut self, other: &Self) {
-        for NoteSection { table, times, prints } in &other.sections {
-            self.bytes += prints.len();
-            self.ensure_table_section(table, *times)
-                .prints
-                .extend_from_slice(prints);
+    fn add_row_with_schema_stamps(
+        &mut self,
+        table: &Arc<PrintedTable>,
+        times: RowTimes,
+        print: &RowFingerprint,
+        stamps: &[u8],
+    ) {
+        if stamps.is_empty() {
+            return self.add_row(table, times, print);
         }
+        self.bytes += print.0.len() + stamps.len() + 2 * size_of::<u16>();
+        let rows = &mut self.ensure_table_section(table, times).stamped_prints;
+        let length = rows.len();
+        if push_length_prefixed(rows, &print.0)
+            .and_then(|()| push_length_prefixed(rows, stamps))
+            .is_none()
+        {
+            rows.truncate(length);
+        }
+    }
+
+    /// The stored schema stamps of all rows, without repeats.
+    pub(crate) fn distinct_schema_stamps(&self) -> HashSet<&[u8]> {
+        let rows = self.sections.iter().flat_map(NoteSection::prints_with_schema_stamps);
+        rows.map(|(_, stamps)| stamps).collect()
+    }
+
+    pub(crate) fn without_rows_stamped_with(&self, unwanted: &HashSet<&[u8]>) -> Self {
+        let mut note = Self::default();
+        for section in &self.sections {
+            let unstamped = length_prefixed_parts(&section.prints).map(|print| (print, &[][..]));
+            let stamped = section
+                .prints_with_schema_stamps()
+                .filter(|(_, stamps)| !unwanted.contains(stamps));
+            for (print, stamps) in unstamped.chain(stamped) {
+                note.add_row_with_schema_stamps(&section.table, section.times, &RowFingerprint(print.into()), stamps);
+            }
+        }
+        note
+    }
+
+    /// Gives each row the schema stamps that it has in the note from which it was copied.
+    pub(crate) fn with_schema_stamps_from(&self, original: &Self) -> Self {
+        let mut note = Self::default();
+        for section in &self.sections {
+            let of_table = original
+                .sections
+                .iter()
+                .filter(|other| other.table.name == section.table.name);
+            let stamps: HashMap<_, _> = of_table.flat_map(NoteSection::prints_with_schema_stamps).collect();
+            for print in section.row_fingerprints() {
+                let stamps = stamps.get(&*print.0).copied().unwrap_or_default();
+                note.add_row_with_schema_stamps(&section.table, section.times, &print, stamps);
+            }
+        }
+        note
+    }
+
+    pub(super) fn merge(&mut self, other: &Self) {
+        other
+            .sections
+            .iter()
+            .for_each(|section| self.add_rows_of_section(section));
+    }
+
+    fn add_rows_of_section(&mut self, other: &NoteSection) {
+        self.bytes += other.prints.len() + other.stamped_prints.len();
+        let section = self.ensure_table_section(&other.table, other.times);
+        section.prints.extend_from_slice(&other.prints);
+        section.stamped_prints.extend_from_slice(&other.stamped_prints);
     }
 
     /// The table's section, widened to these times.
@@ -105,8 +182,12 @@ impl DeliveryNote {
             _ => *self.places.entry(Arc::clone(table)).or_insert(self.sections.len()),
         };
         if at == self.sections.len() {
-            let (table, prints) = (Arc::clone(table), Vec::new());
-            self.sections.push(NoteSection { table, times, prints });
+            self.sections.push(NoteSection {
+                table: Arc::clone(table),
+                times,
+                prints: Vec::new(),
+                stamped_prints: Vec::new(),
+            });
             self.bytes += SECTION_BYTES;
         }
         let section = &mut self.sections[at];
@@ -124,10 +205,13 @@ impl DeliveryNote {
     }
 
     pub(super) fn to_text(&self) -> String {
+        let compress =
+            |bytes: &[u8]| STANDARD.encode(zstd::bulk::compress(bytes, 1).expect("any bytes can be compressed"));
         let sections = self.sections.iter().map(|section| StoredSection {
             table: Arc::clone(&section.table),
             times: section.times,
-            prints: STANDARD.encode(zstd::bulk::compress(&section.prints, 1).expect("any bytes can be compressed")),
+            prints: compress(&section.prints),
+            stamped_prints: (!section.stamped_prints.is_empty()).then(|| compress(&section.stamped_prints)),
         });
         let stored = StoredNote {
             version: VERSION,
@@ -146,13 +230,20 @@ impl DeliveryNote {
             awaits: stored.awaits,
             ..Self::default()
         };
-        for StoredSection { table, times, prints } in stored.sections {
+        let decompress = |text: String, room| zstd::bulk::decompress(&STANDARD.decode(text).ok()?, room).ok();
+        for section in stored.sections {
             let room = (2 * FULL_BYTES).checked_sub(note.bytes)?;
-            let prints = zstd::bulk::decompress(&STANDARD.decode(prints).ok()?, room).ok()?;
-            note.bytes += prints.len();
-            note.ensure_table_section(&table, times)
-                .prints
-                .extend_from_slice(&prints);
+            let prints = decompress(section.prints, room)?;
+            let stamped_prints = match section.stamped_prints {
+                Some(text) => decompress(text, room.checked_sub(prints.len())?)?,
+                None => Vec::new(),
+            };
+            note.add_rows_of_section(&NoteSection {
+                table: section.table,
+                times: section.times,
+                prints,
+                stamped_prints,
+            });
         }
         Some(note)
     }
@@ -164,7 +255,12 @@ pub(crate) fn append_delivered_row(notes: &mut Vec<DeliveryNote>, receipt: &Deli
         notes.push(DeliveryNote::default());
     }
     if let Some(last) = notes.last_mut() {
-        last.add_row(&receipt.table, receipt.times, &receipt.print);
+        last.add_row_with_schema_stamps(
+            &receipt.table,
+            receipt.times,
+            &receipt.print,
+            &receipt.lock_schema_stamps().0,
+        );
     }
 }
 
@@ -185,19 +281,29 @@ mod tests {
             });
             let print = RowFingerprint::new(&[CellValue::Bytes(key.clone().into())], &[0], &[0]).unwrap();
             assert_eq!(print.key_cells().collect::<Vec<_>>(), [key]);
-            note.add_row(
+            note.add_row_with_schema_stamps(
                 &table,
                 RowTimes {
                     earliest_us: *time,
                     committed_us: *time,
                 },
                 &print,
+                &b"ab"[..key.len() % 3],
             );
         }
         note
     }
 
     proptest! {
+        #[test]
+        fn rows_that_move_to_a_new_note_keep_their_schema_stamps(rows in any::<Vec<(bool, Vec<u8>, i64)>>()) {
+            let (original, mut copy) = (note_of(&rows), DeliveryNote::default());
+            for section in &original.sections {
+                section.row_fingerprints().for_each(|print| copy.add_row(&section.table, section.times, &print));
+            }
+            prop_assert_eq!(copy.with_schema_stamps_from(&original).sections, original.sections);
+        }
+
         #[test]
         fn a_list_of_delivered_rows_round_trips_through_text(rows in any::<Vec<(bool, Vec<u8>, i64)>>()) {
             let note = note_of(&rows);

@@ -1,12 +1,16 @@
 //! The evidence that one outbox row was delivered. The clean-up deletes no row without it.
 
-use std::sync::Arc;
+mod schema_stamp;
+
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use crate::model::row::CellValue;
+
+pub(crate) use schema_stamp::{SchemaStamp, SchemaStamps};
 
 /// An outbox table, and the columns that a [`RowFingerprint`] is made of.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -98,9 +102,14 @@ pub struct DeliveryReceipt {
     pub(crate) print: RowFingerprint,
     pub(crate) times: RowTimes,
     pub(crate) signatures: AtomicUsize,
+    pub(crate) schema_stamps: Mutex<SchemaStamps>,
 }
 
 impl DeliveryReceipt {
+    pub(crate) fn lock_schema_stamps(&self) -> MutexGuard<'_, SchemaStamps> {
+        self.schema_stamps.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Returns the number of signatures, with this one.
     pub(crate) fn increment_confirmation_count(&self) -> usize {
         self.signatures.fetch_add(1, Ordering::Relaxed) + 1
