@@ -32,11 +32,11 @@ pub(crate) use dead_letter::RestoredEvent;
 pub use dead_letter::{DeadLetterBuilder, DeadLetterError};
 pub use encoding::RecordToEncode;
 pub(crate) use encoding::{EncodingFailure, EncodingStep, schema_fields_of_dead_letter, write_confluent_wire_format};
-pub(crate) use error::with_remedy_for_masked_event;
 pub use error::{
     EventProblem, MismatchRemedy, MissingValueRemedy, PartialRecord, ProcessError, ProcessErrorKind, TopicFault,
     TopicRemedy,
 };
+pub(crate) use error::{was_refused_after_masking, with_remedy_for_masked_event};
 pub use outbox::OutboxProcessor;
 pub(crate) use replay_filter::{DeadLetteredEvents, WantedEventIds};
 pub(crate) use unknown_columns::UnknownColumn;

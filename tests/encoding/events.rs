@@ -272,12 +272,32 @@ fn assert_right_row_is_kept_and_replayed(policy: &str, mistake: (&str, &str), ke
     );
 }
 
+const MASK_TAGS: &str = "processors: [{type: mask, rules: [{path: payload.tags, action: remove}]}, ";
 const SKIP_INVALID: &str = "  errors: {invalid: skip}";
 
 #[test]
 fn the_clean_up_keeps_a_row_whose_masked_value_does_not_fit() {
-    let mask = "processors: [{type: mask, rules: [{path: payload.tags, action: remove}]}, ";
-    assert_right_row_is_kept_and_replayed(DEAD_LETTERS, ("processors: [", mask), 1);
+    assert_right_row_is_kept_and_replayed(DEAD_LETTERS, ("processors: [", MASK_TAGS), 1);
+}
+
+#[test]
+fn a_replay_by_id_sends_the_original_of_a_dead_letter_that_a_mask_has_broken() {
+    let (bed, registry) = (kept_rows::bed(Db::Postgres), TestRegistry::shared());
+    let schema = register_tags(&registry, &bed.fill("<topic>-value"), "int");
+    let spec = format!("schema_registry: {{url: '{}'}}\n{DEAD_LETTERS}", registry.url());
+    let file = kept_rows::pipeline(&bed, "", &spec).replace("id: k1", "id: k1, encoding: {type: avro}");
+    let mut relay = bed.relay(&file.replace("processors: [", MASK_TAGS));
+    relay.run_once();
+    bed.app()
+        .run(r#"INSERT INTO events (id, payload) VALUES ('e1', '{"tags": [7]}')"#);
+    relay.run_once();
+    relay.rewrite(&bed.fill(&file));
+    assert!(stdout_of(&relay, &["replay"], &["--since", "1h"]).contains("replayed 0 events"));
+    assert!(stdout_of(&relay, &["replay"], &["--since", "1h", "--id", "e1"]).contains("replayed 1 events"));
+    assert_eq!(
+        bed.reader(&["events"]).exactly(1)[0].value,
+        Some(schema.with_wire_prefix(b"\x02\x0e\x00"))
+    );
 }
 
 #[test]

@@ -46,7 +46,8 @@ pub(in crate::cli) enum DlqError {
     NoUrl { to: String },
     #[error(
         "Kafka cannot delete single records of a topic: pass --all to delete all dead letters, or --until without \
-         other filters to delete all that are older; or wait until the topic's retention.ms deletes them"
+         other filters to delete all that are older; or wait until the topic's retention.ms deletes them. Replay the \
+         open ones first: they may be the only copies of their events"
     )]
     SingleRecords,
     #[error(

@@ -9,7 +9,7 @@ use super::error::DlqError;
 use super::filter::DlqFilterArguments;
 use super::given_up::{has_given_up_events_file, with_given_up_events_store};
 use crate::config::{DeadLetterStorage, KafkaConfig, Pipeline};
-use crate::processors::DeadLetteredEvents;
+use crate::processors::{DeadLetteredEvents, was_refused_after_masking};
 use crate::stores::dead_letters::{
     DeadLetterId, DeadLetterStore, DeadLetterTopicError, EventHeaderNames, ListedDeadLetter, SharedDeadLetters,
     StoredDeadLetter, TopicContents, read_topic,
@@ -198,16 +198,20 @@ impl<'p> OpenedDeadLetterStore<'p> {
     }
 }
 
-/// The events that have an open dead letter for this sink of the pipeline.
+/// The events that have an open dead letter for this sink of the pipeline, and that a replay must leave out.
 pub(in crate::cli) async fn read_dead_lettered_events(
     pipeline: &Pipeline,
     sink: &str,
     state_dir: &Path,
+    are_events_named_by_id: bool,
 ) -> Result<DeadLetteredEvents, DlqError> {
     let mut refused = DeadLetteredEvents::default();
     for ListedDeadLetter { letter, .. } in read_unreplayed_dead_letters(pipeline, sink, state_dir).await? {
         // `dlq replay` cannot send a stub's event, so only a replay can, once the file or the target takes it.
-        if !letter.is_payload_omitted() {
+        // The same holds after a wrong mask, but only the operator knows whether the mask was wrong.
+        let needs_original =
+            letter.is_payload_omitted() || are_events_named_by_id && was_refused_after_masking(&letter.error);
+        if !needs_original {
             refused.add(letter.position, letter.event_id, letter.key);
         }
     }

@@ -133,7 +133,7 @@ impl ReplayArguments {
         let refused = match self.kept {
             // No dead letter is known to restore a kept row, and `tailpost cleanup` is about to delete it.
             true => DeadLetteredEvents::default(),
-            false => read_dead_lettered_events(&whole, pipeline.sink.id(), self.pipeline.state_dir())
+            false => read_dead_lettered_events(&whole, pipeline.sink.id(), self.pipeline.state_dir(), ids.is_some())
                 .await
                 .map_err(Box::new)?,
         };

@@ -23,13 +23,17 @@ pub use problem::{EventProblem, MismatchRemedy, MissingValueRemedy, TopicFault, 
 /// Stored dead letters have these words in their error, so they must not change.
 const AFTER_MASKING: &str = "after masking by the processor";
 const MASK_REMEDY: &str = "correct the schema and run `tailpost dlq replay`. If the mask is wrong, the dead letter lacks the value: \
-     correct the mask and run `tailpost replay --kept` (without `cleanup`, and only if `tailpost verify` still \
-     lists the event: purge the dead letter, and run `tailpost replay --since TIME`)";
+     correct the mask and run `tailpost replay --kept`, or without `cleanup` `tailpost replay --since TIME --id EVENT_ID`";
+
+/// Whether a dead letter's error says that a mask changed the event before a schema refused it.
+pub(crate) fn was_refused_after_masking(stored_error: &str) -> bool {
+    stored_error.contains(AFTER_MASKING)
+}
 
 /// Replaces the remedy of a failed replay if the dead letter's stored error names a mask. A replay does not mask again, so
 /// its own error cannot name the mask.
 pub(crate) fn with_remedy_for_masked_event(replay_error: String, stored_error: &str) -> String {
-    if !stored_error.contains(AFTER_MASKING) {
+    if !was_refused_after_masking(stored_error) {
         return replay_error;
     }
     let cause = Diagnosis::from_message(replay_error).cause;
