@@ -129,8 +129,9 @@ impl RelayErrorPolicies {
         };
         if let Some(spared) = due {
             let (reason, spared) = (error.skip_reason().label(), (spared > 0).then_some(spared));
-            let remedy =
-                is_row_kept.then_some("the clean-up keeps the row: remove the cause, and run `tailpost replay --kept`");
+            let remedy = is_row_kept.then_some(
+                "the row stays unless the application deletes it: remove the cause, and run `tailpost replay --kept`",
+            );
             tracing::warn!(at = %error.position, reason, error = %error, remedy, spared, "event skipped");
         }
     }

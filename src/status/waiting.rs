@@ -109,7 +109,10 @@ pub enum GiveUpRefusal {
          registry answer; `tailpost status` shows its error"
     )]
     WaitsForSchema,
-    #[error("the pipeline stores no dead letters, so the event would be lost. Remedy: set `spec.dead_letter`")]
+    #[error(
+        "the pipeline stores no dead letters, so the event would be lost. Remedy: set `spec.dead_letter`, reload, and \
+         wait until the pipeline is no longer draining"
+    )]
     NoDeadLetters,
     #[error(
         "cannot give up the event: this sink must restart to drop one record, and because the sink is not required, \

@@ -65,6 +65,7 @@ pub(super) fn print(plan: &RemovalPlan<'_>) {
         (false, _) => "nothing was removed",
         _ if !has_own => "found nothing to remove, on the servers and in this --state-dir",
         (true, true) => "nothing was removed: add --yes to do so",
+        (true, false) if plan.needs_manual_slot_removal() => "keep the pipeline file until the slot is dropped",
         (true, false) if items.iter().any(|item| item.reason.is_some()) => "done: delete the pipeline file",
         (true, false) => "done: delete the pipeline file, or its next run makes a first start",
     });

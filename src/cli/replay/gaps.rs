@@ -74,9 +74,9 @@ impl RangeCoverageGaps {
 
     /// Prints the notes, and returns one line for each reason why wanted events were not reached.
     pub(in crate::cli) fn finish_and_list_failures(mut self) -> Vec<String> {
-        self.report_source_read_problems();
         let unmet = self.ids_not_found();
         let has_met_all_ids = self.ids.is_some() && unmet.is_empty();
+        self.report_source_read_problems(has_met_all_ids);
         if let Some(text) = self.late_start.take().filter(|_| !has_met_all_ids) {
             self.failures.insert(0, text);
         }
@@ -95,7 +95,7 @@ impl RangeCoverageGaps {
         self.failures
     }
 
-    fn report_source_read_problems(&mut self) {
+    fn report_source_read_problems(&mut self, has_met_all_ids: bool) {
         const NAME_THE_ZONE: &str = "if the application writes local times, set `time_zone` of the outbox processor";
         let CommandVerbForms { verb, done, takes } = self.words;
         let found = self.tally.lock_findings().clone();
@@ -121,7 +121,7 @@ impl RangeCoverageGaps {
             ));
         }
         for (name, table) in found.tables {
-            if table.is_purged {
+            if table.is_purged && !has_met_all_ids {
                 self.add_failure(format!(
                     "published rows were deleted or changed, and `{name}` does not reach back to --since, so events may be \
                      missing: {verb} from the log, or give a later --since"

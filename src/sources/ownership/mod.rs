@@ -250,7 +250,8 @@ impl PipelineIdentity {
             text +=
                 ". --from-slot also repeats the backfill, unless you remove `start.backfill` and `existing_rows` first";
         }
-        if text.contains("--accept-gap") && pipeline.source.selects_outbox_tables() {
+        let names_its_own_replay = text.contains("--before-start");
+        if text.contains("--accept-gap") && !names_its_own_replay && pipeline.source.selects_outbox_tables() {
             let (rows, option) = match pipeline.cleanup {
                 Some(_) => ("the clean-up keeps them", "--kept"),
                 None => ("if the outbox still has them", "--from rows --since TIME"),
