@@ -140,6 +140,13 @@ impl TableCoverageReport {
     }
 }
 
+pub(super) fn log_given_up_outbox(table: &str) {
+    tracing::warn!(
+        table,
+        "a gap was accepted by the operator; the rows of a former outbox are not published"
+    );
+}
+
 /// Both names of a renamed outbox, as `schema.table`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct RenamedOutbox {

@@ -120,6 +120,47 @@ fn a_renamed_outbox_stays_watched_after_another_table_is_removed_from_the_file(d
 }
 
 #[test]
+fn each_accept_gap_gives_up_only_the_narrower_file_or_one_renamed_outbox() {
+    let bed = kept_rows::bed(Db::Postgres);
+    for table in ["events2", "events3", "other"] {
+        bed.create_like(table, "events");
+    }
+    let mut relay = bed.relay(&pipeline(&bed, ", public.other"));
+    relay.run_once();
+    bed.app()
+        .run("ALTER TABLE events2 RENAME TO archive; ALTER TABLE events3 RENAME TO moved");
+    bed.app().run("INSERT INTO archive (id) VALUES ('e0')");
+    bed.app().run(SHORT_LIVED_ROW);
+    relay.rewrite(&bed.fill(&pipeline(&bed, "")));
+    let once = ["run", "--once", "--http", "off"];
+    assert_ended(&relay.command(&once, &["--accept-gap"]), 1, "add `public.archive` to");
+    assert_ended(&relay.command(&once, &["--accept-gap=2"]), 1, "add `public.moved` to");
+    relay.rewrite(&bed.fill(&pipeline(&bed, ", public.moved")));
+    relay.run_once();
+    assert_eq!(bed.values(1), ["1"]);
+}
+
+#[test]
+fn a_renamed_pipeline_still_halts_at_a_row_in_a_renamed_outbox() {
+    let (bed, mut relay) = stopped_pipeline_with_row_in_renamed_outbox(Db::Postgres);
+    relay.rewrite(&bed.fill(&pipeline(&bed, "").replace("name: <name>", "name: <name>2")));
+    let ended = relay.command(&["run"], &["--once", "--http", "off", "--from-slot"]);
+    assert_ended(&ended, 1, "add `public.moved` to");
+    assert!(!ended.stderr.contains("Afterwards"), "{}", ended.stderr);
+}
+
+#[test]
+fn a_start_without_any_state_names_an_unselected_table_with_the_outbox_columns() {
+    let (bed, _relay) = stopped_pipeline_with_row_in_renamed_outbox(Db::Postgres);
+    bed.admin()
+        .run(&bed.fill("COMMENT ON PUBLICATION <publication> IS NULL"));
+    let ended = bed
+        .relay(&pipeline(&bed, ""))
+        .command(&["run"], &["--once", "--http", "off"]);
+    assert_ended(&ended, 0, "add them to `outbox.tables`: `public.moved`");
+}
+
+#[test]
 fn verify_and_remove_name_the_tables_that_they_cannot_check() {
     let bed = kept_rows::bed(Db::Postgres);
     bed.create_like("events2", "events");

@@ -27,7 +27,6 @@ use tracing::Instrument;
 
 use crate::config;
 use crate::model::position::{BinlogCoordinates, Position};
-use crate::model::row::NameCase;
 use crate::model::scope::Scope;
 use crate::sources::select::ChangeSelector;
 use crate::sources::{
@@ -260,24 +259,6 @@ impl MysqlSource {
                 log.batches.last.clone_from(&from);
             }
         }
-        let renamed_outboxes = from
-            .as_ref()
-            .and_then(Position::reader_identity)
-            .filter(|earlier| !earlier.is_set_by_hand)
-            .map(|earlier| {
-                let mut renamed = earlier.renamed_outboxes.clone();
-                let removed = earlier.removed_outbox_patterns(identity.selected_patterns());
-                renamed.retain(|name, _| {
-                    let (schema, table) = sql::ddl::split_schema_and_table(name);
-                    !removed.selects_table(NameCase::Insensitive, schema, table)
-                });
-                if word == RecoveryOverride::AcceptGap {
-                    // The operator can give up only the tables that were reported.
-                    renamed.retain(|name, _| !earlier.skipped_until_us.contains_key(name));
-                }
-                renamed
-            })
-            .unwrap_or_default();
         let from = checkpoint_to_source_position(from, word)?;
         if from.is_none() {
             self.report.note_first_start();
@@ -303,6 +284,7 @@ impl MysqlSource {
             .held
             .keep_alive_during(Box::pin(identity.trigger_delete_unpublished_once(&terms)))
             .await?;
+        let renamed_outboxes = start::ownership::renamed_outboxes_to_watch(identity, &terms, connection.gap.is_some());
         let left_out;
         (connection.position.read_by, left_out) =
             terms.into_reader_and_excluded_scope(connection.gap.is_some(), &log.view);

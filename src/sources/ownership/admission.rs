@@ -56,6 +56,8 @@ pub(in crate::sources) struct ApprovedStart {
     pub(in crate::sources) word: RecoveryOverride,
     /// `None` for a reader that saves no position.
     read_by: Option<ReaderIdentity>,
+    /// The last run, which may have had another pipeline name.
+    pub(in crate::sources) last_run: Option<Box<ReaderIdentity>>,
     /// The earlier patterns that the pipeline file lacks.
     left_out: Scope,
     /// The command that confirms `left_out` while the pipeline runs.
@@ -84,6 +86,9 @@ impl PipelineIdentity {
             return Ok(ApprovedStart {
                 word,
                 read_by: None,
+                last_run: checkpoint
+                    .and_then(Position::reader_identity)
+                    .map(|saved| Box::new(ReaderIdentity::clone(saved))),
                 left_out: Scope::default(),
                 to_confirm: String::new(),
                 destination_warning: None,
@@ -186,6 +191,10 @@ impl PipelineIdentity {
         Ok(ApprovedStart {
             word,
             read_by: Some(read_by),
+            last_run: saved
+                .or(before_rename.filter(|_| word != RecoveryOverride::Nothing))
+                .cloned()
+                .map(Box::new),
             left_out,
             to_confirm,
             destination_warning,
@@ -327,6 +336,11 @@ impl ApprovedStart {
 
     pub(in crate::sources) fn is_past_backfill(&self) -> bool {
         self.read_by.as_ref().is_some_and(|read_by| read_by.is_past_backfill)
+    }
+
+    /// `--accept-gap` has one effect at a start. A gap in the log and a narrower file come before the former outboxes.
+    pub(in crate::sources) fn may_give_up_former_outboxes(&self, has_gap: bool) -> bool {
+        self.word == RecoveryOverride::AcceptGap && !has_gap && !self.has_removed_patterns()
     }
 
     /// Whether the pipeline file selects less than before.

@@ -1,5 +1,7 @@
 //! Decides whether the checkpoint is this pipeline's, and where a start without a checkpoint begins.
 
+use std::collections::BTreeMap;
+
 use jiff::Timestamp;
 
 use super::binlog_mismatch::{find_binlog_mismatch, next_transaction};
@@ -7,13 +9,17 @@ use super::setup::plan_start;
 use crate::clients::mysql::client::MysqlClient;
 use crate::config::MysqlStart;
 use crate::model::position::{LogPosition, MysqlPosition, Position};
+use crate::model::row::NameCase;
+use crate::model::scope::Scope;
 use crate::sources::RecoveryOverride;
 use crate::sources::mysql::connection::endpoint::MysqlEndpoint;
 use crate::sources::mysql::connection::server::MysqlServerInfo;
 use crate::sources::mysql::error::MysqlError;
 use crate::sources::mysql::history::log_reader::LogReader;
 use crate::sources::mysql::monitor::lock::PipelineLock;
+use crate::sources::mysql::sql::ddl::split_schema_and_table;
 use crate::sources::ownership::{ApprovedStart, EarlierRuns, IdentityLocks, PipelineIdentity};
+use crate::sources::table_coverage::log_given_up_outbox;
 use crate::stores::marks::EarlierRunMark;
 
 /// A pipeline that wants to read one server's binlog.
@@ -152,6 +158,31 @@ impl BinlogOwnershipCheck<'_> {
         }
         Ok(kept)
     }
+}
+
+/// The last run's renamed outboxes, without those that have left the file or that the operator gives up now.
+pub(crate) fn renamed_outboxes_to_watch(
+    identity: &PipelineIdentity,
+    terms: &ApprovedStart,
+    has_gap: bool,
+) -> BTreeMap<String, String> {
+    let Some(last_run) = &terms.last_run else {
+        return BTreeMap::new();
+    };
+    let removed = last_run.removed_outbox_patterns(identity.selected_patterns());
+    let mut renamed = last_run.renamed_outboxes.clone();
+    renamed.retain(|name, _| {
+        let (schema, table) = split_schema_and_table(name);
+        let is_selected_by = |patterns: &Scope| patterns.selects_table(NameCase::Insensitive, schema, table);
+        let is_given_up = terms.may_give_up_former_outboxes(has_gap)
+            && last_run.skipped_until_us.contains_key(name)
+            && !is_selected_by(identity.selected_patterns());
+        if is_given_up {
+            log_given_up_outbox(name);
+        }
+        !is_given_up && !is_selected_by(&removed)
+    });
+    renamed
 }
 
 /// The error for a position with transactions or files that this server never had.

@@ -8,6 +8,7 @@ use std::collections::{BTreeSet, HashMap};
 use crate::model::position::Lsn;
 use crate::model::row::Table;
 use crate::sources::postgres::error::PostgresError;
+use crate::sources::table_coverage::log_given_up_outbox;
 
 /// The most tables that are remembered after they have left the selection. The oldest table is forgotten first.
 const MOST_FORMER_OUTBOXES: usize = 1000;
@@ -23,20 +24,28 @@ pub(crate) fn outbox_ids_to_remember(saved: &BTreeSet<u32>, selected: &BTreeSet<
 pub(crate) struct EarlierOutboxes {
     /// For each OID, the LSN from which the table is known to be selected; `None` if it is not selected now.
     selected_since: HashMap<u32, Option<Lsn>>,
-    is_gap_accepted: bool,
-    /// The OIDs of the tables whose skipped rows have been logged.
-    reported: BTreeSet<u32>,
+    /// The OIDs of the tables whose rows this stream skips for the operator.
+    given_up: BTreeSet<u32>,
+    /// While `--accept-gap` is unused: the end of the log at the start. Only an earlier row can have caused a halt.
+    may_give_up_before: Option<Lsn>,
 }
 
 impl EarlierOutboxes {
-    pub(crate) fn new(saved: &BTreeSet<u32>, selected: &BTreeSet<u32>, log_end: Lsn, is_gap_accepted: bool) -> Self {
+    /// `given_up` is `None` without `--accept-gap`. If it is empty, the flag covers the first table that has a row.
+    pub(crate) fn new(
+        saved: &BTreeSet<u32>,
+        selected: &BTreeSet<u32>,
+        log_end: Lsn,
+        given_up: Option<BTreeSet<u32>>,
+    ) -> Self {
         Self {
             selected_since: saved
                 .iter()
+                .chain(given_up.iter().flatten())
                 .map(|id| (*id, selected.contains(id).then_some(log_end)))
                 .collect(),
-            is_gap_accepted,
-            reported: BTreeSet::new(),
+            may_give_up_before: given_up.as_ref().is_some_and(BTreeSet::is_empty).then_some(log_end),
+            given_up: given_up.unwrap_or_default(),
         }
     }
 
@@ -58,14 +67,12 @@ impl EarlierOutboxes {
             return Ok(None);
         }
         let table = format!("{}.{}", table.schema, table.name);
-        if !self.is_gap_accepted {
-            return Err(PostgresError::RowInFormerOutbox { table });
+        if self.may_give_up_before.take_if(|end| lsn < *end).is_some() {
+            self.given_up.insert(id);
+            log_given_up_outbox(&table);
         }
-        if self.reported.insert(id) {
-            tracing::warn!(
-                table,
-                "a gap was accepted by the operator; the rows of a former outbox are not published"
-            );
+        if !self.given_up.contains(&id) {
+            return Err(PostgresError::RowInFormerOutbox { table });
         }
         Ok(Some(table))
     }

@@ -141,6 +141,17 @@ impl<'a> PublicationCoverage<'a> {
         tables.iter().map(|table| table.oid).collect()
     }
 
+    /// Only tables of the publication, as `schema.table`. Empty before PostgreSQL 15, which does not list their columns.
+    pub(crate) fn unselected_tables_with_outbox_columns(&self) -> BTreeSet<String> {
+        let outboxes = self.published.iter().filter(|(name, _)| self.is_outbox(name));
+        let layouts = BTreeSet::from_iter(outboxes.filter_map(|(_, table)| table.columns.as_ref()));
+        let is_selected = |name: &RelationName| self.catalog.tables.iter().any(|table| table.name == *name);
+        let alike = self.published.iter().filter(|(name, table)| {
+            table.columns.as_ref().is_some_and(|columns| layouts.contains(columns)) && !is_selected(name)
+        });
+        alike.map(|(name, _)| name.to_string()).collect()
+    }
+
     pub(super) fn tables_to_publish(&self) -> Vec<&TableFacts> {
         self.catalog.tables_to_publish(self.selector)
     }

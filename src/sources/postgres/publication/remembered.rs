@@ -1,12 +1,13 @@
 //! Looks up the tables that a checkpoint remembers as outboxes, and decides which of them an operator has given up.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::model::position::ReaderIdentity;
 use crate::model::row::NameCase;
 use crate::model::scope::Scope;
 use crate::sources::postgres::connection::control::{ControlConnection, column_value};
 use crate::sources::postgres::error::PostgresError;
+use crate::sources::table_coverage::log_given_up_outbox;
 
 const ACTION: &str = "list the former outboxes";
 /// Gives one row for each table, followed by one row for each of its ancestors.
@@ -15,7 +16,8 @@ const SQL: &str = "WITH RECURSIVE family(id, member) AS (SELECT id, id FROM unne
      SELECT id, nspname::text, relname::text, coalesce(pg_partition_root(id)::oid, id) IN \
      (SELECT coalesce(pg_partition_root(relid)::oid, relid) FROM pg_publication, \
      pg_get_publication_tables(pubname::text) WHERE pubname = $2) \
-     FROM family JOIN pg_class c ON c.oid = member JOIN pg_namespace n ON n.oid = relnamespace ORDER BY id, member <> id";
+     FROM family JOIN pg_class c ON c.oid = member JOIN pg_namespace n ON n.oid = relnamespace \
+     WHERE relkind IN ('r', 'p') ORDER BY id, member <> id";
 
 /// A table that the pipeline has read as an outbox, as the catalog has it now.
 pub(crate) struct RememberedOutbox {
@@ -66,10 +68,10 @@ impl RememberedOutbox {
 #[derive(Debug, Default)]
 pub(crate) struct WatchedOutboxes {
     pub(crate) ids: BTreeSet<u32>,
-    /// The former outboxes that the operator was told of. `--accept-gap` gives up only these in advance.
-    pub(crate) reported_ids: BTreeSet<u32>,
+    /// The names of the former outboxes that the operator was told of, by their OIDs.
+    reported: BTreeMap<u32, String>,
     /// The names of the former outboxes whose rows cannot be noticed.
-    unpublished: Vec<String>,
+    pub(crate) unpublished: Vec<String>,
 }
 
 impl WatchedOutboxes {
@@ -93,7 +95,7 @@ impl WatchedOutboxes {
             } else if !table.is_selected_by(&removed) {
                 watched.ids.insert(table.id);
                 if !table.is_published || earlier.skipped_until_us.contains_key(&table.name) {
-                    watched.reported_ids.insert(table.id);
+                    watched.reported.insert(table.id, table.name.clone());
                 }
                 if !table.is_published {
                     watched.unpublished.push(table.name);
@@ -101,6 +103,14 @@ impl WatchedOutboxes {
             }
         }
         Ok(watched)
+    }
+
+    /// Stops watching the tables that the operator was told of. Returns their OIDs.
+    pub(crate) fn give_up_reported_tables(&mut self) -> BTreeSet<u32> {
+        self.unpublished.clear();
+        self.ids.retain(|id| !self.reported.contains_key(id));
+        self.reported.values().for_each(|name| log_given_up_outbox(name));
+        std::mem::take(&mut self.reported).into_keys().collect()
     }
 
     pub(crate) fn warn_of_unpublished_tables(&self) {

@@ -40,7 +40,26 @@ pub(crate) fn no_checkpoint_notice(
         ),
         (None, PostgresStart::Earliest | PostgresStart::Lsn(_)) => format!(
             "the pipeline has no checkpoint, and takes over slot `{name}` at {confirmed}. Nothing shows whose slot that \
-             is. Remedy: if another pipeline or program still needs it, give this pipeline its own `slot`"
+             is. Remedy: if another pipeline or program still needs it, give this pipeline its own `slot`{}",
+            describe_possible_outboxes(survey)
         ),
     })
+}
+
+/// A lost checkpoint may have known one of these tables as a renamed outbox.
+fn describe_possible_outboxes(survey: &PublicationCoverage<'_>) -> String {
+    const MOST_NAMED: usize = 10;
+    let names = Vec::from_iter(
+        survey
+            .unselected_tables_with_outbox_columns()
+            .into_iter()
+            .take(MOST_NAMED),
+    );
+    if names.is_empty() {
+        return String::new();
+    }
+    format!(
+        ". These tables look like an outbox, but their rows are skipped unless you add them to `outbox.tables`: `{}`",
+        names.join("`, `")
+    )
 }

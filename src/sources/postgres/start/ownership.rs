@@ -79,9 +79,13 @@ impl SlotOwnershipCheck<'_> {
         let evidence = from.map(OwnerEvidence::Checkpoint).or(runs.ownership_evidence());
         let terms = self.identity.check_pipeline_may_start(Some(&own), from, &runs, word)?;
         let earlier_slot = evidence.and_then(|earlier| earlier.reader_identity()?.slot.as_ref());
-        let is_same_database = earlier_slot.is_some_and(|slot| slot.database_id == own.database_id);
-        let outboxes = match evidence.and_then(OwnerEvidence::reader_identity) {
-            Some(earlier) if is_same_database && !earlier.is_set_by_hand => {
+        let outboxes = match &terms.last_run {
+            Some(earlier)
+                if earlier
+                    .slot
+                    .as_ref()
+                    .is_some_and(|slot| slot.database_id == own.database_id) =>
+            {
                 WatchedOutboxes::query(
                     self.control,
                     &own.publication,

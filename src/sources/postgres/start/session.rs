@@ -352,21 +352,20 @@ impl StreamOpener<'_> {
         }
         let terms = admission.terms.with_publication_revision(survey.revision());
         self.source.identity.trigger_delete_unpublished_once(&terms).await;
-        let (outbox_ids, is_gap_accepted) = (survey.outbox_table_oids(), word == RecoveryOverride::AcceptGap);
-        let watched = &admission.outboxes;
+        let (outbox_ids, mut watched) = (survey.outbox_table_oids(), admission.outboxes);
+        let given_up = terms
+            .may_give_up_former_outboxes(gap.is_some())
+            .then(|| watched.give_up_reported_tables());
         if !self.source.identity.is_temporary_reader() {
             watched.warn_of_unpublished_tables();
         }
-        let earlier_outboxes = EarlierOutboxes::new(&watched.ids, &outbox_ids, starter.server.log_end, is_gap_accepted);
+        let earlier_outboxes = EarlierOutboxes::new(&watched.ids, &outbox_ids, starter.server.log_end, given_up);
         let left_out;
         (position.read_by, left_out) = terms.into_reader_and_excluded_scope(gap.is_some(), &self.view);
         if let Some(read_by) = position.read_by.as_mut().map(Arc::make_mut) {
             // After a gap, the slot may be another one with the same name.
             read_by.created_slots.main = creates_slot || (read_by.created_slots.main && gap.is_none());
-            read_by.outbox_ids = match is_gap_accepted {
-                true => outbox_ids_to_remember(&(&watched.ids - &watched.reported_ids), &outbox_ids),
-                false => outbox_ids_to_remember(&watched.ids, &outbox_ids),
-            };
+            read_by.outbox_ids = outbox_ids_to_remember(&watched.ids, &outbox_ids);
         }
         self.register_as_slot_reader(reached, &survey, &position).await;
         if replay_slot::create_replay_slot_if_needed(control, config).await {
