@@ -99,6 +99,11 @@ fn a_row_in_an_outbox_that_was_renamed_before_the_checkpoint_is_reported(db: Db)
     assert!(!relay.log().contains("not captured"), "{}", relay.log());
     relay.rewrite(&bed.fill(&kept_rows::pipeline(&bed, "", "")));
     assert_ended(&relay.command(&["remove"], &["--yes"]), 1, "no longer selects");
+    assert_ended(
+        &relay.command(&["verify"], &["--since", "5m"]),
+        3,
+        "and this file does not",
+    );
 }
 
 over_each!(a_renamed_outbox_stays_watched_after_another_table_is_removed_from_the_file: postgres, mysql, mariadb);
@@ -182,6 +187,11 @@ fn verify_and_remove_name_the_tables_that_they_cannot_check() {
         &relay.command(&["verify"], &["--since", "5m"]),
         3,
         "renamed outbox `public.moved`",
+    );
+    assert_ended(
+        &relay.command(&["verify"], &["--since", "5m"]),
+        3,
+        "`public.moved` has left the publication",
     );
     let mut app = bed.app();
     app.run("BEGIN; CREATE TABLE events3 (id text); INSERT INTO events3 VALUES ('e3')");

@@ -316,6 +316,12 @@ impl<'a> RemovalPlan<'a> {
                  `{verify} --from rows --since TIME` can tell"
             ));
         }
+        let dropped = read_by.selections.patterns_dropped_after(0);
+        if !dropped.is_empty() {
+            self.unchecked.push(format!(
+                "whether events of {dropped} were skipped when the file stopped selecting them"
+            ));
+        }
         for (table, until_us) in &read_by.skipped_until_us {
             self.unchecked.push(format!(
                 "whether the rows of `{table}` that were skipped before {:.0} have been sent since",

@@ -74,6 +74,19 @@ pub(crate) async fn is_slot_idle(source: &SourceConfig, saved: &Position) -> Opt
     }
 }
 
+/// The tables that the checkpoint knows as outboxes, and whose rows are no longer in the log.
+pub(crate) async fn list_unpublished_former_outboxes(
+    source: &SourceConfig,
+    saved: &Position,
+) -> Result<Vec<String>, SourceError> {
+    Ok(match (source, saved.reader_identity()) {
+        (SourceConfig::Postgres(config), Some(saved)) => {
+            Box::pin(postgres::leftovers::list_unpublished_former_outboxes(config, saved)).await?
+        }
+        (SourceConfig::Postgres(_), None) | (SourceConfig::Mysql(_), _) => Vec::new(),
+    })
+}
+
 /// `None` for a database without slots.
 pub(crate) fn slot_name(source: &SourceConfig) -> Option<&str> {
     match source {

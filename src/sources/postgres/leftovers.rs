@@ -11,7 +11,7 @@ use super::connection::server_choice::{ConnectedServer, UsableServerSearch};
 use super::open_writers::{find_long_running_writer_xids, query_uncommitted_tables};
 use super::publication::PublicationCoverage;
 use super::publication::readers::{SlotReader, forget_slot_reader, query_slot_readers};
-use super::publication::remembered::RememberedOutbox;
+use super::publication::remembered::{RememberedOutbox, WatchedOutboxes};
 use super::start::ownership::SlotOwnershipCheck;
 use crate::config::{PostgresSourceConfig, SourceConfig};
 use crate::model::position::{LogPosition, Lsn, Position, ReaderIdentity};
@@ -73,6 +73,18 @@ pub(crate) async fn is_slot_idle(config: &PostgresSourceConfig, saved: &Position
         .await
         .ok()?;
     Some(slot.is_some_and(|slot| slot.active_pid.is_none()))
+}
+
+pub(crate) async fn list_unpublished_former_outboxes(
+    config: &PostgresSourceConfig,
+    saved: &ReaderIdentity,
+) -> Result<Vec<String>, PostgresError> {
+    let server = connect(config).await?;
+    Ok(
+        WatchedOutboxes::query(&server.control, &config.publication, saved, &saved.selected)
+            .await?
+            .unpublished,
+    )
 }
 
 pub(crate) async fn find_objects_to_remove(

@@ -167,6 +167,19 @@ async fn select_events_to_verify(
         }
     };
     report_skipped_outboxes(&checkpoint, times, &mut gaps);
+    for table in database::leftovers::list_unpublished_former_outboxes(source, &checkpoint).await? {
+        gaps.add_failure(format!(
+            "the former outbox `{table}` has left the publication, so its rows were not verified: select it again, or \
+             give it up by one start with --accept-gap"
+        ));
+    }
+    if let Some(left_out) = checkpoint
+        .reader_identity()
+        .map(|read_by| read_by.selected.difference(&source.selection_patterns()))
+        && !left_out.is_empty()
+    {
+        gaps.add_failure(format!("the checkpoint names {left_out}, and this file does not, so those events were not verified: select them too"));
+    }
     let changed = checkpoint
         .reader_identity()
         .and_then(|read_by| Timestamp::from_microsecond(read_by.publication_changed_us?).ok());
