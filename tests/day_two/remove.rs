@@ -155,6 +155,28 @@ fn remove_keeps_a_shared_publication_until_no_other_pipeline_or_slot_uses_it() {
 }
 
 #[test]
+fn after_a_pipeline_rename_on_mysql_remove_does_not_ask_the_old_name_to_send_events_again() {
+    let bed = Bed::new(Db::Mysql);
+    let mut relay = relay_that_has_run(&bed, ANY_OUTBOX);
+    let position = relay.command(&["position", "export"], &[]).stdout;
+    relay.rewrite(&bed.fill(&ANY_OUTBOX.replace("name: <name>", "name: <name>.new")));
+    let (file, state_dir) = (relay.pipeline_file(), relay.state_dir());
+    let import = [
+        "position",
+        "import",
+        "--as-this",
+        file.to_str().unwrap(),
+        "--state-dir",
+        state_dir.to_str().unwrap(),
+    ];
+    assert_ended(&tailpost_reading(&position, import), 0, "");
+    bed.app().emit(&Event::of("2"));
+    relay.run_once();
+    relay.rewrite(&bed.fill(ANY_OUTBOX));
+    assert_ended(&remove(&relay, &[]), 0, ".new`, which has taken this checkpoint over");
+}
+
+#[test]
 fn after_a_pipeline_rename_remove_drops_the_slot_only_when_given_the_new_name() {
     let bed = Bed::new(Db::Postgres);
     let old = relay_that_has_run(&bed, ANY_OUTBOX);

@@ -26,13 +26,41 @@ pub(crate) async fn find_objects_to_remove(
     }
     let holder = PipelineLock::for_pipeline(identity).query_holder(&mut client).await?;
     client.close().await;
+    let successor = find_pipeline_with_imported_checkpoint(evidence);
+    let unchecked = match successor {
+        Some(name) => {
+            format!("whether pipeline `{name}`, which has taken this checkpoint over, has sent the later events")
+        }
+        None => "whether open or prepared transactions have written events".to_owned(),
+    };
     Ok(DatabaseLeftovers {
         found: Vec::new(),
         reader: holder.map(|(connection, _)| format!("connection {connection} holds its lock")),
-        may_hold_events: true,
+        may_hold_events: successor.is_none(),
         doubt: evidence.describe_narrowed_selection(),
-        unchecked: Vec::from_iter(
-            saved.map(|_| "whether open or prepared transactions have written events".to_owned()),
-        ),
+        unchecked: Vec::from_iter(saved.map(|_| unchecked)),
     })
+}
+
+/// The new name of a renamed pipeline that has read further since. An import keeps the time of the first run.
+fn find_pipeline_with_imported_checkpoint(evidence: OwnershipEvidence<'_>) -> Option<&str> {
+    let saved = evidence.saved?;
+    let own = saved.reader_identity()?;
+    let started_us = own
+        .first_run
+        .as_ref()
+        .map(|run| run.started_us)
+        .filter(|time| *time > 0)?;
+    let successor = evidence.marks.iter().find(|mark| {
+        mark.pipeline != evidence.identity.name()
+            && mark
+                .position()
+                .is_some_and(|position| position.log_coordinates() > saved.log_coordinates())
+            && mark.read_by.as_ref().is_some_and(|other| {
+                other.first_run.as_ref().is_some_and(|run| run.started_us == started_us)
+                    && other.sends_to_all_destinations_of(own)
+                    && own.selected.difference(&other.selected).is_empty()
+            })
+    });
+    successor.map(|mark| mark.pipeline.as_str())
 }
