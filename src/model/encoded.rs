@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::model::record::{Header, Record};
+use crate::model::record::{HeaderList, Record};
 
 /// A part of a record that can be encoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,7 +43,7 @@ pub struct ReencodingData {
     /// `None` if the value is null or not encoded.
     pub value: Option<EncodedPart>,
     /// The earlier headers; `None` unless the encoding has changed the content type.
-    pub headers: Option<Vec<Header>>,
+    pub headers: Option<HeaderList>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

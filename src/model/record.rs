@@ -10,6 +10,12 @@ use crate::model::position::EventPosition;
 /// The header that marks a record as a replay. Its value is the time of the replay.
 pub const REPLAYED_AT: &str = "tailpost-replayed-at";
 
+/// Takes 8 bytes of a [`Record`], where a `Vec` would take 24.
+pub type HeaderList = thin_vec::ThinVec<Header>;
+
+// A record is moved about ten times on its way. Above this size, each move is a call of `memcpy`.
+const _: () = assert!(size_of::<Record>() <= 128);
+
 /// A record that is ready to be sent. It has the parts of a Kafka record, whatever the sink is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
@@ -20,7 +26,7 @@ pub struct Record {
     pub key: Option<Bytes>,
     /// The record's value; `None` for a tombstone.
     pub value: Option<Bytes>,
-    pub headers: Vec<Header>,
+    pub headers: HeaderList,
     /// The record's timestamp, in milliseconds since 1970 (UTC).
     pub timestamp_ms: i64,
     /// Metadata about the event; `None` unless the sink or the pipeline needs it.

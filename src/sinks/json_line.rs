@@ -157,7 +157,7 @@ mod tests {
             partition: None,
             key: Some(Bytes::from_static(b"7")),
             value: value.map(Bytes::copy_from_slice),
-            headers: Vec::new(),
+            headers: [].into(),
             timestamp_ms: 5,
             about: None,
             encoded_from: None,
@@ -208,7 +208,7 @@ mod tests {
     #[test]
     fn the_values_of_a_repeated_header_are_written_as_a_list() {
         let record = Record {
-            headers: vec![
+            headers: thin_vec::thin_vec![
                 header("a", Some(b"1")),
                 header("b", None),
                 header("a", Some(b"\xff")),

@@ -218,7 +218,7 @@ mod tests {
             partition: None,
             key: None,
             value: None,
-            headers: Vec::new(),
+            headers: [].into(),
             timestamp_ms: 0,
             about: None,
             encoded_from: None,

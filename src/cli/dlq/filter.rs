@@ -142,7 +142,7 @@ mod tests {
             record_timestamp_ms: 5,
             key: None,
             value: None,
-            headers: Vec::new(),
+            headers: [].into(),
             notes: Vec::new(),
         }
     }

@@ -320,7 +320,7 @@ mod tests {
                 record_timestamp_ms: 5,
                 key: Some(Bytes::from_static(b"\xff")),
                 value: Some(Bytes::from_static(value)),
-                headers: vec![Header {
+                headers: thin_vec::thin_vec![Header {
                     name: Arc::from("a"),
                     value: Some(Bytes::from_static(b"\xfe")),
                 }],

@@ -80,7 +80,7 @@ fn record() -> Record {
         topic: Arc::from("orders"),
         key: Some(Bytes::from_static(b"\xffkey")),
         value: Some(Bytes::from_static(b"{ \"a\" : 1.50 }")),
-        headers: vec![
+        headers: thin_vec::thin_vec![
             Header {
                 name: Arc::from("df-event-id"),
                 value: Some(Bytes::from_static(b"7f")),
@@ -130,7 +130,7 @@ fn a_dead_letter_keeps_the_record_and_adds_failure_headers() {
         (&letter.key, &letter.value, letter.timestamp_ms),
         (&record().key, &record().value, 5)
     );
-    assert_eq!(letter.headers[..2], record().headers);
+    assert_eq!(letter.headers[..2], *record().headers);
     assert_eq!(
         own(&letter),
         [
@@ -374,7 +374,7 @@ fn shrinking_a_dead_letter_replaces_its_value_with_size_and_sha256_headers() {
         (&stub.topic, &stub.key, stub.timestamp_ms),
         (&letter.topic, &letter.key, 5)
     );
-    assert_eq!(stub.headers[..letter.headers.len()], letter.headers);
+    assert_eq!(stub.headers[..letter.headers.len()], *letter.headers);
     assert_eq!(
         own(&stub)[own(&letter).len()..],
         [

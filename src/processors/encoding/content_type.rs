@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::config::{QueueTarget, SchemaFormat, SinkConfig};
-use crate::model::record::Header;
+use crate::model::record::{Header, HeaderList};
 
 #[derive(Debug)]
 pub(super) struct EncodedContentType {
@@ -35,7 +35,7 @@ impl EncodedContentType {
     }
 
     /// Returns the earlier headers if it has changed them.
-    pub(super) fn rewrite_content_type_headers(&self, headers: &mut Vec<Header>) -> Option<Vec<Header>> {
+    pub(super) fn rewrite_content_type_headers(&self, headers: &mut HeaderList) -> Option<HeaderList> {
         let is_content_type = |header: &Header| header.name.eq_ignore_ascii_case(&self.header.name);
         let claims_json =
             |header: &Header| is_content_type(header) && header.value.as_deref().is_some_and(is_json_media_type);

@@ -18,7 +18,7 @@ use super::field::FieldValue;
 use super::outbox::OutboxChange;
 use crate::config::pipeline::{self, DebeziumSchema};
 use crate::model::event::{ChangeEvent, RowChange};
-use crate::model::record::Header;
+use crate::model::record::HeaderList;
 use cloudevents::CloudEventWriter;
 
 /// Wraps the events of one source in the envelope that the sink is configured with.
@@ -65,7 +65,7 @@ impl EnvelopeWriter {
         &mut self,
         event: &ChangeEvent,
         change: &RowChange,
-        headers: &mut Vec<Header>,
+        headers: &mut HeaderList,
     ) -> Result<Bytes, EventProblem> {
         let mut out = Vec::with_capacity(change::estimate_json_size(change));
         match self {
@@ -86,7 +86,7 @@ impl EnvelopeWriter {
         &mut self,
         event: &ChangeEvent,
         outbox: OutboxEvent<'_>,
-        headers: &mut Vec<Header>,
+        headers: &mut HeaderList,
     ) -> Result<Option<Bytes>, EventProblem> {
         let mut out = Vec::with_capacity(512);
         let OutboxEvent { change, payload, .. } = outbox;
@@ -110,7 +110,7 @@ impl EnvelopeWriter {
         event: &ChangeEvent,
         outbox: impl FnOnce() -> OutboxEvent<'a>,
         value: Option<&Bytes>,
-        headers: &mut Vec<Header>,
+        headers: &mut HeaderList,
     ) -> Result<(), EventProblem> {
         match self {
             Self::Native(_) | Self::Debezium { .. } => Ok(()),

@@ -12,7 +12,7 @@ use crate::config::syntax::path::EventPath;
 use crate::model::dead_letter::DeadLetterReason;
 use crate::model::event::{Change, ChangeEvent, SelectedAs};
 use crate::model::position::EventPosition;
-use crate::model::record::{EventMetadata, Header, Record};
+use crate::model::record::{EventMetadata, HeaderList, Record};
 use crate::model::report::diagnosis::Diagnosis;
 use crate::model::skip::SkipReason;
 use broken_json::describe_broken_json;
@@ -88,7 +88,7 @@ pub(super) struct MaskFailure {
 pub struct PartialRecord {
     pub topic: Option<Arc<str>>,
     pub key: Option<Bytes>,
-    pub headers: Vec<Header>,
+    pub headers: HeaderList,
     pub about: Option<Box<EventMetadata>>,
 }
 

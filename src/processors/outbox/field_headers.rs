@@ -9,7 +9,7 @@ use java_properties::PropertiesIter;
 use super::connect_json;
 use crate::config::pipeline::{HeaderEncoding, JsonFieldEncoding, OutboxColumns};
 use crate::json;
-use crate::model::record::Header;
+use crate::model::record::{Header, HeaderList};
 use crate::processors::error::EventProblem;
 use crate::processors::field::{FieldSlot, FieldText, FieldValue};
 
@@ -29,7 +29,7 @@ impl HeaderMapSettings {
     /// lists and nulls are left out unless the settings keep them.
     pub(super) fn push_members_as_headers(
         self,
-        headers: &mut Vec<Header>,
+        headers: &mut HeaderList,
         field: FieldValue<'_>,
         name: &str,
     ) -> Result<(), EventProblem> {
@@ -73,7 +73,7 @@ impl HeaderMapSettings {
 
     fn push_text_as_header(
         self,
-        headers: &mut Vec<Header>,
+        headers: &mut HeaderList,
         name: &str,
         field: FieldValue<'_>,
         text: Option<FieldText<'_>>,
@@ -83,7 +83,7 @@ impl HeaderMapSettings {
         }
     }
 
-    fn push_header_if_absent(headers: &mut Vec<Header>, name: &str, value: Option<Bytes>) {
+    fn push_header_if_absent(headers: &mut HeaderList, name: &str, value: Option<Bytes>) {
         let is_there = headers.iter().any(|header| &*header.name == name);
         if !is_there && !name.is_empty() {
             headers.push(Header {
@@ -148,7 +148,7 @@ impl TraceColumn {
 
     /// Adds the trace headers. The text is a plain traceparent, or Java properties as in Debezium's
     /// `tracingspancontext`. Any other text is ignored, because a bad trace must not reject an event.
-    pub(super) fn push_trace_headers(&self, headers: &mut Vec<Header>, text: &FieldText<'_>, form: HeaderEncoding) {
+    pub(super) fn push_trace_headers(&self, headers: &mut HeaderList, text: &FieldText<'_>, form: HeaderEncoding) {
         let text = text.as_str().trim();
         let mut push = |name: &Arc<str>, value: &str| {
             headers.push(Header {
@@ -214,7 +214,7 @@ mod tests {
 
     type Pushed = Vec<(String, Option<String>)>;
 
-    fn shown(headers: Vec<Header>) -> Pushed {
+    fn shown(headers: HeaderList) -> Pushed {
         let text = |value: Bytes| String::from_utf8(value.to_vec()).unwrap();
         headers
             .into_iter()
@@ -234,7 +234,7 @@ mod tests {
             form,
             json_as,
         };
-        let mut headers = vec![Header {
+        let mut headers = thin_vec::thin_vec![Header {
             name: Arc::from("id"),
             value: None,
         }];
@@ -319,7 +319,7 @@ mod tests {
                 "{text}"
             );
         }
-        let mut headers = Vec::new();
+        let mut headers = HeaderList::new();
         let carried = HeaderMapSettings {
             keeps_null: true,
             form: HeaderEncoding::Text,
@@ -332,7 +332,7 @@ mod tests {
     }
 
     fn trace(text: &str) -> Pushed {
-        let mut headers = Vec::new();
+        let mut headers = HeaderList::new();
         TraceColumn::new(FieldRegistry::default().register_name("t")).push_trace_headers(
             &mut headers,
             &FieldText::Plain(text),

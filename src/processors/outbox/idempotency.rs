@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 use super::connect_json;
 use crate::config::pipeline::{HeaderEncoding, IdempotencyConfig as Config, IdempotencyKey};
 use crate::json;
-use crate::model::record::Header;
+use crate::model::record::{Header, HeaderList};
 use crate::processors::error::EventProblem;
 use crate::processors::field::{EventFields, FieldPath, FieldRegistry, FieldSlot, field_text_or_error};
 use crate::processors::template::{CompiledTemplate, RenderOutcome};
@@ -49,7 +49,7 @@ impl IdempotencyHeader {
     /// Adds the idempotency header, unless one of its fields is missing or empty.
     pub(super) fn append_to_headers(
         &self,
-        headers: &mut Vec<Header>,
+        headers: &mut HeaderList,
         fields: &EventFields<'_>,
         names: &FieldRegistry,
         form: HeaderEncoding,

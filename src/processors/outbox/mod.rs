@@ -44,7 +44,7 @@ use crate::config::pipeline::{
 use crate::config::syntax::pattern::OutboxPattern;
 use crate::config::syntax::template::Template;
 use crate::model::event::{Change, ChangeEvent, LogMessage, Operation, RowChange, SelectedAs};
-use crate::model::record::{EventMetadata, OrderingKey, Record};
+use crate::model::record::{EventMetadata, HeaderList, OrderingKey, Record};
 use crate::model::skip::SkipReason;
 use connect_json::SchemaEnvelope;
 use debezium::{DebeziumColumnReader, DebeziumValueWrapper, build_fixed_headers};
@@ -443,7 +443,7 @@ impl OutboxProcessor {
         });
         let timestamp_ms = self.layout.timestamp_ms(&fields)?;
         let outbox = || texts.to_outbox_event(change, payload, timestamp_ms);
-        let mut beside = Vec::new();
+        let mut beside = HeaderList::new();
         let value = match (&self.payload_template, &self.payload_form) {
             (Some(template), _) => {
                 let value = Some(sink_payload::render_payload_template(template, |place| {

@@ -13,7 +13,7 @@ use super::retry_overrides::RetryFieldSlots;
 use crate::config::pipeline::{self, HeaderEncoding, JsonFieldEncoding, KeyEncoding, OnNull};
 use crate::json::strip_connect_schema;
 use crate::model::event::ChangeEvent;
-use crate::model::record::{EventMetadata, Header, OrderingKey, RetryOverrides};
+use crate::model::record::{EventMetadata, Header, HeaderList, OrderingKey, RetryOverrides};
 use crate::model::time::time_format::TimeFormat;
 use crate::processors::envelope::OutboxEvent;
 use crate::processors::error::EventProblem;
@@ -74,7 +74,7 @@ pub(super) struct HeaderMapping {
     pub(super) form: HeaderEncoding,
     pub(super) json_as: JsonFieldEncoding,
     pub(super) has_schemas: bool,
-    pub(super) fixed: Vec<Header>,
+    pub(super) fixed: HeaderList,
 }
 
 impl HeaderMapping {
@@ -275,14 +275,14 @@ impl RecordMapping {
         fields: &EventFields<'_>,
         texts: StandardFieldTexts<'a>,
         text: impl Fn(FieldSlot) -> Result<Option<FieldText<'a>>, E>,
-    ) -> Result<(Vec<Header>, Option<Bytes>), E> {
+    ) -> Result<(HeaderList, Option<Bytes>), E> {
         let names = &self.headers;
         let value = |slot, text| {
             self.encode_field_header(fields, slot, || {
                 connect_json::encode_header(names.form, fields.field(slot), text)
             })
         };
-        let mut headers = Vec::with_capacity(4 + names.additional.len() + names.fixed.len());
+        let mut headers = HeaderList::with_capacity(4 + names.additional.len() + names.fixed.len());
         let mut push = |name: &Arc<str>, value: Option<Bytes>| {
             headers.push(Header {
                 name: Arc::clone(name),
@@ -353,7 +353,7 @@ impl RecordMapping {
     pub(super) fn push_idempotency_and_context_headers(
         &self,
         fields: &EventFields<'_>,
-        headers: &mut Vec<Header>,
+        headers: &mut HeaderList,
     ) -> Result<(), EventProblem> {
         let first = headers.len();
         let of_idempotency = self.push_idempotency_header(fields, headers);
@@ -362,7 +362,7 @@ impl RecordMapping {
         of_idempotency.and(of_event)
     }
 
-    fn push_idempotency_header(&self, fields: &EventFields<'_>, headers: &mut Vec<Header>) -> Result<(), EventProblem> {
+    fn push_idempotency_header(&self, fields: &EventFields<'_>, headers: &mut HeaderList) -> Result<(), EventProblem> {
         self.idempotency.as_ref().map_or(Ok(()), |idempotency| {
             idempotency.append_to_headers(headers, fields, &self.names, self.headers.form)
         })
@@ -372,7 +372,7 @@ impl RecordMapping {
     fn push_trace_and_custom_headers(
         &self,
         fields: &EventFields<'_>,
-        headers: &mut Vec<Header>,
+        headers: &mut HeaderList,
     ) -> Result<(), EventProblem> {
         if let Some(trace) = &self.columns.trace
             && let Ok(Some(text)) = fields.field(trace.slot).text()

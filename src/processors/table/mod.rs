@@ -22,7 +22,7 @@ use super::{SinkRecordSettings, SinkTarget, sink_payload};
 use crate::config::SinkPayloadSource;
 use crate::model::event::{ChangeEvent, Operation, RowChange};
 use crate::model::position::DatabaseKind;
-use crate::model::record::{EventMetadata, Header, OrderingKey, Record, RetryOverrides};
+use crate::model::record::{EventMetadata, HeaderList, OrderingKey, Record, RetryOverrides};
 use crate::model::row::Table;
 
 /// Builds records from the changes of ordinary tables.
@@ -127,7 +127,7 @@ impl TableRecordBuilder {
         if matches!(change.operation, Operation::Insert | Operation::Update) && change.after.is_none() {
             return Err(EventProblem::NoNewRow);
         }
-        let mut headers = Vec::new();
+        let mut headers = HeaderList::new();
         let (topic, key) = (self.resolve_topic(event, change)?, self.build_key(event, change)?);
         Ok(Record {
             about: self.build_metadata(event, change, key.as_ref())?,
@@ -146,7 +146,7 @@ impl TableRecordBuilder {
         &mut self,
         event: &ChangeEvent,
         change: &RowChange,
-        headers: &mut Vec<Header>,
+        headers: &mut HeaderList,
     ) -> Result<Option<Bytes>, EventProblem> {
         let places = FieldLookup::for_row(&self.names, &self.source_id, change);
         match &self.value {
@@ -231,7 +231,7 @@ impl TableRecordBuilder {
         PartialRecord {
             topic: self.resolve_topic(event, change).ok(),
             key: self.build_key(event, change).ok().flatten(),
-            headers: Vec::new(),
+            headers: [].into(),
             about: self.build_metadata(event, change, None).ok().flatten(),
         }
     }

@@ -186,7 +186,7 @@ mod tests {
             partition: None,
             key: None,
             value: None,
-            headers: vec![Header {
+            headers: thin_vec::thin_vec![Header {
                 name: Arc::from("traceparent"),
                 value: Some(Bytes::from(value)),
             }],

@@ -420,7 +420,7 @@ mod tests {
                 partition: None,
                 key: None,
                 value: Some(Bytes::from_static(b"12345")),
-                headers: Vec::new(),
+                headers: [].into(),
                 timestamp_ms: 0,
                 about: Some(Box::new(EventMetadata {
                     event_id: seq.to_string(),

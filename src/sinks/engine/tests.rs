@@ -106,7 +106,7 @@ async fn outcome_with_settings(
             partition: None,
             key: None,
             value: None,
-            headers: Vec::new(),
+            headers: [].into(),
             timestamp_ms: 0,
             about: Some(Box::new(about)),
             encoded_from: None,

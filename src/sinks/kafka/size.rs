@@ -158,6 +158,10 @@ pub(super) fn single_record_batch_bytes(record: &Record) -> u64 {
 }
 
 fn varint_len(value: usize) -> usize {
+    // Most names and values of headers are this short.
+    if value < 64 {
+        return 1;
+    }
     // Zigzag encoding adds one bit, and each byte of a varint holds seven bits.
     let bits = usize::BITS - value.leading_zeros() + 1;
     bits.div_ceil(7).max(1) as usize
@@ -190,7 +194,7 @@ mod tests {
             topic: "t".into(),
             key: None,
             value: Some(Bytes::from_static(b"value")),
-            headers: Vec::new(),
+            headers: [].into(),
             partition: None,
             timestamp_ms: 0,
             about: None,

@@ -152,7 +152,7 @@ fn decode_entry(topic: &Arc<str>, form: RedisEntry, entry: &Value) -> Option<(Re
         partition: None,
         key: None,
         value: None,
-        headers: Vec::new(),
+        headers: [].into(),
         timestamp_ms: id.0.try_into().ok()?,
         about: None,
         encoded_from: None,

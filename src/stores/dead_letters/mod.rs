@@ -15,7 +15,7 @@ use bytes::Bytes;
 
 use crate::config::{DeadLetterStorage, Pipeline};
 use crate::model::dead_letter::{DeadLetter, StoredEvent, dead_letter_headers as names};
-use crate::model::record::{EventMetadata, Header, OrderingKey, Record};
+use crate::model::record::{EventMetadata, HeaderList, OrderingKey, Record};
 use crate::model::report::finding::Finding;
 use crate::model::time::calendar::format_rfc3339_millis;
 use crate::stores::disk::RequiredWritablePath;
@@ -145,7 +145,7 @@ pub struct StoredDeadLetter {
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
     /// The original record's headers, without those that tailpost adds to describe the dead letter.
-    pub headers: Vec<Header>,
+    pub headers: HeaderList,
     /// Further details of the dead letter, such as the event's prefix or table, or the size of a payload that was not
     /// stored.
     pub notes: Vec<(String, String)>,
@@ -224,7 +224,7 @@ impl StoredDeadLetter {
             record_timestamp_ms: record.timestamp_ms,
             key: record.key.clone(),
             value: record.value.clone(),
-            headers: headers.to_vec(),
+            headers: headers.into(),
             notes: notes.collect(),
         }
     }

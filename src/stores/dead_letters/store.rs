@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{PUBLISHED, StoredDeadLetter};
 use crate::config::DeadLetterFile;
-use crate::model::record::Header;
+use crate::model::record::{Header, HeaderList};
 use crate::model::time::calendar::format_rfc3339_millis;
 use crate::status::DeadLetterCounts;
 
@@ -467,7 +467,7 @@ fn headers_to_json(headers: &[Header]) -> String {
     serde_json::to_string(&stored).unwrap_or_default()
 }
 
-fn headers_from_json(text: &str) -> Vec<Header> {
+fn headers_from_json(text: &str) -> HeaderList {
     let stored: Vec<StoredHeader> = serde_json::from_str(text).unwrap_or_default();
     stored.into_iter().map(Header::from).collect()
 }
@@ -506,7 +506,7 @@ mod tests {
             record_timestamp_ms: 5,
             key: Some(Bytes::from_static(b"\xff")),
             value: None,
-            headers: vec![
+            headers: thin_vec::thin_vec![
                 Header {
                     name: Arc::from("a"),
                     value: Some(Bytes::from_static(b"text")),

@@ -245,7 +245,7 @@ pub(crate) fn replay_marker_record(topic: &str, partition: i32, offset: i64, now
         key: Some(Bytes::from(format!("{MARKER}{partition}:{offset}"))),
         // Use an empty value, because a compacted topic would treat a null value as a deletion.
         value: Some(Bytes::new()),
-        headers: vec![
+        headers: thin_vec::thin_vec![
             header(names::REPLAYED, format_rfc3339_millis(now)),
             header(names::OUTCOME, outcome.to_owned()),
         ],

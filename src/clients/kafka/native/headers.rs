@@ -8,14 +8,14 @@ use rdkafka::bindings;
 use rdkafka::message::BorrowedMessage;
 use rdkafka::types::RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR as NO_ERROR;
 
-use crate::model::record::Header;
+use crate::model::record::{Header, HeaderList};
 
 /// Invalid bytes in a name become U+FFFD.
-pub(crate) fn read_message_headers(message: &BorrowedMessage<'_>) -> Vec<Header> {
+pub(crate) fn read_message_headers(message: &BorrowedMessage<'_>) -> HeaderList {
     let mut list = ptr::null_mut();
     // SAFETY: the message is valid while it is borrowed.
     if unsafe { bindings::rd_kafka_message_headers(message.ptr(), &raw mut list) } != NO_ERROR {
-        return Vec::new();
+        return HeaderList::new();
     }
     let copy = |index| {
         let (mut name, mut value, mut size) = (ptr::null(), ptr::null(), 0);

@@ -23,7 +23,7 @@ use super::{ChangeWriter, OutboxEvent};
 use crate::config::pipeline::{self, ChangeTypeFormat, CloudEventsMode, DEFAULT_TYPE_PREFIX};
 use crate::json;
 use crate::model::event::{ChangeEvent, Operation, RowChange};
-use crate::model::record::Header;
+use crate::model::record::{Header, HeaderList};
 use crate::model::row::{ColumnKind, Table};
 use crate::model::time::calendar::format_rfc3339_micros;
 use crate::processors::error::EventProblem;
@@ -257,7 +257,7 @@ struct CloudEventAttributes<'a> {
 /// Where the attributes are written: into the JSON object or into the record's headers.
 enum AttributeOutput<'p> {
     Members(&'p mut Vec<u8>),
-    Headers(&'p mut Vec<Header>),
+    Headers(&'p mut HeaderList),
 }
 
 impl CloudEventAttributes<'_> {
@@ -341,7 +341,7 @@ impl CloudEventWriter {
         out: &mut Vec<u8>,
         event: &ChangeEvent,
         change: &RowChange,
-        headers: &mut Vec<Header>,
+        headers: &mut HeaderList,
     ) -> Result<(), EventProblem> {
         let origin = self.origins.attributes_for_table(&change.table);
         let id = event.position.to_string();
@@ -374,7 +374,7 @@ impl CloudEventWriter {
         &mut self,
         event: &ChangeEvent,
         outbox: OutboxEvent<'_>,
-        headers: &mut Vec<Header>,
+        headers: &mut HeaderList,
     ) -> Result<Option<Bytes>, EventProblem> {
         match self.mode {
             CloudEventsMode::Structured => {
@@ -402,7 +402,7 @@ impl CloudEventWriter {
         event: &ChangeEvent,
         outbox: OutboxEvent<'_>,
         value: Option<&Bytes>,
-        headers: &mut Vec<Header>,
+        headers: &mut HeaderList,
     ) -> Result<(), EventProblem> {
         match self.mode {
             CloudEventsMode::Structured => Ok(()),
@@ -450,7 +450,7 @@ impl CloudEventWriter {
         attributes.write_to(&self.names, place)
     }
 
-    fn push_structured_content_type(&self, headers: &mut Vec<Header>) {
+    fn push_structured_content_type(&self, headers: &mut HeaderList) {
         headers.push(Header {
             name: Arc::clone(&self.names.content_type),
             value: Some(Bytes::from_static(STRUCTURED.as_bytes())),

@@ -4,10 +4,10 @@ use bytes::Bytes;
 
 use crate::config::pipeline::{HeaderEncoding, OutboxConfig};
 use crate::json::{self, ConnectSchema};
-use crate::model::record::Header;
+use crate::model::record::{Header, HeaderList};
 use crate::processors::outbox::connect_json::encode_json_string;
 
-pub(in crate::processors::outbox) fn build_fixed_headers(config: &OutboxConfig) -> Vec<Header> {
+pub(in crate::processors::outbox) fn build_fixed_headers(config: &OutboxConfig) -> HeaderList {
     let headers = config.fixed_headers.iter().map(|(name, text)| {
         let type_name = connect_type_of_literal(text);
         let mut value = match (config.headers_as, type_name) {

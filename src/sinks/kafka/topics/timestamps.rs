@@ -121,7 +121,7 @@ mod tests {
             partition: None,
             key: None,
             value: None,
-            headers: Vec::new(),
+            headers: [].into(),
             timestamp_ms: NOW - age_ms,
             about: None,
             encoded_from: None,
