@@ -86,19 +86,20 @@ impl CleanupArguments {
         let checkpoint = self.read_checkpoint(pipeline).await?;
         let is_wanted = |name: &str| self.tables.is_empty() || self.tables.iter().any(|table| table == name);
         let mut bar = ProgressBar::new("old rows read");
-        let mut sweep = ManualCleanup::scan_old_rows(context, is_wanted, move |rows| bar.update(rows, None)).await?;
-        if let Some(unknown) = self.tables.iter().find(|table| !sweep.has_table(table)) {
+        let mut manual_cleanup =
+            ManualCleanup::scan_old_rows(context, is_wanted, move |rows| bar.update(rows, None)).await?;
+        if let Some(unknown) = self.tables.iter().find(|table| !manual_cleanup.has_table(table)) {
             return Err(CleanupError::NoTable(unknown.clone()));
         }
-        if let Some(table) = sweep.find_table_backfill_may_publish(&checkpoint) {
+        if let Some(table) = manual_cleanup.find_table_backfill_may_publish(&checkpoint) {
             return Err(CleanupError::NewTable(table.to_owned()));
         }
         unpublished::read_batches_to_log_end(pipeline, checkpoint, |batch| {
-            sweep.exclude_batch_rows_from_deletion(&batch)
+            manual_cleanup.exclude_batch_rows_from_deletion(&batch)
         })
         .await
         .map_err(CleanupError::Log)?;
-        let counts = sweep.count_rows_not_marked_delivered().await?;
+        let counts = manual_cleanup.count_rows_not_marked_delivered().await?;
         for (table, rows) in &counts {
             self.print_unless_json(format!("{table}: {rows} old rows have no note of their delivery\n"));
         }
@@ -114,7 +115,7 @@ impl CleanupArguments {
         } else {
             let mut bar = ProgressBar::new("rows deleted");
             let show_progress = move |count| bar.update(count, Some(count as f64 / rows as f64));
-            deleted = sweep.delete_scanned_old_rows(show_progress).await?;
+            deleted = manual_cleanup.delete_scanned_old_rows(show_progress).await?;
             self.print_unless_json(format!("deleted {deleted} rows\n"));
             if deleted < rows {
                 complain!(
@@ -124,7 +125,7 @@ impl CleanupArguments {
                 code = ExitCode::from(super::FAILURE);
             }
         }
-        sweep.close().await;
+        manual_cleanup.close().await;
         if self.json {
             let tables = Vec::from_iter(counts.iter().map(|(table, rows)| json!({"table": table, "rows": rows})));
             print_json(&json!({"dry_run": !self.yes, "tables": tables, "rows": rows, "deleted": deleted}));

@@ -115,12 +115,12 @@ pub(super) struct TrendHistory(Mutex<Vec<(Arc<PipelineStatus>, Trend)>>);
 
 impl TrendHistory {
     /// Adds a point to each trend after each step. It never returns, and is cancel safe.
-    pub(super) async fn record_trends_forever(&self, roster: &watch::Receiver<PipelineRegistry>) {
+    pub(super) async fn record_trends_forever(&self, pipeline_registry: &watch::Receiver<PipelineRegistry>) {
         let mut steps = tokio::time::interval(STEP);
         steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             steps.tick().await;
-            let pipelines = roster.borrow().pipelines.clone();
+            let pipelines = pipeline_registry.borrow().pipelines.clone();
             let mut trends = self.lock_trends();
             let mut before = std::mem::take(&mut *trends);
             for status in pipelines {
@@ -204,11 +204,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn each_pipeline_gets_one_trend_point_per_interval() {
         let (history, pipelines) = (TrendHistory::default(), vec![eventful(), eventful()]);
-        let (_sender, roster) = watch::channel(PipelineRegistry {
+        let (_sender, pipeline_registry) = watch::channel(PipelineRegistry {
             pipelines: pipelines.clone(),
             ..PipelineRegistry::default()
         });
-        let recorded = tokio::time::timeout(STEP * 3 + STEP / 2, history.record_trends_forever(&roster)).await;
+        let recorded =
+            tokio::time::timeout(STEP * 3 + STEP / 2, history.record_trends_forever(&pipeline_registry)).await;
         assert!(recorded.is_err());
         let lengths: Vec<usize> = history
             .trends(&pipelines)

@@ -28,7 +28,7 @@ pub use super::port::{HttpError, listen};
 /// The pipelines and settings that the HTTP endpoints use.
 #[derive(Debug)]
 pub struct EndpointState {
-    pub roster: watch::Receiver<PipelineRegistry>,
+    pub pipeline_registry: watch::Receiver<PipelineRegistry>,
     /// `None` with `--once`.
     pub reload: Option<mpsc::Sender<ReloadResponder>>,
     pub metrics_prefix: MetricPrefix,
@@ -40,7 +40,7 @@ type SharedEndpoints = Shared<Arc<EndpointState>>;
 
 /// Answers until cancelled, and records the history that the page shows.
 pub async fn serve(listener: TcpListener, endpoints: EndpointState, stop: CancellationToken) {
-    let (history, roster) = (Arc::new(TrendHistory::default()), endpoints.roster.clone());
+    let (history, pipeline_registry) = (Arc::new(TrendHistory::default()), endpoints.pipeline_registry.clone());
     let router = Router::new()
         .route("/", get(serve_status_page).layer(Extension(Arc::clone(&history))))
         .route("/metrics", get(serve_metrics))
@@ -57,21 +57,21 @@ pub async fn serve(listener: TcpListener, endpoints: EndpointState, stop: Cancel
     let serving = super::port::serve(listener, router, &stop);
     tokio::join!(
         serving,
-        stop.run_until_cancelled(history.record_trends_forever(&roster))
+        stop.run_until_cancelled(history.record_trends_forever(&pipeline_registry))
     );
 }
 
 impl EndpointState {
     fn pipeline_registry(&self) -> PipelineRegistry {
-        self.roster.borrow().clone()
+        self.pipeline_registry.borrow().clone()
     }
 
-    fn build_status_report(&self, roster: &PipelineRegistry) -> Report {
+    fn build_status_report(&self, pipeline_registry: &PipelineRegistry) -> Report {
         Report {
-            invalid_files: roster.invalid_files.clone(),
-            abandoned_slots: roster.abandoned_slots.clone(),
-            group: roster.group_view(),
-            ..Report::from_pipelines(roster.pipelines.iter().map(Arc::as_ref), &self.bounds)
+            invalid_files: pipeline_registry.invalid_files.clone(),
+            abandoned_slots: pipeline_registry.abandoned_slots.clone(),
+            group: pipeline_registry.group_view(),
+            ..Report::from_pipelines(pipeline_registry.pipelines.iter().map(Arc::as_ref), &self.bounds)
         }
     }
 }
@@ -91,13 +91,13 @@ async fn serve_status_page(
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
     ];
     let query = PageQuery::parse(query.as_deref().unwrap_or_default());
-    let roster = endpoints.pipeline_registry();
+    let pipeline_registry = endpoints.pipeline_registry();
     let (report, trends) = (
-        endpoints.build_status_report(&roster),
-        history.trends(&roster.pipelines),
+        endpoints.build_status_report(&pipeline_registry),
+        history.trends(&pipeline_registry.pipelines),
     );
     let events = Vec::from_iter(
-        roster
+        pipeline_registry
             .pipelines
             .iter()
             .map(|status| status.recent_events_of_all_sinks()),
@@ -116,9 +116,9 @@ async fn serve_status_page(
 
 async fn serve_metrics(Shared(endpoints): SharedEndpoints) -> impl IntoResponse {
     const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-    let roster = endpoints.pipeline_registry();
-    let text = metrics::render(&roster, &endpoints.metrics_prefix);
-    roster
+    let pipeline_registry = endpoints.pipeline_registry();
+    let text = metrics::render(&pipeline_registry, &endpoints.metrics_prefix);
+    pipeline_registry
         .pipelines
         .iter()
         .for_each(|status| status.record_metrics_scrape());
@@ -223,9 +223,9 @@ async fn give_up_event(
     if let Err(denied) = endpoints.access.authorize_request(peer, &headers) {
         return (denied.code, denied.text).into_response();
     }
-    let roster = endpoints.pipeline_registry();
-    let Some(pipeline) = roster.pipelines.iter().find(|status| status.name == name) else {
-        return pipeline_not_found_response(&roster, &name);
+    let pipeline_registry = endpoints.pipeline_registry();
+    let Some(pipeline) = pipeline_registry.pipelines.iter().find(|status| status.name == name) else {
+        return pipeline_not_found_response(&pipeline_registry, &name);
     };
     let given_up = give_up::ask_relays_to_give_up_event(pipeline, &request).await;
     for event in given_up.iter().flatten() {
@@ -234,8 +234,12 @@ async fn give_up_event(
     given_up.map(Json).into_response()
 }
 
-fn pipeline_not_found_response(roster: &PipelineRegistry, name: &str) -> Response {
-    let names: Vec<&str> = roster.pipelines.iter().map(|status| status.name.as_str()).collect();
+fn pipeline_not_found_response(pipeline_registry: &PipelineRegistry, name: &str) -> Response {
+    let names: Vec<&str> = pipeline_registry
+        .pipelines
+        .iter()
+        .map(|status| status.name.as_str())
+        .collect();
     let text = format!(
         "there is no pipeline `{name}`; the pipelines are: {}\n",
         names.join(", ")
@@ -254,13 +258,13 @@ fn pause_or_resume(
     if let Err(denied) = endpoints.access.authorize_request(peer, headers) {
         return (denied.code, denied.text).into_response();
     }
-    let roster = endpoints.pipeline_registry();
-    let all = roster.pipelines.iter();
+    let pipeline_registry = endpoints.pipeline_registry();
+    let all = pipeline_registry.pipelines.iter();
     let mut chosen = all
         .filter(|status| name.is_none_or(|name| status.name == name))
         .peekable();
     if let (Some(name), None) = (name, chosen.peek()) {
-        return pipeline_not_found_response(&roster, name);
+        return pipeline_not_found_response(&pipeline_registry, name);
     }
     let (ended, running): (Vec<_>, Vec<_>) = chosen.partition(|status| status.has_ended_permanently());
     if let (Some(name), Some(_)) = (name, ended.first()) {

@@ -107,7 +107,7 @@ pub struct ProcessorChain {
     /// The storage for the sequence numbers of the `validate` processors.
     sequences: Option<Arc<PipelineSequenceNumbers>>,
     /// `None` unless this is the chain of a replay.
-    sieve: Option<Box<replay_filter::ReplayEventFilter>>,
+    replay_filter: Option<Box<replay_filter::ReplayEventFilter>>,
 }
 
 /// A processor of any type.
@@ -309,7 +309,7 @@ impl ProcessorChain {
             encoding: None,
             waiting: None,
             sequences: None,
-            sieve: None,
+            replay_filter: None,
         }
     }
 
@@ -422,11 +422,11 @@ impl ProcessorChain {
     /// # Errors
     /// The event cannot become a record. The chain can still process the next event.
     pub fn process(&mut self, event: ChangeEvent) -> Result<ProcessOutcome, ProcessError> {
-        let Some(sieve) = &mut self.sieve else {
+        let Some(replay_filter) = &mut self.replay_filter else {
             return self.run_processors_from_index(0, event);
         };
-        sieve.begin_event(&event);
-        sieve.mark_conditions_met_by_event(&event);
+        replay_filter.begin_event(&event);
+        replay_filter.mark_conditions_met_by_event(&event);
         let result = self.run_processors_from_index(0, event);
         self.skip_unless_replay_wants_event(result)
     }
@@ -574,8 +574,8 @@ impl ProcessorChain {
     }
 
     fn mark_replay_conditions_met(&mut self, event: &ChangeEvent) {
-        if let Some(sieve) = &mut self.sieve {
-            sieve.mark_conditions_met_by_event(event);
+        if let Some(replay_filter) = &mut self.replay_filter {
+            replay_filter.mark_conditions_met_by_event(event);
         }
     }
 

@@ -179,7 +179,7 @@ impl ProcessorChain {
             }
         };
         let conditions = conditions.iter().map(wanted).collect();
-        self.sieve = Some(Box::new(ReplayEventFilter {
+        self.replay_filter = Some(Box::new(ReplayEventFilter {
             conditions,
             ids,
             refused,
@@ -191,14 +191,18 @@ impl ProcessorChain {
 
     /// Whether the current event meets the conditions, and is in the list of ids.
     pub(crate) fn is_event_wanted(&self, id: &[u8], error: Option<&ProcessError>) -> bool {
-        let Some(sieve) = &self.sieve else { return true };
+        let Some(replay_filter) = &self.replay_filter else {
+            return true;
+        };
         let is_met = |wanted: &WhereCondition| {
             wanted.is_met || wanted.event_id.as_ref().is_some_and(|wanted| wanted.as_bytes() == id)
         };
         // An oversized event has no fields, so it may be a wanted one.
         let is_oversized = error.is_some_and(|error| matches!(*error.problem, EventProblem::Oversized { .. }));
-        let is_listed = |ids: &WantedEventIds| ids.mark_if_listed(id) | ids.mark_if_listed(sieve.position.as_bytes());
-        (is_oversized || sieve.conditions.iter().all(is_met)) && sieve.ids.as_deref().is_none_or(is_listed)
+        let is_listed =
+            |ids: &WantedEventIds| ids.mark_if_listed(id) | ids.mark_if_listed(replay_filter.position.as_bytes());
+        (is_oversized || replay_filter.conditions.iter().all(is_met))
+            && replay_filter.ids.as_deref().is_none_or(is_listed)
     }
 
     /// Turns the result for the current event into a skip, unless the replay wants it.
@@ -208,10 +212,10 @@ impl ProcessorChain {
         result: Result<ProcessOutcome, ProcessError>,
     ) -> Result<ProcessOutcome, ProcessError> {
         let outlined;
-        let (sieve, record) = match (&self.sieve, &result) {
+        let (replay_filter, record) = match (&self.replay_filter, &result) {
             (None, _) | (_, Ok(ProcessOutcome::Skip(_) | ProcessOutcome::Wait)) => return result,
-            (Some(sieve), Ok(ProcessOutcome::Publish(record))) => (sieve, record),
-            (Some(sieve), Err(error)) => {
+            (Some(replay_filter), Ok(ProcessOutcome::Publish(record))) => (replay_filter, record),
+            (Some(replay_filter), Err(error)) => {
                 outlined = Record {
                     topic: Arc::default(),
                     key: error.outline.key.clone(),
@@ -222,16 +226,18 @@ impl ProcessorChain {
                     about: error.outline.about.clone(),
                     encoded_from: None,
                 };
-                (sieve, &outlined)
+                (replay_filter, &outlined)
             }
         };
-        let Some(refused) = &sieve.refused else { return result };
+        let Some(refused) = &replay_filter.refused else {
+            return result;
+        };
         let id = self.event_id(record);
         if !self.is_event_wanted(id, result.as_ref().err()) {
             return Ok(ProcessOutcome::Skip(SkipReason::Filtered));
         }
-        if refused.positions.contains(&sieve.position)
-            || sieve.is_from_row && refused.count_row_if_dead_lettered(id, record.unencoded_key().cloned())
+        if refused.positions.contains(&replay_filter.position)
+            || replay_filter.is_from_row && refused.count_row_if_dead_lettered(id, record.unencoded_key().cloned())
         {
             refused.left_out.fetch_add(1, Ordering::Relaxed);
             return Ok(ProcessOutcome::Skip(SkipReason::Filtered));

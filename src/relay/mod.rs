@@ -187,9 +187,9 @@ impl<S: Sink> Relay<S> {
         }
     }
 
-    fn notify_listeners(&mut self, news: &RelayUpdate<'_>) {
-        self.gates.notify_gates(news);
-        self.listeners.notify_listeners(news);
+    fn notify_listeners(&mut self, update: &RelayUpdate<'_>) {
+        self.gates.notify_gates(update);
+        self.listeners.notify_listeners(update);
     }
 }
 

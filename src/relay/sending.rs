@@ -154,7 +154,7 @@ impl<S: Sink> Relay<S> {
         if let (Some(at), false) = (at, self.transaction.as_ref().is_some_and(SinkTransaction::has_records)) {
             self.sent.push(seq, at.clone(), &record.topic, event_id);
         }
-        let news = RelayUpdate::Sent(SentRecord {
+        let update = RelayUpdate::Sent(SentRecord {
             seq,
             outgoing: &unsent.outgoing,
             event_id,
@@ -162,8 +162,8 @@ impl<S: Sink> Relay<S> {
             at,
             commit_time_us: unsent.commit_time_us,
         });
-        self.gates.notify_gates(&news);
-        self.listeners.notify_listeners(&news);
+        self.gates.notify_gates(&update);
+        self.listeners.notify_listeners(&update);
     }
 
     /// Handles a record that the sink did not take. Returns false if the record must wait.

@@ -70,7 +70,7 @@ pub struct LogChannel {
     /// Tells the first connection of a session how to get its start position.
     pub claim: StartPositionSource,
     /// The source reports its status to operators here.
-    pub view: SourceStatus,
+    pub source_status: SourceStatus,
     /// Set before a connection whose batches may have to go to a backfill.
     pub diversion: Option<BackfillRedirectRequest>,
 }
@@ -102,12 +102,12 @@ impl LogChannel {
     }
 
     /// Called by a source before its first batch, with the position at which its stream starts. Returns true if the
-    /// batches now go to a backfill, which ends the stream itself. `word` is the operator's flag, if it has taken effect.
-    fn begin_stream_or_divert_to_backfill(&mut self, start: &Position, word: RecoveryOverride) -> bool {
+    /// batches now go to a backfill, which ends the stream itself. `recovery` is the operator's flag, if it has taken effect.
+    fn begin_stream_or_divert_to_backfill(&mut self, start: &Position, recovery: RecoveryOverride) -> bool {
         self.batches.set_start_position(start);
         self.diversion
             .take()
-            .is_some_and(|diversion| diversion.redirect_batches_if_backfill_due(self, start, word))
+            .is_some_and(|diversion| diversion.redirect_batches_if_backfill_due(self, start, recovery))
     }
 
     /// Whether the start position is already known, so that the source need not take its lock first.
@@ -188,7 +188,7 @@ pub struct SourceOptions {
     pub progress_timeout: Duration,
     /// Stop at the position where the log ended when the source started.
     pub once: bool,
-    pub word: RecoveryOverride,
+    pub recovery: RecoveryOverride,
     /// Whether this process has connected before. If so, problems that are not urgent must not stop the running
     /// pipeline.
     pub again: bool,
@@ -210,12 +210,12 @@ pub enum RecoveryOverride {
 /// unless `--from-slot` was given.
 fn checkpoint_to_source_position<P: TryFrom<Position, Error = Position>>(
     from: Option<Position>,
-    word: RecoveryOverride,
+    recovery: RecoveryOverride,
 ) -> Result<Option<P>, SourceError> {
     match from.map(|from| P::try_from(Position::from(from.log_position()))) {
         None => Ok(None),
         Some(Ok(position)) => Ok(Some(position)),
-        Some(Err(_)) if word == RecoveryOverride::FromSlot => Ok(None),
+        Some(Err(_)) if recovery == RecoveryOverride::FromSlot => Ok(None),
         Some(Err(other)) => {
             let place = format!("the checkpoint ({other})");
             Err(Box::new(OwnershipError::OtherKind { place }).into())

@@ -88,7 +88,7 @@ impl TableCoverageReport {
         !self.lock().faults.is_empty()
     }
 
-    pub(super) fn report_coverage_changes(&self, view: &SourceStatus, now: TableCoverageResult) {
+    pub(super) fn report_coverage_changes(&self, source_status: &SourceStatus, now: TableCoverageResult) {
         let mut reported = self.lock();
         let patterns = now.unmatched.iter().map(|(pattern, _)| pattern);
         let awaited = patterns.filter(|pattern| match reported.last {
@@ -109,13 +109,13 @@ impl TableCoverageReport {
             }
         }
         reported.last = Some(now);
-        reported.publish_to_status(view);
+        reported.publish_to_status(source_status);
     }
 
     /// Reports rows in an outbox whose new name the pipeline does not select.
     pub(super) fn report_insert_into_renamed_outbox(
         &self,
-        view: &SourceStatus,
+        source_status: &SourceStatus,
         RenamedOutbox { before, now }: RenamedOutbox,
     ) {
         let text = format!(
@@ -124,14 +124,14 @@ impl TableCoverageReport {
              writing to it, and restart tailpost. If a run has already skipped events, insert them again. If the rows \
              are not events, start once with --accept-gap"
         );
-        self.report_missed_events(view, text);
+        self.report_missed_events(source_status, text);
     }
 
     /// Reports events that were missed. The pipeline stays not ready until an operator restarts it.
-    pub(super) fn report_missed_events(&self, view: &SourceStatus, text: String) {
+    pub(super) fn report_missed_events(&self, source_status: &SourceStatus, text: String) {
         let mut reported = self.lock();
         if reported.losses.insert(text) {
-            reported.publish_to_status(view);
+            reported.publish_to_status(source_status);
         }
     }
 
@@ -155,7 +155,7 @@ pub(super) struct RenamedOutbox {
 }
 
 impl ReportedFaults {
-    fn publish_to_status(&mut self, view: &SourceStatus) {
+    fn publish_to_status(&mut self, source_status: &SourceStatus) {
         let TableCoverageResult {
             mut faults,
             mut warnings,
@@ -180,7 +180,7 @@ impl ReportedFaults {
         if faults.is_empty() && !self.faults.is_empty() {
             tracing::info!("all selected tables are captured again");
         }
-        view.set_uncaptured_tables(faults.clone());
+        source_status.set_uncaptured_tables(faults.clone());
         (self.faults, self.warnings) = (faults, warnings);
     }
 }

@@ -24,7 +24,7 @@ pub(super) struct SourceConnector<P> {
     pub(super) stall_timeout: Duration,
     pub(super) progress_timeout: Duration,
     pub(super) once: bool,
-    pub(super) word: RecoveryOverride,
+    pub(super) recovery: RecoveryOverride,
     /// Whether the source was already connected in an earlier session.
     pub(super) again: bool,
     pub(super) restart: BackoffConfig,
@@ -57,7 +57,7 @@ impl<P: PartsFactory> SourceConnector<P> {
                 stall_timeout: self.stall_timeout,
                 progress_timeout: self.progress_timeout,
                 once: self.once,
-                word: self.word,
+                recovery: self.recovery,
                 again,
             };
             let begun = Instant::now();
@@ -68,7 +68,7 @@ impl<P: PartsFactory> SourceConnector<P> {
             if self.status.stream_start_count() > streams {
                 // The operator's option, such as `--accept-gap`, applies to one start only, and that start has now
                 // succeeded.
-                self.word = RecoveryOverride::Nothing;
+                self.recovery = RecoveryOverride::Nothing;
                 again = true;
             }
             let ending = log.stop.is_cancelled() || log.batches.is_closed();
@@ -76,18 +76,18 @@ impl<P: PartsFactory> SourceConnector<P> {
             let error = match result {
                 // End the session: another instance may be sending the events in flight, and this session's position is
                 // outdated.
-                Err(error @ SourceError::TakenOver(_)) if !ending => return (Err(error), self.word),
+                Err(error @ SourceError::TakenOver(_)) if !ending => return (Err(error), self.recovery),
                 Err(error) if claimed && error.may_be_caused_by_other_instance() && !ending => {
-                    return (Err(SourceError::TakenOver(Box::new(error))), self.word);
+                    return (Err(SourceError::TakenOver(Box::new(error))), self.recovery);
                 }
                 Err(error) if may_pass && !ending => error,
                 // An apparent gap may only mean that another instance has advanced. The next session reads that
                 // instance's checkpoint.
                 Err(error) if may_pass || (claimed && error.may_be_caused_by_other_instance()) => {
                     tracing::debug!(error = %error_chain(&error), "the source failed while the pipeline was stopping");
-                    return (Ok(()), self.word);
+                    return (Ok(()), self.recovery);
                 }
-                end => return (end, self.word),
+                end => return (end, self.recovery),
             };
             // Reset the back-off only after a lasting connection, so that connections that fail at once cannot cause a
             // tight loop.
@@ -107,7 +107,7 @@ impl<P: PartsFactory> SourceConnector<P> {
             }
             tokio::select! {
                 biased; // a stop request ends the wait
-                () = log.stop.cancelled() => return (Ok(()), self.word),
+                () = log.stop.cancelled() => return (Ok(()), self.recovery),
                 () = sleep(wait) => {}
             }
         }
@@ -235,7 +235,7 @@ mod tests {
             stall_timeout: Duration::from_secs(60),
             progress_timeout: Duration::from_secs(60),
             once: false,
-            word: RecoveryOverride::Nothing,
+            recovery: RecoveryOverride::Nothing,
             again: false,
             restart: BackoffConfig {
                 base_delay: Duration::from_millis(200),
@@ -253,7 +253,7 @@ mod tests {
             confirmed,
             stop: CancellationToken::new(),
             claim: StartPositionSource::Ask(question),
-            view: SourceStatus::new(status),
+            source_status: SourceStatus::new(status),
             diversion: None,
         };
         let claimed = async {

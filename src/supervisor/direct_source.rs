@@ -58,7 +58,7 @@ impl DirectSource {
             confirmed,
             stop: CancellationToken::new(),
             claim: StartPositionSource::Known { shared: false },
-            view: SourceStatus::new(Arc::clone(&status)),
+            source_status: SourceStatus::new(Arc::clone(&status)),
             diversion: None,
         };
         log.batches.set_replay_filter_if_unset(plan.filter.as_ref());
@@ -66,7 +66,7 @@ impl DirectSource {
             stall_timeout: reader.delivery.stall_timeout,
             progress_timeout: reader.delivery.progress_timeout,
             once: until == ReadUntil::LogEnd,
-            word: RecoveryOverride::Nothing,
+            recovery: RecoveryOverride::Nothing,
             again: until == ReadUntil::LogEnd,
         };
         let source = SourceFactory::new(unique_reader_identity(reader, command), &reader.source, plan.purpose);

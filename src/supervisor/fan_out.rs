@@ -72,7 +72,7 @@ impl ProgressCombiner {
 
 /// Distributes the source's batches to several sinks during one session.
 pub(super) struct FanOut {
-    pub(super) junction: Arc<ProgressCombiner>,
+    pub(super) combiner: Arc<ProgressCombiner>,
     inlets: Vec<SinkBatchSender>,
 }
 
@@ -102,7 +102,7 @@ impl FanOut {
         followers: &mut JoinSet<()>,
     ) -> (Self, Vec<SinkChannels>) {
         let required: Vec<bool> = sinks.iter().map(|configured| configured.is_waited_for).collect();
-        let junction = Arc::new(ProgressCombiner {
+        let combiner = Arc::new(ProgressCombiner {
             state: Mutex::new(CombinedProgress {
                 progress: SinkProgress::new(policy, &required),
                 acked: Some(acked),
@@ -118,7 +118,7 @@ impl FanOut {
                 OPTIONAL_CHANNEL
             });
             let (acked, positions) = watch::channel(None);
-            following.spawn(forward_acked_positions(sink_index, positions, Arc::clone(&junction)));
+            following.spawn(forward_acked_positions(sink_index, positions, Arc::clone(&combiner)));
             let inlet = SinkBatchSender {
                 is_waited_for: configured.is_waited_for,
                 sender,
@@ -128,13 +128,13 @@ impl FanOut {
         });
         let (inlets, outlets) = channel_ends.unzip();
         followers.spawn({
-            let junction = Arc::clone(&junction);
+            let combiner = Arc::clone(&combiner);
             async move {
                 while following.join_next().await.is_some() {}
-                junction.lock_state().acked = None;
+                combiner.lock_state().acked = None;
             }
         });
-        (Self { junction, inlets }, outlets)
+        (Self { combiner, inlets }, outlets)
     }
 
     /// Hands each batch to every sink, until the source or a required sink ends.
@@ -144,7 +144,7 @@ impl FanOut {
                 self.wait_for_quorum_capacity(size).await;
             }
             let mut number = 0;
-            self.junction
+            self.combiner
                 .update_and_publish_progress(|progress| number = progress.register_batch(batch.end.clone()));
             for (sink_index, inlet) in self.inlets.iter().enumerate() {
                 let batch = batch.clone();
@@ -165,7 +165,7 @@ impl FanOut {
         if let Err(TrySendError::Full(batch) | TrySendError::Closed(batch)) = inlet.sender.try_send(batch) {
             let events = batch.events.len() as u64;
             inlet.status.record_lost_events(events);
-            self.junction
+            self.combiner
                 .update_and_publish_progress(|progress| progress.mark_batch_lost(sink_index, number));
         }
     }
@@ -207,12 +207,12 @@ impl FanOut {
 async fn forward_acked_positions(
     sink_index: SinkIndex,
     mut positions: watch::Receiver<Option<Position>>,
-    junction: Arc<ProgressCombiner>,
+    combiner: Arc<ProgressCombiner>,
 ) {
     while positions.changed().await.is_ok() {
         let position = positions.borrow_and_update().clone();
         if let Some(position) = position {
-            junction.update_and_publish_progress(|progress| progress.mark_acked_up_to(sink_index, &position));
+            combiner.update_and_publish_progress(|progress| progress.mark_acked_up_to(sink_index, &position));
         }
     }
 }

@@ -69,7 +69,7 @@ pub struct RunOptions {
     /// The recovery flag on the command line.
     pub flag: Option<GivenFlag>,
     /// The recovery flag that applies to this start. It is `Nothing` once an earlier start in this process has read the log.
-    pub word: RecoveryOverride,
+    pub recovery: RecoveryOverride,
     /// The names of all pipelines that the process has files for.
     pub neighbours: Arc<[String]>,
     pub read_ahead: ReadAhead,
@@ -102,7 +102,7 @@ pub async fn run(
         pipeline,
         sinks,
         once: options.once,
-        word: options.word,
+        recovery: options.recovery,
         journal,
         status: Arc::clone(&status),
         stop: stop.clone(),
@@ -152,7 +152,7 @@ pub(crate) struct Supervisor<P> {
     pub(crate) sinks: Vec<PipelineSink>,
     /// Stop at the position where the database's log ended when the pipeline started.
     pub(crate) once: bool,
-    pub(crate) word: RecoveryOverride,
+    pub(crate) recovery: RecoveryOverride,
     pub(crate) journal: AuditHandle,
     pub(crate) status: Arc<PipelineStatus>,
     pub(crate) stop: CancellationToken,
@@ -251,7 +251,7 @@ impl<P: PartsFactory> Supervisor<P> {
         Ok(SessionCarryOver {
             store,
             from,
-            word: self.word,
+            recovery: self.recovery,
             search_state: self.initial_refusal_search_states(),
             unsettled: None,
         })

@@ -25,7 +25,7 @@ pub(super) struct OptionalSink<P> {
     pub(super) sink_index: SinkIndex,
     pub(super) configured: PipelineSink,
     pub(super) parts: Arc<P>,
-    pub(super) junction: Arc<ProgressCombiner>,
+    pub(super) combiner: Arc<ProgressCombiner>,
     pub(super) journal: AuditHandle,
     pub(super) overtakable: bool,
     pub(super) in_quorum: bool,
@@ -123,7 +123,7 @@ impl<P: PartsFactory> OptionalSink<P> {
     /// Marks this sink's unacknowledged batches as lost, except for the last `waiting` batches, which are still queued.
     fn mark_batches_lost(&self, waiting: usize, acked: &watch::Sender<Option<Position>>) {
         let last = acked.borrow().clone();
-        self.junction.update_and_publish_progress(|progress| {
+        self.combiner.update_and_publish_progress(|progress| {
             if let Some(last) = last {
                 progress.mark_acked_up_to(self.sink_index, &last);
             }

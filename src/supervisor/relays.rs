@@ -36,7 +36,7 @@ pub(super) struct Relays {
     abort_optional: CancellationToken,
     /// Cancelled when a batch can no longer reach its quorum.
     quorum_lost: CancellationToken,
-    junction: Option<Arc<ProgressCombiner>>,
+    combiner: Option<Arc<ProgressCombiner>>,
 }
 
 /// How the relays of one session ended.
@@ -67,7 +67,7 @@ impl<P: PartsFactory> Supervisor<P> {
             // required.
             abort_optional: signals.abandon.child_token(),
             quorum_lost: CancellationToken::new(),
-            junction: None,
+            combiner: None,
         };
         let required = required.into_iter().map(|required| {
             let sink_index = required.sink_index;
@@ -113,14 +113,14 @@ impl<P: PartsFactory> Supervisor<P> {
                 search_state: None,
                 configured: configured.clone(),
                 parts: Arc::clone(&self.parts),
-                junction: Arc::clone(&fan_out.junction),
+                combiner: Arc::clone(&fan_out.combiner),
                 journal: self.journal.clone(),
                 overtakable: is_shared,
             };
             let run = optional.run(outlet, stop, relays.abort_optional.clone());
             relays.optional.spawn(run.instrument(span));
         }
-        relays.junction = Some(Arc::clone(&fan_out.junction));
+        relays.combiner = Some(Arc::clone(&fan_out.combiner));
         relays.fan_out.spawn(fan_out.run(batches, policy).in_current_span());
         relays
     }
@@ -197,7 +197,7 @@ impl Relays {
                 () = sleep_until_or_forever(patience), if patience.is_some() => {
                     // Keep waiting while a batch still lacks its quorum. On a stop, each relay applies the drain
                     // timeout itself.
-                    if !self.junction.as_ref().is_some_and(|junction| junction.has_pending_batches()) {
+                    if !self.combiner.as_ref().is_some_and(|combiner| combiner.has_pending_batches()) {
                         self.abort_optional.cancel();
                     }
                     patience = None;

@@ -43,7 +43,7 @@ pub(super) struct RequiredSink<S> {
 pub(super) struct SessionCarryOver<S> {
     pub(super) store: S,
     pub(super) from: Option<Position>,
-    pub(super) word: RecoveryOverride,
+    pub(super) recovery: RecoveryOverride,
     /// For each sink, the state of the search for a refused record.
     pub(super) search_state: Vec<RefusalSearchState>,
     /// A commit whose outcome is not known.
@@ -84,7 +84,7 @@ impl<P: PartsFactory> Supervisor<P> {
         let is_shared = carry_over.store.is_shared();
         let (question, answer) = is_shared.then(CheckpointRequest::new).unzip();
         let claim = question.map_or(StartPositionSource::Known { shared: false }, StartPositionSource::Ask);
-        let mut source = self.start_source(carry_over.from.as_ref(), claim, carry_over.word, &signals);
+        let mut source = self.start_source(carry_over.from.as_ref(), claim, carry_over.recovery, &signals);
         if let Some(answer) = answer {
             let leading = required.first_mut().map(|required| &mut required.sink);
             let (store, unsettled) = (&mut carry_over.store, carry_over.unsettled.as_ref());
@@ -94,9 +94,9 @@ impl<P: PartsFactory> Supervisor<P> {
             {
                 ClaimOutcome::From(from) => carry_over.from = from,
                 ClaimOutcome::NotMade(failed) => {
-                    let (ended, word) = source.task.await?;
+                    let (ended, recovery) = source.task.await?;
                     close_sinks(required).await;
-                    (carry_over.from, carry_over.word) = (None, word);
+                    (carry_over.from, carry_over.recovery) = (None, recovery);
                     return Ok((carry_over, failed.or(classify_source_end(ended)?)));
                 }
             }
@@ -126,11 +126,11 @@ impl<P: PartsFactory> Supervisor<P> {
             .await;
         signals.stop.cancel();
         let (saver, source) = (saver.await, source.task.await);
-        let ((store, saved), (source_ended, word), mut ends) = (saver?, source?, ends?);
+        let ((store, saved), (source_ended, recovery), mut ends) = (saver?, source?, ends?);
         let mut next = SessionCarryOver {
             store,
             from: last_acked.borrow().clone().or(carry_over.from),
-            word,
+            recovery,
             search_state: self.initial_refusal_search_states(),
             unsettled: None,
         };
@@ -142,7 +142,7 @@ impl<P: PartsFactory> Supervisor<P> {
         &self,
         from: Option<&Position>,
         claim: StartPositionSource,
-        word: RecoveryOverride,
+        recovery: RecoveryOverride,
         signals: &SessionSignals,
     ) -> RunningSource {
         let (batch_sender, batches) = mpsc::channel(CHANNEL);
@@ -155,7 +155,7 @@ impl<P: PartsFactory> Supervisor<P> {
             confirmed: to_confirm,
             stop: signals.stop.clone(),
             claim,
-            view: SourceStatus::new(Arc::clone(&self.status)),
+            source_status: SourceStatus::new(Arc::clone(&self.status)),
             diversion: None,
         };
         let delivery = self.pipeline.delivery;
@@ -164,7 +164,7 @@ impl<P: PartsFactory> Supervisor<P> {
             stall_timeout: delivery.stall_timeout,
             progress_timeout: delivery.progress_timeout,
             once: self.once,
-            word,
+            recovery,
             again: self.status.snapshot().saved.is_some(),
             restart: self.pipeline.restart,
             status: Arc::clone(&self.status),

@@ -80,7 +80,7 @@ pub(super) async fn run_without_checkpoint(
         sinks: PipelineSink::all_from_pipeline(&pipeline, status),
         pipeline,
         once,
-        word: RecoveryOverride::Nothing,
+        recovery: RecoveryOverride::Nothing,
         journal: AuditHandle::default(),
         status: Arc::clone(status),
         stop,

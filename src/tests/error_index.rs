@@ -255,7 +255,7 @@ fn each_message_on_the_troubleshooting_page_is_in_the_code() {
 }
 
 #[test]
-fn errors_warnings_and_remedies_count_as_messages_and_other_texts_do_not() {
+fn only_errors_warnings_and_remedies_go_into_the_error_reference() {
     let code = r#"#[error("slot `{slot}` is \
         gone {{now}}", '(')] // warn!("only a comment here")
         info!("all is well here"); warn!(at = f(x), "the disk is full"); let a = "no room. Remedy: wait";"#;

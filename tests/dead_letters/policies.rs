@@ -366,7 +366,7 @@ fn a_limit_lowered_at_runtime_halts_exactly_at_the_oversized_event() {
 }
 
 #[test]
-fn with_compression_a_lowered_limit_skips_only_the_oversized_event() {
+fn lowering_a_topics_size_limit_skips_only_the_oversized_event_of_a_compressed_batch() {
     lowered_while_it_runs(Db::Postgres, "skip", "compression.type: lz4");
 }
 

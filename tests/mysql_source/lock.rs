@@ -52,7 +52,7 @@ impl Bench {
             stall_timeout: pipeline.delivery.stall_timeout,
             progress_timeout: pipeline.delivery.progress_timeout,
             once: false,
-            word: RecoveryOverride::Nothing,
+            recovery: RecoveryOverride::Nothing,
             again: false,
         };
         let config = Arc::new(config.as_ref().clone());
@@ -71,7 +71,7 @@ impl Bench {
             confirmed,
             stop: CancellationToken::new(),
             claim: StartPositionSource::Ask(question),
-            view: SourceStatus::new(tailpost::supervisor::new_pipeline_status(&pipeline)),
+            source_status: SourceStatus::new(tailpost::supervisor::new_pipeline_status(&pipeline)),
             diversion: None,
         };
         let runtime = Runtime::new().expect("a runtime");

@@ -46,7 +46,7 @@ fn source(pipeline: &Pipeline) -> PostgresSource {
         stall_timeout: DEADLINE,
         progress_timeout: DEADLINE,
         once: false,
-        word: RecoveryOverride::Nothing,
+        recovery: RecoveryOverride::Nothing,
         again: false,
     };
     let identity = PipelineIdentity::for_temporary_reader(pipeline.name.clone(), pipeline);
@@ -68,7 +68,7 @@ fn begin(runtime: &Runtime, pipeline: &Pipeline) -> ProcessRun {
         confirmed,
         stop: stop.clone(),
         claim: StartPositionSource::Ask(question),
-        view: SourceStatus::new(tailpost::supervisor::new_pipeline_status(pipeline)),
+        source_status: SourceStatus::new(tailpost::supervisor::new_pipeline_status(pipeline)),
         diversion: None,
     };
     ProcessRun {

@@ -73,8 +73,8 @@ async fn run_demo_until_signal(database: DemoDatabase) -> Result<bool, DemoError
 }
 
 async fn run_demo(database: DemoDatabase) -> Result<(), DemoError> {
-    let page = DemoPrinter::new();
-    let mut stage = DemoResources::set_up(&page, database).await?;
-    stage.run_steps(&page).await?;
-    stage.tear_down(&page)
+    let printer = DemoPrinter::new();
+    let mut stage = DemoResources::set_up(&printer, database).await?;
+    stage.run_steps(&printer).await?;
+    stage.tear_down(&printer)
 }

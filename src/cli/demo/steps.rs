@@ -52,18 +52,18 @@ pub(super) struct DemoResources {
 
 impl DemoResources {
     /// Starts the database server and the Kafka broker, and prints a summary of the setup.
-    pub(super) async fn set_up(page: &DemoPrinter, database: DemoDatabase) -> Result<Self, DemoError> {
-        page.print_title(&format!(
+    pub(super) async fn set_up(printer: &DemoPrinter, database: DemoDatabase) -> Result<Self, DemoError> {
+        printer.print_title(&format!(
             "tailpost demo: from a commit in {} to Kafka, all on this machine",
             database.name()
         ))?;
-        page.print_blank_line()?;
+        printer.print_blank_line()?;
         let folder = DemoFolder::new()?;
         let server = DemoServer::start(database, &folder).await?;
         let broker = DemoBroker::start(&TOPICS)?;
         let script = database.script();
         let relay = DemoRelay::new(folder.path(), script, server.dsn(), broker.address())?;
-        page.print_labelled_value(
+        printer.print_labelled_value(
             "database",
             &format!(
                 "{}, a private server in {}",
@@ -71,11 +71,11 @@ impl DemoResources {
                 folder.path().display()
             ),
         )?;
-        page.print_labelled_value(
+        printer.print_labelled_value(
             "Kafka",
             "librdkafka's mock broker in this process: it needs no Kafka installation and stores nothing on disk",
         )?;
-        page.print_labelled_value(
+        printer.print_labelled_value(
             "tailpost",
             &format!("{}, in a separate process", env!("CARGO_PKG_VERSION")),
         )?;
@@ -90,15 +90,15 @@ impl DemoResources {
     }
 
     /// Runs the demo's three steps in order.
-    pub(super) async fn run_steps(&mut self, page: &DemoPrinter) -> Result<(), DemoError> {
+    pub(super) async fn run_steps(&mut self, printer: &DemoPrinter) -> Result<(), DemoError> {
         let mut application = self.server.create_application_database().await?;
-        self.set_up_pipeline(page, &mut application).await?;
-        self.commit_and_roll_back_orders(page, &mut application).await?;
-        self.run_crash_step(page, &mut application).await
+        self.set_up_pipeline(printer, &mut application).await?;
+        self.commit_and_roll_back_orders(printer, &mut application).await?;
+        self.run_crash_step(printer, &mut application).await
     }
 
     /// Stops all of the demo's processes, removes its folder, and prints that nothing is left.
-    pub(super) fn tear_down(self, page: &DemoPrinter) -> Result<(), DemoError> {
+    pub(super) fn tear_down(self, printer: &DemoPrinter) -> Result<(), DemoError> {
         let Self {
             running,
             broker,
@@ -112,52 +112,57 @@ impl DemoResources {
         drop(server);
         let path = folder.path().to_owned();
         folder.remove()?;
-        page.print_blank_line()?;
-        page.print_text(&format!(
+        printer.print_blank_line()?;
+        printer.print_text(&format!(
             "The demo stopped all of its processes and removed {}.",
             path.display()
         ))?;
         Ok(())
     }
 
-    async fn set_up_pipeline(&mut self, page: &DemoPrinter, application: &mut DemoConnection) -> Result<(), DemoError> {
-        page.print_heading("1. Set up a pipeline")?;
+    async fn set_up_pipeline(
+        &mut self,
+        printer: &DemoPrinter,
+        application: &mut DemoConnection,
+    ) -> Result<(), DemoError> {
+        printer.print_heading("1. Set up a pipeline")?;
         for (why, sql) in self.script.preparations {
-            page.print_text(why)?;
-            page.print_code(sql)?;
+            printer.print_text(why)?;
+            printer.print_code(sql)?;
             application.execute("prepare the database", sql).await?;
         }
-        page.print_text("The pipeline file, pipeline.yaml:")?;
-        page.print_code(self.script.pipeline)?;
+        printer.print_text("The pipeline file, pipeline.yaml:")?;
+        printer.print_code(self.script.pipeline)?;
         let running = self.relay.start(application).await?;
-        page.print_text(&format!("$ tailpost run pipeline.yaml     (pid {})", running.pid()))?;
-        page.print_text(self.script.started)?;
+        printer.print_text(&format!("$ tailpost run pipeline.yaml     (pid {})", running.pid()))?;
+        printer.print_text(self.script.started)?;
         self.running = Some(running);
         Ok(())
     }
 
     async fn commit_and_roll_back_orders(
         &mut self,
-        page: &DemoPrinter,
+        printer: &DemoPrinter,
         application: &mut DemoConnection,
     ) -> Result<(), DemoError> {
-        page.print_heading("2. Commit one order, roll back another")?;
-        page.print_code(self.script.committed)?;
+        printer.print_heading("2. Commit one order, roll back another")?;
+        printer.print_code(self.script.committed)?;
         application.execute("commit an order", self.script.committed).await?;
-        print_consumed_record(page, &self.expect_record_on_topic(PLACED).await?)?;
-        page.print_code(self.script.rolled_back)?;
+        print_consumed_record(printer, &self.expect_record_on_topic(PLACED).await?)?;
+        printer.print_code(self.script.rolled_back)?;
         application
             .execute("roll back an order", self.script.rolled_back)
             .await?;
-        page.print_text("No record arrives for the rolled-back order. The next record comes from the next commit:")?;
-        page.print_blank_line()?;
-        page.print_code(self.script.payment)?;
+        printer
+            .print_text("No record arrives for the rolled-back order. The next record comes from the next commit:")?;
+        printer.print_blank_line()?;
+        printer.print_code(self.script.payment)?;
         application.execute("commit a payment", self.script.payment).await?;
-        print_consumed_record(page, &self.expect_record_on_topic(PAID).await?)?;
-        page.print_text("The payload has exactly the bytes that the application wrote.")?;
+        print_consumed_record(printer, &self.expect_record_on_topic(PAID).await?)?;
+        printer.print_text("The payload has exactly the bytes that the application wrote.")?;
         let confirmed = self.wait_until_log_end_confirmed(application).await?;
-        page.print_text("Kafka acknowledged both records, and tailpost saved its checkpoint.")?;
-        page.print_text(&confirmed)?;
+        printer.print_text("Kafka acknowledged both records, and tailpost saved its checkpoint.")?;
+        printer.print_text(&confirmed)?;
         Ok(())
     }
 
@@ -206,15 +211,19 @@ impl DemoResources {
         }
     }
 
-    async fn run_crash_step(&mut self, page: &DemoPrinter, application: &mut DemoConnection) -> Result<(), DemoError> {
-        page.print_heading("3. Kill the relay in the middle of 20,000 messages")?;
-        page.print_text(&format!(
+    async fn run_crash_step(
+        &mut self,
+        printer: &DemoPrinter,
+        application: &mut DemoConnection,
+    ) -> Result<(), DemoError> {
+        printer.print_heading("3. Kill the relay in the middle of 20,000 messages")?;
+        printer.print_text(&format!(
             "{} messages for {KEYS} keys, in {} transactions like this one, one every {} ms:",
             format_thousands(MESSAGES),
             MESSAGES / PER_TRANSACTION,
             PACE.as_millis()
         ))?;
-        page.print_code(&next_transaction_sql(self.script, 0))?;
+        printer.print_code(&next_transaction_sql(self.script, 0))?;
         let mut count = DeliveryCounter::new(MESSAGES as usize);
         let (committed, killed) = (Cell::new(0), Cell::new(false));
         let script = self.script;
@@ -238,8 +247,8 @@ impl DemoResources {
             let pid = running.as_ref().map(RelayProcess::pid).unwrap_or_default();
             running.map(RelayProcess::kill).transpose()?;
             killed.set(true);
-            page.print_text(&format!("$ kill -9 {pid}"))?;
-            page.print_text(&format!(
+            printer.print_text(&format!("$ kill -9 {pid}"))?;
+            printer.print_text(&format!(
                 "The relay was killed. So far, {} of {} messages were committed, and {} were read from Kafka.",
                 format_thousands(committed.get()),
                 format_thousands(MESSAGES),
@@ -251,13 +260,13 @@ impl DemoResources {
         while committed.get() < MESSAGES {
             commit_next_transaction(application, script, &committed).await?;
         }
-        page.print_text("The application is not affected, and commits the remaining messages.")?;
-        page.print_blank_line()?;
+        printer.print_text("The application is not affected, and commits the remaining messages.")?;
+        printer.print_blank_line()?;
         let saved = self.relay.read_checkpoint()?;
         let saved = saved.map_or_else(|| script.beginning.to_owned(), |position| position.to_string());
         let running = self.relay.start(application).await?;
-        page.print_text(&format!("$ tailpost run pipeline.yaml     (pid {})", running.pid()))?;
-        page.print_text(&format!("The relay continues from its checkpoint: {saved}."))?;
+        printer.print_text(&format!("$ tailpost run pipeline.yaml     (pid {})", running.pid()))?;
+        printer.print_text(&format!("The relay continues from its checkpoint: {saved}."))?;
         self.running = Some(running);
         while !count.is_complete() {
             let arrival = self
@@ -273,29 +282,29 @@ impl DemoResources {
             let arrival = self.wait_for_record("the last records to be read from Kafka").await?;
             count_consumed_record(&mut count, &arrival)?;
         }
-        print_delivery_totals(page, &count)
+        print_delivery_totals(printer, &count)
     }
 }
 
-fn print_delivery_totals(page: &DemoPrinter, count: &DeliveryCounter) -> Result<(), DemoError> {
+fn print_delivery_totals(printer: &DemoPrinter, count: &DeliveryCounter) -> Result<(), DemoError> {
     let verdict = count.totals();
-    page.print_heading("Message counts")?;
-    page.print_count("committed", MESSAGES, None, "")?;
-    page.print_count("arrived", verdict.arrived, None, "")?;
-    page.print_count("lost", verdict.lost, Some(verdict.lost == 0), "")?;
-    page.print_count(
+    printer.print_heading("Message counts")?;
+    printer.print_count("committed", MESSAGES, None, "")?;
+    printer.print_count("arrived", verdict.arrived, None, "")?;
+    printer.print_count("lost", verdict.lost, Some(verdict.lost == 0), "")?;
+    printer.print_count(
         "out of order",
         verdict.out_of_order,
         Some(verdict.out_of_order == 0),
         "per key",
     )?;
-    page.print_count("doubled", verdict.doubled, None, "")?;
-    page.print_blank_line()?;
-    page.print_text(
+    printer.print_count("doubled", verdict.doubled, None, "")?;
+    printer.print_blank_line()?;
+    printer.print_text(
         "\"doubled\" counts duplicates. Delivery is at least once: the checkpoint is saved once a second,",
     )?;
-    page.print_text("and after a crash the relay sends all records since the last checkpoint again.")?;
-    page.print_text("A duplicate has the same df-event-id header as the original, so a consumer can detect it.")?;
+    printer.print_text("and after a crash the relay sends all records since the last checkpoint again.")?;
+    printer.print_text("A duplicate has the same df-event-id header as the original, so a consumer can detect it.")?;
     if verdict.has_no_delivery_faults() {
         return Ok(());
     }
@@ -345,14 +354,14 @@ fn unexpected_record_error(arrival: &ConsumedRecord) -> DemoError {
     }
 }
 
-fn print_consumed_record(page: &DemoPrinter, arrival: &ConsumedRecord) -> Result<(), DemoError> {
-    page.print_text("A record arrives in Kafka:")?;
-    page.print_labelled_value("topic", &arrival.topic)?;
-    page.print_labelled_value("key", &arrival.key)?;
+fn print_consumed_record(printer: &DemoPrinter, arrival: &ConsumedRecord) -> Result<(), DemoError> {
+    printer.print_text("A record arrives in Kafka:")?;
+    printer.print_labelled_value("topic", &arrival.topic)?;
+    printer.print_labelled_value("key", &arrival.key)?;
     for (index, (name, value)) in arrival.headers.iter().enumerate() {
-        page.print_labelled_value(if index == 0 { "headers" } else { "" }, &format!("{name}: {value}"))?;
+        printer.print_labelled_value(if index == 0 { "headers" } else { "" }, &format!("{name}: {value}"))?;
     }
-    page.print_labelled_value("payload", &arrival.payload)?;
-    page.print_blank_line()?;
+    printer.print_labelled_value("payload", &arrival.payload)?;
+    printer.print_blank_line()?;
     Ok(())
 }

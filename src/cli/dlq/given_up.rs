@@ -98,7 +98,7 @@ pub(in crate::cli) async fn run_pipeline_to_give_up_event(
         state_dir: state_dir.to_owned(),
         once: true,
         flag: None,
-        word: RecoveryOverride::Nothing,
+        recovery: RecoveryOverride::Nothing,
         neighbours: [].into(),
         read_ahead: ReadAhead::default(),
     };

@@ -126,13 +126,15 @@ impl<'p> PipelineCheckpoint<'p> {
     }
 
     /// Opens the checkpoint store for saving. Once the store is loaded, all other writers are shut out.
-    fn open_store(&self, heading: CheckpointOwner) -> Result<AnyCheckpointStore, CheckpointError> {
+    fn open_store(&self, checkpoint_owner: CheckpointOwner) -> Result<AnyCheckpointStore, CheckpointError> {
         Ok(match &self.place {
-            CheckpointLocation::File => AnyCheckpointStore::File(FileStore::open(self.state_dir, heading)?),
+            CheckpointLocation::File => AnyCheckpointStore::File(FileStore::open(self.state_dir, checkpoint_owner)?),
             CheckpointLocation::Topic(cluster, topic) => {
-                AnyCheckpointStore::Kafka(self.kafka_store(cluster, topic, heading))
+                AnyCheckpointStore::Kafka(self.kafka_store(cluster, topic, checkpoint_owner))
             }
-            CheckpointLocation::Shared(place) => AnyCheckpointStore::Shared(SharedCheckpointStore::new(place, heading)),
+            CheckpointLocation::Shared(place) => {
+                AnyCheckpointStore::Shared(SharedCheckpointStore::new(place, checkpoint_owner))
+            }
         })
     }
 
@@ -174,8 +176,18 @@ impl<'p> PipelineCheckpoint<'p> {
         }
     }
 
-    fn kafka_store(&self, cluster: &KafkaConfig, topic: &CheckpointTopic, heading: CheckpointOwner) -> KafkaStore {
-        KafkaStore::new(Arc::new(cluster.clone()), topic.clone(), heading, WrittenBy::Operator)
+    fn kafka_store(
+        &self,
+        cluster: &KafkaConfig,
+        topic: &CheckpointTopic,
+        checkpoint_owner: CheckpointOwner,
+    ) -> KafkaStore {
+        KafkaStore::new(
+            Arc::new(cluster.clone()),
+            topic.clone(),
+            checkpoint_owner,
+            WrittenBy::Operator,
+        )
     }
 }
 

@@ -28,7 +28,7 @@ pub(super) type SourcesByPipeline = BTreeMap<String, SourceConfig>;
 pub(super) async fn watch_for_abandoned_slots(
     state_dir: PathBuf,
     mut sources: watch::Receiver<SourcesByPipeline>,
-    roster: watch::Sender<PipelineRegistry>,
+    pipeline_registry: watch::Sender<PipelineRegistry>,
 ) {
     let mut search = AbandonedSlotSearch {
         state_dir,
@@ -38,11 +38,14 @@ pub(super) async fn watch_for_abandoned_slots(
     loop {
         let current = sources.borrow_and_update().clone();
         let found = search.find(&current).await;
-        roster.send_if_modified(|roster| {
-            for new in found.iter().filter(|slot| !roster.abandoned_slots.contains(slot)) {
+        pipeline_registry.send_if_modified(|pipeline_registry| {
+            for new in found
+                .iter()
+                .filter(|slot| !pipeline_registry.abandoned_slots.contains(slot))
+            {
                 tracing::warn!("{}", new.text);
             }
-            std::mem::replace(&mut roster.abandoned_slots, found) != roster.abandoned_slots
+            std::mem::replace(&mut pipeline_registry.abandoned_slots, found) != pipeline_registry.abandoned_slots
         });
         // A pipeline still drains for a while after its file has gone.
         pause = match timeout(pause, sources.changed()).await {

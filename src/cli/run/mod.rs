@@ -121,7 +121,7 @@ impl RunArguments {
             once: self.once,
             read_ahead: ReadAhead::default(),
             flag,
-            word: flag.into(),
+            recovery: flag.into(),
             neighbours: [].into(),
         }
     }
@@ -230,7 +230,7 @@ async fn run_pipelines(
         match http::listen(address).await {
             Ok(listener) => {
                 let shown = EndpointState {
-                    roster: pipelines.subscribe_to_pipeline_registry(),
+                    pipeline_registry: pipelines.subscribe_to_pipeline_registry(),
                     reload: (!arguments.once).then_some(reload),
                     metrics_prefix: arguments.metrics_prefix,
                     bounds: ReadinessLimits {

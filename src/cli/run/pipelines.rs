@@ -74,7 +74,7 @@ struct RunningPipeline {
     has_failed: bool,
     restart: RestartPlan,
     /// The recovery flag that applies to this start: `--accept-gap`, `--from-slot` or none.
-    word: RecoveryOverride,
+    recovery: RecoveryOverride,
     _presence: Option<PipelinePresence>,
 }
 
@@ -99,7 +99,7 @@ impl RunningPipeline {
             self.restart = RestartPlan::new(Some(&earlier.restart));
             // A start that failed before it read the log has not used its recovery flag.
             if earlier.status.stream_start_count() == 0 {
-                self.word = earlier.word;
+                self.recovery = earlier.recovery;
             }
         }
     }
@@ -116,7 +116,7 @@ pub(super) struct RunningPipelines {
     stays: bool,
     options: RunOptions,
     settings: MonitoringSettings,
-    roster: watch::Sender<PipelineRegistry>,
+    pipeline_registry: watch::Sender<PipelineRegistry>,
     sources: watch::Sender<SourcesByPipeline>,
     stop: CancellationToken,
 }
@@ -138,7 +138,7 @@ impl RunningPipelines {
             sources: watch::Sender::default(),
             options,
             settings,
-            roster: watch::Sender::new(PipelineRegistry {
+            pipeline_registry: watch::Sender::new(PipelineRegistry {
                 group: group.as_ref().map(|group| group.view.clone()),
                 ..PipelineRegistry::default()
             }),
@@ -158,7 +158,7 @@ impl RunningPipelines {
     }
 
     pub(super) fn subscribe_to_pipeline_registry(&self) -> watch::Receiver<PipelineRegistry> {
-        self.roster.subscribe()
+        self.pipeline_registry.subscribe()
     }
 
     /// Runs until all pipelines have ended. With `watches` or in a group, it also waits for the process to be
@@ -168,7 +168,7 @@ impl RunningPipelines {
         let watching = watch_for_abandoned_slots(
             self.options.state_dir.clone(),
             self.sources.subscribe(),
-            self.roster.clone(),
+            self.pipeline_registry.clone(),
         );
         let _watching = AbortOnDropHandle::new(tokio::spawn(watching));
         for mut pipeline in std::mem::take(&mut self.pipelines) {
@@ -176,7 +176,7 @@ impl RunningPipelines {
             self.pipelines.push(pipeline);
         }
         // `--accept-gap` and `--from-slot` hold for the first start only.
-        self.options.word = RecoveryOverride::Nothing;
+        self.options.recovery = RecoveryOverride::Nothing;
         while !self.tasks.is_empty() || (self.stays && !self.stop.is_cancelled()) {
             let restart = self.pipelines.iter().filter_map(|pipeline| pipeline.restart.due).min();
             tokio::select! {
@@ -207,7 +207,7 @@ impl RunningPipelines {
             task: None,
             has_failed: false,
             restart: RestartPlan::new(None),
-            word: self.options.word,
+            recovery: self.options.recovery,
         }
     }
 
@@ -225,7 +225,7 @@ impl RunningPipelines {
             pipeline.file.pipeline.clone(),
             pipeline.file.path.clone(),
             RunOptions {
-                word: pipeline.word,
+                recovery: pipeline.recovery,
                 ..self.options.clone()
             },
             status,
@@ -288,8 +288,8 @@ impl RunningPipelines {
                 "the pipeline file is invalid, so its change has no effect"
             );
         }
-        self.roster
-            .send_modify(|roster| roster.invalid_files.clone_from(&invalid));
+        self.pipeline_registry
+            .send_modify(|pipeline_registry| pipeline_registry.invalid_files.clone_from(&invalid));
         let clears_losses = is_asked_for && invalid.is_empty();
         if let Some(answer) = answer {
             // The operator may have stopped waiting.
@@ -401,7 +401,8 @@ impl RunningPipelines {
 
     fn publish_pipeline_statuses(&self) {
         let statuses = self.pipelines.iter().map(|pipeline| Arc::clone(&pipeline.status));
-        self.roster.send_modify(|roster| roster.pipelines = statuses.collect());
+        self.pipeline_registry
+            .send_modify(|pipeline_registry| pipeline_registry.pipelines = statuses.collect());
     }
 }
 

@@ -35,14 +35,14 @@ pub(super) fn spawn_reload_watcher(
     files: PipelineFiles,
     watches: bool,
     requests: mpsc::Receiver<ReloadResponder>,
-    roster: watch::Receiver<PipelineRegistry>,
+    pipeline_registry: watch::Receiver<PipelineRegistry>,
 ) -> io::Result<mpsc::Receiver<ReloadedFiles>> {
     let (sender, receiver) = mpsc::channel(1);
     let mut reader = FileWatcher {
         files: Arc::new(Mutex::new(files)),
         hangups: signal(SignalKind::hangup())?,
         requests,
-        roster,
+        pipeline_registry,
         watches,
     };
     tokio::spawn(async move {
@@ -57,7 +57,7 @@ struct FileWatcher {
     files: Arc<Mutex<PipelineFiles>>,
     hangups: Signal,
     requests: mpsc::Receiver<ReloadResponder>,
-    roster: watch::Receiver<PipelineRegistry>,
+    pipeline_registry: watch::Receiver<PipelineRegistry>,
     watches: bool,
 }
 
@@ -102,21 +102,21 @@ impl FileWatcher {
 
     /// Returns `None` unless a secret file of a denied pipeline or a stand-by has changed.
     async fn reload_if_secrets_changed(&self) -> Option<ReloadedFiles> {
-        let mut roster = self.roster.borrow().clone();
-        roster
+        let mut pipeline_registry = self.pipeline_registry.borrow().clone();
+        pipeline_registry
             .pipelines
             .retain(|status| status.is_any_access_denied() || matches!(status.state(), State::StandBy { .. }));
-        if roster.pipelines.is_empty() {
+        if pipeline_registry.pipelines.is_empty() {
             return None;
         }
         let renew = move |files: &mut PipelineFiles| {
-            let mut waiting = roster.pipelines.iter();
+            let mut waiting = pipeline_registry.pipelines.iter();
             let has_changed = waiting.any(|status| files.reload_secrets_if_changed(&status.name, &ProcessEnvironment));
             has_changed.then(|| files.accepted_pipelines().to_vec())
         };
         Some(ReloadedFiles {
             wanted: self.with_files_on_blocking_thread(renew).await??,
-            invalid: roster.invalid_files,
+            invalid: pipeline_registry.invalid_files,
             is_asked_for: false,
             answer: None,
         })

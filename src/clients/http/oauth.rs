@@ -24,23 +24,26 @@ const LONGEST_LIFE: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// Returns a token, and how long it is valid.
 ///
 /// RFC 6749 wants the id and the secret form-encoded, but some providers do not decode them. So a refused client tries
-/// the other form too, and `encodes` remembers the form that has worked.
-pub(crate) async fn fetch_token(client: &OauthClient, encodes: &mut bool) -> Result<(String, Duration), DeliveryError> {
-    match request_token(client, *encodes).await {
+/// the other form too, and `is_url_encoded` remembers the form that has worked.
+pub(crate) async fn fetch_token(
+    client: &OauthClient,
+    is_url_encoded: &mut bool,
+) -> Result<(String, Duration), DeliveryError> {
+    match request_token(client, *is_url_encoded).await {
         Err(error)
             if error.kind == DeliveryErrorKind::Refused
                 && client_id_and_secret(client, true) != client_id_and_secret(client, false) =>
         {
-            let token = request_token(client, !*encodes).await?;
-            *encodes = !*encodes;
+            let token = request_token(client, !*is_url_encoded).await?;
+            *is_url_encoded = !*is_url_encoded;
             Ok(token)
         }
         answer => answer,
     }
 }
 
-fn client_id_and_secret(client: &OauthClient, encodes: bool) -> [String; 2] {
-    [&client.client_id, client.client_secret.expose_secret()].map(|text| match encodes {
+fn client_id_and_secret(client: &OauthClient, is_url_encoded: bool) -> [String; 2] {
+    [&client.client_id, client.client_secret.expose_secret()].map(|text| match is_url_encoded {
         true => utf8_percent_encode(text, RESERVED).to_string(),
         false => text.to_owned(),
     })
@@ -57,8 +60,8 @@ fn jwt_seconds_left(token: &str) -> Option<u64> {
         .filter(|seconds| *seconds > 0)
 }
 
-async fn request_token(client: &OauthClient, encodes: bool) -> Result<(String, Duration), DeliveryError> {
-    let [id, secret] = client_id_and_secret(client, encodes);
+async fn request_token(client: &OauthClient, is_url_encoded: bool) -> Result<(String, Duration), DeliveryError> {
+    let [id, secret] = client_id_and_secret(client, is_url_encoded);
     let unusable = |error: http_client::HttpClientError| DeliveryError::refused(error_chain(&error));
     let http = http_client::client_builder_with_tls(&client.tls).map_err(unusable)?;
     let http = http.timeout(REQUEST).build().map_err(|error| unusable(error.into()))?;

@@ -31,30 +31,34 @@ pub(super) struct ConnectorCaptureLists {
 impl ConnectorCaptureLists {
     /// Consumes the connector's include and exclude lists. `decodes` is true if a transform turns log messages into
     /// events.
-    pub(super) fn take_from_options(work: &mut ConversionState, database: ConnectorDatabase, decodes: bool) -> Self {
-        let delimiter = work.settings.get("topic.delimiter");
+    pub(super) fn take_from_options(
+        conversion: &mut ConversionState,
+        database: ConnectorDatabase,
+        decodes: bool,
+    ) -> Self {
+        let delimiter = conversion.settings.get("topic.delimiter");
         let mut captured = Self {
             delimiter: delimiter.map_or(".", |given| &given.value).to_owned(),
             ..Self::default()
         };
-        captured.add_included_tables(work);
-        captured.filter_tables_by_schema_lists(work);
-        captured.remove_excluded_tables(work);
+        captured.add_included_tables(conversion);
+        captured.filter_tables_by_schema_lists(conversion);
+        captured.remove_excluded_tables(conversion);
         match database {
-            ConnectorDatabase::Postgres if decodes => captured.convert_message_prefix_lists(work),
-            ConnectorDatabase::Postgres => report_undecoded_messages(work),
+            ConnectorDatabase::Postgres if decodes => captured.convert_message_prefix_lists(conversion),
+            ConnectorDatabase::Postgres => report_undecoded_messages(conversion),
             ConnectorDatabase::Mysql | ConnectorDatabase::Mariadb => {}
         }
         captured
     }
 
-    fn add_included_tables(&mut self, work: &mut ConversionState) {
-        let Some(given) = work
+    fn add_included_tables(&mut self, conversion: &mut ConversionState) {
+        let Some(given) = conversion
             .settings
             .take_first_present(&["table.include.list", "table.whitelist"])
         else {
             // With the mode `no_tables`, the publication carries only log messages and no tables.
-            let has_none = work.settings.get("publication.autocreate.mode");
+            let has_none = conversion.settings.get("publication.autocreate.mode");
             if !has_none.is_some_and(|given| given.value_eq_ignore_case("no_tables")) {
                 self.tables.push(EVERY_TABLE.to_owned());
                 self.is_every_table = true;
@@ -65,7 +69,7 @@ impl ConnectorCaptureLists {
         for expression in name_patterns::split_regex_list(&given.value) {
             match name_patterns::regex_to_table_patterns(&expression) {
                 Some(patterns) => self.tables.extend(patterns),
-                None => work.report_unsupported(
+                None => conversion.report_unsupported(
                     &given.option,
                     format!(
                         "the regular expression `{expression}` cannot be converted to table patterns: add the tables \
@@ -78,16 +82,18 @@ impl ConnectorCaptureLists {
 
     /// Applies the include and exclude lists for schemas or databases. Both restrict the part of a table pattern before
     /// the dot.
-    fn filter_tables_by_schema_lists(&mut self, work: &mut ConversionState) {
+    fn filter_tables_by_schema_lists(&mut self, conversion: &mut ConversionState) {
         let included = [
             "schema.include.list",
             "database.include.list",
             "schema.whitelist",
             "database.whitelist",
         ];
-        for given in work.settings.take_all_named(&included) {
+        for given in conversion.settings.take_all_named(&included) {
             let expressions = name_patterns::split_regex_list(&given.value);
-            self.narrow_table_patterns(work, &given, |table| restrict_pattern_to_schemas(table, &expressions));
+            self.narrow_table_patterns(conversion, &given, |table| {
+                restrict_pattern_to_schemas(table, &expressions)
+            });
             if self.is_every_table {
                 self.is_every_table = false;
                 self.tables_option.clone_from(&given.option);
@@ -99,9 +105,9 @@ impl ConnectorCaptureLists {
             "schema.blacklist",
             "database.blacklist",
         ];
-        for given in work.settings.take_all_named(&excluded) {
+        for given in conversion.settings.take_all_named(&excluded) {
             let expressions = name_patterns::split_regex_list(&given.value);
-            self.narrow_table_patterns(work, &given, |table| {
+            self.narrow_table_patterns(conversion, &given, |table| {
                 let (schema, _) = table.split_once('.').ok_or(InexpressiblePatternError)?;
                 keep_pattern_unless_excluded(
                     table,
@@ -114,11 +120,11 @@ impl ConnectorCaptureLists {
         }
     }
 
-    fn remove_excluded_tables(&mut self, work: &mut ConversionState) {
+    fn remove_excluded_tables(&mut self, conversion: &mut ConversionState) {
         let excluded = ["table.exclude.list", "table.blacklist"];
-        for given in work.settings.take_all_named(&excluded) {
+        for given in conversion.settings.take_all_named(&excluded) {
             let expressions = name_patterns::split_regex_list(&given.value);
-            self.narrow_table_patterns(work, &given, |table| {
+            self.narrow_table_patterns(conversion, &given, |table| {
                 keep_pattern_unless_excluded(
                     table,
                     table,
@@ -133,16 +139,16 @@ impl ConnectorCaptureLists {
     /// Narrows each table pattern by an include or exclude list, and reports how that list was handled.
     fn narrow_table_patterns(
         &mut self,
-        work: &mut ConversionState,
+        conversion: &mut ConversionState,
         given: &ConnectorOption,
-        left: impl Fn(&str) -> Result<Vec<String>, InexpressiblePatternError>,
+        narrow_pattern: impl Fn(&str) -> Result<Vec<String>, InexpressiblePatternError>,
     ) {
         let mut tables: Vec<String> = Vec::new();
         let mut is_expressible = true;
         for table in &self.tables {
-            let left = left(table).unwrap_or_else(|InexpressiblePatternError| {
+            let remaining_patterns = narrow_pattern(table).unwrap_or_else(|InexpressiblePatternError| {
                 is_expressible = false;
-                work.report_unsupported(
+                conversion.report_unsupported(
                     &given.option,
                     format!(
                         "no table pattern can express `{table}` together with the restriction of this option: list \
@@ -151,31 +157,31 @@ impl ConnectorCaptureLists {
                 );
                 vec![table.clone()]
             });
-            tables.extend(left);
+            tables.extend(remaining_patterns);
         }
         tables = dedup_patterns(tables);
         match tables == self.tables {
-            true if is_expressible => work.report_not_needed(
+            true if is_expressible => conversion.report_not_needed(
                 &given.option,
                 "this option excludes none of the tables that tailpost reads",
             ),
             // If no other list selects tables, this list is reported later as the option that selects them.
             false if self.is_every_table => {}
-            false => work.report_converted(&given.option, TABLES),
+            false => conversion.report_converted(&given.option, TABLES),
             true => {}
         }
         self.tables = tables;
     }
 
-    fn convert_message_prefix_lists(&mut self, work: &mut ConversionState) {
-        let excluded = work.take_option("message.prefix.exclude.list");
-        match work.take_option("message.prefix.include.list") {
+    fn convert_message_prefix_lists(&mut self, conversion: &mut ConversionState) {
+        let excluded = conversion.take_option("message.prefix.exclude.list");
+        match conversion.take_option("message.prefix.include.list") {
             Some(given) => {
                 self.prefixes_option.clone_from(&given.option);
                 for expression in name_patterns::split_regex_list(&given.value) {
                     match name_patterns::regex_to_prefix_patterns(&expression) {
                         Some(patterns) => self.prefixes.extend(patterns),
-                        None => work.report_unsupported(
+                        None => conversion.report_unsupported(
                             &given.option,
                             format!(
                                 "the regular expression `{expression}` cannot be converted to prefix patterns: add \
@@ -191,7 +197,7 @@ impl ConnectorCaptureLists {
             }
         }
         if let Some(given) = excluded {
-            work.report_unsupported(
+            conversion.report_unsupported(
                 &given.option,
                 "tailpost cannot exclude message prefixes: list the prefixes of your outbox messages in \
                  `outbox.prefixes`",
@@ -240,21 +246,21 @@ impl ConnectorCaptureLists {
 /// Restricts a table pattern to the schemas that these regular expressions include.
 fn restrict_pattern_to_schemas(table: &str, schemas: &[String]) -> Result<Vec<String>, InexpressiblePatternError> {
     let (schema, name) = table.split_once('.').ok_or(InexpressiblePatternError)?;
-    let mut left = Vec::new();
+    let mut remaining_patterns = Vec::new();
     for expression in schemas {
         if !schema.contains(['*', '?']) {
             if name_patterns::regex_matches_ignoring_case(expression, schema).ok_or(InexpressiblePatternError)? {
-                left.push(table.to_owned());
+                remaining_patterns.push(table.to_owned());
             }
             continue;
         }
         for pattern in name_patterns::regex_to_prefix_patterns(expression).ok_or(InexpressiblePatternError)? {
             if let Some(schema) = name_patterns::name_part_intersection(schema, &pattern)? {
-                left.push(format!("{schema}.{name}"));
+                remaining_patterns.push(format!("{schema}.{name}"));
             }
         }
     }
-    Ok(dedup_patterns(left))
+    Ok(dedup_patterns(remaining_patterns))
 }
 
 /// Applies an exclude list to a table pattern, which is kept or dropped as a whole. `compared` is the part of the
@@ -296,30 +302,30 @@ fn dedup_patterns(patterns: Vec<String>) -> Vec<String> {
 
 /// Reports that tailpost does not publish undecoded log messages. Without a decoding transform, Debezium sends them raw
 /// to its own topic.
-fn report_undecoded_messages(work: &mut ConversionState) {
+fn report_undecoded_messages(conversion: &mut ConversionState) {
     const RAW: &str = "Debezium publishes messages of pg_logical_emit_message raw to `<topic.prefix>.message`, but tailpost does \
          not";
-    let excluded = work.take_option("message.prefix.exclude.list");
-    match (work.take_option("message.prefix.include.list"), excluded) {
-        (Some(given), _) => work.report_unsupported(
+    let excluded = conversion.take_option("message.prefix.exclude.list");
+    match (conversion.take_option("message.prefix.include.list"), excluded) {
+        (Some(given), _) => conversion.report_unsupported(
             &given.option,
             format!(
                 "{RAW}: if some messages are events, list their prefixes in `outbox.prefixes` and add a processor \
                  for them"
             ),
         ),
-        (None, Some(given)) if given.value == ".*" => work.report_not_needed(
+        (None, Some(given)) if given.value == ".*" => conversion.report_not_needed(
             &given.option,
             "this pipeline reads no messages of pg_logical_emit_message",
         ),
-        (None, Some(given)) => work.report_behavior_difference(&given.option, RAW),
-        (None, None) => work.report_behavior_difference("message.prefix.include.list, by default", RAW),
+        (None, Some(given)) => conversion.report_behavior_difference(&given.option, RAW),
+        (None, None) => conversion.report_behavior_difference("message.prefix.include.list, by default", RAW),
     }
 }
 
 /// Reports that tailpost matches names case-sensitively, while Debezium ignores case.
 pub(super) fn report_case_matching_difference(
-    work: &mut ConversionState,
+    conversion: &mut ConversionState,
     database: ConnectorDatabase,
     option: &str,
     names: &[String],
@@ -333,12 +339,12 @@ pub(super) fn report_case_matching_difference(
         return;
     }
     let shown = names.join("`, `");
-    work.report_behavior_difference(
+    conversion.report_behavior_difference(
         option,
         format!("Debezium ignores case in names, but tailpost does not: check the exact spelling of `{shown}`"),
     );
     if database == ConnectorDatabase::Postgres && shown.contains(char::is_uppercase) {
-        work.report_unsupported(
+        conversion.report_unsupported(
             option,
             format!(
                 "`{shown}` has capital letters, which are rare in PostgreSQL names, and tailpost reads nothing if \

@@ -18,7 +18,7 @@ pub(super) struct CloudEventOptions {
 impl CloudEventOptions {
     /// `option` names the converter, and `settings` are its own.
     pub(super) fn from_settings(
-        work: &mut ConversionState,
+        conversion: &mut ConversionState,
         option: &str,
         settings: &[(String, ConnectorOption)],
     ) -> Self {
@@ -42,11 +42,11 @@ impl CloudEventOptions {
                 ("serializer.type" | "data.serializer.type", "json")
                 | ("opentelemetry.tracing.attributes.enable" | "schema.data.name.source.header.enable", "false") => {}
                 ("schemas.enable" | "schema.cloudevents.name" | "schema.name.adjustment.mode", _) => {
-                    work.report_not_needed(&given.option, "this setting does not change a CloudEvent in JSON");
+                    conversion.report_not_needed(&given.option, "this setting does not change a CloudEvent in JSON");
                     continue;
                 }
                 _ => {
-                    work.report_unsupported(
+                    conversion.report_unsupported(
                         &given.option,
                         "tailpost writes the CloudEvent and its data as JSON, without this setting: check that the \
                          consumers can read that",
@@ -54,18 +54,18 @@ impl CloudEventOptions {
                     continue;
                 }
             }
-            work.report_converted(&given.option, PATH);
+            conversion.report_converted(&given.option, PATH);
         }
-        work.report_converted(option, PATH);
+        conversion.report_converted(option, PATH);
         if !reads_headers {
-            work.report_behavior_difference(
+            conversion.report_behavior_difference(
                 option,
                 "without `metadata.source: header`, Debezium sends outbox events with a null value; tailpost sends \
                  the CloudEvent",
             );
         }
         if options.has_extensions || options.generates_id {
-            work.report_behavior_difference(
+            conversion.report_behavior_difference(
                 option,
                 "some attributes `iodebezium…` and a generated id can differ: see docs/reference/debezium-formats.md",
             );

@@ -9,7 +9,7 @@ const PATH: &str = "spec.processors[].column_formats";
 
 /// Builds the value of `column_formats`. `numeric_decimals` is the value converter's `decimal.format: NUMERIC`.
 pub(super) fn convert_column_format_options(
-    work: &mut ConversionState,
+    conversion: &mut ConversionState,
     numeric_decimals: Option<&ConnectorOption>,
 ) -> YamlNode {
     let options: [(&str, &str, &[&str]); 4] = [
@@ -32,7 +32,7 @@ pub(super) fn convert_column_format_options(
     ];
     let mut modes = YamlMapping::default();
     for (option, key, known) in options {
-        let Some(given) = work.take_option(option) else {
+        let Some(given) = conversion.take_option(option) else {
             continue;
         };
         let mode = given.value.to_ascii_lowercase().replace('-', "_");
@@ -41,23 +41,31 @@ pub(super) fn convert_column_format_options(
                 "tailpost does not know this mode: set {PATH}.{key} to one of {}",
                 known.join(", ")
             );
-            work.report_unsupported(&given.option, remedy);
+            conversion.report_unsupported(&given.option, remedy);
             continue;
         }
-        if work.has_ordinary && (key, mode.as_str()) != ("decimals", "string") {
-            work.report_behavior_difference(
+        if conversion.has_ordinary && (key, mode.as_str()) != ("decimals", "string") {
+            conversion.report_behavior_difference(
                 &given.option,
                 "this mode applies only to outbox events: non-outbox tables keep the text that the server prints",
             );
         }
-        work.set_key_and_report_converted(&mut modes, PATH, key, YamlNode::text(mode), &given.option);
+        conversion.set_key_and_report_converted(&mut modes, PATH, key, YamlNode::text(mode), &given.option);
     }
     match (numeric_decimals, modes.string_for_key("decimals")) {
         (Some(given), None | Some("precise")) => {
             modes.remove("decimals");
-            work.set_key_and_report_converted(&mut modes, PATH, "decimals", YamlNode::text("numeric"), &given.option);
+            conversion.set_key_and_report_converted(
+                &mut modes,
+                PATH,
+                "decimals",
+                YamlNode::text("numeric"),
+                &given.option,
+            );
         }
-        (Some(given), Some(_)) => work.report_not_needed(&given.option, "decimal.handling.mode overrides this option"),
+        (Some(given), Some(_)) => {
+            conversion.report_not_needed(&given.option, "decimal.handling.mode overrides this option")
+        }
         (None, _) => {}
     }
     match modes.is_empty() {

@@ -19,7 +19,7 @@ pub(super) struct ColumnPlacements {
 }
 
 /// Parses the router's extra columns, written as `column:header`, `column:envelope:name` or `column:partition`.
-pub(super) fn parse_column_placements(work: &mut ConversionState, router: &mut Transform) -> ColumnPlacements {
+pub(super) fn parse_column_placements(conversion: &mut ConversionState, router: &mut Transform) -> ColumnPlacements {
     let mut placements = ColumnPlacements::default();
     let Some(given) = router.settings.take("table.fields.additional.placement") else {
         return placements;
@@ -54,13 +54,13 @@ pub(super) fn parse_column_placements(work: &mut ConversionState, router: &mut T
             _ => Some("not a valid placement: add the field to the pipeline file by hand"),
         };
         match (refused, place.as_str()) {
-            (Some(why), _) => work.report_unsupported(&given.option, format!("`{placement}`: {why}")),
+            (Some(why), _) => conversion.report_unsupported(&given.option, format!("`{placement}`: {why}")),
             (None, "header") => placements.headers.push(named),
             (None, "envelope") => placements.members.push(named),
             (None, _) => placements.partition = Some((column.to_owned(), given.option.clone())),
         }
     }
-    work.report_converted(
+    conversion.report_converted(
         &given.option,
         &format!("{PROCESSOR}.additional_headers, .envelope_fields and .columns.partition"),
     );
@@ -68,7 +68,7 @@ pub(super) fn parse_column_placements(work: &mut ConversionState, router: &mut T
 }
 
 pub(super) fn set_additional_columns(
-    work: &mut ConversionState,
+    conversion: &mut ConversionState,
     processor: &mut YamlMapping,
     router: &mut Transform,
     placements: &ColumnPlacements,
@@ -107,7 +107,14 @@ pub(super) fn set_additional_columns(
         } else {
             "reject"
         };
-        set_from_router_option(work, processor, PROCESSOR, "on_missing", YamlNode::text(word), &missing);
+        set_from_router_option(
+            conversion,
+            processor,
+            PROCESSOR,
+            "on_missing",
+            YamlNode::text(word),
+            &missing,
+        );
         if is_placed {
             processor.set(
                 "on_null",
@@ -116,7 +123,7 @@ pub(super) fn set_additional_columns(
             );
         }
     } else if missing.is_given {
-        work.report_not_needed(&missing.option, "the event router has no additional fields");
+        conversion.report_not_needed(&missing.option, "the event router has no additional fields");
     }
 }
 

@@ -19,53 +19,61 @@ const MYSQL_MODES: [(&str, &str); 8] = [
     ("verify_full", "verify-identity"),
 ];
 
-pub(super) fn set_dsn(work: &mut ConversionState, config: &mut YamlMapping, database: ConnectorDatabase) {
+pub(super) fn set_dsn(conversion: &mut ConversionState, config: &mut YamlMapping, database: ConnectorDatabase) {
     let mut options = Vec::new();
     let dsn = match database {
-        ConnectorDatabase::Postgres => build_postgres_dsn(work, &mut options),
-        ConnectorDatabase::Mysql | ConnectorDatabase::Mariadb => build_mysql_dsn(work, database, &mut options),
+        ConnectorDatabase::Postgres => build_postgres_dsn(conversion, &mut options),
+        ConnectorDatabase::Mysql | ConnectorDatabase::Mariadb => build_mysql_dsn(conversion, database, &mut options),
     };
     config.set("dsn", YamlNode::text(dsn), options.join(", "));
     for option in options {
-        work.report_converted(&option, "spec.source.config.dsn");
+        conversion.report_converted(&option, "spec.source.config.dsn");
     }
 }
 
 /// Consumes an option and returns its value for the DSN. Adds the option's name to `options`.
-fn take_option_value_for_dsn(work: &mut ConversionState, name: &str, options: &mut Vec<String>) -> Option<String> {
-    let given = work.take_option(name)?;
+fn take_option_value_for_dsn(
+    conversion: &mut ConversionState,
+    name: &str,
+    options: &mut Vec<String>,
+) -> Option<String> {
+    let given = conversion.take_option(name)?;
     options.push(given.option.clone());
-    Some(work.value_in_pipeline_syntax(&given))
+    Some(conversion.value_in_pipeline_syntax(&given))
 }
 
-fn take_secret_as_placeholder(work: &mut ConversionState, name: &str, options: &mut Vec<String>) -> Option<String> {
-    let given = work.take_option(name).filter(|given| !given.value.is_empty())?;
+fn take_secret_as_placeholder(
+    conversion: &mut ConversionState,
+    name: &str,
+    options: &mut Vec<String>,
+) -> Option<String> {
+    let given = conversion.take_option(name).filter(|given| !given.value.is_empty())?;
     options.push(given.option.clone());
-    Some(work.secret_to_placeholder(&given))
+    Some(conversion.secret_to_placeholder(&given))
 }
 
-fn take_ssl_mode(work: &mut ConversionState, name: &str, options: &mut Vec<String>) -> Option<String> {
-    let mode = take_option_value_for_dsn(work, name, options)?;
+fn take_ssl_mode(conversion: &mut ConversionState, name: &str, options: &mut Vec<String>) -> Option<String> {
+    let mode = take_option_value_for_dsn(conversion, name, options)?;
     if mode != "allow" {
         return Some(mode);
     }
-    work.report_behavior_difference(
+    conversion.report_behavior_difference(
         options.last().map_or(name, |option| option.as_str()),
         "the TLS mode `allow` becomes `prefer`: tailpost tries TLS first, not last",
     );
     Some("prefer".to_owned())
 }
 
-fn take_host(work: &mut ConversionState, options: &mut Vec<String>) -> String {
-    take_option_value_for_dsn(work, "database.hostname", options).unwrap_or_else(|| {
+fn take_host(conversion: &mut ConversionState, options: &mut Vec<String>) -> String {
+    take_option_value_for_dsn(conversion, "database.hostname", options).unwrap_or_else(|| {
         let what = "the connector's configuration does not name the database host";
-        work.placeholder_for_missing_value("database.hostname", "DATABASE_HOSTNAME", what)
+        conversion.placeholder_for_missing_value("database.hostname", "DATABASE_HOSTNAME", what)
     })
 }
 
 /// Builds a PostgreSQL DSN as key=value pairs, because a password needs no percent-encoding in that form.
-fn build_postgres_dsn(work: &mut ConversionState, options: &mut Vec<String>) -> String {
-    let mut pairs = vec![("host", take_host(work, options))];
+fn build_postgres_dsn(conversion: &mut ConversionState, options: &mut Vec<String>) -> String {
+    let mut pairs = vec![("host", take_host(conversion, options))];
     let given = [
         ("port", "database.port"),
         ("user", "database.user"),
@@ -78,21 +86,21 @@ fn build_postgres_dsn(work: &mut ConversionState, options: &mut Vec<String>) -> 
     ];
     for (key, name) in given {
         let value = match key {
-            "password" => take_secret_as_placeholder(work, name, options),
-            "sslmode" => take_ssl_mode(work, name, options),
-            _ => take_option_value_for_dsn(work, name, options),
+            "password" => take_secret_as_placeholder(conversion, name, options),
+            "sslmode" => take_ssl_mode(conversion, name, options),
+            _ => take_option_value_for_dsn(conversion, name, options),
         };
         pairs.extend(value.map(|value| (key, value)));
     }
     if pairs.iter().any(|(key, _)| *key == "sslkey") {
-        work.report_behavior_difference(
+        conversion.report_behavior_difference(
             "database.sslkey",
             "tailpost needs the client key in PEM format: convert a Java driver's key with `openssl pkcs8 -inform \
              der -in key.pk8 -out key.pem`",
         );
     }
-    if let Some(given) = work.take_option("database.sslpassword") {
-        work.report_unsupported(
+    if let Some(given) = conversion.take_option("database.sslpassword") {
+        conversion.report_unsupported(
             &given.option,
             "tailpost needs a client key without a password: remove the password with `openssl pkey -in key.pem -out \
              plain.pem`",
@@ -114,29 +122,29 @@ fn quote_dsn_value(value: &str) -> String {
     }
 }
 
-fn build_mysql_dsn(work: &mut ConversionState, database: ConnectorDatabase, options: &mut Vec<String>) -> String {
-    let mut host = take_host(work, options);
+fn build_mysql_dsn(conversion: &mut ConversionState, database: ConnectorDatabase, options: &mut Vec<String>) -> String {
+    let mut host = take_host(conversion, options);
     // An IPv6 address needs brackets in a URL. A colon inside a placeholder does not indicate IPv6.
     if host.contains(':') && !host.contains("${") && !host.starts_with('[') {
         host = format!("[{host}]");
     }
-    let port = take_option_value_for_dsn(work, "database.port", options);
-    let user = work.take_option("database.user").map(|given| {
+    let port = take_option_value_for_dsn(conversion, "database.port", options);
+    let user = conversion.take_option("database.user").map(|given| {
         options.push(given.option.clone());
         match given.value.contains("${") {
-            true => work.value_in_pipeline_syntax(&given),
+            true => conversion.value_in_pipeline_syntax(&given),
             false => percent_encode(&given.value),
         }
     });
-    let password = take_secret_as_placeholder(work, "database.password", options);
+    let password = take_secret_as_placeholder(conversion, "database.password", options);
     if let Some(password) = &password {
-        work.report_behavior_difference(
+        conversion.report_behavior_difference(
             "database.password",
             format!("the DSN is a URL, so the value of {password} must be percent-encoded"),
         );
     }
     let mut queries = Vec::new();
-    if let Some(given) = work
+    if let Some(given) = conversion
         .settings
         .take_first_present(&["database.ssl.mode", "database.sslmode"])
     {
@@ -149,10 +157,10 @@ fn build_mysql_dsn(work: &mut ConversionState, database: ConnectorDatabase, opti
                 queries.push(format!("ssl-mode={mode}"));
                 options.push(given.option);
             }
-            None => work.report_unsupported(&given.option, "unknown TLS mode: set `ssl-mode` in the DSN by hand"),
+            None => conversion.report_unsupported(&given.option, "unknown TLS mode: set `ssl-mode` in the DSN by hand"),
         }
     }
-    report_unsupported_java_keystores(work);
+    report_unsupported_java_keystores(conversion);
     let credentials = match (user, password) {
         (None, _) => String::new(),
         (Some(user), None) => format!("{user}@"),
@@ -171,7 +179,7 @@ fn build_mysql_dsn(work: &mut ConversionState, database: ConnectorDatabase, opti
 }
 
 /// Reports options for Java key stores, which tailpost cannot read.
-fn report_unsupported_java_keystores(work: &mut ConversionState) {
+fn report_unsupported_java_keystores(conversion: &mut ConversionState) {
     let stores = [
         (
             "truststore",
@@ -187,10 +195,10 @@ fn report_unsupported_java_keystores(work: &mut ConversionState) {
     for (store, remedy) in stores {
         let given: Vec<ConnectorOption> = ["", ".location", ".password"]
             .iter()
-            .filter_map(|end| work.take_option(&format!("database.ssl.{store}{end}")))
+            .filter_map(|end| conversion.take_option(&format!("database.ssl.{store}{end}")))
             .collect();
         for given in given {
-            work.report_unsupported(&given.option, remedy);
+            conversion.report_unsupported(&given.option, remedy);
         }
     }
 }

@@ -241,27 +241,27 @@ mod tests {
 
     #[test]
     fn each_distinct_placeholder_becomes_its_own_environment_variable() {
-        let mut work = work();
+        let mut conversion = work();
         let host = given(
             "database.hostname",
             "${file:/a:host}.${file:/a:domain}.${file:/a:host}$",
         );
         let expected = "${DATABASE_HOSTNAME}.${DATABASE_HOSTNAME_2}.${DATABASE_HOSTNAME}$$";
-        assert_eq!(work.value_in_pipeline_syntax(&host), expected);
+        assert_eq!(conversion.value_in_pipeline_syntax(&host), expected);
         assert_eq!(
-            work.value_in_pipeline_syntax(&given("x", "${env:A:-b}/${C}")),
+            conversion.value_in_pipeline_syntax(&given("x", "${env:A:-b}/${C}")),
             "${A:-b}/${C}"
         );
         let literal = |text: &str| text.to_owned();
         assert_eq!(
-            work.convert_to_template(&given("x", "${env:PRE}.${name}"), literal),
+            conversion.convert_to_template(&given("x", "${env:PRE}.${name}"), literal),
             "${env:PRE}.${name}"
         );
     }
 
     #[test]
     fn a_secret_option_becomes_a_placeholder_without_any_part_of_the_secret() {
-        let mut work = work();
+        let mut conversion = work();
         let cases = [
             ("s3cret", "${DATABASE_PASSWORD}"),
             ("${env:DB}", "${DB}"),
@@ -271,11 +271,15 @@ mod tests {
         ];
         for (value, expected) in cases {
             assert_eq!(
-                work.secret_to_placeholder(&given("database.password", value)),
+                conversion.secret_to_placeholder(&given("database.password", value)),
                 expected,
                 "{value}"
             );
         }
-        assert!(!work.report.to_string().contains("s3cret"), "{}", work.report);
+        assert!(
+            !conversion.report.to_string().contains("s3cret"),
+            "{}",
+            conversion.report
+        );
     }
 }

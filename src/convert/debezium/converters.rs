@@ -48,18 +48,18 @@ enum Converter {
     Other,
 }
 
-pub(super) fn convert_record_format_options(work: &mut ConversionState) -> RecordFormats {
-    let numeric_decimals = take_numeric_decimal_option(work);
+pub(super) fn convert_record_format_options(conversion: &mut ConversionState) -> RecordFormats {
+    let numeric_decimals = take_numeric_decimal_option(conversion);
     let mut registry_converters = RegistryConverters::default();
-    let (key, key_option) = resolve_converter(work, "key", &mut registry_converters);
-    let (value, payload_option) = resolve_converter(work, "value", &mut registry_converters);
-    let (header, header_option) = resolve_converter(work, "header", &mut registry_converters);
+    let (key, key_option) = resolve_converter(conversion, "key", &mut registry_converters);
+    let (value, payload_option) = resolve_converter(conversion, "value", &mut registry_converters);
+    let (header, header_option) = resolve_converter(conversion, "header", &mut registry_converters);
     let converters = [(key, &key_option), (value, &payload_option), (header, &header_option)];
     let key = match key {
         Converter::Text | Converter::WithRegistry => KeyFormat::Text,
         Converter::Json { has_schemas } => KeyFormat::Json { has_schemas },
         Converter::CloudEvents(_) | Converter::Other => {
-            work.report_unsupported(
+            conversion.report_unsupported(
                 &key_option,
                 "tailpost does not know this converter, and sends the key as the text of its column",
             );
@@ -74,7 +74,7 @@ pub(super) fn convert_record_format_options(work: &mut ConversionState) -> Recor
             has_schemas: options.has_schemas,
         },
         Converter::Other => {
-            work.report_unsupported(
+            conversion.report_unsupported(
                 &payload_option,
                 "tailpost does not know this converter, and sends the payload's bytes unchanged. For Confluent's \
                  wire format, set the sink's `encoding`. Let the application write any other format into a binary column",
@@ -86,7 +86,7 @@ pub(super) fn convert_record_format_options(work: &mut ConversionState) -> Recor
         Converter::Text => false,
         Converter::Json { .. } => true,
         Converter::CloudEvents(_) | Converter::WithRegistry | Converter::Other => {
-            work.report_unsupported(
+            conversion.report_unsupported(
                 &header_option,
                 "tailpost does not know this converter, and sends headers as text",
             );
@@ -95,7 +95,7 @@ pub(super) fn convert_record_format_options(work: &mut ConversionState) -> Recor
     };
     for (converter, option) in converters {
         if converter == (Converter::Json { has_schemas: true }) {
-            work.report_behavior_difference(
+            conversion.report_behavior_difference(
                 option,
                 "a column's schema has no default, and is optional unless the column is in the primary key: list other \
                  NOT NULL columns in `not_null_columns`",
@@ -120,10 +120,10 @@ pub(super) fn convert_record_format_options(work: &mut ConversionState) -> Recor
     }
 }
 
-fn take_numeric_decimal_option(work: &mut ConversionState) -> Option<ConnectorOption> {
-    let owner = match (work.settings.get("value.converter"), &mut work.worker) {
+fn take_numeric_decimal_option(conversion: &mut ConversionState) -> Option<ConnectorOption> {
+    let owner = match (conversion.settings.get("value.converter"), &mut conversion.worker) {
         (None, Some(worker)) => worker,
-        _ => &mut work.settings,
+        _ => &mut conversion.settings,
     };
     let names = [
         "value.converter.decimal.format",
@@ -138,10 +138,14 @@ fn take_numeric_decimal_option(work: &mut ConversionState) -> Option<ConnectorOp
     owner.take(name)
 }
 
-fn resolve_converter(work: &mut ConversionState, of: &str, registry: &mut RegistryConverters) -> (Converter, String) {
-    match work.platform {
-        Platform::Server => resolve_debezium_server_converter(work, of, registry),
-        Platform::Connect => resolve_kafka_connect_converter(work, of, registry),
+fn resolve_converter(
+    conversion: &mut ConversionState,
+    of: &str,
+    registry: &mut RegistryConverters,
+) -> (Converter, String) {
+    match conversion.platform {
+        Platform::Server => resolve_debezium_server_converter(conversion, of, registry),
+        Platform::Connect => resolve_kafka_connect_converter(conversion, of, registry),
     }
 }
 
@@ -152,38 +156,38 @@ const DELEGATES_OWN: &str = "delegate.converter.type.";
 const BINARY_KEY: &str = "tailpost writes a binary key in Base64, which changes its partition";
 
 fn resolve_kafka_connect_converter(
-    work: &mut ConversionState,
+    conversion: &mut ConversionState,
     of: &str,
     registry: &mut RegistryConverters,
 ) -> (Converter, String) {
     let name = format!("{of}.converter");
-    let (own, sub) = (work.take_option(&name), format!("{name}."));
-    let mut settings = work.settings.take_with_prefix(&sub);
-    let cloud = take_confluent_format_option(work, of);
+    let (own, sub) = (conversion.take_option(&name), format!("{name}."));
+    let mut settings = conversion.settings.take_with_prefix(&sub);
+    let cloud = take_confluent_format_option(conversion, of);
     if let (None, Some(given)) = (&own, &cloud)
         && let Some(class) = RegistryConverterClass::from_format_name(&given.value, &settings)
     {
         registry.add(of, class, &given.option, settings);
         return (Converter::WithRegistry, given.option.clone());
     }
-    let cloud = cloud.map(|given| convert_confluent_format(work, of, given));
-    let given = match (own, &mut work.worker) {
+    let cloud = cloud.map(|given| convert_confluent_format(conversion, of, given));
+    let given = match (own, &mut conversion.worker) {
         (Some(given), _) => Some(given),
         (None, Some(worker)) => {
             // A converter that the worker defines also takes its settings from the worker.
             let ignored = std::mem::replace(&mut settings, worker.take_with_prefix(&sub));
             let given = worker.take(&name);
-            report_settings_without_converter(work, ignored);
+            report_settings_without_converter(conversion, ignored);
             given
         }
         (None, None) => None,
     };
     let Some(given) = given else {
-        report_settings_without_converter(work, settings);
-        return cloud.unwrap_or_else(|| assume_text_converter(work, of, &name));
+        report_settings_without_converter(conversion, settings);
+        return cloud.unwrap_or_else(|| assume_text_converter(conversion, of, &name));
     };
     if of == "value" && simple_class_name(&given) == "CloudEventsConverter" {
-        let options = CloudEventOptions::from_settings(work, &given.option, &settings);
+        let options = CloudEventOptions::from_settings(conversion, &given.option, &settings);
         return (Converter::CloudEvents(options), given.option);
     }
     // A binary converter passes non-binary values to a delegate converter, which has its own settings.
@@ -196,7 +200,7 @@ fn resolve_kafka_connect_converter(
     let prefix = if delegate.is_some() { DELEGATES_OWN } else { "" };
     if let Some(class) = RegistryConverterClass::from_class_name(&used.value).filter(|_| of != "header") {
         if is_of_binary {
-            work.report_behavior_difference(&given.option, BINARY_KEY);
+            conversion.report_behavior_difference(&given.option, BINARY_KEY);
         }
         let own = settings
             .into_iter()
@@ -222,44 +226,44 @@ fn resolve_kafka_connect_converter(
     };
     if is_of_binary {
         let delegate = delegate.as_ref();
-        report_delegate_converter(work, of, &given, delegate, converter);
+        report_delegate_converter(conversion, of, &given, delegate, converter);
     }
     if of == "key" && (is_of_binary || class == "ByteArrayConverter") {
-        work.report_behavior_difference(&given.option, BINARY_KEY);
+        conversion.report_behavior_difference(&given.option, BINARY_KEY);
     }
     if class == "StringConverter" && of == "value" {
-        work.report_behavior_difference(
+        conversion.report_behavior_difference(
             &given.option,
             "for a binary payload, this converter writes the name of a Java object; tailpost sends the payload's \
              bytes",
         );
     }
     if converter != Converter::Other {
-        work.report_converted(&given.option, path_of_format_setting(of));
+        conversion.report_converted(&given.option, path_of_format_setting(of));
     }
     for (name, given) in &settings {
         match (converter, name.strip_prefix(prefix).unwrap_or_default()) {
             (Converter::Json { .. }, "schemas.enable") => {
-                work.report_converted(&given.option, path_of_format_setting(of))
+                conversion.report_converted(&given.option, path_of_format_setting(of))
             }
-            (Converter::Other, _) => work.report_unsupported(
+            (Converter::Other, _) => conversion.report_unsupported(
                 &given.option,
                 "this setting belongs to a converter that tailpost does not know: see the entry for that converter",
             ),
-            (Converter::Json { .. }, "decimal.format") if of != "value" => work.report_behavior_difference(
+            (Converter::Json { .. }, "decimal.format") if of != "value" => conversion.report_behavior_difference(
                 &given.option,
                 "decimals in keys and headers have the same format as in values: see `column_formats.decimals`",
             ),
-            _ => work.report_not_needed(&given.option, "tailpost sends payloads unchanged"),
+            _ => conversion.report_not_needed(&given.option, "tailpost sends payloads unchanged"),
         }
     }
     (converter, given.option)
 }
 
 /// Converter settings have no effect if no converter is named beside them.
-fn report_settings_without_converter(work: &mut ConversionState, settings: Vec<(String, ConnectorOption)>) {
+fn report_settings_without_converter(conversion: &mut ConversionState, settings: Vec<(String, ConnectorOption)>) {
     for (_, given) in settings {
-        work.report_not_needed(
+        conversion.report_not_needed(
             &given.option,
             "this is a setting of a converter, but the configuration does not name that converter",
         );
@@ -268,29 +272,29 @@ fn report_settings_without_converter(work: &mut ConversionState, settings: Vec<(
 
 /// Reports on a binary converter and on the delegate that it uses for non-binary values.
 fn report_delegate_converter(
-    work: &mut ConversionState,
+    conversion: &mut ConversionState,
     of: &str,
     binary: &ConnectorOption,
     delegate: Option<&ConnectorOption>,
     converter: Converter,
 ) {
     match (delegate, converter) {
-        (Some(delegate), _) if of == "value" => work.report_behavior_difference(
+        (Some(delegate), _) if of == "value" => conversion.report_behavior_difference(
             &delegate.option,
             "Debezium uses this converter for expanded payloads and for payloads that are not binary, such as a \
              jsonb or text column; tailpost sends them unchanged. A JsonConverter writes them as quoted strings: for \
              the same result, set `payload_as: json_string`. For a converter with a registry, set the sink's `encoding`",
         ),
         (Some(delegate), Converter::CloudEvents(_) | Converter::Other) => {
-            work.report_unsupported(
+            conversion.report_unsupported(
                 &delegate.option,
                 "tailpost does not know this delegate converter: see the entry for the converter that uses it",
             );
         }
         (Some(delegate), Converter::Json { .. } | Converter::Text | Converter::WithRegistry) => {
-            work.report_converted(&delegate.option, path_of_format_setting(of))
+            conversion.report_converted(&delegate.option, path_of_format_setting(of))
         }
-        (None, _) => work.report_behavior_difference(
+        (None, _) => conversion.report_behavior_difference(
             &binary.option,
             "without a delegate, this converter fails on payloads that are not binary; tailpost sends all payloads \
              unchanged",
@@ -312,16 +316,16 @@ fn path_of_format_setting(of: &str) -> &'static str {
 }
 
 /// Reads `output.data.format` or `output.key.format`, which Confluent's managed connectors use instead of converters.
-fn take_confluent_format_option(work: &mut ConversionState, of: &str) -> Option<ConnectorOption> {
+fn take_confluent_format_option(conversion: &mut ConversionState, of: &str) -> Option<ConnectorOption> {
     let name = match of {
         "key" => "output.key.format",
         "value" => "output.data.format",
         _ => return None,
     };
-    work.take_option(name)
+    conversion.take_option(name)
 }
 
-fn convert_confluent_format(work: &mut ConversionState, of: &str, given: ConnectorOption) -> (Converter, String) {
+fn convert_confluent_format(conversion: &mut ConversionState, of: &str, given: ConnectorOption) -> (Converter, String) {
     let ConnectorOption { option, value } = given;
     let converter = match value.to_ascii_uppercase().as_str() {
         "STRING" | "BYTES" => Converter::Text,
@@ -329,15 +333,15 @@ fn convert_confluent_format(work: &mut ConversionState, of: &str, given: Connect
         _ => Converter::Other,
     };
     if converter != Converter::Other {
-        work.report_converted(&option, path_of_format_setting(of));
+        conversion.report_converted(&option, path_of_format_setting(of));
     }
     (converter, option)
 }
 
 /// Assumes a text converter when the connector's file names none and the worker's converter is not known.
-fn assume_text_converter(work: &mut ConversionState, of: &str, name: &str) -> (Converter, String) {
+fn assume_text_converter(conversion: &mut ConversionState, of: &str, name: &str) -> (Converter, String) {
     if of != "header" {
-        work.report_behavior_difference(
+        conversion.report_behavior_difference(
             name,
             "the connector leaves this option to the Connect worker, so a StringConverter is assumed: pass the \
              worker's properties with --worker to use the real value",
@@ -347,14 +351,14 @@ fn assume_text_converter(work: &mut ConversionState, of: &str, name: &str) -> (C
 }
 
 fn resolve_debezium_server_converter(
-    work: &mut ConversionState,
+    conversion: &mut ConversionState,
     of: &str,
     registry: &mut RegistryConverters,
 ) -> (Converter, String) {
-    let given = work.take_option(&format!("format.{of}"));
-    let own = work.take_option(&format!("format.{of}.schemas.enable"));
+    let given = conversion.take_option(&format!("format.{of}"));
+    let own = conversion.take_option(&format!("format.{of}.schemas.enable"));
     // This option applies to keys, values and headers alike, so it is not consumed here.
-    let common = work.settings.get("format.schemas.enable").cloned();
+    let common = conversion.settings.get("format.schemas.enable").cloned();
     let schemas = own.or(common);
     let option = match &given {
         Some(given) => given.option.clone(),
@@ -362,18 +366,18 @@ fn resolve_debezium_server_converter(
     };
     let format = given.as_ref().map_or("json", |given| &given.value).to_ascii_lowercase();
     if of == "value" && format == "cloudevents" {
-        let mut settings = work.settings.take_with_prefix("format.value.");
+        let mut settings = conversion.settings.take_with_prefix("format.value.");
         settings.extend(schemas.map(|given| ("schemas.enable".to_owned(), given)));
         return (
-            Converter::CloudEvents(CloudEventOptions::from_settings(work, &option, &settings)),
+            Converter::CloudEvents(CloudEventOptions::from_settings(conversion, &option, &settings)),
             option,
         );
     }
-    let mut settings = work.settings.clone().take_with_prefix("format.");
+    let mut settings = conversion.settings.clone().take_with_prefix("format.");
     settings.retain(|(name, _)| !matches!(name.split('.').next(), Some("key" | "value" | "header")));
-    settings.extend(work.settings.clone().take_with_prefix(&format!("format.{of}.")));
+    settings.extend(conversion.settings.clone().take_with_prefix(&format!("format.{of}.")));
     if let Some(class) = RegistryConverterClass::from_format_name(&format, &settings).filter(|_| of != "header") {
-        work.settings.take_with_prefix(&format!("format.{of}."));
+        conversion.settings.take_with_prefix(&format!("format.{of}."));
         settings.extend(schemas.map(|given| ("schemas.enable".to_owned(), given)));
         registry.add(of, class, &option, settings);
         return (Converter::WithRegistry, option);
@@ -389,17 +393,22 @@ fn resolve_debezium_server_converter(
     };
     let known = given.filter(|_| converter != Converter::Other);
     for given in [known, schemas].into_iter().flatten() {
-        work.report_converted(&given.option, path_of_format_setting(of));
+        conversion.report_converted(&given.option, path_of_format_setting(of));
     }
     (converter, option)
 }
 
 /// Consumes the `format.` options that the key, value and header formats share, after all three have used them.
-pub(super) fn discard_shared_format_options(work: &mut ConversionState) {
-    work.take_option("format.schemas.enable");
-    for (name, given) in work.settings.clone().take_with_prefix("format.") {
-        if work.report.entries().iter().any(|entry| entry.option == given.option) {
-            work.take_option(&format!("format.{name}"));
+pub(super) fn discard_shared_format_options(conversion: &mut ConversionState) {
+    conversion.take_option("format.schemas.enable");
+    for (name, given) in conversion.settings.clone().take_with_prefix("format.") {
+        if conversion
+            .report
+            .entries()
+            .iter()
+            .any(|entry| entry.option == given.option)
+        {
+            conversion.take_option(&format!("format.{name}"));
         }
     }
 }

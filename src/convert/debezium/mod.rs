@@ -120,7 +120,7 @@ impl ConnectorDatabase {
 pub fn convert(connector: Connector<'_>) -> Result<Conversion, ConvertError> {
     let ConnectorInput { platform, settings } = input::parse_connector(connector.text)?;
     let worker = connector.worker.map(input::parse_worker_properties).transpose();
-    let mut work = ConversionState {
+    let mut conversion = ConversionState {
         platform,
         settings,
         worker: worker.map_err(ConvertError::Worker)?,
@@ -128,34 +128,34 @@ pub fn convert(connector: Connector<'_>) -> Result<Conversion, ConvertError> {
         has_ordinary: false,
         has_placed: false,
     };
-    for given in work.settings.take_options_with_empty_value() {
-        work.report_not_needed(&given.option, "the option is empty");
+    for given in conversion.settings.take_options_with_empty_value() {
+        conversion.report_not_needed(&given.option, "the option is empty");
     }
-    let class = work.take_option("connector.class").ok_or(ConvertError::NoClass)?;
+    let class = conversion.take_option("connector.class").ok_or(ConvertError::NoClass)?;
     let database = ConnectorDatabase::from_connector_class(&class.value).ok_or_else(|| ConvertError::OtherClass {
         class: class.value.clone(),
     })?;
-    work.report_converted(&class.option, "spec.source.type");
-    let chain = transforms::take_and_parse_transforms(&mut work);
-    let pipeline = build_pipeline(&mut work, database, chain)?;
-    converters::discard_shared_format_options(&mut work);
-    remaining_options::report_remaining_options(&mut work);
+    conversion.report_converted(&class.option, "spec.source.type");
+    let chain = transforms::take_and_parse_transforms(&mut conversion);
+    let pipeline = build_pipeline(&mut conversion, database, chain)?;
+    converters::discard_shared_format_options(&mut conversion);
+    remaining_options::report_remaining_options(&mut conversion);
     let pipeline = format!("{HEAD}{}", pipeline.to_text());
-    output_validation::report_violations(&mut work.report, &pipeline);
+    output_validation::report_violations(&mut conversion.report, &pipeline);
     Ok(Conversion {
         pipeline,
-        report: work.report,
+        report: conversion.report,
     })
 }
 
 /// Builds the sections of the pipeline file. Each section consumes the connector options that belong to it.
 fn build_pipeline(
-    work: &mut ConversionState,
+    conversion: &mut ConversionState,
     database: ConnectorDatabase,
     chain: Vec<Transform>,
 ) -> Result<YamlMapping, ConvertError> {
-    let prefix = TopicPrefix::take_from_options(work);
-    let metadata = build_metadata(work, &prefix);
+    let prefix = TopicPrefix::take_from_options(conversion);
+    let metadata = build_metadata(conversion, &prefix);
     let TransformChain {
         routers,
         decoder,
@@ -166,31 +166,31 @@ fn build_pipeline(
     if routers.is_empty() {
         return Err(ConvertError::NoRouter);
     }
-    work.has_placed = routers.iter().any(Transform::has_additional_columns);
-    let mut formats = converters::convert_record_format_options(work);
+    conversion.has_placed = routers.iter().any(Transform::has_additional_columns);
+    let mut formats = converters::convert_record_format_options(conversion);
     let decodes = decoder.is_some();
     if let Some(decoder) = decoder {
-        formats.messages_keep_nulls = convert_message_decoder(work, decoder);
+        formats.messages_keep_nulls = convert_message_decoder(conversion, decoder);
     }
-    let trace = tracer.map(|tracer| other_transforms::convert_tracing_transform(work, tracer));
-    let captured = ConnectorCaptureLists::take_from_options(work, database, decodes);
+    let trace = tracer.map(|tracer| other_transforms::convert_tracing_transform(conversion, tracer));
+    let captured = ConnectorCaptureLists::take_from_options(conversion, database, decodes);
     let takes_all = routers.iter().any(|router| router.predicate.is_none());
     let shares: Vec<RouterAssignment> = routers
         .into_iter()
-        .flat_map(|router| assign_outboxes_to_router(work, &captured, &prefix, decodes, router))
+        .flat_map(|router| assign_outboxes_to_router(conversion, &captured, &prefix, decodes, router))
         .collect();
-    let chosen = split_outboxes_and_tables(work, database, &captured, &shares, takes_all);
-    work.has_ordinary = !chosen.ordinary.is_empty();
+    let chosen = split_outboxes_and_tables(conversion, database, &captured, &shares, takes_all);
+    conversion.has_ordinary = !chosen.ordinary.is_empty();
     let has_outbox_tables = !chosen.outboxes.is_empty();
     let id = (
-        work.value_in_pipeline_syntax(&prefix.given),
+        conversion.value_in_pipeline_syntax(&prefix.given),
         prefix.given.option.clone(),
     );
-    let source = source::build_source(work, database, id, &captured, chosen);
-    let column_formats = column_formats::convert_column_format_options(work, formats.numeric_decimals.as_ref());
+    let source = source::build_source(conversion, database, id, &captured, chosen);
+    let column_formats = column_formats::convert_column_format_options(conversion, formats.numeric_decimals.as_ref());
     let table_prefix = format!("{}{}", prefix.given.value, captured.delimiter);
     let is_only = shares.len() == 1;
-    let mut processors: Vec<YamlMapping> = other_transforms::convert_skipped_operations(work, has_outbox_tables)
+    let mut processors: Vec<YamlMapping> = other_transforms::convert_skipped_operations(conversion, has_outbox_tables)
         .into_iter()
         .collect();
     for mut share in shares {
@@ -204,28 +204,33 @@ fn build_pipeline(
             record_edits: &record_edits,
             table_prefix: &table_prefix,
         };
-        processors.push(router::build_outbox_processor(work, &mut share.router, &outboxes));
-        other_transforms::report_predicate_and_unknown_options(work, share.router);
+        processors.push(router::build_outbox_processor(conversion, &mut share.router, &outboxes));
+        other_transforms::report_predicate_and_unknown_options(conversion, share.router);
     }
     for other in others {
         if formats.cloudevents.is_some() && cloudevents::only_copies_metadata_to_headers(&other) {
             let text = "tailpost writes CloudEvents without these headers, and does not send them";
-            other_transforms::report_outcome_for_transform(work, other, OptionOutcome::Different, text.to_owned());
+            other_transforms::report_outcome_for_transform(
+                conversion,
+                other,
+                OptionOutcome::Different,
+                text.to_owned(),
+            );
         } else {
-            other_transforms::report_unconverted_transform(work, other);
+            other_transforms::report_unconverted_transform(conversion, other);
         }
     }
-    let ordinary = work.has_ordinary.then_some((&prefix.given, database));
-    let mut sink = match queues::build_queue_sink(work, &mut processors, ordinary) {
+    let ordinary = conversion.has_ordinary.then_some((&prefix.given, database));
+    let mut sink = match queues::build_queue_sink(conversion, &mut processors, ordinary) {
         Some(queue) => queue,
-        None => sink::build_kafka_sink(work, ordinary),
+        None => sink::build_kafka_sink(conversion, ordinary),
     };
     let registry = sink.mapping_for_key_mut("config").and_then(|config| {
         formats
             .registry_converters
-            .set_encodings_and_build_registry(work, &processors, config)
+            .set_encodings_and_build_registry(conversion, &processors, config)
     });
-    report_error_and_context_header_options(work);
+    report_error_and_context_header_options(conversion);
     let mut spec = YamlMapping::default();
     spec.set("source", YamlNode::Mapping(source), "");
     spec.set("processors", YamlNode::List(processors), "");
@@ -247,16 +252,16 @@ struct TopicPrefix {
 }
 
 impl TopicPrefix {
-    fn take_from_options(work: &mut ConversionState) -> Self {
-        let given = work
+    fn take_from_options(conversion: &mut ConversionState) -> Self {
+        let given = conversion
             .settings
             .take_first_present(&["topic.prefix", "database.server.name"]);
         if let Some(given) = &given {
-            work.report_converted(&given.option, "spec.source.config.id");
+            conversion.report_converted(&given.option, "spec.source.config.id");
         }
         // `database.server.name` was the name of `topic.prefix` before Debezium 2.
-        if let Some(old) = work.take_option("database.server.name") {
-            work.report_not_needed(&old.option, "topic.prefix overrides this option");
+        if let Some(old) = conversion.take_option("database.server.name") {
+            conversion.report_not_needed(&old.option, "topic.prefix overrides this option");
         }
         Self {
             given: given.unwrap_or_else(|| ConnectorOption {
@@ -268,17 +273,17 @@ impl TopicPrefix {
 }
 
 /// Builds the `metadata` section, and names the pipeline after the connector.
-fn build_metadata(work: &mut ConversionState, prefix: &TopicPrefix) -> YamlMapping {
-    let given = work.take_option("name").unwrap_or_else(|| prefix.given.clone());
-    let (name, option) = (work.value_in_pipeline_syntax(&given), given.option);
+fn build_metadata(conversion: &mut ConversionState, prefix: &TopicPrefix) -> YamlMapping {
+    let given = conversion.take_option("name").unwrap_or_else(|| prefix.given.clone());
+    let (name, option) = (conversion.value_in_pipeline_syntax(&given), given.option);
     let ours = match name.contains("${") {
         true => name.clone(),
         false => sanitize_pipeline_name(&name),
     };
     if ours == name {
-        work.report_converted(&option, "metadata.name");
+        conversion.report_converted(&option, "metadata.name");
     } else {
-        work.report_behavior_difference(
+        conversion.report_behavior_difference(
             &option,
             format!(
                 "the pipeline is named `{ours}`, because a pipeline name can have at most 63 characters, and only \
@@ -340,7 +345,7 @@ struct RouterAssignment {
 }
 
 fn assign_outboxes_to_router(
-    work: &mut ConversionState,
+    conversion: &mut ConversionState,
     captured: &ConnectorCaptureLists,
     prefix: &TopicPrefix,
     decodes: bool,
@@ -360,7 +365,7 @@ fn assign_outboxes_to_router(
     }
     if takes_messages && (captured.tables.is_empty() || (captured.is_every_table && predicate.is_none())) {
         if !captured.tables.is_empty() {
-            work.report_behavior_difference(
+            conversion.report_behavior_difference(
                 "table.include.list, by default",
                 "Debezium's event router also handles table rows, but this pipeline reads no tables: list your \
                  outbox tables in `outbox.tables`",
@@ -372,7 +377,7 @@ fn assign_outboxes_to_router(
         .tables_for_predicate(predicate, &prefix.given.value)
         .unwrap_or_else(|| {
             if let Some(predicate) = predicate {
-                work.report_unsupported(
+                conversion.report_unsupported(
                     &predicate.option,
                     format!(
                         "{}: cannot determine which tables this predicate selects, so all tables are assumed; correct \
@@ -399,7 +404,7 @@ fn assign_outboxes_to_router(
                          of them"
                     }
                 };
-                vec![work.placeholder_for_missing_value("table.include.list", "OUTBOX_TABLE", what)]
+                vec![conversion.placeholder_for_missing_value("table.include.list", "OUTBOX_TABLE", what)]
             }
             false => tables,
         };
@@ -415,7 +420,7 @@ fn assign_outboxes_to_router(
 /// Splits the captured tables into outboxes and ordinary tables. `takes_all` is true if some router handles every
 /// captured table.
 fn split_outboxes_and_tables(
-    work: &mut ConversionState,
+    conversion: &mut ConversionState,
     database: ConnectorDatabase,
     captured: &ConnectorCaptureLists,
     shares: &[RouterAssignment],
@@ -446,7 +451,7 @@ fn split_outboxes_and_tables(
                 ", which includes the server's own schemas such as `mysql`"
             }
         };
-        work.report_behavior_difference(
+        conversion.report_behavior_difference(
             option,
             format!(
                 "Debezium publishes the changes of every table that no event router handles, so `tables` is \
@@ -458,11 +463,11 @@ fn split_outboxes_and_tables(
             true => "spec.source.config.outbox.tables",
             false => "spec.source.config.outbox.tables and .tables",
         };
-        work.report_converted(option, place);
+        conversion.report_converted(option, place);
     }
     let named: Vec<String> = outboxes.iter().chain(&ordinary).cloned().collect();
-    capture_lists::report_case_matching_difference(work, database, option, &named);
-    capture_lists::report_case_matching_difference(work, database, &captured.prefixes_option, &prefixes);
+    capture_lists::report_case_matching_difference(conversion, database, option, &named);
+    capture_lists::report_case_matching_difference(conversion, database, &captured.prefixes_option, &prefixes);
     SourceSelection {
         outboxes,
         ordinary,
@@ -471,42 +476,42 @@ fn split_outboxes_and_tables(
 }
 
 /// Converts the transform that decodes log messages. Returns whether decoded messages keep their null members.
-fn convert_message_decoder(work: &mut ConversionState, mut decoder: Transform) -> bool {
-    work.report_converted(&decoder.option, "spec.source.config.outbox.prefixes");
-    work.report_behavior_difference(
+fn convert_message_decoder(conversion: &mut ConversionState, mut decoder: Transform) -> bool {
+    conversion.report_converted(&decoder.option, "spec.source.config.outbox.prefixes");
+    conversion.report_behavior_difference(
         &decoder.option,
         "a message that is not a JSON object stops Debezium; tailpost uses the whole message as the payload, and \
          treats it as unroutable if it gets no topic",
     );
     let keeps_nulls = decoder.settings.take("fields.null.include").is_some_and(|given| {
-        work.report_converted(&given.option, "spec.processors[].drop_null_members");
+        conversion.report_converted(&given.option, "spec.processors[].drop_null_members");
         given.value_eq_ignore_case("true")
     });
-    other_transforms::report_predicate_and_unknown_options(work, decoder);
+    other_transforms::report_predicate_and_unknown_options(conversion, decoder);
     keeps_nulls
 }
 
 /// Reports on error handling and on Debezium's context headers, which concern every connector.
-fn report_error_and_context_header_options(work: &mut ConversionState) {
-    let tolerance = work.take_option("errors.tolerance");
+fn report_error_and_context_header_options(conversion: &mut ConversionState) {
+    let tolerance = conversion.take_option("errors.tolerance");
     match tolerance {
-        Some(given) if given.value_eq_ignore_case("all") => work.report_behavior_difference(
+        Some(given) if given.value_eq_ignore_case("all") => conversion.report_behavior_difference(
             &given.option,
             "Debezium drops rows that fail, but tailpost halts the pipeline: name a topic for such rows in \
              `spec.dead_letter`, or set `errors: {invalid: skip, unroutable: skip}`",
         ),
-        Some(given) => work.report_converted(&given.option, "spec.errors, by default: halt"),
+        Some(given) => conversion.report_converted(&given.option, "spec.errors, by default: halt"),
         None => {}
     }
-    if let Some(given) = work.take_option("errors.deadletterqueue.topic.name") {
-        work.report_unsupported(
+    if let Some(given) = conversion.take_option("errors.deadletterqueue.topic.name") {
+        conversion.report_unsupported(
             &given.option,
             "this option has no effect in Kafka Connect, where source connectors have no dead letters; in tailpost, \
              set `spec.dead_letter`",
         );
     }
-    if work.platform == Platform::Connect {
-        work.report.add(
+    if conversion.platform == Platform::Connect {
+        conversion.report.add(
             OptionOutcome::Different,
             "headers __debezium.context.*",
             "tailpost does not send these headers; their values change with each start of a connector",

@@ -27,21 +27,21 @@ const KNOWN: [(&str, &str); 6] = [
 ];
 
 /// Reports a transform's predicate as converted, and its remaining options as unknown.
-pub(super) fn report_predicate_and_unknown_options(work: &mut ConversionState, mut transform: Transform) {
+pub(super) fn report_predicate_and_unknown_options(conversion: &mut ConversionState, mut transform: Transform) {
     if let Some(predicate) = &transform.predicate {
-        work.report_converted(&predicate.option, "spec.processors[].tables");
+        conversion.report_converted(&predicate.option, "spec.processors[].tables");
     }
     for (_, given) in transform.settings.take_rest() {
-        work.report_unknown(&given.option);
+        conversion.report_unknown(&given.option);
     }
 }
 
-pub(super) fn report_unconverted_transform(work: &mut ConversionState, transform: Transform) {
+pub(super) fn report_unconverted_transform(conversion: &mut ConversionState, transform: Transform) {
     let class = transform.class.as_str();
     let remedy = KNOWN.iter().find(|(end, _)| class.ends_with(end));
     let (fate, text) = match remedy {
         Some((_, remedy)) => (OptionOutcome::NotPossible, format!("{class}: {remedy}")),
-        None if class.ends_with("ExtractNewRecordState") => match work.has_ordinary {
+        None if class.ends_with("ExtractNewRecordState") => match conversion.has_ordinary {
             true => (
                 OptionOutcome::NotPossible,
                 "tailpost always wraps changes of non-outbox tables in the sink's `envelope`: let the consumers read \
@@ -58,56 +58,61 @@ pub(super) fn report_unconverted_transform(work: &mut ConversionState, transform
             ),
         ),
     };
-    report_outcome_for_transform(work, transform, fate, text);
+    report_outcome_for_transform(conversion, transform, fate, text);
 }
 
 /// Gives a transform and all its options the same outcome.
 pub(super) fn report_outcome_for_transform(
-    work: &mut ConversionState,
+    conversion: &mut ConversionState,
     mut transform: Transform,
     fate: OptionOutcome,
     text: String,
 ) {
-    work.report.add(fate, &transform.option, text);
+    conversion.report.add(fate, &transform.option, text);
     if let Some(predicate) = &transform.predicate {
         let text = format!(
             "this predicate only limits which records the transform changes: see {}",
             transform.option
         );
-        work.report.add(fate, &predicate.option, text);
+        conversion.report.add(fate, &predicate.option, text);
     }
     for (_, given) in transform.settings.take_rest() {
-        work.report.add(fate, given.option, format!("see {}", transform.option));
+        conversion
+            .report
+            .add(fate, given.option, format!("see {}", transform.option));
     }
 }
 
 /// Converts the tracing transform, and returns the column that holds a row's trace context.
-pub(super) fn convert_tracing_transform(work: &mut ConversionState, mut tracer: Transform) -> ConnectorOption {
-    work.report_converted(&tracer.option, "spec.processors[].columns.trace");
-    work.report_behavior_difference(
+pub(super) fn convert_tracing_transform(conversion: &mut ConversionState, mut tracer: Transform) -> ConnectorOption {
+    conversion.report_converted(&tracer.option, "spec.processors[].columns.trace");
+    conversion.report_behavior_difference(
         &tracer.option,
         "tailpost creates no span for this transform: it passes the row's trace context on unchanged, in headers",
     );
     let column = tracer.settings.take("tracing.span.context.field");
     for (_, given) in tracer.settings.take_with_prefix("tracing.") {
-        work.report_not_needed(&given.option, "tailpost creates no span for this transform");
+        conversion.report_not_needed(&given.option, "tailpost creates no span for this transform");
     }
     if let Some(given) = &column {
-        work.report_converted(&given.option, "spec.processors[].columns.trace");
+        conversion.report_converted(&given.option, "spec.processors[].columns.trace");
     }
     let column = column.unwrap_or_else(|| ConnectorOption {
         option: tracer.option.clone(),
         value: TRACE_COLUMN.to_owned(),
     });
-    report_predicate_and_unknown_options(work, tracer);
+    report_predicate_and_unknown_options(conversion, tracer);
     column
 }
 
 /// Converts `skipped.operations` into a filter processor for ordinary tables. Returns `None` if no filter is needed or
 /// possible.
-pub(super) fn convert_skipped_operations(work: &mut ConversionState, has_outbox_tables: bool) -> Option<YamlMapping> {
+pub(super) fn convert_skipped_operations(
+    conversion: &mut ConversionState,
+    has_outbox_tables: bool,
+) -> Option<YamlMapping> {
     const OPERATIONS: [(&str, &str); 4] = [("c", "insert"), ("u", "update"), ("d", "delete"), ("t", "truncate")];
-    let given = work.take_option("skipped.operations");
+    let given = conversion.take_option("skipped.operations");
     let skipped = given
         .as_ref()
         .map_or("t", |given| given.value.as_str())
@@ -117,15 +122,15 @@ pub(super) fn convert_skipped_operations(work: &mut ConversionState, has_outbox_
         .as_ref()
         .map_or("skipped.operations, by default", |given| given.option.as_str());
     if has_outbox_tables && skips("c") {
-        work.report_unsupported(
+        conversion.report_unsupported(
             option,
             "the connector skips INSERTs, so it publishes no events from outbox tables: for the same result, leave \
              these tables out of the processor's `tables`",
         );
     }
-    if !work.has_ordinary {
+    if !conversion.has_ordinary {
         if let Some(given) = given.filter(|_| !skips("c")) {
-            work.report_not_needed(&given.option, "only INSERTs into an outbox table are events");
+            conversion.report_not_needed(&given.option, "only INSERTs into an outbox table are events");
         }
         return None;
     }
@@ -135,14 +140,14 @@ pub(super) fn convert_skipped_operations(work: &mut ConversionState, has_outbox_
         .map(|(_, ours)| (*ours).to_owned())
         .collect();
     if kept.is_empty() {
-        work.report_unsupported(
+        conversion.report_unsupported(
             option,
             "this option skips every change of non-outbox tables: remove `tables` from the source",
         );
         return None;
     }
     if let Some(given) = &given {
-        work.report_converted(&given.option, "spec.processors[].ops of the filter");
+        conversion.report_converted(&given.option, "spec.processors[].ops of the filter");
     }
     if kept.len() == OPERATIONS.len() {
         return None;

@@ -10,7 +10,7 @@ use crate::convert::yaml::{YamlMapping, YamlNode};
 
 /// The conversion of one sink's options.
 struct QueueSinkConversion<'a> {
-    work: &'a mut ConversionState,
+    conversion: &'a mut ConversionState,
     /// The start of the options' names, such as `sink.redis.`.
     prefix: String,
     config: YamlMapping,
@@ -19,11 +19,11 @@ struct QueueSinkConversion<'a> {
 
 /// Builds the sink; `None` if the configuration has no sink for a queue. `ordinary` is as for [`super::sink::build_kafka_sink`].
 pub(super) fn build_queue_sink(
-    work: &mut ConversionState,
+    conversion: &mut ConversionState,
     processors: &mut [YamlMapping],
     ordinary: Option<(&ConnectorOption, ConnectorDatabase)>,
 ) -> Option<YamlMapping> {
-    let given = work.settings.get("sink.type")?.clone();
+    let given = conversion.settings.get("sink.type")?.clone();
     let theirs = given.value.to_lowercase();
     let (kind, topic_key, convert): (_, _, fn(&mut QueueSinkConversion<'_>)) = match theirs.as_str() {
         "nats-jetstream" => ("nats", "subject", convert_nats_options),
@@ -33,10 +33,10 @@ pub(super) fn build_queue_sink(
         "redis" => ("redis", "stream", convert_redis_options),
         _ => return None,
     };
-    work.take_option("sink.type");
-    work.report_converted(&given.option, "spec.sinks[].type");
+    conversion.take_option("sink.type");
+    conversion.report_converted(&given.option, "spec.sinks[].type");
     let mut options = QueueSinkConversion {
-        work,
+        conversion,
         prefix: format!("sink.{theirs}."),
         config: YamlMapping::default(),
         processors,
@@ -44,25 +44,25 @@ pub(super) fn build_queue_sink(
     options.config.set("id", YamlNode::text(kind), "");
     convert(&mut options);
     let QueueSinkConversion {
-        work,
+        conversion,
         prefix,
         mut config,
         ..
     } = options;
-    for (name, given) in work.settings.take_with_prefix(&prefix) {
+    for (name, given) in conversion.settings.take_with_prefix(&prefix) {
         match ["retr", "timeout", "async", "batch", "buffer", "memory", "heartbeat"]
             .iter()
             .any(|word| name.to_lowercase().contains(word))
         {
-            true => work.report_not_needed(
+            true => conversion.report_not_needed(
                 &given.option,
                 "tailpost batches by itself, and retries until the target takes the event",
             ),
-            false => work.report_unknown(&given.option),
+            false => conversion.report_unknown(&given.option),
         }
     }
     if let Some((prefix, database)) = ordinary {
-        set_non_outbox_topic_and_envelope(work, &mut config, topic_key, prefix, database);
+        set_non_outbox_topic_and_envelope(conversion, &mut config, topic_key, prefix, database);
     }
     let mut sink = YamlMapping::default();
     sink.set("type", YamlNode::text(kind), "");
@@ -72,7 +72,7 @@ pub(super) fn build_queue_sink(
 
 impl QueueSinkConversion<'_> {
     fn take_option(&mut self, name: &str) -> Option<ConnectorOption> {
-        self.work.take_option(&format!("{}{name}", self.prefix))
+        self.conversion.take_option(&format!("{}{name}", self.prefix))
     }
 
     fn full_name(&self, name: &str) -> String {
@@ -80,21 +80,21 @@ impl QueueSinkConversion<'_> {
     }
 
     fn set_key_and_report_converted(&mut self, key: &str, node: YamlNode, option: &str) {
-        self.work
+        self.conversion
             .set_key_and_report_converted(&mut self.config, PATH, key, node, option);
     }
 
     /// Copies an option's value to a key.
     fn copy_option_to_sink_config(&mut self, name: &str, key: &str) {
         if let Some(given) = self.take_option(name) {
-            let value = self.work.value_in_pipeline_syntax(&given);
+            let value = self.conversion.value_in_pipeline_syntax(&given);
             self.set_key_and_report_converted(key, YamlNode::text(value), &given.option);
         }
     }
 
     fn set_secret_placeholder(&mut self, name: &str, key: &str) {
         if let Some(given) = self.take_option(name) {
-            let placeholder = self.work.secret_to_placeholder(&given);
+            let placeholder = self.conversion.secret_to_placeholder(&given);
             self.config.set(key, YamlNode::text(placeholder), &given.option);
         }
     }
@@ -102,8 +102,9 @@ impl QueueSinkConversion<'_> {
     /// Takes an option that becomes a part of `key`.
     fn convert_option_value(&mut self, name: &str, key: &str) -> Option<String> {
         let given = self.take_option(name)?;
-        self.work.report_converted(&given.option, &format!("{PATH}.{key}"));
-        Some(self.work.value_in_pipeline_syntax(&given))
+        self.conversion
+            .report_converted(&given.option, &format!("{PATH}.{key}"));
+        Some(self.conversion.value_in_pipeline_syntax(&given))
     }
 
     fn convert_option_flag(&mut self, name: &str, key: &str) -> bool {
@@ -115,7 +116,7 @@ impl QueueSinkConversion<'_> {
     fn take_and_report_options(&mut self, names: &[&str], report: impl Fn(&mut ConversionState, &str)) {
         for name in names {
             if let Some(given) = self.take_option(name) {
-                report(self.work, &given.option);
+                report(self.conversion, &given.option);
             }
         }
     }
@@ -154,7 +155,7 @@ impl QueueSinkConversion<'_> {
     fn set_topic_template(&mut self, key: &str, before: &str, topics: Option<String>, option: &str) {
         match topics {
             Some(topics) => self.set_key_and_report_converted(key, YamlNode::text(format!("{before}{topics}")), option),
-            None => self.work.report_unsupported(
+            None => self.conversion.report_unsupported(
                 option,
                 format!("the topics come from a regular expression or from several routers: write them as a template into {PATH}.{key}"),
             ),
@@ -165,15 +166,15 @@ impl QueueSinkConversion<'_> {
 fn convert_nats_options(options: &mut QueueSinkConversion<'_>) {
     match options.take_option("url") {
         Some(given) if given.value.contains('@') => {
-            let url = options.work.secret_to_placeholder(&given);
+            let url = options.conversion.secret_to_placeholder(&given);
             options.config.set("url", YamlNode::text(url), &given.option);
         }
         Some(given) => {
-            let url = options.work.value_in_pipeline_syntax(&given);
+            let url = options.conversion.value_in_pipeline_syntax(&given);
             options.set_key_and_report_converted("url", YamlNode::text(url), &given.option);
         }
         None => {
-            let url = options.work.placeholder_for_missing_value(
+            let url = options.conversion.placeholder_for_missing_value(
                 &options.full_name("url"),
                 "NATS_URL",
                 "the configuration names no server",
@@ -183,16 +184,16 @@ fn convert_nats_options(options: &mut QueueSinkConversion<'_>) {
     }
     options.copy_option_to_sink_config("auth.user", "username");
     options.set_secret_placeholder("auth.password", "password");
-    options.take_and_report_options(&["auth.jwt", "auth.seed"], |work, option| {
-        work.report_unsupported(
+    options.take_and_report_options(&["auth.jwt", "auth.seed"], |conversion, option| {
+        conversion.report_unsupported(
             option,
             format!("put the JWT and the seed into a .creds file, and name it in {PATH}.credentials_file"),
         );
     });
     options.take_and_report_options(
         &["auth.tls.keystore", "auth.tls.keystore.password", "auth.tls.password"],
-        |work, option| {
-            work.report_unsupported(
+        |conversion, option| {
+            conversion.report_unsupported(
                 option,
                 format!("export the certificates as PEM files, and name them in {PATH}.tls"),
             );
@@ -200,14 +201,14 @@ fn convert_nats_options(options: &mut QueueSinkConversion<'_>) {
     );
     options.take_and_report_options(
         &["create-stream", "stream-name", "subjects", "storage"],
-        |work, option| {
-            work.report_not_needed(
+        |conversion, option| {
+            conversion.report_not_needed(
                 option,
                 "tailpost creates no stream, and sends to the stream that Debezium Server has created",
             );
         },
     );
-    options.work.report_behavior_difference(
+    options.conversion.report_behavior_difference(
         "debezium.sink.type",
         "each message has the event's id in `Nats-Msg-Id`, so the stream drops an event that comes twice",
     );
@@ -239,16 +240,16 @@ fn convert_rabbitmq_options(options: &mut QueueSinkConversion<'_>) {
             .config
             .set("persistent", YamlNode::flag(false), options.full_name("deliveryMode"));
     }
-    options.take_and_report_options(&["autoCreateRoutingKey", "routingKeyDurable"], |work, option| {
-        work.report_behavior_difference(
+    options.take_and_report_options(&["autoCreateRoutingKey", "routingKeyDurable"], |conversion, option| {
+        conversion.report_behavior_difference(
             option,
             "tailpost creates no queue: create the queue for a new routing key yourself",
         );
     });
-    options.take_and_report_options(&["null.value"], |work, option| {
-        work.report_behavior_difference(option, "a null value becomes an empty body")
+    options.take_and_report_options(&["null.value"], |conversion, option| {
+        conversion.report_behavior_difference(option, "a null value becomes an empty body")
     });
-    options.work.report_behavior_difference(
+    options.conversion.report_behavior_difference(
         "debezium.sink.type",
         "a message that no queue takes is retried, and is never dropped: bind a queue for each routing key, or set \
          `errors.rejected: skip`",
@@ -263,8 +264,8 @@ fn convert_rabbitmq_routing(options: &mut QueueSinkConversion<'_>) {
     let is_topic =
         options.convert_option_flag("routingKeyFromTopicName", "routing_key") || source.as_deref() == Some("topic");
     let (exchange, fixed_key) = (options.take_option("exchange"), options.take_option("routingKey"));
-    let template = |work: &mut ConversionState, given: &ConnectorOption| {
-        work.convert_to_template(given, |text| text.replace('$', "$$"))
+    let template = |conversion: &mut ConversionState, given: &ConnectorOption| {
+        conversion.convert_to_template(given, |text| text.replace('$', "$$"))
     };
     let keeps_routes = is_topic && exchange.is_some();
     let topics = if keeps_routes {
@@ -274,7 +275,7 @@ fn convert_rabbitmq_routing(options: &mut QueueSinkConversion<'_>) {
     };
     match exchange {
         Some(given) => {
-            let exchange = template(options.work, &given);
+            let exchange = template(options.conversion, &given);
             options.set_key_and_report_converted("exchange", YamlNode::text(exchange), &given.option);
         }
         None => options.set_topic_template(
@@ -289,7 +290,7 @@ fn convert_rabbitmq_routing(options: &mut QueueSinkConversion<'_>) {
         (true, _, unused) => {
             if let Some(given) = unused {
                 options
-                    .work
+                    .conversion
                     .report_not_needed(&given.option, "the topic is the routing key");
             }
             if !keeps_routes {
@@ -297,13 +298,13 @@ fn convert_rabbitmq_routing(options: &mut QueueSinkConversion<'_>) {
             }
         }
         (false, Some("key"), _) => {
-            options.work.report_unsupported(
+            options.conversion.report_unsupported(
                 &by_source,
                 format!("write the key's column as a template into {PATH}.routing_key"),
             );
         }
         (false, _, Some(given)) => {
-            let key = template(options.work, &given);
+            let key = template(options.conversion, &given);
             options.set_key_and_report_converted("routing_key", YamlNode::text(key), &given.option);
         }
         (false, _, None) => options.config.set(
@@ -325,8 +326,8 @@ fn convert_aws_options(options: &mut QueueSinkConversion<'_>) {
         "message.group.id.default",
         "message.group.id.enabled",
     ];
-    options.take_and_report_options(&groups, |work, option| {
-        work.report_behavior_difference(option, "with FIFO, the group is the record's key and the deduplication id is the event's id; `ordering: source` gives one group");
+    options.take_and_report_options(&groups, |conversion, option| {
+        conversion.report_behavior_difference(option, "with FIFO, the group is the record's key and the deduplication id is the event's id; `ordering: source` gives one group");
     });
 }
 
@@ -353,9 +354,11 @@ fn convert_sqs_options(options: &mut QueueSinkConversion<'_>) {
         .and_then(|given| set_account_and_extract_target_name(options, &given, '/'))
     {
         Some(queue) => return options.set_key_and_report_converted("queue", YamlNode::text(queue), &option),
-        None => options
-            .work
-            .placeholder_for_missing_value(&option, "SQS_QUEUE", "tailpost needs the queue's name"),
+        None => {
+            options
+                .conversion
+                .placeholder_for_missing_value(&option, "SQS_QUEUE", "tailpost needs the queue's name")
+        }
     };
     options
         .config
@@ -370,7 +373,7 @@ fn convert_sns_options(options: &mut QueueSinkConversion<'_>) {
     );
     if let (Some(_), Some(unused)) = (&prefix, &fixed) {
         options
-            .work
+            .conversion
             .report_not_needed(&unused.option, "topic.arn.prefix overrides this option");
     }
     let (is_prefix, given) = (prefix.is_some(), prefix.or(fixed));
@@ -380,7 +383,7 @@ fn convert_sns_options(options: &mut QueueSinkConversion<'_>) {
     let option = given.map_or_else(|| options.full_name("topic.arn"), |given| given.option);
     match name {
         Some(name) if is_prefix && name.is_empty() => {
-            options.work.report_converted(&option, &format!("{PATH}.account"))
+            options.conversion.report_converted(&option, &format!("{PATH}.account"))
         }
         Some(name) if is_prefix => {
             let topics = options.take_routes_as_topic_template();
@@ -391,7 +394,7 @@ fn convert_sns_options(options: &mut QueueSinkConversion<'_>) {
             options.set_key_and_report_converted("topic", YamlNode::text(name), &option);
         }
         None => {
-            let account = options.work.placeholder_for_missing_value(
+            let account = options.conversion.placeholder_for_missing_value(
                 &option,
                 "AWS_ACCOUNT",
                 "tailpost needs the account, and topics' names instead of ARNs",
@@ -403,7 +406,7 @@ fn convert_sns_options(options: &mut QueueSinkConversion<'_>) {
 
 fn convert_redis_options(options: &mut QueueSinkConversion<'_>) {
     let address = options.convert_option_value("address", "url").unwrap_or_else(|| {
-        options.work.placeholder_for_missing_value(
+        options.conversion.placeholder_for_missing_value(
             &options.full_name("address"),
             "REDIS_ADDRESS",
             "the configuration names no server",
@@ -440,7 +443,7 @@ fn convert_redis_options(options: &mut QueueSinkConversion<'_>) {
         );
     }
     match options.take_option("message.format") {
-        Some(given) if given.value_eq_ignore_case("extended") => options.work.report_behavior_difference(
+        Some(given) if given.value_eq_ignore_case("extended") => options.conversion.report_behavior_difference(
             &given.option,
             "an entry has the fields `key` and `value` too, but the names of its headers are not in capital letters",
         ),
@@ -451,17 +454,17 @@ fn convert_redis_options(options: &mut QueueSinkConversion<'_>) {
             format!("{}, by default", options.full_name("message.format")),
         ),
     }
-    options.take_and_report_options(&["null.key", "null.value"], |work, option| {
-        work.report_behavior_difference(option, "a compact entry has `default` for a null key or value");
+    options.take_and_report_options(&["null.key", "null.value"], |conversion, option| {
+        conversion.report_behavior_difference(option, "a compact entry has `default` for a null key or value");
     });
     for (_, given) in options
-        .work
+        .conversion
         .settings
         .take_with_prefix(&format!("{}ssl.", options.prefix))
     {
         let remedy = format!(
             "tailpost always verifies the server: name PEM files in {PATH}.tls if the system's certificates do not fit"
         );
-        options.work.report_behavior_difference(&given.option, remedy);
+        options.conversion.report_behavior_difference(&given.option, remedy);
     }
 }

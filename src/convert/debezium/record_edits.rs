@@ -26,7 +26,7 @@ pub(super) struct HeaderAndTopicEdits {
 impl HeaderAndTopicEdits {
     /// `route` is the router's converted route. The topics of tables begin with `table_prefix`.
     pub(super) fn from_transforms(
-        work: &mut ConversionState,
+        conversion: &mut ConversionState,
         transforms: &[Transform],
         router: &Transform,
         route: &YamlMapping,
@@ -49,24 +49,26 @@ impl HeaderAndTopicEdits {
                 Some(false) => not_needed("the predicate does not select the event router's records"),
                 None => Err(UNKNOWN_PREDICATE),
                 _ if transform.class == INSERT_HEADER => edits
-                    .add_header(work, transform, follows_router)
+                    .add_header(conversion, transform, follows_router)
                     .map(|()| taken("fixed_headers")),
-                _ if follows_router => edits.add_topic_rename(work, transform).map(|()| taken("route.renames")),
+                _ if follows_router => edits
+                    .add_topic_rename(conversion, transform)
+                    .map(|()| taken("route.renames")),
                 _ if router.predicate.is_none() => {
                     not_needed("the event router chooses the topic after this transform")
                 }
                 _ => Err("the event router's predicate sees the renamed topics: correct `outbox.tables` and `tables`"),
             };
             let (outcome, text) = outcome.unwrap_or_else(|remedy| (OptionOutcome::NotPossible, remedy.to_owned()));
-            report_outcome_for_transform(work, transform.clone(), outcome, text);
-            report_if_non_outbox_affected(work, transform, table_prefix);
+            report_outcome_for_transform(conversion, transform.clone(), outcome, text);
+            report_if_non_outbox_affected(conversion, transform, table_prefix);
         }
         edits
     }
 
     fn add_header(
         &mut self,
-        work: &mut ConversionState,
+        conversion: &mut ConversionState,
         transform: &Transform,
         follows_router: bool,
     ) -> Result<(), &'static str> {
@@ -81,15 +83,20 @@ impl HeaderAndTopicEdits {
             );
         }
         if !follows_router {
-            work.report_behavior_difference(&name.option, "this header comes after the header `id`, not before it");
+            conversion
+                .report_behavior_difference(&name.option, "this header comes after the header `id`, not before it");
         }
-        let text = convert_header_literal(work, literal);
+        let text = convert_header_literal(conversion, literal);
         self.fixed_headers
             .set(&name.value, YamlNode::text(text), &literal.option);
         Ok(())
     }
 
-    fn add_topic_rename(&mut self, work: &mut ConversionState, transform: &Transform) -> Result<(), &'static str> {
+    fn add_topic_rename(
+        &mut self,
+        conversion: &mut ConversionState,
+        transform: &Transform,
+    ) -> Result<(), &'static str> {
         let settings = &transform.settings;
         let (regex, replacement) = settings
             .get("regex")
@@ -103,13 +110,13 @@ impl HeaderAndTopicEdits {
             );
         }
         if may_match_partial_topic(&expression) {
-            work.report_behavior_difference(
+            conversion.report_behavior_difference(
                 &regex.option,
                 "if an alternative or a lazy quantifier matches only the start of a topic, Kafka Connect appends the rest \
                  to the new name, and tailpost does not: compare the topics with `tailpost verify --follow`",
             );
         }
-        let template = work.convert_to_template(replacement, translate_java_replacement);
+        let template = conversion.convert_to_template(replacement, translate_java_replacement);
         let mut rename = YamlMapping::default();
         rename.set("regex", YamlNode::text(expression), &regex.option);
         rename.set("replacement", YamlNode::text(template), &replacement.option);
@@ -135,7 +142,7 @@ fn may_match_partial_topic(expression: &str) -> bool {
 }
 
 /// Kafka Connect parses the literal and prints it again, so `007` becomes `7`.
-fn convert_header_literal(work: &mut ConversionState, literal: &ConnectorOption) -> String {
+fn convert_header_literal(conversion: &mut ConversionState, literal: &ConnectorOption) -> String {
     let text = &literal.value;
     let first_token = text
         .split([',', ':', '[', ']', '{', '}', '"'])
@@ -144,11 +151,11 @@ fn convert_header_literal(work: &mut ConversionState, literal: &ConnectorOption)
     let is_unusual_number =
         first_token.parse::<f64>().is_ok() && (first_token != text || text.contains(['e', 'E']) && !text.contains('.'));
     if text.starts_with(['[', '{', '"']) || text == "null" || is_unusual_number {
-        work.report_behavior_difference(
+        conversion.report_behavior_difference(
             &literal.option,
             "Kafka Connect parses this value and prints it again; tailpost sends the text as it is written",
         );
-        return work.value_in_pipeline_syntax(literal);
+        return conversion.value_in_pipeline_syntax(literal);
     }
     let whole = text
         .split_once('.')
@@ -163,20 +170,19 @@ fn convert_header_literal(work: &mut ConversionState, literal: &ConnectorOption)
         .filter(|float| float.is_finite() && text.contains('.'));
     match float.and_then(|float| float.to_string().parse().ok()) {
         Some(shortest) => format_java_double(shortest),
-        None => work.value_in_pipeline_syntax(literal),
+        None => conversion.value_in_pipeline_syntax(literal),
     }
 }
 
-fn report_if_non_outbox_affected(work: &mut ConversionState, transform: &Transform, table_prefix: &str) {
-    if !work.has_ordinary || transform.applies_to_topics_with_prefix(table_prefix) == Some(false) {
+fn report_if_non_outbox_affected(conversion: &mut ConversionState, transform: &Transform, table_prefix: &str) {
+    if !conversion.has_ordinary || transform.applies_to_topics_with_prefix(table_prefix) == Some(false) {
         return;
     }
     match transform.settings.get("regex") {
-        None => {
-            work.report_behavior_difference(&transform.option, "changes of non-outbox tables do not get this header")
-        }
+        None => conversion
+            .report_behavior_difference(&transform.option, "changes of non-outbox tables do not get this header"),
         Some(regex) if matches_topics_with_prefix(&regex.value, table_prefix) == Some(false) => {}
-        Some(_) => work.report_unsupported(
+        Some(_) => conversion.report_unsupported(
             &transform.option,
             "this transform may also rename the topics of non-outbox tables: write their names into the sink's `topic`",
         ),

@@ -266,43 +266,43 @@ const OF_VALUES: [&str; 5] = [
 ];
 
 /// Adds a report entry for every option that is still unconsumed.
-pub(super) fn report_remaining_options(work: &mut ConversionState) {
-    let rest: Vec<_> = work.settings.take_rest().collect();
+pub(super) fn report_remaining_options(conversion: &mut ConversionState) {
+    let rest: Vec<_> = conversion.settings.take_rest().collect();
     for (name, given) in rest {
         let fits = |pattern: &&str| match pattern.strip_suffix('*') {
             Some(beginning) => name.starts_with(beginning),
             None => name == **pattern,
         };
-        if let Some((fate, text)) = classify_option_by_value(work, &name, &given) {
-            work.report.add(fate, given.option, text);
+        if let Some((fate, text)) = classify_option_by_value(conversion, &name, &given) {
+            conversion.report.add(fate, given.option, text);
             continue;
         }
         if let Some((_, why, fate, text)) = OF_TABLES.iter().find(|(names, ..)| names.iter().any(fits)) {
-            match work.has_ordinary {
-                true => work.report.add(*fate, given.option, *text),
-                false => work.report_not_needed(&given.option, why),
+            match conversion.has_ordinary {
+                true => conversion.report.add(*fate, given.option, *text),
+                false => conversion.report_not_needed(&given.option, why),
             }
             continue;
         }
         let why = NOT_NEEDED.iter().find(|(names, _)| names.iter().any(fits));
         let remedy = NOT_POSSIBLE.iter().find(|(known, _)| fits(known));
         match (why, remedy) {
-            (Some((_, why)), _) => work.report_not_needed(&given.option, why),
-            (None, Some((_, remedy))) => work.report_unsupported(&given.option, *remedy),
-            (None, None) => work.report_unknown(&given.option),
+            (Some((_, why)), _) => conversion.report_not_needed(&given.option, why),
+            (None, Some((_, remedy))) => conversion.report_unsupported(&given.option, *remedy),
+            (None, None) => conversion.report_unknown(&given.option),
         }
     }
 }
 
 /// Returns the report entry for an option whose outcome depends on its value.
 fn classify_option_by_value(
-    work: &ConversionState,
+    conversion: &ConversionState,
     name: &str,
     given: &ConnectorOption,
 ) -> Option<(OptionOutcome, &'static str)> {
     let needs_nothing = |why| Some((OptionOutcome::NotNeeded, why));
     match name {
-        name if OF_VALUES.contains(&name) => match work.has_ordinary || work.has_placed {
+        name if OF_VALUES.contains(&name) => match conversion.has_ordinary || conversion.has_placed {
             true => Some((
                 OptionOutcome::Different,
                 "tailpost ignores this option: check that the consumers can read such columns in additional fields and \
@@ -382,7 +382,7 @@ mod tests {
     fn fate(name: &str, value: &str, has_ordinary: bool, has_placed: bool) -> OptionOutcome {
         let mut settings = ConnectorOptions::default();
         settings.insert(name, name, value);
-        let mut work = ConversionState {
+        let mut conversion = ConversionState {
             platform: Platform::Connect,
             settings,
             worker: None,
@@ -390,9 +390,9 @@ mod tests {
             has_ordinary,
             has_placed,
         };
-        report_remaining_options(&mut work);
-        let [entry] = work.report.entries() else {
-            panic!("{name}: {}", work.report);
+        report_remaining_options(&mut conversion);
+        let [entry] = conversion.report.entries() else {
+            panic!("{name}: {}", conversion.report);
         };
         entry.fate
     }

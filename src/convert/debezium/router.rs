@@ -36,26 +36,26 @@ pub(super) struct RoutedOutboxes<'a> {
 
 /// Builds the outbox processor that is equivalent to an event router.
 pub(super) fn build_outbox_processor(
-    work: &mut ConversionState,
+    conversion: &mut ConversionState,
     router: &mut Transform,
     outboxes: &RoutedOutboxes<'_>,
 ) -> YamlMapping {
     let mut processor = YamlMapping::default();
     processor.set("type", YamlNode::text("outbox"), &router.option);
-    work.report_converted(&router.option, &format!("{PROCESSOR}.type"));
+    conversion.report_converted(&router.option, &format!("{PROCESSOR}.type"));
     if let Some(chosen) = outboxes.chosen {
         let comment = router.predicate.as_ref().map_or("", |predicate| &predicate.option);
         processor.set("tables", YamlNode::Texts(chosen.to_vec()), comment);
     }
-    let mut route = build_route(work, router);
+    let mut route = build_route(conversion, router);
     let edits =
-        HeaderAndTopicEdits::from_transforms(work, outboxes.record_edits, router, &route, outboxes.table_prefix);
+        HeaderAndTopicEdits::from_transforms(conversion, outboxes.record_edits, router, &route, outboxes.table_prefix);
     if !edits.renames.is_empty() {
         route.set("renames", YamlNode::List(edits.renames), "");
     }
     processor.set("route", YamlNode::Mapping(route), "");
-    let mut placements = parse_column_placements(work, router);
-    let columns = build_column_mapping(work, router, outboxes, &mut placements);
+    let mut placements = parse_column_placements(conversion, router);
+    let columns = build_column_mapping(conversion, router, outboxes, &mut placements);
     placements.by_column = columns.contains_key("partition") || columns.contains_key("timestamp");
     processor.set("columns", YamlNode::Mapping(columns), "");
     processor.set(
@@ -63,17 +63,23 @@ pub(super) fn build_outbox_processor(
         YamlNode::Mapping(debezium_header_names()),
         "the same headers as Debezium's event router",
     );
-    set_additional_columns(work, &mut processor, router, &placements);
+    set_additional_columns(conversion, &mut processor, router, &placements);
     if !edits.fixed_headers.is_empty() {
         processor.set("fixed_headers", YamlNode::Mapping(edits.fixed_headers), "");
     }
     let is_payload_json = matches!(outboxes.formats.payload, PayloadFormat::Json { .. });
     set_json_column_format(&mut processor, &placements, outboxes.database, is_payload_json);
-    set_key_payload_header_formats(work, &mut processor, router, outboxes, !placements.members.is_empty());
-    set_row_update_policy(work, &mut processor, router, outboxes.are_messages);
+    set_key_payload_header_formats(
+        conversion,
+        &mut processor,
+        router,
+        outboxes,
+        !placements.members.is_empty(),
+    );
+    set_row_update_policy(conversion, &mut processor, router, outboxes.are_messages);
     for (name, why) in NOT_NEEDED {
         if let Some(given) = router.settings.take(name) {
-            work.report_not_needed(&given.option, why);
+            conversion.report_not_needed(&given.option, why);
         }
     }
     processor
@@ -99,19 +105,19 @@ const NOT_NEEDED: [(&str, &str); 4] = [
 ];
 
 /// Builds the processor's `route`, which derives the topic with a regular expression, as Debezium's router does.
-fn build_route(work: &mut ConversionState, router: &mut Transform) -> YamlMapping {
+fn build_route(conversion: &mut ConversionState, router: &mut Transform) -> YamlMapping {
     let path = format!("{PROCESSOR}.route");
     let mut route = YamlMapping::default();
     let by = take_router_option(router, "route.by.field", "aggregatetype");
-    let column = work.value_in_pipeline_syntax(&by.to_connector_option());
-    set_from_router_option(work, &mut route, &path, "by", YamlNode::text(column), &by);
+    let column = conversion.value_in_pipeline_syntax(&by.to_connector_option());
+    set_from_router_option(conversion, &mut route, &path, "by", YamlNode::text(column), &by);
     let regex = take_router_option(router, "route.topic.regex", "(?<routedByValue>.*)");
     let replacement = take_router_option(router, "route.topic.replacement", "outbox.event.${routedByValue}");
     let expression = java_regex::java_regex_to_rust(&regex.value);
     // Check the replacement without its variable placeholders, because their values are not known yet.
     let groups = translate_java_replacement(&strip_provider_placeholders(&replacement.value));
     match Template::parse(&groups) {
-        Err(error) => work.report_unsupported(
+        Err(error) => conversion.report_unsupported(
             &replacement.option,
             format!(
                 "{error}: write the topic into {path}.replacement, and refer to the groups of the regular expression \
@@ -135,7 +141,7 @@ fn build_route(work: &mut ConversionState, router: &mut Transform) -> YamlMappin
                 } else {
                     &replacement.option
                 };
-                work.report_unsupported(
+                conversion.report_unsupported(
                     option,
                     format!(
                         "{error}: set {path}.regex to a regular expression that has the groups of the replacement, \
@@ -145,14 +151,21 @@ fn build_route(work: &mut ConversionState, router: &mut Transform) -> YamlMappin
             }
         }
     }
-    let ours = work.convert_to_template(&replacement.to_connector_option(), translate_java_replacement);
+    let ours = conversion.convert_to_template(&replacement.to_connector_option(), translate_java_replacement);
     // If the expression cannot be translated, leave out `regex`. The pipeline file is then invalid until the user adds
     // one.
     if let Some(expression) = expression {
-        set_from_router_option(work, &mut route, &path, "regex", YamlNode::text(expression), &regex);
+        set_from_router_option(
+            conversion,
+            &mut route,
+            &path,
+            "regex",
+            YamlNode::text(expression),
+            &regex,
+        );
     }
     set_from_router_option(
-        work,
+        conversion,
         &mut route,
         &path,
         "replacement",
@@ -160,7 +173,7 @@ fn build_route(work: &mut ConversionState, router: &mut Transform) -> YamlMappin
         &replacement,
     );
     if regex.is_given {
-        work.report_behavior_difference(
+        conversion.report_behavior_difference(
             &regex.option,
             "if a value does not match, Debezium uses it as the topic name, but tailpost treats the event as \
              unroutable (`spec.errors.unroutable`)",
@@ -248,7 +261,7 @@ pub(super) fn take_router_option(router: &mut Transform, name: &str, default: &s
 
 /// Writes a setting into the pipeline file. Also reports it as converted if the connector's file sets the option.
 pub(super) fn set_from_router_option(
-    work: &mut ConversionState,
+    conversion: &mut ConversionState,
     mapping: &mut YamlMapping,
     path: &str,
     key: &str,
@@ -256,13 +269,13 @@ pub(super) fn set_from_router_option(
     choice: &RouterOption,
 ) {
     match choice.is_given {
-        true => work.set_key_and_report_converted(mapping, path, key, node, &choice.option),
+        true => conversion.set_key_and_report_converted(mapping, path, key, node, &choice.option),
         false => mapping.set(key, node, format!("{}, by default", choice.option)),
     }
 }
 
 fn build_column_mapping(
-    work: &mut ConversionState,
+    conversion: &mut ConversionState,
     router: &mut Transform,
     outboxes: &RoutedOutboxes<'_>,
     placements: &mut ColumnPlacements,
@@ -276,42 +289,48 @@ fn build_column_mapping(
     ];
     for (key, name, default) in fields {
         let field = take_router_option(router, name, default);
-        let column = work.value_in_pipeline_syntax(&field.to_connector_option());
-        set_from_router_option(work, &mut columns, &path, key, YamlNode::text(column), &field);
+        let column = conversion.value_in_pipeline_syntax(&field.to_connector_option());
+        set_from_router_option(conversion, &mut columns, &path, key, YamlNode::text(column), &field);
     }
     match router.settings.take("table.field.event.timestamp") {
-        Some(given) if work.omits_record_timestamps() => {
-            work.report_not_needed(
+        Some(given) if conversion.omits_record_timestamps() => {
+            conversion.report_not_needed(
                 &given.option,
                 "Debezium Server does not set this record timestamp either; tailpost uses the commit time",
             );
         }
         Some(given) => {
-            let column = work.value_in_pipeline_syntax(&given);
-            work.set_key_and_report_converted(&mut columns, &path, "timestamp", YamlNode::text(column), &given.option);
+            let column = conversion.value_in_pipeline_syntax(&given);
+            conversion.set_key_and_report_converted(
+                &mut columns,
+                &path,
+                "timestamp",
+                YamlNode::text(column),
+                &given.option,
+            );
         }
-        None => work.report_behavior_difference(
+        None => conversion.report_behavior_difference(
             &format!("transforms.{}.table.field.event.timestamp", router.alias),
             "tailpost uses the commit time as the record timestamp; Debezium uses the time at which it read the event",
         ),
     }
     if let Some((column, option)) = placements.partition.take() {
-        match work.omits_record_timestamps() {
-            true => work.report_not_needed(
+        match conversion.omits_record_timestamps() {
+            true => conversion.report_not_needed(
                 &option,
                 "Debezium Server ignores a partition field too: the key determines the partition",
             ),
             false => columns.set("partition", YamlNode::text(column), option),
         }
     }
-    set_trace_column(work, router, outboxes, &path, &mut columns);
+    set_trace_column(conversion, router, outboxes, &path, &mut columns);
     columns
 }
 
 /// Sets the column for the trace context. Debezium's router reads that column on its own if the worker supports
 /// tracing, so any tracing option is taken as a sign of that.
 fn set_trace_column(
-    work: &mut ConversionState,
+    conversion: &mut ConversionState,
     router: &mut Transform,
     outboxes: &RoutedOutboxes<'_>,
     path: &str,
@@ -322,8 +341,8 @@ fn set_trace_column(
     let is_meant = traces.iter().any(|name| router.settings.get(name).is_some());
     match (own, outboxes.trace) {
         (Some(given), _) => {
-            let column = work.value_in_pipeline_syntax(&given);
-            work.set_key_and_report_converted(columns, path, "trace", YamlNode::text(column), &given.option);
+            let column = conversion.value_in_pipeline_syntax(&given);
+            conversion.set_key_and_report_converted(columns, path, "trace", YamlNode::text(column), &given.option);
         }
         (None, Some(given)) => columns.set("trace", YamlNode::text(given.value.clone()), &given.option),
         (None, None) if is_meant => columns.set(
@@ -346,7 +365,7 @@ fn debezium_header_names() -> YamlMapping {
 
 /// Sets how the processor encodes keys, payloads and headers.
 fn set_key_payload_header_formats(
-    work: &mut ConversionState,
+    conversion: &mut ConversionState,
     processor: &mut YamlMapping,
     router: &mut Transform,
     outboxes: &RoutedOutboxes<'_>,
@@ -377,16 +396,16 @@ fn set_key_payload_header_formats(
         processor.set("header_schema", YamlNode::text("derived"), "");
     }
     let expand = router.settings.take_flag("table.expand.json.payload");
-    let form = choose_payload_format(work, outboxes, expand.as_ref(), has_members);
+    let form = choose_payload_format(conversion, outboxes, expand.as_ref(), has_members);
     if let Some((word, comment)) = &form {
         processor.set("payload_as", YamlNode::text(*word), comment);
     }
     if let Some((given, _)) = expand {
-        work.report_converted(&given.option, &format!("{PROCESSOR}.payload_as"));
+        conversion.report_converted(&given.option, &format!("{PROCESSOR}.payload_as"));
     }
     let is_expanded = form.is_some_and(|(word, _)| word == EXPANDED);
     let keeps_nulls = outboxes.are_messages && formats.messages_keep_nulls;
-    set_null_and_empty_array_handling(work, processor, router, is_expanded, keeps_nulls);
+    set_null_and_empty_array_handling(conversion, processor, router, is_expanded, keeps_nulls);
     if let PayloadFormat::Json { has_schemas: true } = formats.payload {
         processor.set("payload_schema", YamlNode::text("derived"), "");
     }
@@ -406,12 +425,12 @@ fn set_key_payload_header_formats(
             YamlNode::flag(true),
             "a null payload stays a null value",
         );
-        work.report_behavior_difference(
+        conversion.report_behavior_difference(
             option,
             "a blank payload becomes a null value (a tombstone), as a null payload does",
         );
     } else if let Some((given, flag)) = tombstone {
-        work.set_key_and_report_converted(
+        conversion.set_key_and_report_converted(
             processor,
             PROCESSOR,
             "tombstone_on_empty",
@@ -425,7 +444,7 @@ const EXPANDED: &str = "expanded";
 
 /// Returns the value for `payload_as` and its YAML comment, or `None` if the payload is sent unchanged.
 fn choose_payload_format(
-    work: &mut ConversionState,
+    conversion: &mut ConversionState,
     outboxes: &RoutedOutboxes<'_>,
     expand: Option<&(ConnectorOption, bool)>,
     has_members: bool,
@@ -439,14 +458,14 @@ fn choose_payload_format(
         PayloadFormat::Encoded if has_members => Some(("json_string", formats.payload_option.clone())),
         PayloadFormat::Text | PayloadFormat::Encoded => {
             if let Some(option) = expand {
-                work.report_behavior_difference(
+                conversion.report_behavior_difference(
                     option,
                     "with this converter, Debezium writes an expanded JSON payload as `Struct{…}`; tailpost sends \
                      the payload unchanged",
                 );
             }
             if has_members {
-                work.report_behavior_difference(
+                conversion.report_behavior_difference(
                     &formats.payload_option,
                     "with this converter, Debezium writes a value with additional fields as `Struct{…}`; tailpost \
                      sends a JSON object",
@@ -470,7 +489,7 @@ fn choose_payload_format(
 
 /// Sets whether an expanded JSON payload drops null members and empty arrays.
 fn set_null_and_empty_array_handling(
-    work: &mut ConversionState,
+    conversion: &mut ConversionState,
     processor: &mut YamlMapping,
     router: &mut Transform,
     is_expanded: bool,
@@ -492,10 +511,10 @@ fn set_null_and_empty_array_handling(
         let option = given.map(|given| given.option);
         match (is_expanded, option) {
             (true, Some(option)) => {
-                work.set_key_and_report_converted(processor, PROCESSOR, key, YamlNode::flag(drops), &option)
+                conversion.set_key_and_report_converted(processor, PROCESSOR, key, YamlNode::flag(drops), &option)
             }
             (true, None) => processor.set(key, YamlNode::flag(drops), ""),
-            (false, Some(option)) => work.report_not_needed(
+            (false, Some(option)) => conversion.report_not_needed(
                 &option,
                 "this option applies only to expanded payloads, and this pipeline does not expand them",
             ),
@@ -505,7 +524,7 @@ fn set_null_and_empty_array_handling(
 }
 
 fn set_row_update_policy(
-    work: &mut ConversionState,
+    conversion: &mut ConversionState,
     processor: &mut YamlMapping,
     router: &mut Transform,
     are_messages: bool,
@@ -514,7 +533,7 @@ fn set_row_update_policy(
         return;
     };
     if are_messages {
-        return work.report_not_needed(
+        return conversion.report_not_needed(
             &given.option,
             "the events are messages in the log, which cannot be updated",
         );
@@ -524,7 +543,7 @@ fn set_row_update_policy(
         "warn" | "error" => "warn",
         _ => "skip",
     };
-    work.set_key_and_report_converted(processor, PROCESSOR, "on_update", YamlNode::text(word), &given.option);
+    conversion.set_key_and_report_converted(processor, PROCESSOR, "on_update", YamlNode::text(word), &given.option);
 }
 
 #[cfg(test)]

@@ -68,49 +68,49 @@ const NOT_NEEDED: [(&[&str], &str); 5] = [
 /// Builds the Kafka sink. `ordinary` holds the topic prefix and the database if ordinary tables are published as well
 /// as outboxes.
 pub(super) fn build_kafka_sink(
-    work: &mut ConversionState,
+    conversion: &mut ConversionState,
     ordinary: Option<(&ConnectorOption, ConnectorDatabase)>,
 ) -> YamlMapping {
     let mut config = YamlMapping::default();
     config.set("id", YamlNode::text("kafka"), "");
-    set_brokers(work, &mut config);
+    set_brokers(conversion, &mut config);
     if let Some((prefix, database)) = ordinary {
-        set_non_outbox_topic_and_envelope(work, &mut config, "topic", prefix, database);
+        set_non_outbox_topic_and_envelope(conversion, &mut config, "topic", prefix, database);
     }
-    set_exactly_once(work, &mut config);
-    set_topic_creation(work, &mut config);
-    let conf = build_client_conf(work);
+    set_exactly_once(conversion, &mut config);
+    set_topic_creation(conversion, &mut config);
+    let conf = build_client_conf(conversion);
     if !conf.is_empty() {
         config.set("client_conf", YamlNode::Mapping(conf), "");
     }
-    report_debezium_server_sink_type(work);
+    report_debezium_server_sink_type(conversion);
     let mut sink = YamlMapping::default();
     sink.set("type", YamlNode::text("kafka"), "");
     sink.set("config", YamlNode::Mapping(config), "");
     sink
 }
 
-fn set_brokers(work: &mut ConversionState, config: &mut YamlMapping) {
+fn set_brokers(conversion: &mut ConversionState, config: &mut YamlMapping) {
     // The schema history's brokers are a fallback. The option has a current name and a Debezium 1.x name.
     const HISTORY: [&str; 2] = [
         "schema.history.internal.kafka.bootstrap.servers",
         "database.history.kafka.bootstrap.servers",
     ];
-    let own = work.take_with_worker_fallback("producer.bootstrap.servers");
-    let worker = work
+    let own = conversion.take_with_worker_fallback("producer.bootstrap.servers");
+    let worker = conversion
         .worker
         .as_ref()
         .and_then(|worker| worker.get("bootstrap.servers").cloned());
     match own
         .or(worker)
-        .or_else(|| HISTORY.iter().find_map(|name| work.take_option(name)))
+        .or_else(|| HISTORY.iter().find_map(|name| conversion.take_option(name)))
     {
         Some(given) => {
-            let brokers = work.value_in_pipeline_syntax(&given);
-            work.set_key_and_report_converted(config, PATH, "brokers", YamlNode::text(brokers), &given.option);
+            let brokers = conversion.value_in_pipeline_syntax(&given);
+            conversion.set_key_and_report_converted(config, PATH, "brokers", YamlNode::text(brokers), &given.option);
         }
         None => {
-            work.report_required_manual_step(
+            conversion.report_required_manual_step(
                 "bootstrap.servers",
                 "only the Connect worker's configuration names the brokers: set KAFKA_BROKERS in the environment, or \
                  convert with --worker",
@@ -127,7 +127,7 @@ fn set_brokers(work: &mut ConversionState, config: &mut YamlMapping) {
 /// Sets the topic and envelope for changes of ordinary tables, to match Debezium's format without schemas. `key`
 /// is the sink's key for the topic.
 pub(super) fn set_non_outbox_topic_and_envelope(
-    work: &mut ConversionState,
+    conversion: &mut ConversionState,
     config: &mut YamlMapping,
     key: &str,
     prefix: &ConnectorOption,
@@ -137,9 +137,9 @@ pub(super) fn set_non_outbox_topic_and_envelope(
         ConnectorDatabase::Postgres => "${source.schema}",
         ConnectorDatabase::Mysql | ConnectorDatabase::Mariadb => "${source.db}",
     };
-    let delimiter = work.settings.get("topic.delimiter");
+    let delimiter = conversion.settings.get("topic.delimiter");
     let delimiter = delimiter.map_or(".", |given| &given.value).replace('$', "$$");
-    let prefix = work.convert_to_template(prefix, |text| text.replace('$', "$$"));
+    let prefix = conversion.convert_to_template(prefix, |text| text.replace('$', "$$"));
     // A queue's sink may already send everything to one place.
     if !config.contains_key(key) {
         let topic = format!("{prefix}{delimiter}{schema}{delimiter}${{source.table}}");
@@ -149,20 +149,22 @@ pub(super) fn set_non_outbox_topic_and_envelope(
     envelope.set("type", YamlNode::text("debezium"), "");
     envelope.set("schema", YamlNode::text("omit"), "");
     config.set("envelope", YamlNode::Mapping(envelope), "");
-    work.report_behavior_difference(
+    conversion.report_behavior_difference(
         "non-outbox tables",
         "tailpost sends their changes as JSON without schemas, with values as the server prints them, and without a \
          tombstone after a DELETE",
     );
 }
 
-fn set_exactly_once(work: &mut ConversionState, config: &mut YamlMapping) {
-    let Some(given) = work.take_option("exactly.once.support") else {
+fn set_exactly_once(conversion: &mut ConversionState, config: &mut YamlMapping) {
+    let Some(given) = conversion.take_option("exactly.once.support") else {
         return;
     };
     match given.value_eq_ignore_case("required") {
-        true => work.set_key_and_report_converted(config, PATH, "exactly_once", YamlNode::flag(true), &given.option),
-        false => work.report_not_needed(
+        true => {
+            conversion.set_key_and_report_converted(config, PATH, "exactly_once", YamlNode::flag(true), &given.option)
+        }
+        false => conversion.report_not_needed(
             &given.option,
             "tailpost delivers at least once by default: see `exactly_once` of the sink",
         ),
@@ -170,28 +172,32 @@ fn set_exactly_once(work: &mut ConversionState, config: &mut YamlMapping) {
 }
 
 /// Converts the `topic.creation.default.` options, which control the topics that the connector creates.
-fn set_topic_creation(work: &mut ConversionState, config: &mut YamlMapping) {
+fn set_topic_creation(conversion: &mut ConversionState, config: &mut YamlMapping) {
     let mut topics = YamlMapping::default();
     let path = format!("{PATH}.create_topics");
     for (name, key) in [
         ("partitions", "partitions"),
         ("replication.factor", "replication_factor"),
     ] {
-        let Some(given) = work.take_option(&format!("topic.creation.default.{name}")) else {
+        let Some(given) = conversion.take_option(&format!("topic.creation.default.{name}")) else {
             continue;
         };
         match given.value.parse::<i32>() {
-            Ok(number) if number > 0 => {
-                work.set_key_and_report_converted(&mut topics, &path, key, YamlNode::number(number), &given.option)
-            }
-            _ => work.report_not_needed(
+            Ok(number) if number > 0 => conversion.set_key_and_report_converted(
+                &mut topics,
+                &path,
+                key,
+                YamlNode::number(number),
+                &given.option,
+            ),
+            _ => conversion.report_not_needed(
                 &given.option,
                 "tailpost uses the broker's default when this value is not set",
             ),
         }
     }
-    for (_, given) in work.settings.take_with_prefix("topic.creation.") {
-        work.report_unsupported(
+    for (_, given) in conversion.settings.take_with_prefix("topic.creation.") {
+        conversion.report_unsupported(
             &given.option,
             "tailpost sets only partitions and replicas when it creates a topic: create the topic by hand before the \
              first start",
@@ -202,10 +208,10 @@ fn set_topic_creation(work: &mut ConversionState, config: &mut YamlMapping) {
     }
 }
 
-fn build_client_conf(work: &mut ConversionState) -> YamlMapping {
+fn build_client_conf(conversion: &mut ConversionState) -> YamlMapping {
     let mut conf = YamlMapping::default();
-    let mut producer = work.settings.take_with_prefix("producer.");
-    if let Some(worker) = &mut work.worker {
+    let mut producer = conversion.settings.take_with_prefix("producer.");
+    if let Some(worker) = &mut conversion.worker {
         let own = producer.iter().map(|(name, _)| name.clone()).collect::<Vec<_>>();
         let of_worker = worker.take_with_prefix("producer.").into_iter();
         producer.extend(of_worker.filter(|(name, _)| !own.contains(name)));
@@ -215,15 +221,19 @@ fn build_client_conf(work: &mut ConversionState) -> YamlMapping {
     for (name, given) in &producer {
         if let Some((_, theirs)) = SAME.iter().find(|(java, _)| java == name) {
             let value = match *theirs {
-                "sasl.password" => work.secret_to_placeholder(given),
+                "sasl.password" => conversion.secret_to_placeholder(given),
                 "ssl.endpoint.identification.algorithm" if given.value.is_empty() => "none".to_owned(),
-                _ => work.value_in_pipeline_syntax(given),
+                _ => conversion.value_in_pipeline_syntax(given),
             };
             match librdkafka_refusal_reason(theirs, &value) {
-                None => {
-                    work.set_key_and_report_converted(&mut conf, CONF, theirs, YamlNode::text(value), &given.option)
-                }
-                Some(reason) => work.report_unsupported(
+                None => conversion.set_key_and_report_converted(
+                    &mut conf,
+                    CONF,
+                    theirs,
+                    YamlNode::text(value),
+                    &given.option,
+                ),
+                Some(reason) => conversion.report_unsupported(
                     &given.option,
                     format!(
                         "librdkafka refuses this value ({reason}), so it was left out: if you need the property, set \
@@ -232,12 +242,12 @@ fn build_client_conf(work: &mut ConversionState) -> YamlMapping {
                 ),
             }
         } else if let Some((_, why)) = NOT_NEEDED.iter().find(|(names, _)| names.contains(&name.as_str())) {
-            work.report_not_needed(&given.option, why);
+            conversion.report_not_needed(&given.option, why);
         } else {
-            convert_unmapped_producer_property(work, &mut conf, name, given, &truststore, &keystore);
+            convert_unmapped_producer_property(conversion, &mut conf, name, given, &truststore, &keystore);
         }
     }
-    set_confluent_cloud_credentials(work, &mut conf);
+    set_confluent_cloud_credentials(conversion, &mut conf);
     conf
 }
 
@@ -267,7 +277,7 @@ fn ssl_store_type(producer: &[(String, ConnectorOption)], store: &str) -> String
 }
 
 fn convert_unmapped_producer_property(
-    work: &mut ConversionState,
+    conversion: &mut ConversionState,
     conf: &mut YamlMapping,
     name: &str,
     given: &ConnectorOption,
@@ -276,45 +286,51 @@ fn convert_unmapped_producer_property(
 ) {
     let option = &given.option;
     match (name, truststore, keystore) {
-        ("sasl.jaas.config", ..) => set_jaas_credentials(work, conf, given),
+        ("sasl.jaas.config", ..) => set_jaas_credentials(conversion, conf, given),
         ("ssl.truststore.location", "PEM", _) => {
-            let file = work.value_in_pipeline_syntax(given);
-            work.set_key_and_report_converted(conf, CONF, "ssl.ca.location", YamlNode::text(file), option);
+            let file = conversion.value_in_pipeline_syntax(given);
+            conversion.set_key_and_report_converted(conf, CONF, "ssl.ca.location", YamlNode::text(file), option);
         }
         ("ssl.keystore.location", _, "PKCS12") => {
-            let file = work.value_in_pipeline_syntax(given);
-            work.set_key_and_report_converted(conf, CONF, "ssl.keystore.location", YamlNode::text(file), option);
+            let file = conversion.value_in_pipeline_syntax(given);
+            conversion.set_key_and_report_converted(conf, CONF, "ssl.keystore.location", YamlNode::text(file), option);
         }
         ("ssl.keystore.password", _, "PKCS12") => {
-            let secret = work.secret_to_placeholder(given);
-            work.set_key_and_report_converted(conf, CONF, "ssl.keystore.password", YamlNode::text(secret), option);
+            let secret = conversion.secret_to_placeholder(given);
+            conversion.set_key_and_report_converted(
+                conf,
+                CONF,
+                "ssl.keystore.password",
+                YamlNode::text(secret),
+                option,
+            );
         }
         ("ssl.truststore.type", "PEM", _) | ("ssl.keystore.type", _, "PKCS12") => {
-            work.report_not_needed(option, "librdkafka needs no setting for this type of store file");
+            conversion.report_not_needed(option, "librdkafka needs no setting for this type of store file");
         }
-        (name, ..) if name.starts_with("ssl.truststore.") => work.report_unsupported(
+        (name, ..) if name.starts_with("ssl.truststore.") => conversion.report_unsupported(
             option,
             "tailpost cannot read a Java trust store: export it as PEM with `keytool -exportcert -rfc`, and set \
              `ssl.ca.location` in `client_conf`",
         ),
-        (name, ..) if name.starts_with("ssl.keystore.") || name == "ssl.key.password" => work.report_unsupported(
+        (name, ..) if name.starts_with("ssl.keystore.") || name == "ssl.key.password" => conversion.report_unsupported(
             option,
             "tailpost cannot read a Java key store: in `client_conf`, set `ssl.keystore.location` and \
              `ssl.keystore.password` for a PKCS#12 file, or `ssl.certificate.location` and `ssl.key.location` for \
              PEM files",
         ),
-        ("ssl.cipher.suites", ..) => work.report_unsupported(
+        ("ssl.cipher.suites", ..) => conversion.report_unsupported(
             option,
             "OpenSSL and Java name cipher suites differently: set the OpenSSL names in `client_conf`, or let the \
              client and broker choose",
         ),
-        ("partitioner.class", ..) => work.report_unsupported(
+        ("partitioner.class", ..) => conversion.report_unsupported(
             option,
             "tailpost partitions by key, like Java's default partitioner; to choose the partition yourself, store it \
              in a column and set `columns.partition`",
         ),
-        ("interceptor.classes", ..) => work.report_unsupported(option, "tailpost cannot run Java code"),
-        _ => work.report_unsupported(
+        ("interceptor.classes", ..) => conversion.report_unsupported(option, "tailpost cannot run Java code"),
+        _ => conversion.report_unsupported(
             option,
             "no equivalent librdkafka property is known: look for one in librdkafka's CONFIGURATION.md, and set it \
              in `client_conf`",
@@ -323,14 +339,14 @@ fn convert_unmapped_producer_property(
 }
 
 /// Extracts the SASL user and password from a JAAS configuration such as `... required username="u" password="p";`.
-fn set_jaas_credentials(work: &mut ConversionState, conf: &mut YamlMapping, given: &ConnectorOption) {
+fn set_jaas_credentials(conversion: &mut ConversionState, conf: &mut YamlMapping, given: &ConnectorOption) {
     let quoted = |name: &str| {
         let (_, after) = given.value.split_once(&format!("{name}="))?;
         let (value, _) = after.strip_prefix(['"', '\''])?.split_once(['"', '\''])?;
         Some(value.to_owned())
     };
     let (Some(user), Some(password)) = (quoted("username"), quoted("password")) else {
-        return work.report_unsupported(
+        return conversion.report_unsupported(
             &given.option,
             "the JAAS configuration lacks a username or password: set librdkafka's properties for this SASL \
              mechanism in `client_conf`",
@@ -340,45 +356,45 @@ fn set_jaas_credentials(work: &mut ConversionState, conf: &mut YamlMapping, give
         option: format!("{}.{end}", given.option),
         value,
     };
-    let user = work.value_in_pipeline_syntax(&part("username", user));
-    let password = work.secret_to_placeholder(&part("password", password));
-    work.set_key_and_report_converted(conf, CONF, "sasl.username", YamlNode::text(user), &given.option);
+    let user = conversion.value_in_pipeline_syntax(&part("username", user));
+    let password = conversion.secret_to_placeholder(&part("password", password));
+    conversion.set_key_and_report_converted(conf, CONF, "sasl.username", YamlNode::text(user), &given.option);
     conf.set("sasl.password", YamlNode::text(password), &given.option);
 }
 
 /// Converts `kafka.api.key` and `kafka.api.secret` of Confluent's managed connectors into SASL settings.
-fn set_confluent_cloud_credentials(work: &mut ConversionState, conf: &mut YamlMapping) {
-    let key = work.take_option("kafka.api.key");
-    let secret = work.take_option("kafka.api.secret");
+fn set_confluent_cloud_credentials(conversion: &mut ConversionState, conf: &mut YamlMapping) {
+    let key = conversion.take_option("kafka.api.key");
+    let secret = conversion.take_option("kafka.api.secret");
     let (Some(key), Some(secret)) = (key, secret) else {
         return;
     };
     conf.set("security.protocol", YamlNode::text("SASL_SSL"), "");
     conf.set("sasl.mechanism", YamlNode::text("PLAIN"), "");
-    let user = work.value_in_pipeline_syntax(&key);
-    work.set_key_and_report_converted(conf, CONF, "sasl.username", YamlNode::text(user), &key.option);
-    let password = work.secret_to_placeholder(&secret);
-    work.set_key_and_report_converted(conf, CONF, "sasl.password", YamlNode::text(password), &secret.option);
+    let user = conversion.value_in_pipeline_syntax(&key);
+    conversion.set_key_and_report_converted(conf, CONF, "sasl.username", YamlNode::text(user), &key.option);
+    let password = conversion.secret_to_placeholder(&secret);
+    conversion.set_key_and_report_converted(conf, CONF, "sasl.password", YamlNode::text(password), &secret.option);
 }
 
 /// Checks Debezium Server's sink type, which is not that of a queue.
-fn report_debezium_server_sink_type(work: &mut ConversionState) {
-    if let Some(given) = work.take_option("sink.type") {
+fn report_debezium_server_sink_type(conversion: &mut ConversionState) {
+    if let Some(given) = conversion.take_option("sink.type") {
         match given.value_eq_ignore_case("kafka") {
-            true => work.report_converted(&given.option, "spec.sinks[].type"),
-            false => work.report_unsupported(
+            true => conversion.report_converted(&given.option, "spec.sinks[].type"),
+            false => conversion.report_unsupported(
                 &given.option,
                 "only a sink of type `kafka`, `nats-jetstream`, `rabbitmq`, `sqs`, `sns` or `redis` can be converted",
             ),
         }
-    } else if work.platform == Platform::Server {
-        work.report_unsupported(
+    } else if conversion.platform == Platform::Server {
+        conversion.report_unsupported(
             "debezium.sink.type",
             "the configuration names no sink type, so `kafka` is assumed",
         );
     }
-    for (_, given) in work.settings.take_with_prefix("sink.kafka.") {
-        work.report_not_needed(
+    for (_, given) in conversion.settings.take_with_prefix("sink.kafka.") {
+        conversion.report_not_needed(
             &given.option,
             "tailpost waits for the acknowledgement of every record, however long that takes",
         );

@@ -18,7 +18,7 @@ pub(super) struct SourceSelection {
 }
 
 pub(super) fn build_source(
-    work: &mut ConversionState,
+    conversion: &mut ConversionState,
     database: ConnectorDatabase,
     id: (String, String),
     captured: &ConnectorCaptureLists,
@@ -26,10 +26,10 @@ pub(super) fn build_source(
 ) -> YamlMapping {
     let mut config = YamlMapping::default();
     config.set("id", YamlNode::text(id.0), id.1);
-    set_dsn(work, &mut config, database);
+    set_dsn(conversion, &mut config, database);
     match database {
-        ConnectorDatabase::Postgres => convert_postgres_options(work, &mut config),
-        ConnectorDatabase::Mysql | ConnectorDatabase::Mariadb => convert_mysql_options(work, &mut config),
+        ConnectorDatabase::Postgres => convert_postgres_options(conversion, &mut config),
+        ConnectorDatabase::Mysql | ConnectorDatabase::Mariadb => convert_mysql_options(conversion, &mut config),
     }
     if !chosen.ordinary.is_empty() {
         let option = match captured.tables_option.is_empty() {
@@ -44,31 +44,31 @@ pub(super) fn build_source(
     }
     if !chosen.prefixes.is_empty() {
         outbox.set("prefixes", YamlNode::Texts(chosen.prefixes), &captured.prefixes_option);
-        work.report_converted(&captured.prefixes_option, &format!("{PATH}.outbox.prefixes"));
+        conversion.report_converted(&captured.prefixes_option, &format!("{PATH}.outbox.prefixes"));
     }
     config.set("outbox", YamlNode::Mapping(outbox), "");
-    report_snapshot_and_saved_offset(work, database);
+    report_snapshot_and_saved_offset(conversion, database);
     let mut source = YamlMapping::default();
     source.set("type", YamlNode::text(database.source_type()), "connector.class");
     source.set("config", YamlNode::Mapping(config), "");
     source
 }
 
-fn convert_postgres_options(work: &mut ConversionState, config: &mut YamlMapping) {
-    let (slot, slot_option) = work.take_value_and_yaml_comment("slot.name", DEFAULT_SLOT);
-    let plugin = work.take_option("plugin.name");
+fn convert_postgres_options(conversion: &mut ConversionState, config: &mut YamlMapping) {
+    let (slot, slot_option) = conversion.take_value_and_yaml_comment("slot.name", DEFAULT_SLOT);
+    let plugin = conversion.take_option("plugin.name");
     match &plugin {
         Some(given) if given.value_eq_ignore_case("pgoutput") => {
-            work.report_not_needed(&given.option, "tailpost always uses pgoutput");
+            conversion.report_not_needed(&given.option, "tailpost always uses pgoutput");
             config.set("slot", YamlNode::text(slot), &slot_option);
-            work.report_converted(&slot_option, &format!("{PATH}.slot"));
+            conversion.report_converted(&slot_option, &format!("{PATH}.slot"));
         }
         plugin => {
             let (name, option) = match plugin {
                 Some(given) => (given.value.as_str(), given.option.as_str()),
                 None => ("decoderbufs", "plugin.name, by default"),
             };
-            work.report_unsupported(
+            conversion.report_unsupported(
                 option,
                 format!(
                     "slot `{slot}` was created with the plugin {name}, but tailpost needs pgoutput, so the pipeline \
@@ -79,45 +79,47 @@ fn convert_postgres_options(work: &mut ConversionState, config: &mut YamlMapping
             config.set("slot", YamlNode::text(format!("{slot}_tailpost")), &slot_option);
         }
     }
-    let (publication, option) = work.take_value_and_yaml_comment("publication.name", "dbz_publication");
+    let (publication, option) = conversion.take_value_and_yaml_comment("publication.name", "dbz_publication");
     config.set("publication", YamlNode::text(publication), &option);
-    work.report_converted(&option, &format!("{PATH}.publication"));
-    if let Some(given) = work.take_option("publication.autocreate.mode") {
+    conversion.report_converted(&option, &format!("{PATH}.publication"));
+    if let Some(given) = conversion.take_option("publication.autocreate.mode") {
         match given.value_eq_ignore_case("disabled") {
-            true => work.set_key_and_report_converted(config, PATH, "create", YamlNode::flag(false), &given.option),
-            false => work.report_not_needed(
+            true => {
+                conversion.set_key_and_report_converted(config, PATH, "create", YamlNode::flag(false), &given.option)
+            }
+            false => conversion.report_not_needed(
                 &given.option,
                 "tailpost uses an existing publication unchanged; if there is none, it creates one with only the \
                  tables that it reads",
             ),
         }
     }
-    if let Some((given, flag)) = work.settings.take_flag("slot.failover") {
-        work.set_key_and_report_converted(config, PATH, "failover", YamlNode::flag(flag), &given.option);
+    if let Some((given, flag)) = conversion.settings.take_flag("slot.failover") {
+        conversion.set_key_and_report_converted(config, PATH, "failover", YamlNode::flag(flag), &given.option);
     }
-    if let Some((given, flag)) = work.settings.take_flag("slot.drop.on.stop") {
+    if let Some((given, flag)) = conversion.settings.take_flag("slot.drop.on.stop") {
         match flag {
-            true => work.report_behavior_difference(
+            true => conversion.report_behavior_difference(
                 &given.option,
                 "tailpost never drops a slot: drop it by hand when you retire the pipeline",
             ),
-            false => work.report_not_needed(&given.option, "tailpost never drops a slot"),
+            false => conversion.report_not_needed(&given.option, "tailpost never drops a slot"),
         }
     }
 }
 
-fn convert_mysql_options(work: &mut ConversionState, config: &mut YamlMapping) {
-    if let Some(given) = work.take_option("database.server.id") {
+fn convert_mysql_options(conversion: &mut ConversionState, config: &mut YamlMapping) {
+    if let Some(given) = conversion.take_option("database.server.id") {
         match given.value.parse::<u32>() {
             Ok(id) if id > 0 => {
-                work.set_key_and_report_converted(config, PATH, "server_id", YamlNode::number(id), &given.option)
+                conversion.set_key_and_report_converted(config, PATH, "server_id", YamlNode::number(id), &given.option)
             }
-            _ => work.report_unsupported(
+            _ => conversion.report_unsupported(
                 &given.option,
                 "not a valid server id: set `server_id` to a number that no other server or binlog reader uses",
             ),
         }
-        work.report_behavior_difference(
+        conversion.report_behavior_difference(
             &given.option,
             "two binlog readers with the same server id disconnect each other: stop the connector before you start \
              tailpost",
@@ -126,8 +128,8 @@ fn convert_mysql_options(work: &mut ConversionState, config: &mut YamlMapping) {
 }
 
 /// Reports on snapshots, and on how the pipeline resumes from the connector's saved offset.
-fn report_snapshot_and_saved_offset(work: &mut ConversionState, database: ConnectorDatabase) {
-    let snapshot = work.take_option("snapshot.mode");
+fn report_snapshot_and_saved_offset(conversion: &mut ConversionState, database: ConnectorDatabase) {
+    let snapshot = conversion.take_option("snapshot.mode");
     let (option, mode) = match &snapshot {
         Some(given) => (given.option.as_str(), given.value.as_str()),
         None => ("snapshot.mode, by default", "initial"),
@@ -136,24 +138,24 @@ fn report_snapshot_and_saved_offset(work: &mut ConversionState, database: Connec
         .iter()
         .any(|known| mode.eq_ignore_ascii_case(known));
     match reads_rows {
-        true => work.report_behavior_difference(
+        true => conversion.report_behavior_difference(
             option,
             "the pipeline takes no snapshot, because the connector has already sent the rows that it read. For a new \
              start without the connector's position, add `start: {backfill: true}`",
         ),
-        false => work.report_not_needed(option, "the pipeline takes no snapshot either"),
+        false => conversion.report_not_needed(option, "the pipeline takes no snapshot either"),
     }
     match database {
-        ConnectorDatabase::Postgres => work.report_not_needed(
+        ConnectorDatabase::Postgres => conversion.report_not_needed(
             "the saved offset",
             "the replication slot holds the position, and tailpost continues from there",
         ),
         ConnectorDatabase::Mysql | ConnectorDatabase::Mariadb => {
-            let place = match work.platform {
+            let place = match conversion.platform {
                 Platform::Connect => "the value of the connector's record in the offsets topic",
                 Platform::Server => "the file named by offset.storage.file.filename, such as data/offsets.dat,",
             };
-            work.report_required_manual_step(
+            conversion.report_required_manual_step(
                 "the saved offset",
                 format!(
                     "pass {place} to `tailpost position import --debezium`; otherwise all events that are still in \

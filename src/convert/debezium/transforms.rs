@@ -126,17 +126,17 @@ impl Predicate {
 }
 
 /// Consumes the `transforms` option, and all options of its transforms and their predicates.
-pub(super) fn take_and_parse_transforms(work: &mut ConversionState) -> Vec<Transform> {
+pub(super) fn take_and_parse_transforms(conversion: &mut ConversionState) -> Vec<Transform> {
     let mut transforms = Vec::new();
-    if let Some(chain) = work.take_option("transforms") {
+    if let Some(chain) = conversion.take_option("transforms") {
         for alias in split_comma_list(&chain.value) {
             let prefix = format!("transforms.{alias}.");
             let mut settings = ConnectorOptions::default();
-            for (name, given) in work.settings.take_with_prefix(&prefix) {
+            for (name, given) in conversion.settings.take_with_prefix(&prefix) {
                 settings.insert(name, given.option, &given.value);
             }
             let Some(class) = settings.take("type") else {
-                work.report_unsupported(
+                conversion.report_unsupported(
                     &chain.option,
                     format!("the transform `{alias}` has no `{prefix}type`, so it does nothing"),
                 );
@@ -147,24 +147,24 @@ pub(super) fn take_and_parse_transforms(work: &mut ConversionState) -> Vec<Trans
                 alias: alias.to_owned(),
                 class: class.value,
                 option: class.option,
-                predicate: take_and_parse_predicate(work, &mut settings),
+                predicate: take_and_parse_predicate(conversion, &mut settings),
                 settings,
             });
         }
-        work.report_not_needed(
+        conversion.report_not_needed(
             &chain.option,
             "each event router becomes one processor; the transforms have their own entries in this report",
         );
     }
-    report_remaining_transform_options(work);
+    report_remaining_transform_options(conversion);
     transforms
 }
 
-fn take_and_parse_predicate(work: &mut ConversionState, settings: &mut ConnectorOptions) -> Option<Predicate> {
+fn take_and_parse_predicate(conversion: &mut ConversionState, settings: &mut ConnectorOptions) -> Option<Predicate> {
     let negate = settings.take("negate");
     let Some(name) = settings.take("predicate") else {
         if let Some(negate) = negate {
-            work.report_not_needed(&negate.option, "the transform has no predicate to negate");
+            conversion.report_not_needed(&negate.option, "the transform has no predicate to negate");
         }
         return None;
     };
@@ -172,12 +172,18 @@ fn take_and_parse_predicate(work: &mut ConversionState, settings: &mut Connector
         .as_ref()
         .is_some_and(|negate| negate.value_eq_ignore_case("true"));
     if let Some(negate) = negate {
-        work.report_not_needed(&negate.option, "this option is converted together with its predicate");
+        conversion.report_not_needed(&negate.option, "this option is converted together with its predicate");
     }
     // Do not consume the predicate's options yet, because other transforms may use the same predicate.
     let option = |end: &str| format!("predicates.{}.{end}", name.value);
-    let class = work.settings.get(&option("type")).map(|given| given.value.clone());
-    let pattern = work.settings.get(&option("pattern")).map(|given| given.value.clone());
+    let class = conversion
+        .settings
+        .get(&option("type"))
+        .map(|given| given.value.clone());
+    let pattern = conversion
+        .settings
+        .get(&option("pattern"))
+        .map(|given| given.value.clone());
     let condition = match (class, pattern) {
         (Some(class), Some(pattern)) if class.ends_with(TOPIC_NAME_MATCHES) => TransformCondition::Topic(pattern),
         (Some(class), _) if class.ends_with(RECORD_IS_TOMBSTONE) => TransformCondition::Tombstone,
@@ -192,19 +198,19 @@ fn take_and_parse_predicate(work: &mut ConversionState, settings: &mut Connector
 
 /// Consumes the remaining transform and predicate options. A transform outside the chain has no effect in Debezium
 /// either, and the predicates in use were already read.
-fn report_remaining_transform_options(work: &mut ConversionState) {
-    let unused: Vec<(String, ConnectorOption)> = work.settings.take_with_prefix("transforms.");
+fn report_remaining_transform_options(conversion: &mut ConversionState) {
+    let unused: Vec<(String, ConnectorOption)> = conversion.settings.take_with_prefix("transforms.");
     for (_, given) in unused {
-        work.report_not_needed(
+        conversion.report_not_needed(
             &given.option,
             "`transforms` does not list this transform, so it has no effect in Debezium either",
         );
     }
-    if let Some(given) = work.take_option("predicates") {
-        work.report_not_needed(&given.option, "the predicates have their own entries in this report");
+    if let Some(given) = conversion.take_option("predicates") {
+        conversion.report_not_needed(&given.option, "the predicates have their own entries in this report");
     }
-    for (_, given) in work.settings.take_with_prefix("predicates.") {
-        work.report.add(
+    for (_, given) in conversion.settings.take_with_prefix("predicates.") {
+        conversion.report.add(
             OptionOutcome::Taken,
             given.option,
             "decides which outboxes a processor handles",

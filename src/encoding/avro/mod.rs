@@ -63,7 +63,7 @@ impl Encoder for AvroEncoder {
             EncoderInput::Json(json) => {
                 read_json_document(json, |reader| writer::write_datum(&self.plan, root, reader, out))?
             }
-            EncoderInput::Text(text) => plain_text::write_plain_text(&self.plan, root, text, out)?,
+            EncoderInput::Text(text) => plain_text::encode_text_as_single_value(&self.plan, root, text, out)?,
         }
         // If the whole schema is `bytes`, Confluent's deserializers take the whole body as the value.
         if self.plan[self.root].name == "bytes" {

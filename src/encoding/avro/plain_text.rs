@@ -5,7 +5,7 @@ use super::wire::write_usize_as_long;
 use crate::encoding::input::{Found, ValueMismatch, is_canonical_integer};
 use crate::json::JsonToken;
 
-pub(super) fn write_plain_text(
+pub(super) fn encode_text_as_single_value(
     plan: &AvroPlan,
     root: AvroTypeId,
     text: &str,

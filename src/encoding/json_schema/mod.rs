@@ -54,7 +54,7 @@ impl JsonSchemaEncoder {
     }
 
     /// Writes the first form that fits: a string, a number or boolean, or one of them as the only property.
-    fn write_plain_text(&self, text: &str, out: &mut Vec<u8>) -> Result<(), ValueMismatch> {
+    fn encode_text_as_single_value(&self, text: &str, out: &mut Vec<u8>) -> Result<(), ValueMismatch> {
         let quoted = Value::from(text).to_string();
         let values = [Some(&*quoted), is_number_or_boolean(text.as_bytes()).then_some(text)];
         let values = values.into_iter().flatten();
@@ -80,7 +80,7 @@ impl Encoder for JsonSchemaEncoder {
     ) -> Result<(), SchemaMismatch> {
         match input {
             EncoderInput::Json(json) => Ok(self.write_if_valid(json, out)?),
-            EncoderInput::Text(text) => Ok(self.write_plain_text(text, out)?),
+            EncoderInput::Text(text) => Ok(self.encode_text_as_single_value(text, out)?),
         }
     }
 }

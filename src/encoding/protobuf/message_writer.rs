@@ -54,7 +54,11 @@ impl<'a, 'json> MessageWriter<'a, 'json> {
     }
 
     /// Fills the only field of a message. This reads no JSON.
-    pub(super) fn write_plain_text(&mut self, message: &MessageLayout, text: &str) -> Result<(), ValueMismatch> {
+    pub(super) fn encode_text_as_single_value(
+        &mut self,
+        message: &MessageLayout,
+        text: &str,
+    ) -> Result<(), ValueMismatch> {
         let field = match message.fields.as_slice() {
             [field] if !field.cardinality.is_repeated_or_map() => field,
             _ => {
@@ -67,11 +71,11 @@ impl<'a, 'json> MessageWriter<'a, 'json> {
         };
         match &field.value_type {
             ProtobufType::Scalar(scalar) => {
-                self.write_scalar_field(field, scalar, |out| scalar.write_plain_text(text, out))
+                self.write_scalar_field(field, scalar, |out| scalar.encode_text_as_single_value(text, out))
             }
             ProtobufType::Message(id) if self.layouts[*id].well_known == Some(WellKnownType::Wrapper) => self
                 .write_embedded_message(field.number, |writer| {
-                    writer.write_plain_text(&writer.layouts[*id], text)
+                    writer.encode_text_as_single_value(&writer.layouts[*id], text)
                 }),
             _ => self.write_field(field, &JsonToken::String(text.into())),
         }
@@ -243,7 +247,9 @@ impl<'a, 'json> MessageWriter<'a, 'json> {
         while let Some(key) = self.json.next_member()? {
             let entry_start = self.out.len();
             self.write_embedded_message(field_number, |writer| {
-                writer.write_scalar_field(key_field, key_type, |out| key_type.write_plain_text(&key, out))?;
+                writer.write_scalar_field(key_field, key_type, |out| {
+                    key_type.encode_text_as_single_value(&key, out)
+                })?;
                 let value = writer.json.next_token()?;
                 writer
                     .write_field(value_field, &value)

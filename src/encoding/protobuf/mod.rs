@@ -120,7 +120,7 @@ impl Encoder for ProtobufEncoder {
             }),
             EncoderInput::Text(text) => {
                 let no_json = &mut JsonReader::new("");
-                Ok(MessageWriter::new(&self.layouts, no_json, out).write_plain_text(layout, text)?)
+                Ok(MessageWriter::new(&self.layouts, no_json, out).encode_text_as_single_value(layout, text)?)
             }
         }
     }

@@ -33,13 +33,13 @@ impl ProtobufScalar {
     }
 
     /// Writes the key of a record or of a map, without a tag. An integer has only one spelling, so keys stay different.
-    pub(super) fn write_plain_text(&self, text: &str, out: &mut Vec<u8>) -> Result<(), ValueMismatch> {
+    pub(super) fn encode_text_as_single_value(&self, text: &str, out: &mut Vec<u8>) -> Result<(), ValueMismatch> {
         match (self, text) {
             (Self::Integer(..), _) if !is_canonical_integer(text) => {
                 Err(self.mismatch_error("text that is not a plain integer"))
             }
             (Self::Bool, "true" | "false") => self.write_token(&JsonToken::Boolean(text == "true"), out),
-            (Self::Bytes, _) => Self::String.write_plain_text(text, out),
+            (Self::Bytes, _) => Self::String.encode_text_as_single_value(text, out),
             _ => self.write_token(&JsonToken::String(Cow::Borrowed(text)), out),
         }
     }

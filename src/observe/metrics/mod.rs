@@ -110,9 +110,9 @@ impl Metric {
 }
 
 /// Writes all metrics in OpenMetrics text, which Prometheus reads.
-pub fn render(roster: &PipelineRegistry, MetricPrefix(prefix): &MetricPrefix) -> String {
+pub fn render(pipeline_registry: &PipelineRegistry, MetricPrefix(prefix): &MetricPrefix) -> String {
     let mut registry = Registry::with_prefix(prefix.as_str());
-    registry.register_collector(Box::new(PipelineCollector(roster.clone())));
+    registry.register_collector(Box::new(PipelineCollector(pipeline_registry.clone())));
     let mut text = String::new();
     // Writing to a string cannot fail.
     let _ = encode(&mut text, &registry);

@@ -7,11 +7,11 @@ use crate::model::skip::SkipReason;
 use crate::observe::report::tests::eventful;
 
 fn render(pipelines: &[std::sync::Arc<PipelineStatus>], prefix: &MetricPrefix) -> String {
-    let roster = PipelineRegistry {
+    let pipeline_registry = PipelineRegistry {
         pipelines: pipelines.to_vec(),
         ..PipelineRegistry::default()
     };
-    super::render(&roster, prefix)
+    super::render(&pipeline_registry, prefix)
 }
 
 /// The name and label names of each sample, for a pipeline that has a value for every metric.
@@ -23,7 +23,7 @@ pub(in crate::observe) fn rendered() -> BTreeMap<String, BTreeSet<String>> {
     status.replace_undeleted_row_counts(Some(crate::status::KeptRows { rows: 0, text: None }));
     status.set_delivered_row_store_bytes(0);
     status.set_replay_retained_bytes(Some(1 << 20));
-    let roster = PipelineRegistry {
+    let pipeline_registry = PipelineRegistry {
         pipelines: vec![status],
         group: Some(tokio::sync::watch::channel(GroupView::default()).1),
         abandoned_slots: vec![crate::observe::pipeline_registry::AbandonedSlot {
@@ -36,7 +36,7 @@ pub(in crate::observe) fn rendered() -> BTreeMap<String, BTreeSet<String>> {
             errors: Vec::new(),
         }],
     };
-    let text = super::render(&roster, &MetricPrefix::default());
+    let text = super::render(&pipeline_registry, &MetricPrefix::default());
     let samples = text.lines().filter(|line| !line.starts_with('#'));
     let mut rendered: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for sample in samples {

@@ -68,8 +68,8 @@ impl AuditGate {
         }
     }
 
-    pub(super) fn draft_entries_from_update(&mut self, news: &RelayUpdate<'_>) {
-        match news {
+    pub(super) fn draft_entries_from_update(&mut self, update: &RelayUpdate<'_>) {
+        match update {
             RelayUpdate::Taken(batch) => self.end = Some(batch.end.clone()),
             RelayUpdate::Sent(sent) => self.draft_entry_for_sent_record(sent),
             RelayUpdate::GivenBack(seq) => self.discard_entry_of_unsent_record(*seq),

@@ -49,12 +49,12 @@ impl Gates {
         }
     }
 
-    pub(super) fn notify_gates(&mut self, news: &RelayUpdate<'_>) {
+    pub(super) fn notify_gates(&mut self, update: &RelayUpdate<'_>) {
         if let Some(audit) = &mut self.audit {
-            audit.draft_entries_from_update(news);
+            audit.draft_entries_from_update(update);
         }
         if let Some(receipts) = &mut self.receipts {
-            receipts.track_receipts_from_update(news);
+            receipts.track_receipts_from_update(update);
         }
     }
 

@@ -34,8 +34,8 @@ impl ReceiptGate {
         }
     }
 
-    pub(super) fn track_receipts_from_update(&mut self, news: &RelayUpdate<'_>) {
-        match news {
+    pub(super) fn track_receipts_from_update(&mut self, update: &RelayUpdate<'_>) {
+        match update {
             RelayUpdate::Sent(sent) => {
                 let is_whole = match sent.outgoing {
                     OutgoingRecord::Record(_) => true,

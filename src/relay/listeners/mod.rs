@@ -19,7 +19,7 @@ use status::StatusUpdater;
 
 pub(super) trait RelayListener: fmt::Debug + Send {
     /// Runs on the relay's task, for some kinds of news once per event. It must be quick and must not block.
-    fn on_relay_update(&mut self, news: &RelayUpdate<'_>);
+    fn on_relay_update(&mut self, update: &RelayUpdate<'_>);
 }
 
 /// The listeners of one relay. A feature that is off has no listener.
@@ -51,9 +51,9 @@ impl RelayListeners {
         Self(all)
     }
 
-    pub(super) fn notify_listeners(&mut self, news: &RelayUpdate<'_>) {
+    pub(super) fn notify_listeners(&mut self, update: &RelayUpdate<'_>) {
         for listener in &mut self.0 {
-            listener.on_relay_update(news);
+            listener.on_relay_update(update);
         }
     }
 }

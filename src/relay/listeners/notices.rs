@@ -45,8 +45,8 @@ impl DeadLetterNoticeListener {
 }
 
 impl RelayListener for DeadLetterNoticeListener {
-    fn on_relay_update(&mut self, news: &RelayUpdate<'_>) {
-        match news {
+    fn on_relay_update(&mut self, update: &RelayUpdate<'_>) {
+        match update {
             RelayUpdate::Sent(sent) => {
                 if let OutgoingRecord::DeadLetter(dead_letter) = sent.outgoing {
                     self.add_dead_letter(sent.seq, dead_letter);

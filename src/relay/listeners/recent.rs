@@ -139,8 +139,8 @@ impl RecentEventsListener {
 }
 
 impl RelayListener for RecentEventsListener {
-    fn on_relay_update(&mut self, news: &RelayUpdate<'_>) {
-        match news {
+    fn on_relay_update(&mut self, update: &RelayUpdate<'_>) {
+        match update {
             RelayUpdate::Sent(sent) => self.add_sent_event(sent),
             RelayUpdate::Skipped(skipped) => self.add_skipped_event(skipped),
             RelayUpdate::Filtered { at, commit_time_us } => {

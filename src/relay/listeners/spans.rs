@@ -45,8 +45,8 @@ struct OpenSendSpan {
 }
 
 impl RelayListener for SpanListener {
-    fn on_relay_update(&mut self, news: &RelayUpdate<'_>) {
-        match news {
+    fn on_relay_update(&mut self, update: &RelayUpdate<'_>) {
+        match update {
             RelayUpdate::Taken(batch) => self.start_batch_span(batch),
             RelayUpdate::BatchHandled { next } => self.mark_batch_processed(*next),
             RelayUpdate::Sent(sent) => self.start_send_span(sent),

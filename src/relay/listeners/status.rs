@@ -47,8 +47,8 @@ impl StatusUpdater {
 }
 
 impl RelayListener for StatusUpdater {
-    fn on_relay_update(&mut self, news: &RelayUpdate<'_>) {
-        match news {
+    fn on_relay_update(&mut self, update: &RelayUpdate<'_>) {
+        match update {
             RelayUpdate::Taken(batch) => self.count_received_batch(batch),
             RelayUpdate::Rejected => self.status.update_totals(|totals| totals.failed += 1),
             RelayUpdate::Failed(failures) => {

@@ -148,7 +148,7 @@ impl KafkaSink {
                 .lock_partition_queues()
                 .send_or_hold(writer, record, opaque, self.transactions.is_some())
         {
-            context.pulse.untrack_outstanding_record(opaque);
+            context.activity.untrack_outstanding_record(opaque);
             return Err(DeferReason::Producer(error));
         }
         if let Some(transactions) = &mut self.transactions {

@@ -115,7 +115,7 @@ pub(super) fn is_linger_configured(kafka: &config::KafkaConfig) -> bool {
 pub(super) struct SinkProducerContext {
     acks: Acks,
     status: Arc<PipelineStatus>,
-    pub(super) pulse: Arc<ProducerActivity>,
+    pub(super) activity: Arc<ProducerActivity>,
     waiting: Mutex<KafkaWaitReason>,
     destinations: Mutex<Destinations>,
     pub(super) asking: BootstrapState,
@@ -144,7 +144,7 @@ impl SinkProducerContext {
         Self {
             acks,
             status,
-            pulse: Arc::default(),
+            activity: Arc::default(),
             waiting: Mutex::default(),
             destinations: Mutex::default(),
             asking,
@@ -164,9 +164,9 @@ impl SinkProducerContext {
     /// Counts a record that is about to be sent, and returns its opaque value. That has the size of a pointer, so on a
     /// 32-bit machine only 29 bits of the sequence number fit.
     pub(super) fn track_in_flight_record(&self, seq: u64, bytes: u64) -> usize {
-        let opaque = self.pulse.track_outstanding_record(seq as usize);
+        let opaque = self.activity.track_outstanding_record(seq as usize);
         if bytes > DEFAULT_BATCH_SIZE {
-            self.pulse.note_large_record_size(opaque, bytes);
+            self.activity.note_large_record_size(opaque, bytes);
         }
         opaque
     }
@@ -184,7 +184,7 @@ impl SinkProducerContext {
             Err(earlier) => self.report_failed_record(opaque, earlier),
         }
         self.unwritten.store(true, Ordering::Release);
-        self.pulse.untrack_outstanding_record(opaque);
+        self.activity.untrack_outstanding_record(opaque);
         false
     }
 
@@ -287,7 +287,7 @@ impl SinkProducerContext {
             if waiting.cause.take().is_some() {
                 waiting.obstacle = Some(SinkWaitReason::NoAnswer);
                 // The probe clears this obstacle once a broker answers.
-                self.pulse.unreachable.store(true, Ordering::Relaxed);
+                self.activity.unreachable.store(true, Ordering::Relaxed);
             }
         });
     }
@@ -365,7 +365,7 @@ impl ClientContext for SinkProducerContext {
         }
         match ConnectionProblem::from_error(&error, reason, self.asking.brokers()) {
             Some(ConnectionProblem::Unreachable) => {
-                self.pulse.unreachable.store(true, Ordering::Relaxed);
+                self.activity.unreachable.store(true, Ordering::Relaxed);
                 self.set_wait_reason(Some(SinkWaitReason::NoAnswer));
             }
             Some(ConnectionProblem::Refused(text)) => {
@@ -401,8 +401,8 @@ impl ProducerContext for SinkProducerContext {
 
     /// Handles one delivery report. Calls are in order within a partition, and never concurrent.
     fn delivery(&self, result: &DeliveryResult<'_>, opaque: usize) {
-        self.pulse.reports.fetch_add(1, Ordering::Relaxed);
-        self.pulse.untrack_outstanding_record(opaque);
+        self.activity.reports.fetch_add(1, Ordering::Relaxed);
+        self.activity.untrack_outstanding_record(opaque);
         if opaque & GROUP_END != 0 {
             self.lock_finished_group_seqs().push(opaque & SEQ);
         }
@@ -414,7 +414,7 @@ impl ProducerContext for SinkProducerContext {
             }
             Ok(_) => {
                 self.acks.report_acked(Seq((opaque & SEQ) as u64));
-                let unreachable = &self.pulse.unreachable;
+                let unreachable = &self.activity.unreachable;
                 if unreachable.load(Ordering::Relaxed) && unreachable.swap(false, Ordering::Relaxed) {
                     self.set_wait_reason(None);
                 }

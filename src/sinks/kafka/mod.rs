@@ -184,7 +184,7 @@ impl KafkaSink {
     async fn wait_for_in_flight_count_below(&self, count: usize) {
         loop {
             self.reports.drain_reports_and_send_ready();
-            if self.producer.context().pulse.outstanding_record_count() < count {
+            if self.producer.context().activity.outstanding_record_count() < count {
                 return;
             }
             self.reports.wait_for_reports_or_send_time().await;
@@ -299,7 +299,7 @@ impl Sink for KafkaSink {
                 let half = self
                     .producer
                     .context()
-                    .pulse
+                    .activity
                     .outstanding_record_count()
                     .div_ceil(2)
                     .max(1);
@@ -324,7 +324,7 @@ impl Sink for KafkaSink {
             }
         };
         let commits = self.transactions.is_some();
-        let count = self.producer.context().pulse.outstanding_record_count();
+        let count = self.producer.context().activity.outstanding_record_count();
         // Purge the queue: other threads may hold the producer for a while, and it would go on sending.
         self.producer.purge(PurgeConfig::default().queue().inflight());
         self.probe.abort();

@@ -18,7 +18,7 @@ pub(crate) fn build_kafka_sink_parts(pipeline: &Pipeline, kafka: &config::KafkaC
         positions: match &pipeline.checkpoint {
             CheckpointConfig::Kafka(topic) if kafka.exactly_once => Some(CheckpointDestination {
                 topic: topic.clone(),
-                heading: CheckpointOwner::from_pipeline(pipeline),
+                checkpoint_owner: CheckpointOwner::from_pipeline(pipeline),
                 budget: TransactionBudget::new(transaction_timeout(kafka)),
             }),
             CheckpointConfig::Kafka(_) | CheckpointConfig::File | CheckpointConfig::Shared(_) => None,

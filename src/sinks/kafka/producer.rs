@@ -82,7 +82,7 @@ impl ProducerSettings {
     /// Spawns a task that probes the brokers and diagnoses stalls until the producer is dropped. Must be called within
     /// a runtime.
     pub(super) fn spawn_broker_probe(&self, producer: &SharedProducer, admin: &LazyKafkaAdmin) -> JoinHandle<()> {
-        let probe = probe_brokers(Arc::downgrade(producer), Arc::clone(&producer.context().pulse));
+        let probe = probe_brokers(Arc::downgrade(producer), Arc::clone(&producer.context().activity));
         let diagnosis = diagnosis::watch_for_stalls(Arc::downgrade(producer), Arc::clone(&self.config), admin.clone());
         tokio::spawn(async move {
             tokio::join!(probe, diagnosis);
@@ -92,14 +92,14 @@ impl ProducerSettings {
 
 /// Sends metadata requests while the brokers seem unreachable or no reports arrive. librdkafka does not report that
 /// brokers are back, and does not always notice that they are gone.
-async fn probe_brokers(producer: Weak<Producer>, pulse: Arc<ProducerActivity>) {
+async fn probe_brokers(producer: Weak<Producer>, activity: Arc<ProducerActivity>) {
     let mut silence = DeliveryReportTimer::default();
     loop {
         sleep(RETRY).await;
-        let doubted = pulse.doubted.swap(false, Ordering::Relaxed);
-        let is_silent = silence.poll_report_timeout(&pulse, Instant::now());
+        let doubted = activity.doubted.swap(false, Ordering::Relaxed);
+        let is_silent = silence.poll_report_timeout(&activity, Instant::now());
         // Clear the flag before the request, so that a failure during the request is not lost.
-        let unreachable = pulse.unreachable.swap(false, Ordering::Relaxed);
+        let unreachable = activity.unreachable.swap(false, Ordering::Relaxed);
         if !unreachable && !doubted && !is_silent {
             continue;
         }
@@ -117,7 +117,7 @@ async fn probe_brokers(producer: Weak<Producer>, pulse: Arc<ProducerActivity>) {
             answered
         });
         if !asked.await.unwrap_or(false) {
-            pulse.unreachable.store(true, Ordering::Relaxed);
+            activity.unreachable.store(true, Ordering::Relaxed);
         }
     }
 }
@@ -131,9 +131,9 @@ struct DeliveryReportTimer {
 
 impl DeliveryReportTimer {
     /// Returns true once for each period of [`SILENCE`] without a delivery report.
-    fn poll_report_timeout(&mut self, pulse: &ProducerActivity, now: Instant) -> bool {
-        let reports = pulse.reports.load(Ordering::Relaxed);
-        if reports != self.reports || pulse.outstanding_record_count() == 0 {
+    fn poll_report_timeout(&mut self, activity: &ProducerActivity, now: Instant) -> bool {
+        let reports = activity.reports.load(Ordering::Relaxed);
+        if reports != self.reports || activity.outstanding_record_count() == 0 {
             *self = Self { reports, since: None };
             return false;
         }

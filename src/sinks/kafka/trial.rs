@@ -66,7 +66,7 @@ impl SuspectRecordProducer {
         let sent = TopicHandle::new(&self.producer, &record.topic)
             .and_then(|topic| topic.send(record, record.partition, opaque));
         sent.map_err(|error| {
-            context.pulse.untrack_outstanding_record(opaque);
+            context.activity.untrack_outstanding_record(opaque);
             context.delivery_error(&error, &record.topic)
         })
     }
@@ -78,7 +78,7 @@ impl SuspectRecordProducer {
             if let Some(failure) = self.acks.0.take_failures().pop() {
                 return Err(failure.error);
             }
-            if self.producer.context().pulse.outstanding_record_count() == 0 {
+            if self.producer.context().activity.outstanding_record_count() == 0 {
                 return Ok(());
             }
             // The diagnosis of a stall ends the producer without a signal.

@@ -37,7 +37,7 @@ pub(super) struct BackfillChannels {
     pub(super) position: BackfillPosition,
     /// The tables that were added to the pipeline file during this backfill. They get the next one.
     pub(super) next: Option<Arc<BackfillScope>>,
-    pub(super) word: RecoveryOverride,
+    pub(super) recovery: RecoveryOverride,
 }
 
 /// The batches of the source's connection.
@@ -59,13 +59,14 @@ impl BackfillRedirectRequest {
         self,
         log: &mut LogChannel,
         start: &Position,
-        word: RecoveryOverride,
+        recovery: RecoveryOverride,
     ) -> bool {
         let is_past_backfill = start.reader_identity().is_some_and(|read_by| read_by.is_past_backfill);
         if is_past_backfill && log.batches.last_sent_position().is_none() {
             tracing::info!("an earlier run was past the backfill; to backfill again, start once with --from-slot");
         }
-        let old_rows = ExistingRowsDecision::new(&self.plan, log.batches.last_sent_position(), word, is_past_backfill);
+        let old_rows =
+            ExistingRowsDecision::new(&self.plan, log.batches.last_sent_position(), recovery, is_past_backfill);
         let mut next = old_rows.next_backfill_scope().cloned().map(Arc::new);
         let position = match old_rows.resumed {
             // The start may differ from the saved position after a fail-over or an accepted gap.
@@ -96,7 +97,7 @@ impl BackfillRedirectRequest {
             claim: StartPositionSource::Known {
                 shared: log.may_have_stale_checkpoint(),
             },
-            view: log.view.clone(),
+            source_status: log.source_status.clone(),
             diversion: None,
         };
         let diverted = BackfillChannels {
@@ -108,7 +109,7 @@ impl BackfillRedirectRequest {
             stop,
             position,
             next,
-            word,
+            recovery,
         };
         if let Err(StartOutcome::Backfill(unwanted)) = self.to.send(StartOutcome::Backfill(Box::new(diverted))) {
             *log = unwanted.log;

@@ -166,7 +166,7 @@ async fn send_rows_then_log_position(
 impl BackfillChannels {
     /// Returns the error, unless the operator has accepted that rows are missing.
     fn fail_unless_gap_accepted(&self, gap: TableError) -> Result<(), TableError> {
-        if self.word != RecoveryOverride::AcceptGap {
+        if self.recovery != RecoveryOverride::AcceptGap {
             return Err(gap);
         }
         tracing::warn!(
@@ -174,7 +174,7 @@ impl BackfillChannels {
             %gap,
             "a gap was accepted by the operator; some rows of the backfill are not published"
         );
-        self.log.view.record_accepted_gap();
+        self.log.source_status.record_accepted_gap();
         Ok(())
     }
 }

@@ -46,7 +46,9 @@ impl BackfillSnapshot {
         let mut connection = TableConnection::connect(&plan.source).await?;
         let is_first = cursor.is_none() && plan.replay_settings().is_none();
         if is_first {
-            connection.wait_for_open_transactions(&diverted.log.view).await?;
+            connection
+                .wait_for_open_transactions(&diverted.log.source_status)
+                .await?;
         }
         let seen = connection.list_tables().await?;
         let is_gone = |name: &str| {

@@ -24,10 +24,10 @@ impl ExistingRowsDecision {
     pub(in crate::sources) fn new(
         plan: &Arc<BackfillPlan>,
         checkpoint: Option<&Position>,
-        word: RecoveryOverride,
+        recovery: RecoveryOverride,
         is_past_backfill: bool,
     ) -> Self {
-        let checkpoint = checkpoint.filter(|_| word != RecoveryOverride::FromSlot);
+        let checkpoint = checkpoint.filter(|_| recovery != RecoveryOverride::FromSlot);
         let resumed = checkpoint.and_then(Position::backfill_position).cloned();
         let earlier = match (checkpoint, &resumed) {
             (None, _) => (!is_past_backfill).then(Scope::default),

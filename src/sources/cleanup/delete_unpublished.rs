@@ -29,9 +29,9 @@ impl DeleteUnpublishedTrigger {
     pub(crate) fn new(context: CleanupContext) -> (Self, impl Future<Output = ()>) {
         let ((start, started), (working, done)) = (oneshot::channel(), oneshot::channel());
         let work = async move {
-            let Ok(word) = started.await else { return };
+            let Ok(recovery) = started.await else { return };
             // The key may be left from earlier days, so it says nothing about this gap.
-            if word != RecoveryOverride::Nothing || context.status.snapshot().totals.accepted_gaps > 0 {
+            if recovery != RecoveryOverride::Nothing || context.status.snapshot().totals.accepted_gaps > 0 {
                 return tracing::warn!("`cleanup.delete_unpublished` gives up no rows at a start that accepts a gap");
             }
             match Box::pin(mark_all_rows_deletable(&context)).await {
@@ -51,8 +51,8 @@ impl DeleteUnpublishedTrigger {
         (Self { start, done }, work)
     }
 
-    pub(in crate::sources) async fn trigger_and_wait_until_done(self, word: RecoveryOverride) {
-        if self.start.send(word).is_ok() {
+    pub(in crate::sources) async fn trigger_and_wait_until_done(self, recovery: RecoveryOverride) {
+        if self.start.send(recovery).is_ok() {
             let _ = timeout(PATIENCE, self.done).await;
         }
     }

@@ -199,10 +199,10 @@ impl KeptRowSet {
         (context.cleanup.after, context.cleanup.drop_partitions) = (std::time::Duration::ZERO, false);
         // Nothing is deleted here.
         (context.cleanup.cascade, context.cleanup.on_replica) = (true, true);
-        let mut sweep = ManualCleanup::scan_old_rows(context, |_| true, drop).await?;
-        sweep.count_rows_not_marked_delivered().await?;
-        sweep.connection.close().await;
-        Ok(Self(Mutex::new(sweep.rows)))
+        let mut manual_cleanup = ManualCleanup::scan_old_rows(context, |_| true, drop).await?;
+        manual_cleanup.count_rows_not_marked_delivered().await?;
+        manual_cleanup.connection.close().await;
+        Ok(Self(Mutex::new(manual_cleanup.rows)))
     }
 
     /// In doubt, a row is sent once more.

@@ -51,7 +51,7 @@ impl SourceFactory {
         let result = match Box::pin(self.backfill_then_stream(options, None, log)).await {
             // Another log shows only in the stream. With `--accept-gap`, try once more.
             Err(SourceError::Postgres(refused @ PostgresError::OtherLog { .. }))
-                if options.word == RecoveryOverride::AcceptGap =>
+                if options.recovery == RecoveryOverride::AcceptGap =>
             {
                 Box::pin(self.backfill_then_stream(options, Some(refused.to_string()), log)).await
             }
@@ -85,7 +85,7 @@ impl SourceFactory {
                 log.batches.close();
                 return Ok(());
             }
-            (options.word, options.again) = (RecoveryOverride::Nothing, true);
+            (options.recovery, options.again) = (RecoveryOverride::Nothing, true);
         }
     }
 

@@ -94,7 +94,7 @@ impl MysqlSource {
 
     async fn stream_binlog(&self, refused: Option<&MysqlError>, log: &mut LogChannel) -> Result<(), SourceError> {
         let stop = log.stop.clone();
-        let (session, word, left_out, renamed_outboxes) = tokio::select! {
+        let (session, recovery, left_out, renamed_outboxes) = tokio::select! {
             biased; // a stop may cancel the connection attempt: no event was read yet
             () = stop.cancelled() => return Ok(()),
             session = Box::pin(self.lock_and_open_stream(refused, log)) => session?,
@@ -111,10 +111,10 @@ impl MysqlSource {
             seeds,
             gtid_switch,
         } = session;
-        self.report.report_coverage_changes(&log.view, comparison);
+        self.report.report_coverage_changes(&log.source_status, comparison);
         let start = Position::Mysql(Box::new(position.clone().rewind_to_safe_start_offset()));
-        let is_diverted = log.begin_stream_or_divert_to_backfill(&start, word);
-        if word == RecoveryOverride::AcceptGap {
+        let is_diverted = log.begin_stream_or_divert_to_backfill(&start, recovery);
+        if recovery == RecoveryOverride::AcceptGap {
             self.accepted.0.get_or_init(|| log_end.clone());
         }
         let options = BinlogStreamOptions {
@@ -159,7 +159,7 @@ impl MysqlSource {
         }
         let (monitor, watched) = MysqlMonitor::new(
             held,
-            log.view.clone(),
+            log.source_status.clone(),
             SemiSyncWaitPoint::from_variables(&facts.variables),
             awaits_gtids,
         );
@@ -201,7 +201,7 @@ impl MysqlSource {
             Arc::clone(&self.config),
             Arc::clone(&options.ddl_seen),
             self.report.clone(),
-            log.view.clone(),
+            log.source_status.clone(),
         ));
         let watching = async move {
             tokio::select! {
@@ -223,29 +223,34 @@ impl MysqlSource {
         refused: Option<&MysqlError>,
         log: &mut LogChannel,
     ) -> Result<(MysqlConnection, RecoveryOverride, Scope, BTreeMap<String, String>), SourceError> {
-        let (identity, word) = (self.identity.as_ref(), self.options.word);
-        let mut locked = Box::pin(start::session::connect_and_lock(&self.config, identity, word, log)).await?;
+        let (identity, recovery) = (self.identity.as_ref(), self.options.recovery);
+        let mut locked = Box::pin(start::session::connect_and_lock(&self.config, identity, recovery, log)).await?;
         if !log.is_start_position_known() {
-            log.view.set_starting();
+            log.source_status.set_starting();
         }
-        let claimant = BinlogOwnershipCheck {
+        let ownership_check = BinlogOwnershipCheck {
             identity,
             endpoint: &locked.endpoint,
         };
         let admitting = async {
             let beginning = identity.load_start_position(log).await?;
-            let admission = claimant
-                .check_pipeline_may_start(beginning.from.as_ref(), beginning.marks.found, word)
+            let admission = ownership_check
+                .check_pipeline_may_start(beginning.from.as_ref(), beginning.marks.found, recovery)
                 .await?;
             Ok::<_, SourceError>((beginning.from, admission))
         };
         // The start position arrives only when a broker is reachable, so keep the lock alive while waiting.
-        let (mut from, ApprovedBinlogStart { terms, earlier }) =
-            match locked.held.keep_alive_during(Box::pin(admitting)).await {
-                Ok(admitted) => admitted?,
-                Err(lost) => return Err(SourceError::TakenOver(Box::new(lost.into()))),
-            };
-        let (word, mut skipped) = (terms.word, None);
+        let (
+            mut from,
+            ApprovedBinlogStart {
+                approved_start,
+                earlier,
+            },
+        ) = match locked.held.keep_alive_during(Box::pin(admitting)).await {
+            Ok(admitted) => admitted?,
+            Err(lost) => return Err(SourceError::TakenOver(Box::new(lost.into()))),
+        };
+        let (recovery, mut skipped) = (approved_start.recovery, None);
         match earlier {
             EarlierRun::None => {}
             EarlierRun::Skipped { gap } => skipped = Some(gap),
@@ -259,12 +264,15 @@ impl MysqlSource {
                 log.batches.last.clone_from(&from);
             }
         }
-        let from = checkpoint_to_source_position(from, word)?;
+        let from = checkpoint_to_source_position(from, recovery)?;
         if from.is_none() {
             self.report.note_first_start();
         }
-        let options = SourceOptions { word, ..self.options };
-        let refused = refused.filter(|_| word == RecoveryOverride::AcceptGap);
+        let options = SourceOptions {
+            recovery,
+            ..self.options
+        };
+        let refused = refused.filter(|_| recovery == RecoveryOverride::AcceptGap);
         let mut connection = Box::pin(start::session::open_binlog_stream(
             &self.config,
             locked,
@@ -282,16 +290,17 @@ impl MysqlSource {
         }
         connection
             .held
-            .keep_alive_during(Box::pin(identity.trigger_delete_unpublished_once(&terms)))
+            .keep_alive_during(Box::pin(identity.trigger_delete_unpublished_once(&approved_start)))
             .await?;
-        let renamed_outboxes = start::ownership::renamed_outboxes_to_watch(identity, &terms, connection.gap.is_some());
+        let renamed_outboxes =
+            start::ownership::renamed_outboxes_to_watch(identity, &approved_start, connection.gap.is_some());
         let left_out;
         (connection.position.read_by, left_out) =
-            terms.into_reader_and_excluded_scope(connection.gap.is_some(), &log.view);
+            approved_start.into_reader_and_excluded_scope(connection.gap.is_some(), &log.source_status);
         if let Some(read_by) = connection.position.read_by.as_mut().map(Arc::make_mut) {
             read_by.renamed_outboxes.clone_from(&renamed_outboxes);
         }
-        Ok((connection, word, left_out, renamed_outboxes))
+        Ok((connection, recovery, left_out, renamed_outboxes))
     }
 }
 
@@ -301,7 +310,7 @@ impl Source for MysqlSource {
         let result = match self.stream_binlog(None, log).await {
             // Some gaps in the binlog show only when the server refuses to stream. With `--accept-gap`, try once more.
             Err(SourceError::Mysql(refused @ (MysqlError::Purged { .. } | MysqlError::Ahead { .. })))
-                if self.options.word == RecoveryOverride::AcceptGap =>
+                if self.options.recovery == RecoveryOverride::AcceptGap =>
             {
                 self.stream_binlog(Some(&refused), log).await
             }

@@ -53,7 +53,7 @@ impl<'a> OwnerEvidence<'a> {
 #[derive(Debug)]
 pub(in crate::sources) struct ApprovedStart {
     /// The operator's flag, unless an earlier start has used it.
-    pub(in crate::sources) word: RecoveryOverride,
+    pub(in crate::sources) recovery: RecoveryOverride,
     /// `None` for a reader that saves no position.
     read_by: Option<ReaderIdentity>,
     /// The last run, which may have had another pipeline name.
@@ -80,11 +80,11 @@ impl PipelineIdentity {
         slot: Option<&SlotIdentity>,
         checkpoint: Option<&Position>,
         runs: &EarlierRuns,
-        word: RecoveryOverride,
+        recovery: RecoveryOverride,
     ) -> Result<ApprovedStart, Box<OwnershipError>> {
         let Some(home) = &self.home else {
             return Ok(ApprovedStart {
-                word,
+                recovery,
                 read_by: None,
                 last_run: checkpoint
                     .and_then(Position::reader_identity)
@@ -106,7 +106,7 @@ impl PipelineIdentity {
         };
         home.record_flag_removal(history);
         let (applies, flags) = history.evaluate_recovery_flag(home.flag);
-        let word = self.ignore_override_if_already_used(word, applies, history);
+        let recovery = self.ignore_override_if_already_used(recovery, applies, history);
         let to_confirm = format!(
             "run `{} --selection --accept-gap`",
             home.format_cli_command("position set")
@@ -117,12 +117,12 @@ impl PipelineIdentity {
         };
         if let Some((earlier, saved)) = earlier
             .zip(saved)
-            .filter(|(_, saved)| word != RecoveryOverride::FromSlot && !saved.is_set_by_hand)
+            .filter(|(_, saved)| recovery != RecoveryOverride::FromSlot && !saved.is_set_by_hand)
         {
             check_earlier_run_is_same_pipeline(&own, earlier, saved, &to_confirm)?;
         }
         // `--from-slot` sets the position aside, but it does not confirm a narrower file.
-        let continued = saved.or(before_rename.filter(|_| word == RecoveryOverride::FromSlot));
+        let continued = saved.or(before_rename.filter(|_| recovery == RecoveryOverride::FromSlot));
         let continued = continued
             .filter(|earlier| earlier.has_overlapping_patterns(&own))
             .unwrap_or(&own);
@@ -145,11 +145,11 @@ impl PipelineIdentity {
             {
                 false
             }
-            Some(checkpoint) => word != RecoveryOverride::FromSlot && checkpoint.backfill_position().is_none(),
-            None => word == RecoveryOverride::Nothing && continued.is_past_backfill,
+            Some(checkpoint) => recovery != RecoveryOverride::FromSlot && checkpoint.backfill_position().is_none(),
+            None => recovery == RecoveryOverride::Nothing && continued.is_past_backfill,
         };
         let started_us = Timestamp::now().as_microsecond();
-        let is_first = earlier.is_none() && word == RecoveryOverride::Nothing;
+        let is_first = earlier.is_none() && recovery == RecoveryOverride::Nothing;
         let cleanup = home.marks.pipeline.cleanup.as_ref();
         let keep = home.marks.pipeline.source.replay_retention();
         let has_same_slot = continued
@@ -189,10 +189,10 @@ impl PipelineIdentity {
             ..own
         };
         Ok(ApprovedStart {
-            word,
+            recovery,
             read_by: Some(read_by),
             last_run: saved
-                .or(before_rename.filter(|_| word != RecoveryOverride::Nothing))
+                .or(before_rename.filter(|_| recovery != RecoveryOverride::Nothing))
                 .cloned()
                 .map(Box::new),
             left_out,
@@ -209,12 +209,12 @@ impl PipelineIdentity {
     /// Returns the operator's word if its flag `applies`, and otherwise says once that the flag is ignored.
     fn ignore_override_if_already_used(
         &self,
-        word: RecoveryOverride,
+        recovery: RecoveryOverride,
         applies: bool,
         history: RecoveryFlagHistory,
     ) -> RecoveryOverride {
-        if applies || word == RecoveryOverride::Nothing {
-            return word;
+        if applies || recovery == RecoveryOverride::Nothing {
+            return recovery;
         }
         let mut next_use = self.next_use.lock().unwrap_or_else(PoisonError::into_inner);
         let given = self.home.as_ref().and_then(|home| home.flag);
@@ -291,14 +291,14 @@ impl ApprovedStart {
     pub(in crate::sources) fn into_reader_and_excluded_scope(
         mut self,
         has_gap: bool,
-        view: &SourceStatus,
+        source_status: &SourceStatus,
     ) -> (Option<Arc<ReaderIdentity>>, Scope) {
-        if self.word == RecoveryOverride::AcceptGap && !has_gap && !self.left_out.is_empty() {
+        if self.recovery == RecoveryOverride::AcceptGap && !has_gap && !self.left_out.is_empty() {
             tracing::warn!(
                 left_out = %std::mem::take(&mut self.left_out),
                 "a gap was accepted by the operator; the events that the pipeline file no longer selects are not published"
             );
-            view.record_accepted_gap();
+            source_status.record_accepted_gap();
         }
         // The gap may hold the first rows, and a column with whole seconds can date those before the start.
         let first_run = self.read_by.as_mut().and_then(|read_by| read_by.first_run.as_mut());
@@ -309,7 +309,7 @@ impl ApprovedStart {
         let has_left_out =
             self.has_removed_patterns() && self.read_by.as_ref().is_some_and(|read_by| read_by.has_left_out);
         if let (true, Some(warning)) = (
-            view.set_removed_patterns_warning(warning.clone(), has_left_out),
+            source_status.set_removed_patterns_warning(warning.clone(), has_left_out),
             warning,
         ) {
             tracing::warn!("{warning}");
@@ -340,7 +340,7 @@ impl ApprovedStart {
 
     /// `--accept-gap` has one effect at a start. A gap in the log and a narrower file come before the former outboxes.
     pub(in crate::sources) fn may_give_up_former_outboxes(&self, has_gap: bool) -> bool {
-        self.word == RecoveryOverride::AcceptGap && !has_gap && !self.has_removed_patterns()
+        self.recovery == RecoveryOverride::AcceptGap && !has_gap && !self.has_removed_patterns()
     }
 
     /// Whether the pipeline file selects less than before.

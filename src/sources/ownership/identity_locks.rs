@@ -171,7 +171,7 @@ mod tests {
 
     #[test]
     fn a_lock_holder_with_another_name_or_other_tables_is_another_pipeline() {
-        let badge = |name, pattern| {
+        let identity_locks = |name, pattern| {
             let file = ReaderIdentity {
                 selected: tables(&[pattern]),
                 destinations: ["topic".to_owned()].into(),
@@ -179,8 +179,8 @@ mod tests {
             };
             IdentityLocks::new(name, &file.selected).with_pattern_and_destination_locks(name, &file)
         };
-        let production = badge("orders", "shop.outbox");
-        let holder = |name, pattern| seen(&production, &badge(name, pattern));
+        let production = identity_locks("orders", "shop.outbox");
+        let holder = |name, pattern| seen(&production, &identity_locks(name, pattern));
         assert_eq!(holder("orders", "staging_*.outbox"), LockHolder::Similar);
         assert_eq!(holder("orders", "shop.outbox"), LockHolder::SamePipeline);
         assert_eq!(holder("orders2", "shop.outbox"), LockHolder::OtherName);

@@ -105,7 +105,7 @@ pub(crate) async fn find_objects_to_remove(
     }
     let mut readers = query_slot_readers(&server.control).await?;
     readers.retain(|reader| reader.system_identifier == server.starter.server.system_identifier);
-    let survey = LeftoverRemovalPlanner {
+    let planner = LeftoverRemovalPlanner {
         config,
         evidence,
         server: &server,
@@ -114,7 +114,7 @@ pub(crate) async fn find_objects_to_remove(
     let mut leftovers = DatabaseLeftovers::default();
     let mut other_user = None;
     if let Some(slot) = &server.slot {
-        other_user = survey.other_user_of_slot(&config.slot, slot);
+        other_user = planner.other_user_of_slot(&config.slot, slot);
         if let Some(pid) = slot.active_pid {
             match ownership.diagnose_busy_slot(pid, evidence.saved.is_some()).await {
                 PostgresError::Ownership(_) => other_user = Some(format!("another pipeline reads it, as pid {pid}")),
@@ -125,16 +125,16 @@ pub(crate) async fn find_objects_to_remove(
             }
         }
         leftovers.may_hold_events = other_user.is_none();
-        let doubt = survey.reason_to_keep_main_slot(slot);
+        let doubt = planner.reason_to_keep_main_slot(slot);
         leftovers
             .found
-            .push(survey.plan_slot_removal(&config.slot, other_user.clone(), doubt));
+            .push(planner.plan_slot_removal(&config.slot, other_user.clone(), doubt));
     }
     if leftovers.reader.is_none() {
-        leftovers.doubt = Box::pin(survey.reason_events_may_be_unpublished(other_user.as_deref())).await?;
+        leftovers.doubt = Box::pin(planner.reason_events_may_be_unpublished(other_user.as_deref())).await?;
         leftovers
             .unchecked
-            .extend(survey.describe_unpublished_outboxes().await?);
+            .extend(planner.describe_unpublished_outboxes().await?);
     }
     let slot_stays = leftovers
         .found
@@ -146,17 +146,17 @@ pub(crate) async fn find_objects_to_remove(
     if replay_name.len() <= PostgresSourceConfig::LONGEST_SLOT
         && let Some(slot) = server.control.query_slot(&replay_name).await?
     {
-        let other_user = survey.other_user_of_slot(&replay_name, &slot).or(other_user);
+        let other_user = planner.other_user_of_slot(&replay_name, &slot).or(other_user);
         let is_created =
-            evidence.saved.is_some() && survey.own_slot_reader_records().any(|own| own.created_slots.replay);
+            evidence.saved.is_some() && planner.own_slot_reader_records().any(|own| own.created_slots.replay);
         let doubt = (!is_created).then_some(NOT_CREATED);
         leftovers
             .found
-            .push(survey.plan_slot_removal(&replay_name, other_user, doubt));
+            .push(planner.plan_slot_removal(&replay_name, other_user, doubt));
     }
     leftovers
         .found
-        .extend(survey.plan_publication_removals(slot_stays.as_ref()).await?);
+        .extend(planner.plan_publication_removals(slot_stays.as_ref()).await?);
     Ok(leftovers)
 }
 

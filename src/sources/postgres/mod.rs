@@ -103,7 +103,7 @@ impl PostgresSource {
         } = session;
         let StreamStart {
             position,
-            word,
+            recovery,
             gap,
             left_out,
             is_against_start,
@@ -122,10 +122,10 @@ impl PostgresSource {
                 position = %position,
                 "a gap was accepted by the operator; events before this position may be missing"
             );
-            log.view.record_accepted_gap();
+            log.source_status.record_accepted_gap();
         }
-        log.view.set_starting();
-        let is_diverted = log.begin_stream_or_divert_to_backfill(&Position::Postgres(position.clone()), word);
+        log.source_status.set_starting();
+        let is_diverted = log.begin_stream_or_divert_to_backfill(&Position::Postgres(position.clone()), recovery);
         let (observed_sender, observed) = watch::channel(PostgresObservation::default());
         let (lookups, requests) = monitor::lookup::channel();
         let (state, stream) = watch::channel(StreamState {
@@ -135,7 +135,7 @@ impl PostgresSource {
         let monitor = PostgresMonitor {
             starter: starter.clone(),
             selector: selector.clone(),
-            view: log.view.clone(),
+            source_status: log.source_status.clone(),
             report: self.report.clone(),
             revision: position
                 .read_by

@@ -139,7 +139,7 @@ impl TableConnection {
     }
 
     /// Waits for the transactions whose rows may be in the log so far, and would not be in a snapshot yet.
-    pub(super) async fn wait_for_open_transactions(&mut self, view: &SourceStatus) -> Result<(), SourceError> {
+    pub(super) async fn wait_for_open_transactions(&mut self, source_status: &SourceStatus) -> Result<(), SourceError> {
         let waiting = async {
             match self {
                 Self::Postgres(connection) => Ok(connection.wait_for_open_transactions().await?),
@@ -150,7 +150,7 @@ impl TableConnection {
         if let Ok(waited) = timeout(COMMIT_PATIENCE, &mut waiting).await {
             return waited;
         }
-        let _obstacle = view.report_why_start_waits(
+        let _obstacle = source_status.report_why_start_waits(
             "the backfill waits for the transactions that were open at its start. Remedy: end any transaction that \
              hangs, also a prepared one"
                 .to_owned(),

@@ -34,7 +34,7 @@ struct AuditThread {
     queue: Sender<AuditJob>,
     /// The audit log, shared by the writer thread and the checkpoint saver, which syncs it. Neither holds its lock
     /// while it waits.
-    book: Option<SharedAuditLog>,
+    shared_log: Option<SharedAuditLog>,
     sinks: Mutex<BTreeMap<String, Arc<SinkAuditState>>>,
     has_dispatches: bool,
     has_context: bool,
@@ -104,10 +104,10 @@ impl AuditSenderState {
 impl AuditHandle {
     /// Starts the audit writer thread, if the pipeline has an audit log or dispatch records.
     pub(crate) fn start(pipeline: &Pipeline, state_dir: &Path, status: &Arc<PipelineStatus>) -> Self {
-        let book = SharedAuditLog::new(pipeline, state_dir);
+        let shared_log = SharedAuditLog::new(pipeline, state_dir);
         let place = pipeline.dispatches.as_ref();
         let dispatches = place.and_then(|place| DispatchOutput::new(place, state_dir, status.dispatch_queue()));
-        if book.is_none() && dispatches.is_none() {
+        if shared_log.is_none() && dispatches.is_none() {
             return Self(None);
         }
         #[expect(
@@ -119,7 +119,7 @@ impl AuditHandle {
         let has_dispatches = dispatches.is_some();
         let has_context = dispatches.as_ref().is_some_and(DispatchOutput::carries_trace_context);
         let writer = AuditWriter::new(
-            book.clone(),
+            shared_log.clone(),
             dispatches,
             &pipeline.name,
             Arc::clone(status),
@@ -133,7 +133,7 @@ impl AuditHandle {
         });
         Self(Some(Arc::new(AuditThread {
             queue,
-            book,
+            shared_log,
             sinks: Mutex::default(),
             has_dispatches,
             has_context,
@@ -179,7 +179,7 @@ impl AuditHandle {
             known,
             has_dispatches: inner.has_dispatches,
             has_context: inner.has_context,
-            has_audit_log: inner.book.is_some(),
+            has_audit_log: inner.shared_log.is_some(),
         })
     }
 
@@ -189,11 +189,11 @@ impl AuditHandle {
     /// # Errors
     /// The sync failed, so the lines may not be durable. A retry may succeed.
     pub(crate) async fn sync(&self) -> Result<(), AuditLogError> {
-        let Some(book) = self.0.as_ref().and_then(|inner| inner.book.clone()) else {
+        let Some(shared_log) = self.0.as_ref().and_then(|inner| inner.shared_log.clone()) else {
             return Ok(());
         };
-        let path = Arc::clone(&book.path);
-        let synced = tokio::task::spawn_blocking(move || book.lock_audit_log().sync()).await;
+        let path = Arc::clone(&shared_log.path);
+        let synced = tokio::task::spawn_blocking(move || shared_log.lock_audit_log().sync()).await;
         synced.unwrap_or_else(|panic| {
             Err(AuditLogError::Sync {
                 path: path.to_path_buf(),
@@ -206,7 +206,7 @@ impl AuditHandle {
     /// is the position that the sink committed last. Call this before the sink commits again. Cancel safe: the writer
     /// thread finishes the recovery anyway.
     pub(crate) async fn recover_lines_of_last_commit(&self, sink: &str, committed: Option<&Position>) {
-        let Some(inner) = self.0.as_ref().filter(|inner| inner.book.is_some()) else {
+        let Some(inner) = self.0.as_ref().filter(|inner| inner.shared_log.is_some()) else {
             return;
         };
         let (done, recovered) = oneshot::channel();

@@ -51,7 +51,7 @@ pub(super) enum AuditJob {
 
 /// The state of the thread that writes the audit log and the dispatch records.
 pub(super) struct AuditWriter {
-    book: Option<SharedAuditLog>,
+    shared_log: Option<SharedAuditLog>,
     dispatches: Option<DispatchOutput>,
     pipeline: String,
     status: Arc<PipelineStatus>,
@@ -63,14 +63,14 @@ pub(super) struct AuditWriter {
 
 impl AuditWriter {
     pub(super) fn new(
-        book: Option<SharedAuditLog>,
+        shared_log: Option<SharedAuditLog>,
         dispatches: Option<DispatchOutput>,
         pipeline: &str,
         status: Arc<PipelineStatus>,
         stop: Arc<AtomicBool>,
     ) -> Self {
         Self {
-            book,
+            shared_log,
             dispatches,
             pipeline: pipeline.to_owned(),
             status,
@@ -86,7 +86,7 @@ impl AuditWriter {
         let mut committing: BTreeMap<String, usize> = BTreeMap::new();
         while let Ok(job) = jobs.recv() {
             let goes_on = match job {
-                AuditJob::Open => self.retry_until_ok_or_stopped(|book| book.lock_audit_log().open()),
+                AuditJob::Open => self.retry_until_ok_or_stopped(|shared_log| shared_log.lock_audit_log().open()),
                 AuditJob::Write { port, entries } => {
                     if let Some(lines) = committing.get_mut(&port.sink.name) {
                         *lines = lines.saturating_sub(entries_with_final_outcome(&entries).count());
@@ -95,8 +95,8 @@ impl AuditWriter {
                 }
                 AuditJob::Recover { sink, committed, done } => {
                     let committed = committed.as_deref();
-                    let recovered = self.retry_until_ok_or_stopped(|book| {
-                        if book.recover_lines_of_last_commit(&sink.name, committed)?
+                    let recovered = self.retry_until_ok_or_stopped(|shared_log| {
+                        if shared_log.recover_lines_of_last_commit(&sink.name, committed)?
                             && let Some(committed) = committed
                         {
                             sink.advance_furthest_position(committed);
@@ -112,8 +112,9 @@ impl AuditWriter {
                     position,
                 } => {
                     let sink = &port.sink.name;
-                    let prepared = self
-                        .retry_until_ok_or_stopped(|book| book.store_lines_before_commit(sink, &entries, &position));
+                    let prepared = self.retry_until_ok_or_stopped(|shared_log| {
+                        shared_log.store_lines_before_commit(sink, &entries, &position)
+                    });
                     if prepared {
                         port.record_commit_prepared();
                     }
@@ -127,14 +128,14 @@ impl AuditWriter {
         }
         // On a clean stop, remove the prepared files whose lines are all in the audit log. The next start recovers from
         // any that remain.
-        if let Some(book) = &self.book
-            && book.lock_audit_log().sync().is_ok()
+        if let Some(shared_log) = &self.shared_log
+            && shared_log.lock_audit_log().sync().is_ok()
         {
             for name in committing
                 .iter()
                 .filter_map(|(name, lines)| (*lines == 0).then_some(name))
             {
-                let _ = PreparedLinesFile::new(&book.path, name).remove();
+                let _ = PreparedLinesFile::new(&shared_log.path, name).remove();
             }
         }
     }
@@ -145,9 +146,11 @@ impl AuditWriter {
         // Store the settled position before the lines. The sink already has these events, so any that is delivered
         // again must be marked as a duplicate.
         sink.save_furthest_position();
-        let written = self.retry_until_ok_or_stopped(|book| {
-            let mut audit_log = book.lock_audit_log();
-            audit_log.append(&lines, &mut done, |out, entry| book.write_line(out, entry, &sink.name))
+        let written = self.retry_until_ok_or_stopped(|shared_log| {
+            let mut audit_log = shared_log.lock_audit_log();
+            audit_log.append(&lines, &mut done, |out, entry| {
+                shared_log.write_line(out, entry, &sink.name)
+            })
         });
         if !written {
             return false;
@@ -169,10 +172,12 @@ impl AuditWriter {
         &mut self,
         mut attempt: impl FnMut(&SharedAuditLog) -> Result<(), AuditLogError>,
     ) -> bool {
-        let Some(book) = &self.book else { return true };
+        let Some(shared_log) = &self.shared_log else {
+            return true;
+        };
         let mut backoff = Backoff::with_doubling_delay(RETRY, LONGEST_RETRY);
         loop {
-            let Err(error) = attempt(book) else {
+            let Err(error) = attempt(shared_log) else {
                 if std::mem::take(&mut self.has_trouble) {
                     tracing::info!("the audit log is writable again");
                     self.status.set_audit_problem(None);

@@ -68,7 +68,7 @@ impl FileStoreError {
 pub struct FileStore {
     folder: PathBuf,
     path: PathBuf,
-    heading: CheckpointOwner,
+    checkpoint_owner: CheckpointOwner,
     gap: AcceptedGapTracker,
     /// The lock file. It is only held open: closing it releases the lock.
     _lock: File,
@@ -79,8 +79,8 @@ impl FileStore {
     ///
     /// # Errors
     /// [`FileStoreError::Locked`] if another process holds the lock.
-    pub fn open(folder: &Path, heading: CheckpointOwner) -> Result<Self, FileStoreError> {
-        let pipeline = heading.pipeline.as_str();
+    pub fn open(folder: &Path, checkpoint_owner: CheckpointOwner) -> Result<Self, FileStoreError> {
+        let pipeline = checkpoint_owner.pipeline.as_str();
         let failed = |source| FileStoreError::Folder {
             path: folder.to_owned(),
             source,
@@ -110,7 +110,7 @@ impl FileStore {
         Ok(Self {
             folder: folder.to_owned(),
             path: Self::checkpoint_path(folder, pipeline),
-            heading,
+            checkpoint_owner,
             gap: AcceptedGapTracker::default(),
             _lock: lock,
         })
@@ -160,7 +160,7 @@ impl FileStore {
     /// # Errors
     /// The checkpoint file cannot be written.
     pub async fn save_manual_position(&mut self, position: &Position) -> Result<(), FileStoreError> {
-        self.save_document(self.heading.build_document_for_manual_position(position))
+        self.save_document(self.checkpoint_owner.build_document_for_manual_position(position))
             .await
     }
 
@@ -234,12 +234,18 @@ pub(in crate::stores) fn write_atomically(folder: &Path, path: &Path, text: &[u8
 
 impl CheckpointStore for FileStore {
     async fn load(&mut self) -> Result<Option<Position>, CheckpointError> {
-        let document = read_checkpoint_file(&self.path, &self.heading.pipeline, &self.heading.source)?;
+        let document = read_checkpoint_file(
+            &self.path,
+            &self.checkpoint_owner.pipeline,
+            &self.checkpoint_owner.source,
+        )?;
         Ok(self.gap.record_gap_and_return_position(document))
     }
 
     async fn save(&mut self, position: &Position) -> Result<(), CheckpointError> {
-        Ok(self.save_document(self.heading.build_document(position)).await?)
+        Ok(self
+            .save_document(self.checkpoint_owner.build_document(position))
+            .await?)
     }
 
     fn take_gap_accepted_flag(&mut self) -> bool {

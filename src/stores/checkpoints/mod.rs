@@ -81,13 +81,13 @@ pub(crate) async fn peek_checkpoint(
     pipeline: &Pipeline,
     state_dir: &Path,
 ) -> Result<Option<Document>, CheckpointError> {
-    let (name, heading) = (&pipeline.name, CheckpointOwner::from_pipeline(pipeline));
+    let (name, checkpoint_owner) = (&pipeline.name, CheckpointOwner::from_pipeline(pipeline));
     let document = match (&pipeline.checkpoint, pipeline.sink.as_kafka()) {
         (CheckpointConfig::Kafka(topic), Some(cluster)) => {
-            kafka::read_uncommitted_checkpoint(cluster, topic, &heading).await?
+            kafka::read_uncommitted_checkpoint(cluster, topic, &checkpoint_owner).await?
         }
         (CheckpointConfig::Shared(place), _) => {
-            SharedCheckpointStore::new(place, heading.clone())
+            SharedCheckpointStore::new(place, checkpoint_owner.clone())
                 .read_document()
                 .await?
         }
@@ -218,7 +218,7 @@ impl AnyCheckpointStore {
     /// # Errors
     /// The checkpoint file cannot be locked, or it exists although the checkpoint is kept elsewhere.
     pub fn open(pipeline: &Pipeline, state_dir: &Path) -> Result<Self, CheckpointError> {
-        let (heading, by_sink) = (
+        let (checkpoint_owner, by_sink) = (
             CheckpointOwner::from_pipeline(pipeline),
             pipeline.sink.is_exactly_once(),
         );
@@ -228,16 +228,16 @@ impl AnyCheckpointStore {
                 Self::Kafka(KafkaStore::new(
                     Arc::new(cluster.clone()),
                     topic.clone(),
-                    heading,
+                    checkpoint_owner,
                     writer,
                 ))
             }
             (CheckpointConfig::Shared(place), _) if by_sink => {
-                Self::Shared(SharedCheckpointStore::new(place, heading).with_sink_as_writer())
+                Self::Shared(SharedCheckpointStore::new(place, checkpoint_owner).with_sink_as_writer())
             }
-            (CheckpointConfig::Shared(place), _) => Self::Shared(SharedCheckpointStore::new(place, heading)),
+            (CheckpointConfig::Shared(place), _) => Self::Shared(SharedCheckpointStore::new(place, checkpoint_owner)),
             (CheckpointConfig::File | CheckpointConfig::Kafka(_), _) => {
-                return Ok(Self::File(FileStore::open(state_dir, heading)?));
+                return Ok(Self::File(FileStore::open(state_dir, checkpoint_owner)?));
             }
         };
         // Ignoring a leftover file would silently restart the stream without its position.

@@ -50,7 +50,7 @@ impl SharedStoreError {
 #[derive(Debug)]
 pub struct SharedCheckpointStore {
     state: SharedStoreClient,
-    heading: CheckpointOwner,
+    checkpoint_owner: CheckpointOwner,
     /// This instance's name as the checkpoint's owner; `None` if the sink owns and saves the checkpoint.
     owner: Option<String>,
     /// Whether a position is known to have been saved, by this instance or a former one.
@@ -59,10 +59,10 @@ pub struct SharedCheckpointStore {
 }
 
 impl SharedCheckpointStore {
-    pub fn new(place: &Arc<SharedStorage>, heading: CheckpointOwner) -> Self {
+    pub fn new(place: &Arc<SharedStorage>, checkpoint_owner: CheckpointOwner) -> Self {
         Self {
-            state: SharedStoreClient::new(place, &heading.pipeline),
-            heading,
+            state: SharedStoreClient::new(place, &checkpoint_owner.pipeline),
+            checkpoint_owner,
             owner: Some(String::new()),
             is_saved: false,
             gap: AcceptedGapTracker::default(),
@@ -89,7 +89,7 @@ impl SharedCheckpointStore {
 
     /// Saves a position that an operator names: see [`AnyCheckpointStore::save_manual_position`](super::AnyCheckpointStore::set).
     pub(super) async fn save_manual_position(&mut self, position: &Position) -> Result<(), SharedStoreError> {
-        self.save_document(self.heading.build_document_for_manual_position(position))
+        self.save_document(self.checkpoint_owner.build_document_for_manual_position(position))
             .await
     }
 
@@ -119,7 +119,7 @@ impl SharedCheckpointStore {
         };
         let document = self.parse_document(text)?;
         if self.is_saved && document.is_none() {
-            let (place, pipeline) = (self.storage_name(), self.heading.pipeline.clone());
+            let (place, pipeline) = (self.storage_name(), self.checkpoint_owner.pipeline.clone());
             return Err(SharedStoreError::Vanished { place, pipeline });
         }
         self.is_saved |= document.is_some();
@@ -130,10 +130,10 @@ impl SharedCheckpointStore {
         let place = self.storage_name();
         match text.map(|text| Document::parse(text.as_bytes())).transpose() {
             Err(reason) => Err(SharedStoreError::Unreadable { place, reason }),
-            Ok(Some(document)) if document.source != self.heading.source => Err(SharedStoreError::Foreign {
+            Ok(Some(document)) if document.source != self.checkpoint_owner.source => Err(SharedStoreError::Foreign {
                 place,
                 found: document.source,
-                expected: self.heading.source.clone(),
+                expected: self.checkpoint_owner.source.clone(),
             }),
             Ok(document) => Ok(document),
         }
@@ -155,7 +155,9 @@ impl CheckpointStore for SharedCheckpointStore {
     }
 
     async fn save(&mut self, position: &Position) -> Result<(), CheckpointError> {
-        Ok(self.save_document(self.heading.build_document(position)).await?)
+        Ok(self
+            .save_document(self.checkpoint_owner.build_document(position))
+            .await?)
     }
 
     fn take_gap_accepted_flag(&mut self) -> bool {

@@ -126,8 +126,14 @@ impl SharedDeadLetters {
         mut wanted: impl FnMut(DeadLetterId, &StoredDeadLetter) -> bool,
     ) -> Result<Vec<ListedDeadLetter>, DeliveryError> {
         let mut replays = BTreeMap::new();
-        for shelf in [DocumentCollection::FailedReplays, DocumentCollection::Replayed] {
-            replays.extend(self.0.list_document_ids(shelf).await?.into_iter().map(|id| (id, shelf)));
+        for collection in [DocumentCollection::FailedReplays, DocumentCollection::Replayed] {
+            replays.extend(
+                self.0
+                    .list_document_ids(collection)
+                    .await?
+                    .into_iter()
+                    .map(|id| (id, collection)),
+            );
         }
         let mut listed = BTreeMap::new();
         for id in self.0.list_document_ids(DocumentCollection::DeadLetters).await? {
@@ -146,7 +152,7 @@ impl SharedDeadLetters {
                 continue;
             }
             let replay = match replays.get(&id) {
-                Some(shelf) => self.read_document(*shelf, id).await?,
+                Some(collection) => self.read_document(*collection, id).await?,
                 None => None,
             };
             let replay = replay.map(|ReplayDocument { at, outcome }| LastReplay { at, outcome });
@@ -164,25 +170,25 @@ impl SharedDeadLetters {
 
     /// Records the time and outcome of a dead letter's replay.
     pub(crate) async fn record_replay(&mut self, id: i64, now: SystemTime, outcome: &str) -> Result<(), DeliveryError> {
-        let (shelf, other) = match outcome {
+        let (collection, other) = match outcome {
             PUBLISHED => (DocumentCollection::Replayed, DocumentCollection::FailedReplays),
             _ => (DocumentCollection::FailedReplays, DocumentCollection::Replayed),
         };
         let (at, outcome) = (format_rfc3339_millis(now), outcome.to_owned());
         self.0
-            .put_documents(shelf, &[(id, to_json_string(&ReplayDocument { at, outcome }))])
+            .put_documents(collection, &[(id, to_json_string(&ReplayDocument { at, outcome }))])
             .await?;
         self.0.remove_documents(other, &[id]).await
     }
 
     pub(crate) async fn remove(&mut self, ids: &[i64]) -> Result<(), DeliveryError> {
         for ids in ids.chunks(AT_ONCE) {
-            for shelf in [
+            for collection in [
                 DocumentCollection::DeadLetters,
                 DocumentCollection::Replayed,
                 DocumentCollection::FailedReplays,
             ] {
-                self.0.remove_documents(shelf, ids).await?;
+                self.0.remove_documents(collection, ids).await?;
             }
         }
         Ok(())
@@ -190,10 +196,10 @@ impl SharedDeadLetters {
 
     async fn read_document<T: DeserializeOwned>(
         &mut self,
-        shelf: DocumentCollection,
+        collection: DocumentCollection,
         id: i64,
     ) -> Result<Option<T>, DeliveryError> {
-        let text = self.0.read_document(shelf, id).await?;
+        let text = self.0.read_document(collection, id).await?;
         // The parser's message can quote the payload.
         let parsed = text.map(|text| serde_json::from_str(&text)).transpose();
         parsed.map_err(|_| self.unreadable_error(id, "it has another format"))

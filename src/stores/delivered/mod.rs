@@ -108,7 +108,7 @@ impl DeliveryNotes {
             is_slow: AtomicBool::new(false),
         });
         let keeper = DeliveryNoteStoreTask {
-            book: note_store::DeliveryNoteStore::new(pipeline, cleanup, state_dir),
+            note_store: note_store::DeliveryNoteStore::new(pipeline, cleanup, state_dir),
             shared: Arc::clone(&notes),
             status: Arc::clone(status),
             warned: None,

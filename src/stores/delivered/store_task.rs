@@ -35,7 +35,7 @@ pub(super) enum NoteRequest {
 }
 
 pub(super) struct DeliveryNoteStoreTask {
-    pub(super) book: DeliveryNoteStore,
+    pub(super) note_store: DeliveryNoteStore,
     pub(super) shared: Arc<DeliveryNotes>,
     pub(super) status: Arc<PipelineStatus>,
     pub(super) warned: Option<(String, Instant)>,
@@ -48,9 +48,9 @@ impl DeliveryNoteStoreTask {
             let begun = Instant::now();
             let session = self.shared.lock_unwritten_notes().take_new_session_position();
             if let Some(at) = session {
-                self.book.begin_session(at);
+                self.note_store.begin_session(at);
             }
-            Box::pin(self.book.load_note_ids()).await;
+            Box::pin(self.note_store.load_note_ids()).await;
             self.shared.lock_unwritten_notes().is_beginning = false;
             Box::pin(self.answer_request(request)).await;
             self.shared
@@ -76,17 +76,17 @@ impl DeliveryNoteStoreTask {
                 self.flush().await;
                 // A commit that no longer waits may belong to an earlier session.
                 if !done.is_closed() {
-                    self.book.store_rows_awaiting_commit(notes, &position).await;
+                    self.note_store.store_rows_awaiting_commit(notes, &position).await;
                 }
                 let _ = done.send(());
                 relay.wake_relay();
             }
             NoteRequest::List(answer) => {
                 self.flush().await;
-                let _ = answer.send(self.book.ids());
+                let _ = answer.send(self.note_store.ids());
             }
-            NoteRequest::Read(id, answer) => drop(answer.send(self.book.read(id).await)),
-            NoteRequest::Replace(id, rest, answer) => drop(answer.send(self.book.replace(id, &rest).await)),
+            NoteRequest::Read(id, answer) => drop(answer.send(self.note_store.read(id).await)),
+            NoteRequest::Replace(id, rest, answer) => drop(answer.send(self.note_store.replace(id, &rest).await)),
         }
     }
 
@@ -97,7 +97,7 @@ impl DeliveryNoteStoreTask {
             std::mem::take(&mut unwritten.notes).into_iter().peekable()
         };
         while let Some(note) = notes.peek()
-            && self.book.try_store_delivered_rows(note).await
+            && self.note_store.try_store_delivered_rows(note).await
         {
             notes.next();
         }
@@ -107,13 +107,13 @@ impl DeliveryNoteStoreTask {
     }
 
     fn report_size_and_failure(&mut self) {
-        self.status.set_delivered_row_store_bytes(self.book.bytes);
+        self.status.set_delivered_row_store_bytes(self.note_store.bytes);
         let has_overflown = std::mem::take(&mut self.shared.lock_unwritten_notes().has_overflown);
         let too_slow = || has_overflown.then(|| "the memory for unwritten notes is full".to_owned());
-        let Some(error) = self.book.failure.take().map(|error| error.text).or_else(too_slow) else {
+        let Some(error) = self.note_store.failure.take().map(|error| error.text).or_else(too_slow) else {
             return;
         };
-        if !self.book.has_begun {
+        if !self.note_store.has_begun {
             return tracing::warn!(
                 error,
                 "some notes cannot be read, so delivered rows may count as kept rows"

@@ -19,7 +19,7 @@ pub(crate) struct StoreWithLocalCopy<S> {
     store: S,
     folder: PathBuf,
     path: PathBuf,
-    heading: CheckpointOwner,
+    checkpoint_owner: CheckpointOwner,
     /// The position that this session has last written or tried, and when.
     written: Option<(Position, Instant)>,
     /// The last position of this session.
@@ -35,7 +35,7 @@ impl<S> StoreWithLocalCopy<S> {
             store,
             folder: state_dir.to_owned(),
             path: super::checkpoint_copy_path(state_dir, &pipeline.name),
-            heading: CheckpointOwner::from_pipeline(pipeline),
+            checkpoint_owner: CheckpointOwner::from_pipeline(pipeline),
             written: None,
             latest: None,
             has_failed: false,
@@ -55,7 +55,7 @@ impl<S> StoreWithLocalCopy<S> {
         let (folder, path, mut document) = (
             self.folder.clone(),
             self.path.clone(),
-            self.heading.build_document(&position),
+            self.checkpoint_owner.build_document(&position),
         );
         document.is_final = is_final;
         let writing = tokio::task::spawn_blocking(move || {

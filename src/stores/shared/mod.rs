@@ -100,12 +100,13 @@ trait SharedStoreBackend {
     /// Adds or replaces documents durably.
     async fn put_documents(
         &mut self,
-        shelf: DocumentCollection,
+        collection: DocumentCollection,
         documents: &[(i64, String)],
     ) -> Result<(), DeliveryError>;
-    async fn read_document(&mut self, shelf: DocumentCollection, id: i64) -> Result<Option<String>, DeliveryError>;
-    async fn list_document_ids(&mut self, shelf: DocumentCollection) -> Result<Vec<i64>, DeliveryError>;
-    async fn remove_documents(&mut self, shelf: DocumentCollection, ids: &[i64]) -> Result<(), DeliveryError>;
+    async fn read_document(&mut self, collection: DocumentCollection, id: i64)
+    -> Result<Option<String>, DeliveryError>;
+    async fn list_document_ids(&mut self, collection: DocumentCollection) -> Result<Vec<i64>, DeliveryError>;
+    async fn remove_documents(&mut self, collection: DocumentCollection, ids: &[i64]) -> Result<(), DeliveryError>;
 
     /// The room that the shelf's server has left, in bytes; `None` if it tells no limit.
     async fn free_bytes(&mut self, _shelf: DocumentCollection) -> Result<Option<u64>, DeliveryError> {
@@ -201,11 +202,11 @@ impl SharedStoreClient {
     operation!(read_other_pipelines_checkpoints() -> Vec<String>);
     operation!(save_checkpoint_if_owner(owner: &str, document: &str) -> bool);
     operation!(delete_checkpoint() -> ());
-    operation!(put_documents(shelf: DocumentCollection, documents: &[(i64, String)]) -> ());
-    operation!(read_document(shelf: DocumentCollection, id: i64) -> Option<String>);
-    operation!(list_document_ids(shelf: DocumentCollection) -> Vec<i64>);
-    operation!(remove_documents(shelf: DocumentCollection, ids: &[i64]) -> ());
-    operation!(free_bytes(shelf: DocumentCollection) -> Option<u64>);
+    operation!(put_documents(collection: DocumentCollection, documents: &[(i64, String)]) -> ());
+    operation!(read_document(collection: DocumentCollection, id: i64) -> Option<String>);
+    operation!(list_document_ids(collection: DocumentCollection) -> Vec<i64>);
+    operation!(remove_documents(collection: DocumentCollection, ids: &[i64]) -> ());
+    operation!(free_bytes(collection: DocumentCollection) -> Option<u64>);
 
     fn error_with_store_name(&self, error: DeliveryError) -> DeliveryError {
         let text = format!("cannot use {}: {}", self.place, error.text);

@@ -188,36 +188,40 @@ impl SharedStoreBackend for MysqlStoreBackend {
 
     async fn put_documents(
         &mut self,
-        shelf: DocumentCollection,
+        collection: DocumentCollection,
         documents: &[(i64, String)],
     ) -> Result<(), DeliveryError> {
         self.require_primary().await?;
         for (id, document) in documents {
-            self.upsert_column(shelf.name(), *id, "document", document).await?;
+            self.upsert_column(collection.name(), *id, "document", document).await?;
         }
         Ok(())
     }
 
-    async fn read_document(&mut self, shelf: DocumentCollection, id: i64) -> Result<Option<String>, DeliveryError> {
-        let condition = format!("{} AND id = {id}", self.pipeline_rows_condition(shelf.name()));
+    async fn read_document(
+        &mut self,
+        collection: DocumentCollection,
+        id: i64,
+    ) -> Result<Option<String>, DeliveryError> {
+        let condition = format!("{} AND id = {id}", self.pipeline_rows_condition(collection.name()));
         Ok(self.select_column("document", condition).await?.pop())
     }
 
-    async fn list_document_ids(&mut self, shelf: DocumentCollection) -> Result<Vec<i64>, DeliveryError> {
+    async fn list_document_ids(&mut self, collection: DocumentCollection) -> Result<Vec<i64>, DeliveryError> {
         let ids = self
-            .select_column("id", self.pipeline_rows_condition(shelf.name()))
+            .select_column("id", self.pipeline_rows_condition(collection.name()))
             .await?;
         let number = |id: &String| id.parse().map_err(|_| DeliveryError::refused(OTHER_TABLE.to_owned()));
         ids.iter().map(number).collect()
     }
 
-    async fn remove_documents(&mut self, shelf: DocumentCollection, ids: &[i64]) -> Result<(), DeliveryError> {
+    async fn remove_documents(&mut self, collection: DocumentCollection, ids: &[i64]) -> Result<(), DeliveryError> {
         self.require_primary().await?;
         let ids = Vec::from_iter(ids.iter().map(i64::to_string)).join(", ");
         let sql = format!(
             "DELETE FROM {} WHERE {} AND id IN ({ids})",
             self.table,
-            self.pipeline_rows_condition(shelf.name())
+            self.pipeline_rows_condition(collection.name())
         );
         self.query(sql).await.map(drop)
     }

@@ -254,8 +254,8 @@ impl NatsStoreBackend {
         Err(to_delivery_error("another instance keeps changing the checkpoint"))
     }
 
-    fn object_name_prefix(&self, shelf: DocumentCollection) -> String {
-        format!("{}/{}/", self.key, shelf.name())
+    fn object_name_prefix(&self, collection: DocumentCollection) -> String {
+        format!("{}/{}/", self.key, collection.name())
     }
 }
 
@@ -357,7 +357,7 @@ impl SharedStoreBackend for NatsStoreBackend {
 
     async fn put_documents(
         &mut self,
-        shelf: DocumentCollection,
+        collection: DocumentCollection,
         documents: &[(i64, String)],
     ) -> Result<(), DeliveryError> {
         self.run_while_connected(async {
@@ -366,20 +366,31 @@ impl SharedStoreBackend for NatsStoreBackend {
                 .await?
                 .ok_or_else(|| to_delivery_error("the object store is missing"))?;
             for (id, document) in documents {
-                self.put_object(&objects, &format!("{}{id}", self.object_name_prefix(shelf)), document)
-                    .await?;
+                self.put_object(
+                    &objects,
+                    &format!("{}{id}", self.object_name_prefix(collection)),
+                    document,
+                )
+                .await?;
             }
             Ok(())
         })
         .await
     }
 
-    async fn read_document(&mut self, shelf: DocumentCollection, id: i64) -> Result<Option<String>, DeliveryError> {
+    async fn read_document(
+        &mut self,
+        collection: DocumentCollection,
+        id: i64,
+    ) -> Result<Option<String>, DeliveryError> {
         self.run_while_connected(async {
             let Some(objects) = self.open_object_store(false).await? else {
                 return Ok(None);
             };
-            let object = match objects.info(format!("{}{id}", self.object_name_prefix(shelf))).await {
+            let object = match objects
+                .info(format!("{}{id}", self.object_name_prefix(collection)))
+                .await
+            {
                 Err(error) if error.kind() == InfoErrorKind::NotFound => return Ok(None),
                 Ok(object) if object.deleted => return Ok(None),
                 object => object.map_err(to_delivery_error)?,
@@ -418,14 +429,14 @@ impl SharedStoreBackend for NatsStoreBackend {
             .map(|limit| limit.unsigned_abs().saturating_sub(used)))
     }
 
-    async fn list_document_ids(&mut self, shelf: DocumentCollection) -> Result<Vec<i64>, DeliveryError> {
+    async fn list_document_ids(&mut self, collection: DocumentCollection) -> Result<Vec<i64>, DeliveryError> {
         self.run_while_connected(async {
             let Some(objects) = self.open_object_store(false).await? else {
                 return Ok(Vec::new());
             };
             let (mut list, folder) = (
                 objects.list().await.map_err(to_delivery_error)?,
-                self.object_name_prefix(shelf),
+                self.object_name_prefix(collection),
             );
             let mut ids = Vec::new();
             while let Some(object) = list.try_next().await.map_err(to_delivery_error)? {
@@ -436,13 +447,13 @@ impl SharedStoreBackend for NatsStoreBackend {
         .await
     }
 
-    async fn remove_documents(&mut self, shelf: DocumentCollection, ids: &[i64]) -> Result<(), DeliveryError> {
+    async fn remove_documents(&mut self, collection: DocumentCollection, ids: &[i64]) -> Result<(), DeliveryError> {
         self.run_while_connected(async {
             let Some(objects) = self.open_object_store(false).await? else {
                 return Ok(());
             };
             for id in ids {
-                let name = format!("{}{id}", self.object_name_prefix(shelf));
+                let name = format!("{}{id}", self.object_name_prefix(collection));
                 let object = match objects.info(&name).await {
                     Err(error) if error.kind() == InfoErrorKind::NotFound => continue,
                     object => object.map_err(to_delivery_error)?,

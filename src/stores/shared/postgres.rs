@@ -188,7 +188,7 @@ impl SharedStoreBackend for PostgresStoreBackend {
 
     async fn put_documents(
         &mut self,
-        shelf: DocumentCollection,
+        collection: DocumentCollection,
         documents: &[(i64, String)],
     ) -> Result<(), DeliveryError> {
         let sql = "INSERT INTO <table> (pipeline, kind, id, document) SELECT $1, $2, * FROM unnest($3, $4) \
@@ -199,25 +199,29 @@ impl SharedStoreBackend for PostgresStoreBackend {
             .unzip();
         self.query_creating_table(
             sql,
-            shelf.name(),
+            collection.name(),
             &[(&ids, Type::INT8_ARRAY), (&texts, Type::TEXT_ARRAY)],
         )
         .await
         .map(drop)
     }
 
-    async fn read_document(&mut self, shelf: DocumentCollection, id: i64) -> Result<Option<String>, DeliveryError> {
-        self.select_document(shelf.name(), id).await
+    async fn read_document(
+        &mut self,
+        collection: DocumentCollection,
+        id: i64,
+    ) -> Result<Option<String>, DeliveryError> {
+        self.select_document(collection.name(), id).await
     }
 
-    async fn list_document_ids(&mut self, shelf: DocumentCollection) -> Result<Vec<i64>, DeliveryError> {
+    async fn list_document_ids(&mut self, collection: DocumentCollection) -> Result<Vec<i64>, DeliveryError> {
         let sql = "SELECT id FROM <table> WHERE pipeline = $1 AND kind = $2";
-        first_column_values(self.query(sql, shelf.name(), &[]).await?)
+        first_column_values(self.query(sql, collection.name(), &[]).await?)
     }
 
-    async fn remove_documents(&mut self, shelf: DocumentCollection, ids: &[i64]) -> Result<(), DeliveryError> {
+    async fn remove_documents(&mut self, collection: DocumentCollection, ids: &[i64]) -> Result<(), DeliveryError> {
         let sql = "DELETE FROM <table> WHERE pipeline = $1 AND kind = $2 AND id = ANY($3)";
-        self.query(sql, shelf.name(), &[(&ids, Type::INT8_ARRAY)])
+        self.query(sql, collection.name(), &[(&ids, Type::INT8_ARRAY)])
             .await
             .map(drop)
     }

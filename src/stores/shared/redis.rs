@@ -213,7 +213,7 @@ impl SharedStoreBackend for RedisStoreBackend {
 
     async fn put_documents(
         &mut self,
-        shelf: DocumentCollection,
+        collection: DocumentCollection,
         documents: &[(i64, String)],
     ) -> Result<(), DeliveryError> {
         let mut fields = Vec::new();
@@ -222,14 +222,18 @@ impl SharedStoreBackend for RedisStoreBackend {
             let pieces = pieces.take(document.len() / PIECE_BYTES + 1).enumerate();
             fields.extend(pieces.map(|(number, piece)| (hash_field_name(*id, number), piece)));
         }
-        self.run_hash_command("HSET", shelf.name(), fields).await.map(drop)
+        self.run_hash_command("HSET", collection.name(), fields).await.map(drop)
     }
 
-    async fn read_document(&mut self, shelf: DocumentCollection, id: i64) -> Result<Option<String>, DeliveryError> {
+    async fn read_document(
+        &mut self,
+        collection: DocumentCollection,
+        id: i64,
+    ) -> Result<Option<String>, DeliveryError> {
         let mut document = Vec::new();
         loop {
             let field = hash_field_name(id, document.len() / PIECE_BYTES);
-            let Value::BulkString(piece) = self.run_hash_command("HGET", shelf.name(), field).await? else {
+            let Value::BulkString(piece) = self.run_hash_command("HGET", collection.name(), field).await? else {
                 return Ok(None);
             };
             document.extend_from_slice(&piece);
@@ -239,8 +243,8 @@ impl SharedStoreBackend for RedisStoreBackend {
         }
     }
 
-    async fn free_bytes(&mut self, shelf: DocumentCollection) -> Result<Option<u64>, DeliveryError> {
-        let key = state_hash_key(&self.nodes.config, &self.pipeline, shelf.name());
+    async fn free_bytes(&mut self, collection: DocumentCollection) -> Result<Option<u64>, DeliveryError> {
+        let key = state_hash_key(&self.nodes.config, &self.pipeline, collection.name());
         let connection = ensure_connection(&mut self.connections, &self.nodes, &key).await?;
         let info = connection.fetch_info("memory").await?;
         let limit = info.numeric_field::<u64>("maxmemory").filter(|limit| *limit > 0);
@@ -249,17 +253,17 @@ impl SharedStoreBackend for RedisStoreBackend {
             .map(|(limit, used)| limit.saturating_sub(used)))
     }
 
-    async fn list_document_ids(&mut self, shelf: DocumentCollection) -> Result<Vec<i64>, DeliveryError> {
-        let fields = self.run_hash_command("HKEYS", shelf.name(), None::<&str>).await?;
+    async fn list_document_ids(&mut self, collection: DocumentCollection) -> Result<Vec<i64>, DeliveryError> {
+        let fields = self.run_hash_command("HKEYS", collection.name(), None::<&str>).await?;
         let fields = fields.as_sequence().unwrap_or_default().iter();
         Ok(fields.filter_map(|field| reply_text(field)?.parse().ok()).collect())
     }
 
-    async fn remove_documents(&mut self, shelf: DocumentCollection, ids: &[i64]) -> Result<(), DeliveryError> {
+    async fn remove_documents(&mut self, collection: DocumentCollection, ids: &[i64]) -> Result<(), DeliveryError> {
         for piece in 0.. {
             let fields: Vec<String> = ids.iter().map(|id| hash_field_name(*id, piece)).collect();
             if !matches!(
-                self.run_hash_command("HDEL", shelf.name(), fields).await?,
+                self.run_hash_command("HDEL", collection.name(), fields).await?,
                 Value::Int(1..)
             ) {
                 break;

@@ -7,7 +7,7 @@ use crate::convert::yaml::YamlMapping;
 
 /// Also sets the encoding's subject.
 pub(super) fn convert_subject_and_version(
-    work: &mut ConversionState,
+    conversion: &mut ConversionState,
     converter: &mut RegistryConverter,
     encoding: &mut YamlMapping,
 ) -> SchemaVersionOptions {
@@ -15,29 +15,29 @@ pub(super) fn convert_subject_and_version(
     if let Some(given) = converter.settings.take(&format!("{part}.subject.name.strategy")) {
         let subject = match simple_class_name(&given) {
             "TopicNameStrategy" => Some(format!("${{topic}}-{part}")),
-            "RecordNameStrategy" => Some(converter.placeholder_for_record_name(work, &given)),
+            "RecordNameStrategy" => Some(converter.placeholder_for_record_name(conversion, &given)),
             "TopicRecordNameStrategy" => Some(format!(
                 "${{topic}}-{}",
-                converter.placeholder_for_record_name(work, &given)
+                converter.placeholder_for_record_name(conversion, &given)
             )),
             _ => None,
         };
-        converter.set_subject(work, encoding, &given.option, subject);
+        converter.set_subject(conversion, encoding, &given.option, subject);
     }
     for given in converter
         .settings
         .take_all_named(&["key.subject.name.strategy", "value.subject.name.strategy"])
     {
-        work.report_not_needed(
+        conversion.report_not_needed(
             &given.option,
             &format!("the converter of {part}s does not use this setting"),
         );
     }
     if let Some(given) = converter.settings.take(&format!("{part}.schema.id.serializer")) {
         match simple_class_name(&given) {
-            "PrefixSchemaIdSerializer" => work.report_converted(&given.option, &path),
+            "PrefixSchemaIdSerializer" => conversion.report_converted(&given.option, &path),
             _ => converter.report_non_confluent_wire_format(
-                work,
+                conversion,
                 &given.option,
                 "the converter puts the schema's id elsewhere",
             ),
@@ -48,8 +48,8 @@ pub(super) fn convert_subject_and_version(
         .take_all_named(&["use.schema.id", "use.schema.guid", "use.latest.with.metadata"])
     {
         match given.value.as_str() {
-            "-1" => work.report_not_needed(&given.option, "this value chooses no schema"),
-            _ => work.report_unsupported(
+            "-1" => conversion.report_not_needed(&given.option, "this value chooses no schema"),
+            _ => conversion.report_unsupported(
                 &given.option,
                 format!("tailpost chooses a schema by its version: look the version up, and set {path}.version"),
             ),
@@ -57,7 +57,7 @@ pub(super) fn convert_subject_and_version(
     }
     let by_default = Some(converter.option.clone());
     SchemaVersionOptions::from_register_and_latest_flags(
-        work,
+        conversion,
         converter,
         ["auto.register.schemas", "use.latest.version"],
         by_default,

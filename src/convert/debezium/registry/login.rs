@@ -21,15 +21,15 @@ const LOGIN_SETTINGS: [&str; 7] = [
 
 /// A pipeline has one registry, so the first converter's settings count. `None` if there is no converter.
 pub(super) fn build_schema_registry_yaml(
-    work: &mut ConversionState,
+    conversion: &mut ConversionState,
     converters: &mut [RegistryConverter],
 ) -> Option<YamlMapping> {
     let (first, others) = converters.split_first_mut()?;
     others
         .iter_mut()
-        .for_each(|other| report_second_registry_settings(work, first, other));
+        .for_each(|other| report_second_registry_settings(conversion, first, other));
     let mut connection = RegistryConnectionConversion {
-        work,
+        conversion,
         settings: &mut first.settings,
     };
     let mut registry = YamlMapping::default();
@@ -51,7 +51,7 @@ pub(super) fn build_schema_registry_yaml(
 }
 
 fn report_second_registry_settings(
-    work: &mut ConversionState,
+    conversion: &mut ConversionState,
     first: &RegistryConverter,
     other: &mut RegistryConverter,
 ) {
@@ -60,9 +60,9 @@ fn report_second_registry_settings(
         match other.settings.take(name) {
             None if first_value(name).is_none() => {}
             Some(given) if first_value(name) == Some(given.value.trim_end_matches('/')) => {
-                work.report_converted(&given.option, PATH);
+                conversion.report_converted(&given.option, PATH);
             }
-            given => work.report_unsupported(
+            given => conversion.report_unsupported(
                 given.as_ref().map_or(&other.option, |given| &given.option),
                 "a pipeline has one registry and one group, and uses those of the values: check that the keys' \
                  schemas are there, with the same ids",
@@ -77,8 +77,8 @@ fn report_second_registry_settings(
                 .get(&format!("{start}{rest}"))
                 .is_some_and(|first| first.value == given.value)
             {
-                true => work.report_not_needed(&given.option, text),
-                false => work.report_behavior_difference(&given.option, text),
+                true => conversion.report_not_needed(&given.option, text),
+                false => conversion.report_behavior_difference(&given.option, text),
             }
         }
     }
@@ -86,7 +86,7 @@ fn report_second_registry_settings(
 
 /// The conversion of one converter's settings for its connection.
 struct RegistryConnectionConversion<'a> {
-    work: &'a mut ConversionState,
+    conversion: &'a mut ConversionState,
     settings: &'a mut ConnectorOptions,
 }
 
@@ -102,12 +102,12 @@ impl RegistryConnectionConversion<'_> {
             let step = format!(
                 "the configuration names no registry: set SCHEMA_REGISTRY_URL in the environment, and add its login as {PATH}.auth"
             );
-            self.work.report_required_manual_step(converter_option, step);
+            self.conversion.report_required_manual_step(converter_option, step);
             registry.set("url", YamlNode::text("${SCHEMA_REGISTRY_URL}"), "");
             return false;
         };
         if let Some((first, _)) = given.value.replace(' ', "").split_once(",http") {
-            self.work
+            self.conversion
                 .report_behavior_difference(&given.option, "tailpost uses only the first of these URLs");
             first.clone_into(&mut given.value);
         }
@@ -120,7 +120,7 @@ impl RegistryConnectionConversion<'_> {
         let has_user = without_user.is_some();
         given.value = without_user.unwrap_or(given.value);
         if has_user {
-            self.work.report_behavior_difference(
+            self.conversion.report_behavior_difference(
                 &given.option,
                 format!("the URL's user and password are not copied: see {PATH}.auth"),
             );
@@ -132,14 +132,14 @@ impl RegistryConnectionConversion<'_> {
                 .filter(|(_, version)| !version.contains('}'))
             {
                 Some((server, _)) => given.value = format!("{server}/apis/ccompat/v7"),
-                None => self.work.report_required_manual_step(
+                None => self.conversion.report_required_manual_step(
                     &given.option,
                     format!("tailpost uses Confluent's API: make {PATH}.url end in /apis/ccompat/v7"),
                 ),
             }
         }
-        let url = YamlNode::text(self.work.value_in_pipeline_syntax(&given));
-        self.work
+        let url = YamlNode::text(self.conversion.value_in_pipeline_syntax(&given));
+        self.conversion
             .set_key_and_report_converted(registry, PATH, "url", url, &given.option);
         has_user
     }
@@ -155,10 +155,10 @@ impl RegistryConnectionConversion<'_> {
                 auth.set("type", YamlNode::text(kind), "");
             }
             let value = match *key {
-                "password" | "token" | "client_secret" => self.work.secret_to_placeholder(&given),
-                _ => self.work.value_in_pipeline_syntax(&given),
+                "password" | "token" | "client_secret" => self.conversion.secret_to_placeholder(&given),
+                _ => self.conversion.value_in_pipeline_syntax(&given),
             };
-            self.work.set_key_and_report_converted(
+            self.conversion.set_key_and_report_converted(
                 &mut auth,
                 &format!("{PATH}.auth"),
                 key,
@@ -188,9 +188,10 @@ impl RegistryConnectionConversion<'_> {
             match given.value.to_ascii_uppercase().as_str() {
                 "SASL_INHERIT" => basic_option = Some(given.option),
                 "URL" | "USER_INFO" | "STATIC_TOKEN" | "OAUTHBEARER" => {
-                    self.work.report_converted(&given.option, &format!("{PATH}.auth.type"));
+                    self.conversion
+                        .report_converted(&given.option, &format!("{PATH}.auth.type"));
                 }
-                _ => self.work.report_unsupported(
+                _ => self.conversion.report_unsupported(
                     &given.option,
                     format!("tailpost cannot take a login from this source: write it into {PATH}.auth"),
                 ),
@@ -205,7 +206,7 @@ impl RegistryConnectionConversion<'_> {
         {
             let text =
                 "secrets are not copied: set SCHEMA_REGISTRY_USER and SCHEMA_REGISTRY_PASSWORD in the environment";
-            self.work.report_behavior_difference(&option, text);
+            self.conversion.report_behavior_difference(&option, text);
             let mut auth = YamlMapping::default();
             auth.set("type", YamlNode::text("basic"), option);
             auth.set("username", YamlNode::text("${SCHEMA_REGISTRY_USER}"), "");
@@ -230,7 +231,7 @@ impl RegistryConnectionConversion<'_> {
             && let Some(server) = self.settings.take("apicurio.auth.service.url")
             && let Some(realm) = self.settings.take("apicurio.auth.realm")
         {
-            self.work
+            self.conversion
                 .report_converted(&realm.option, &format!("{PATH}.auth.token_url"));
             let url = format!(
                 "{}/realms/{}/protocol/openid-connect/token",
@@ -253,16 +254,16 @@ impl RegistryConnectionConversion<'_> {
             (GROUP, "X-Registry-GroupId"),
         ] {
             if let Some(given) = self.settings.take(name) {
-                let value = YamlNode::text(self.work.value_in_pipeline_syntax(&given));
-                self.work
+                let value = YamlNode::text(self.conversion.value_in_pipeline_syntax(&given));
+                self.conversion
                     .set_key_and_report_converted(&mut headers, &path, header, value, &given.option);
             }
         }
         for (header, given) in
             self.take_options_with_prefixes(["request.header.", "apicurio.registry.request.headers."])
         {
-            let value = YamlNode::text(self.work.secret_to_placeholder(&given));
-            self.work
+            let value = YamlNode::text(self.conversion.secret_to_placeholder(&given));
+            self.conversion
                 .set_key_and_report_converted(&mut headers, &path, &header, value, &given.option);
         }
         headers
@@ -281,7 +282,7 @@ impl RegistryConnectionConversion<'_> {
                 "truststore.location" if is_pem("truststore.type") => &["ca"],
                 "keystore.location" if is_pem("keystore.type") => &["cert", "key"],
                 "truststore.type" | "keystore.type" if is_pem(name) => {
-                    self.work
+                    self.conversion
                         .report_not_needed(&given.option, "tailpost reads only PEM files");
                     continue;
                 }
@@ -289,13 +290,13 @@ impl RegistryConnectionConversion<'_> {
                     let remedy = format!(
                         "tailpost's only TLS settings are PEM files without a password: export the certificates, and set `ca`, `cert` and `key` in {path}"
                     );
-                    self.work.report_unsupported(&given.option, remedy);
+                    self.conversion.report_unsupported(&given.option, remedy);
                     continue;
                 }
             };
             for key in keys {
-                let file = YamlNode::text(self.work.value_in_pipeline_syntax(given));
-                self.work
+                let file = YamlNode::text(self.conversion.value_in_pipeline_syntax(given));
+                self.conversion
                     .set_key_and_report_converted(&mut tls, &path, key, file, &given.option);
             }
         }

@@ -98,14 +98,14 @@ impl RegistryConverters {
     /// Adds the encodings to the sink's `config`. Returns `spec.schema_registry`; `None` if no converter needs it.
     pub(super) fn set_encodings_and_build_registry(
         self,
-        work: &mut ConversionState,
+        conversion: &mut ConversionState,
         processors: &[YamlMapping],
         sink_config: &mut YamlMapping,
     ) -> Option<YamlMapping> {
         let mut converters = Vec::from_iter(self.value.into_iter().chain(self.key));
         for converter in &mut converters {
-            let encoding = YamlNode::Mapping(converter.build_encoding(work, processors));
-            work.set_key_and_report_converted(
+            let encoding = YamlNode::Mapping(converter.build_encoding(conversion, processors));
+            conversion.set_key_and_report_converted(
                 sink_config,
                 PATH,
                 converter.encoding_setting_name(),
@@ -113,10 +113,10 @@ impl RegistryConverters {
                 &converter.option,
             );
         }
-        let registry = login::build_schema_registry_yaml(work, &mut converters);
+        let registry = login::build_schema_registry_yaml(conversion, &mut converters);
         converters
             .into_iter()
-            .for_each(|converter| converter.report_remaining_settings(work));
+            .for_each(|converter| converter.report_remaining_settings(conversion));
         registry
     }
 }
@@ -171,7 +171,7 @@ impl RegistryConverter {
         format!("{PATH}.{}", self.encoding_setting_name())
     }
 
-    fn build_encoding(&mut self, work: &mut ConversionState, processors: &[YamlMapping]) -> YamlMapping {
+    fn build_encoding(&mut self, conversion: &mut ConversionState, processors: &[YamlMapping]) -> YamlMapping {
         let mut encoding = YamlMapping::default();
         let format = match self.class.format {
             SchemaFormat::Avro => "avro",
@@ -180,16 +180,16 @@ impl RegistryConverter {
         };
         encoding.set("type", YamlNode::text(format), &self.option);
         let choice = match self.class.vendor {
-            ConverterVendor::Confluent => confluent::convert_subject_and_version(work, self, &mut encoding),
-            ConverterVendor::Apicurio => apicurio::convert_subject_and_version(work, self, &mut encoding),
+            ConverterVendor::Confluent => confluent::convert_subject_and_version(conversion, self, &mut encoding),
+            ConverterVendor::Apicurio => apicurio::convert_subject_and_version(conversion, self, &mut encoding),
         };
-        let is_text = self.is_for_keys || self.are_payloads_text(work, processors);
-        self.set_schema_version(work, &mut encoding, choice, is_text);
+        let is_text = self.is_for_keys || self.are_payloads_text(conversion, processors);
+        self.set_schema_version(conversion, &mut encoding, choice, is_text);
         if is_text {
-            self.set_encoding_input_to_text(work, &mut encoding);
+            self.set_encoding_input_to_text(conversion, &mut encoding);
         }
-        if work.has_ordinary {
-            work.report_unsupported(
+        if conversion.has_ordinary {
+            conversion.report_unsupported(
                 &self.option,
                 "tailpost encodes only outbox events, and sends the changes of non-outbox tables as JSON: keep these \
                  tables in Debezium",
@@ -198,7 +198,7 @@ impl RegistryConverter {
         encoding
     }
 
-    fn are_payloads_text(&self, work: &mut ConversionState, processors: &[YamlMapping]) -> bool {
+    fn are_payloads_text(&self, conversion: &mut ConversionState, processors: &[YamlMapping]) -> bool {
         let outboxes = || {
             processors
                 .iter()
@@ -208,7 +208,7 @@ impl RegistryConverter {
             |outbox: &YamlMapping| matches!(outbox.string_for_key("payload_as"), Some("expanded" | "json_string"));
         let has_json = outboxes().any(is_json);
         if has_json && !outboxes().all(is_json) {
-            work.report_unsupported(
+            conversion.report_unsupported(
                 &self.option,
                 "some event routers send their payload as one string, and others as a record, but a sink has one \
                  `encoding.input`: use one pipeline for each kind",
@@ -219,20 +219,20 @@ impl RegistryConverter {
 
     fn set_schema_version(
         &self,
-        work: &mut ConversionState,
+        conversion: &mut ConversionState,
         encoding: &mut YamlMapping,
         choice: SchemaVersionOptions,
         is_text: bool,
     ) {
         if let Some(option) = choice.registering_option {
-            work.report_behavior_difference(
+            conversion.report_behavior_difference(
                 &option,
                 "tailpost registers no schema: register the subject of a new topic before its first event",
             );
         }
         if let Some(given) = choice.version {
-            let version = YamlNode::text(work.value_in_pipeline_syntax(&given));
-            return work.set_key_and_report_converted(
+            let version = YamlNode::text(conversion.value_in_pipeline_syntax(&given));
+            return conversion.set_key_and_report_converted(
                 encoding,
                 &self.encoding_setting_path(),
                 "version",
@@ -246,7 +246,7 @@ impl RegistryConverter {
                 YamlNode::number(1),
                 "another version moves the keys to other partitions",
             );
-            return work.report_required_manual_step(
+            return conversion.report_required_manual_step(
                 &self.option,
                 "a key's partition depends on its schema's id. If the key's subject has several versions, set \
                  `key_encoding.version` to the version that the connector writes. `tailpost verify --follow` compares \
@@ -255,7 +255,7 @@ impl RegistryConverter {
         }
         encoding.set("version", YamlNode::text("latest"), "");
         if !is_text && !choice.uses_latest {
-            work.report_required_manual_step(
+            conversion.report_required_manual_step(
                 &self.option,
                 "Debezium derives a schema from each event, but tailpost uses the subject's latest version, and \
                  refuses an event that does not fit: register a version that fits all events of the topic. \
@@ -264,7 +264,7 @@ impl RegistryConverter {
         }
     }
 
-    fn set_encoding_input_to_text(&self, work: &mut ConversionState, encoding: &mut YamlMapping) {
+    fn set_encoding_input_to_text(&self, conversion: &mut ConversionState, encoding: &mut YamlMapping) {
         encoding.set("input", YamlNode::text("text"), "");
         let difference = match self.class.format {
             SchemaFormat::Avro => "",
@@ -278,24 +278,24 @@ impl RegistryConverter {
             "tailpost encodes the text of the column, so a binary or decimal {} can get other bytes{difference}",
             self.record_part_name()
         );
-        work.report_behavior_difference(&self.option, text);
+        conversion.report_behavior_difference(&self.option, text);
     }
 
     /// A placeholder for the name of the schema's record, which the connector's file does not tell.
-    fn placeholder_for_record_name(&self, work: &mut ConversionState, strategy: &ConnectorOption) -> String {
+    fn placeholder_for_record_name(&self, conversion: &mut ConversionState, strategy: &ConnectorOption) -> String {
         let variable = format!("{}_RECORD_NAME", self.record_part_name().to_ascii_uppercase());
         let step = format!(
             "the subject contains a name that Debezium derives, such as `payload` for an expanded payload: look it \
              up in the registry's subjects, and set {variable} in the environment"
         );
-        work.report_required_manual_step(&strategy.option, step);
+        conversion.report_required_manual_step(&strategy.option, step);
         format!("${{env:{variable}}}")
     }
 
     /// `subject` is the template for a subject strategy; `None` if the strategy is unknown.
     fn set_subject(
         &self,
-        work: &mut ConversionState,
+        conversion: &mut ConversionState,
         encoding: &mut YamlMapping,
         option: &str,
         subject: Option<String>,
@@ -303,9 +303,9 @@ impl RegistryConverter {
         let path = self.encoding_setting_path();
         match subject {
             Some(subject) => {
-                work.set_key_and_report_converted(encoding, &path, "subject", YamlNode::text(subject), option)
+                conversion.set_key_and_report_converted(encoding, &path, "subject", YamlNode::text(subject), option)
             }
-            None => work.report_unsupported(
+            None => conversion.report_unsupported(
                 option,
                 format!("tailpost does not know this strategy: write its subjects as a template into {path}.subject"),
             ),
@@ -313,7 +313,7 @@ impl RegistryConverter {
     }
 
     /// `theirs` says how the converter's bytes differ from Confluent's wire format.
-    fn report_non_confluent_wire_format(&self, work: &mut ConversionState, option: &str, theirs: &str) {
+    fn report_non_confluent_wire_format(&self, conversion: &mut ConversionState, option: &str, theirs: &str) {
         let of_keys = match self.is_for_keys {
             true => ". The keys get other bytes, and so other partitions: let the consumers catch up before the switch",
             false => "",
@@ -323,21 +323,21 @@ impl RegistryConverter {
              must read that format{of_keys}",
             self.record_part_name()
         );
-        work.report_unsupported(option, text);
+        conversion.report_unsupported(option, text);
     }
 
-    fn report_remaining_settings(mut self, work: &mut ConversionState) {
+    fn report_remaining_settings(mut self, conversion: &mut ConversionState) {
         for (name, given) in self.settings.take_rest() {
             let known = NOT_NEEDED
                 .iter()
                 .find(|(starts, _)| starts.iter().any(|start| name.starts_with(start)));
             match (known, name.as_str()) {
-                (Some((_, why)), _) => work.report_not_needed(&given.option, why),
-                (None, "scrub.invalid.names") => work.report_behavior_difference(
+                (Some((_, why)), _) => conversion.report_not_needed(&given.option, why),
+                (None, "scrub.invalid.names") => conversion.report_behavior_difference(
                     &given.option,
                     "tailpost renames no member of a payload, and refuses a member that the schema does not name",
                 ),
-                (None, _) => work.report_unknown(&given.option),
+                (None, _) => conversion.report_unknown(&given.option),
             }
         }
     }
@@ -355,7 +355,7 @@ struct SchemaVersionOptions {
 impl SchemaVersionOptions {
     /// Takes the converter's two flags. `registering_by_default` is the option to report if the first flag is absent.
     fn from_register_and_latest_flags(
-        work: &mut ConversionState,
+        conversion: &mut ConversionState,
         converter: &mut RegistryConverter,
         [register_flag, latest_flag]: [&str; 2],
         registering_by_default: Option<String>,
@@ -363,7 +363,7 @@ impl SchemaVersionOptions {
         let registering_option = match converter.settings.take_flag(register_flag) {
             Some((given, true)) => Some(given.option),
             Some((given, false)) => {
-                work.report_not_needed(&given.option, "tailpost registers no schema by default");
+                conversion.report_not_needed(&given.option, "tailpost registers no schema by default");
                 None
             }
             None => registering_by_default,
@@ -371,11 +371,11 @@ impl SchemaVersionOptions {
         let wants_latest = converter.settings.take_flag(latest_flag).is_some_and(|(given, flag)| {
             let path = format!("{}.version", converter.encoding_setting_path());
             match flag == converter.is_for_keys {
-                true => work.report_behavior_difference(
+                true => conversion.report_behavior_difference(
                     &given.option,
                     format!("keys have a fixed version, and values have the latest: see {path}"),
                 ),
-                false => work.report_converted(&given.option, &path),
+                false => conversion.report_converted(&given.option, &path),
             }
             flag
         });

@@ -193,7 +193,7 @@ proptest! {
     }
 
     #[test]
-    fn an_integer_near_a_limit_is_decoded_unchanged_or_refused(kind in 0..INTEGER_TYPES.len(), offset in -2..2_i128) {
+    fn an_integer_near_the_end_of_its_range_is_never_changed_by_encoding(kind in 0..INTEGER_TYPES.len(), offset in -2..2_i128) {
         let schema = TestSchema::new(&format!("message Event {{ optional {} n = 1; }}", INTEGER_TYPES[kind]));
         for number in [0, 31, 32, 53, 63, 64].into_iter().flat_map(|bits| [offset + (1 << bits), offset - (1 << bits)]) {
             assert!(schema.encode(format!(r#"{{"n": {number}.00000000000000000001}}"#)).is_err());

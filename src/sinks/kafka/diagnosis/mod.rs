@@ -64,7 +64,7 @@ pub(super) async fn watch_for_stalls(
             if has_received_metadata(producer.client()) {
                 context.record_successful_login();
             }
-            looks = match context.pulse.detect_stall_or_swap_generations() {
+            looks = match context.activity.detect_stall_or_swap_generations() {
                 true => looks.saturating_add(1),
                 false => 0,
             };
@@ -78,7 +78,7 @@ pub(super) async fn watch_for_stalls(
             }
             is_stalled.then(|| Stall {
                 destinations: context.lock_destinations().clone(),
-                suspect: Some(context.pulse.max_record_bytes_in_old_generation())
+                suspect: Some(context.activity.max_record_bytes_in_old_generation())
                     .filter(|bytes| *bytes > 0 && looks >= SUSPECT_AFTER),
             })
         };

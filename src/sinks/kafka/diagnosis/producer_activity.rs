@@ -100,23 +100,23 @@ mod tests {
 
     #[test]
     fn one_stalled_record_is_detected_while_other_records_are_delivered() {
-        let pulse = ProducerActivity::default();
-        let stuck = pulse.track_outstanding_record(0);
-        pulse.note_large_record_size(stuck, 2_000_000);
-        assert!(!pulse.detect_stall_or_swap_generations());
+        let activity = ProducerActivity::default();
+        let stuck = activity.track_outstanding_record(0);
+        activity.note_large_record_size(stuck, 2_000_000);
+        assert!(!activity.detect_stall_or_swap_generations());
         for seq in 1..5 {
-            let opaque = pulse.track_outstanding_record(seq);
-            assert_eq!((opaque & SEQ, pulse.outstanding_record_count()), (seq, 2));
-            pulse.untrack_outstanding_record(opaque);
-            assert!(pulse.detect_stall_or_swap_generations());
+            let opaque = activity.track_outstanding_record(seq);
+            assert_eq!((opaque & SEQ, activity.outstanding_record_count()), (seq, 2));
+            activity.untrack_outstanding_record(opaque);
+            assert!(activity.detect_stall_or_swap_generations());
         }
-        assert_eq!(pulse.max_record_bytes_in_old_generation(), 2_000_000);
-        pulse.untrack_outstanding_record(stuck);
-        assert!(!pulse.detect_stall_or_swap_generations() && !pulse.detect_stall_or_swap_generations());
+        assert_eq!(activity.max_record_bytes_in_old_generation(), 2_000_000);
+        activity.untrack_outstanding_record(stuck);
+        assert!(!activity.detect_stall_or_swap_generations() && !activity.detect_stall_or_swap_generations());
         assert_eq!(
             (
-                pulse.outstanding_record_count(),
-                pulse.max_record_bytes_in_old_generation()
+                activity.outstanding_record_count(),
+                activity.max_record_bytes_in_old_generation()
             ),
             (0, 0)
         );
@@ -124,12 +124,12 @@ mod tests {
 
     #[test]
     fn a_steadily_delivered_stream_is_not_seen_as_stalled() {
-        let pulse = ProducerActivity::default();
-        let mut before = pulse.track_outstanding_record(0);
+        let activity = ProducerActivity::default();
+        let mut before = activity.track_outstanding_record(0);
         for seq in 1..5 {
-            assert!(!pulse.detect_stall_or_swap_generations());
-            let next = pulse.track_outstanding_record(seq);
-            pulse.untrack_outstanding_record(std::mem::replace(&mut before, next));
+            assert!(!activity.detect_stall_or_swap_generations());
+            let next = activity.track_outstanding_record(seq);
+            activity.untrack_outstanding_record(std::mem::replace(&mut before, next));
         }
     }
 }

@@ -39,7 +39,7 @@ const TROUBLE: Duration = Duration::from_secs(3);
 #[derive(Debug, Clone)]
 pub struct CheckpointDestination {
     pub topic: CheckpointTopic,
-    pub heading: CheckpointOwner,
+    pub checkpoint_owner: CheckpointOwner,
     pub(crate) budget: TransactionBudget,
 }
 
@@ -164,14 +164,19 @@ impl KafkaTransactionState {
         position: &Position,
     ) -> Result<(), KafkaSinkError> {
         const ACTION: &str = "save the checkpoint";
-        let CheckpointDestination { topic, heading, .. } = &self.positions;
-        let record =
-            PositionRecord::new(&heading.build_document(position)).map_err(|error| KafkaSinkError::Transaction {
+        let CheckpointDestination {
+            topic,
+            checkpoint_owner,
+            ..
+        } = &self.positions;
+        let record = PositionRecord::new(&checkpoint_owner.build_document(position)).map_err(|error| {
+            KafkaSinkError::Transaction {
                 action: ACTION,
                 reason: error.to_string(),
-            })?;
+            }
+        })?;
         let context = producer.context();
-        let opaque = context.pulse.track_outstanding_record(seq.0 as usize | POSITION);
+        let opaque = context.activity.track_outstanding_record(seq.0 as usize | POSITION);
         let message = BaseRecord::with_opaque_to(&topic.name, opaque)
             .partition(PARTITION)
             .key(&record.key)
@@ -179,7 +184,7 @@ impl KafkaTransactionState {
         let Err((error, _)) = producer.send(message) else {
             return Ok(());
         };
-        context.pulse.untrack_outstanding_record(opaque);
+        context.activity.untrack_outstanding_record(opaque);
         let code = error.rdkafka_error_code();
         let cause = match code {
             // A failed transaction accepts no more records. Trying to begin a new transaction returns the cause of the
@@ -220,12 +225,12 @@ impl KafkaTransactionState {
                         return;
                     }
                     // If no broker answers at all, the status keeps showing that problem.
-                    if !context.pulse.unreachable.load(Ordering::Relaxed) {
+                    if !context.activity.unreachable.load(Ordering::Relaxed) {
                         is_reported = true;
                         context
                             .set_wait_reason(Some(SinkWaitReason::SlowCall(call.still_waiting_text(&id, error.code))));
                     }
-                    context.pulse.doubted.store(true, Ordering::Relaxed);
+                    context.activity.doubted.store(true, Ordering::Relaxed);
                 },
             );
             if known.is_ok() && is_reported {

@@ -42,7 +42,7 @@ pub(in crate::sinks) struct RedisTransactionParts {
     pub(super) checkpoint: RedisCheckpoint,
     /// The most records and dead letters in one transaction.
     most_records: usize,
-    heading: CheckpointOwner,
+    checkpoint_owner: CheckpointOwner,
 }
 
 impl RedisTransactionParts {
@@ -53,7 +53,7 @@ impl RedisTransactionParts {
             checkpoint: RedisCheckpoint::new(config, &pipeline.name),
             // Transactions cannot overlap, so one transaction takes the place of all concurrent batches.
             most_records: sending.batch_size.saturating_mul(sending.concurrency),
-            heading: CheckpointOwner::from_pipeline(pipeline),
+            checkpoint_owner: CheckpointOwner::from_pipeline(pipeline),
         }
     }
 }
@@ -235,7 +235,7 @@ impl ExactlyOnce for RedisExactlyOnceSink {
             entries: open.entries,
             topics: open.topics,
             dead_letters: open.dead_letters,
-            document: self.parts.heading.build_document(position).to_json_line(),
+            document: self.parts.checkpoint_owner.build_document(position).to_json_line(),
         });
         self.send_request_expecting_reply(None, |answer| WriterRequest::Commit(commit, answer));
     }

@@ -35,7 +35,7 @@ const TAKING: &str = "take the pipeline's lock";
 pub(crate) struct PipelineLock {
     /// The same in every version of tailpost, so that an old and a new one never run together.
     name: String,
-    badge: IdentityLocks,
+    identity_locks: IdentityLocks,
 }
 
 /// The time of the last successful lock check. It is taken before the query is sent, because the server's idle timeout
@@ -54,14 +54,14 @@ impl LockVerifiedAt {
 }
 
 impl PipelineLock {
-    pub(crate) fn new(pipeline: &str, badge: IdentityLocks) -> Self {
+    pub(crate) fn new(pipeline: &str, identity_locks: IdentityLocks) -> Self {
         // Hash the pipeline's name: a lock name may have at most 64 characters, and the pipeline's name alone can be
         // that long.
         let digest = Sha256::digest(pipeline.as_bytes());
         let digits: String = digest.iter().take(16).map(|byte| format!("{byte:02x}")).collect();
         Self {
             name: format!("tailpost.{digits}"),
-            badge,
+            identity_locks,
         }
     }
 
@@ -90,12 +90,15 @@ impl PipelineLock {
         let name = quote_literal(&self.name);
         // The badge comes first, so that nobody sees the lock without it. Wait up to one second for the lock, because our
         // own previous connection may still be closing.
-        let badge = self
-            .badge
+        let identity_locks = self
+            .identity_locks
             .locks_to_hold()
             .map(|number| format!("GET_LOCK({}, 0)", identity_lock_name_sql(number, "CONNECTION_ID()")));
-        let badge = format!("SELECT {}", badge.collect::<Vec<_>>().join(", "));
-        client.query(TAKING, &badge).await.map_err(explain_lock_denial)?;
+        let identity_locks = format!("SELECT {}", identity_locks.collect::<Vec<_>>().join(", "));
+        client
+            .query(TAKING, &identity_locks)
+            .await
+            .map_err(explain_lock_denial)?;
         let statement = format!("SELECT GET_LOCK({name}, 1)");
         let rows = client.query(TAKING, &statement).await.map_err(explain_lock_denial)?;
         if rows.first().and_then(|row| row.first()).and_then(Option::as_deref) != Some("1") {
@@ -158,21 +161,21 @@ impl PipelineLock {
         client: &mut MysqlClient,
     ) -> Result<Option<(String, LockHolder)>, MysqlError> {
         let holder = format!("IS_USED_LOCK({})", quote_literal(&self.name));
-        let badge = self
-            .badge
+        let identity_locks = self
+            .identity_locks
             .locks_to_query()
             .map(|number| format!(", IS_USED_LOCK({})", identity_lock_name_sql(number, &holder)));
-        let statement = format!("SELECT {holder}{}", badge.collect::<String>());
+        let statement = format!("SELECT {holder}{}", identity_locks.collect::<String>());
         let rows = client.query("check the pipeline's lock", &statement).await?;
         let mut cells = rows.into_iter().flatten();
         let connection = cells.next().flatten();
         let held: BTreeSet<i64> = self
-            .badge
+            .identity_locks
             .locks_to_query()
             .zip(cells)
             .filter_map(|(number, user)| user.map(|_| number))
             .collect();
-        Ok(connection.map(|connection| (connection, self.badge.identify_holder(&held))))
+        Ok(connection.map(|connection| (connection, self.identity_locks.identify_holder(&held))))
     }
 
     /// Whether this connection still holds the lock.

@@ -47,7 +47,7 @@ enum LockState {
 #[derive(Debug)]
 pub(super) struct MysqlMonitor {
     held: HeldLock,
-    view: SourceStatus,
+    source_status: SourceStatus,
     observed: watch::Sender<MysqlObservation>,
     /// Whether the position has no GTIDs and the monitor still waits for the server to enable them.
     awaits_gtids: bool,
@@ -67,7 +67,7 @@ pub(super) struct LockStatusView(watch::Receiver<MysqlObservation>);
 impl MysqlMonitor {
     pub(super) fn new(
         held: HeldLock,
-        view: SourceStatus,
+        source_status: SourceStatus,
         wait_point: Option<SemiSyncWaitPoint>,
         awaits_gtids: bool,
     ) -> (Self, MonitorHandle) {
@@ -81,7 +81,7 @@ impl MysqlMonitor {
         (
             Self {
                 held,
-                view,
+                source_status,
                 observed,
                 awaits_gtids,
             },
@@ -143,7 +143,7 @@ impl MysqlMonitor {
         let asked = Instant::now();
         let files = query_binlog_files(client).await?;
         if let Some(oldest) = files.first() {
-            self.view.set_retained_log(RetainedLog::Binlog {
+            self.source_status.set_retained_log(RetainedLog::Binlog {
                 oldest_file: oldest.file.to_string(),
                 files: files.len() as u64,
                 bytes: files.iter().map(|file| file.pos).sum(),
@@ -152,7 +152,7 @@ impl MysqlMonitor {
         let files: Vec<LogCoordinates> = files.iter().map(BinlogCoordinates::log_coordinates).collect();
         let end = files.last().map(|place| ReportedBinlogEnd { place: *place, asked });
         self.observed.send_modify(|observed| observed.log_end = end);
-        self.view.set_log_files(files);
+        self.source_status.set_log_files(files);
         Ok(())
     }
 }

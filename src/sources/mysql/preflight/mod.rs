@@ -109,13 +109,13 @@ async fn connect_and_run_setup_checks(
     check_gtids_and_server_id(config, &facts, findings);
     findings.extend(retention::check_binlog_retention(&mut client, &facts.variables).await?);
     check_crash_durability_settings(&facts, findings);
-    let claimant = BinlogOwnershipCheck {
+    let ownership_check = BinlogOwnershipCheck {
         identity,
         endpoint: &endpoint,
     };
     if let Some(beginning) = beginning
         && let Err(error) = Box::pin(start::check_start_position(
-            claimant,
+            ownership_check,
             config,
             &mut client,
             beginning,

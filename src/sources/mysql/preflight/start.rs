@@ -18,18 +18,18 @@ use crate::sources::{PositionOrMarks, RecoveryAction, RecoveryOverride};
 /// # Errors
 /// The error with which a start would halt.
 pub(super) async fn check_start_position(
-    claimant: BinlogOwnershipCheck<'_>,
+    ownership_check: BinlogOwnershipCheck<'_>,
     config: &config::MysqlSourceConfig,
     client: &mut MysqlClient,
     beginning: &PositionOrMarks,
     findings: &mut Vec<Finding>,
 ) -> Result<(), MysqlError> {
-    let BinlogOwnershipCheck { identity, endpoint } = claimant;
-    let (mut from, word) = (beginning.from.as_ref(), RecoveryOverride::Nothing);
-    let admission = claimant
-        .check_pipeline_may_start(from, beginning.marks.found.clone(), word)
+    let BinlogOwnershipCheck { identity, endpoint } = ownership_check;
+    let (mut from, recovery) = (beginning.from.as_ref(), RecoveryOverride::Nothing);
+    let admission = ownership_check
+        .check_pipeline_may_start(from, beginning.marks.found.clone(), recovery)
         .await?;
-    findings.extend(admission.terms.findings());
+    findings.extend(admission.approved_start.findings());
     // A server that refuses locks has its own finding.
     if let Ok(Some(error)) = PipelineLock::for_pipeline(identity)
         .error_if_held_by_other(client, identity, from.is_some())
@@ -58,8 +58,8 @@ pub(super) async fn check_start_position(
         Some(LogPosition::Mysql(saved)) => {
             let facts = MysqlServerInfo::query(client).await?;
             match find_binlog_mismatch(endpoint, &facts, saved).await? {
-                Some(mismatch) => plan_start_after_binlog_mismatch(saved, &facts, mismatch, None, word)?,
-                None => plan_start(Some(saved), &facts, &config.start, None, word, None)?,
+                Some(mismatch) => plan_start_after_binlog_mismatch(saved, &facts, mismatch, None, recovery)?,
+                None => plan_start(Some(saved), &facts, &config.start, None, recovery, None)?,
             };
         }
         Some(LogPosition::Postgres(_)) => {}

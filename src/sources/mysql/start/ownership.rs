@@ -32,7 +32,7 @@ pub(crate) struct BinlogOwnershipCheck<'a> {
 /// The terms for a start, with what is known of earlier runs.
 #[derive(Debug)]
 pub(crate) struct ApprovedBinlogStart {
-    pub(crate) terms: ApprovedStart,
+    pub(crate) approved_start: ApprovedStart,
     pub(crate) earlier: EarlierRun,
 }
 
@@ -53,12 +53,13 @@ impl BinlogOwnershipCheck<'_> {
         self,
         client: &mut MysqlClient,
         saved: Position,
-        word: RecoveryOverride,
+        recovery: RecoveryOverride,
     ) -> Result<(), MysqlError> {
-        let terms = self
-            .identity
-            .check_pipeline_may_start(None, Some(&saved), &EarlierRuns::default(), word)?;
-        let (LogPosition::Mysql(saved), RecoveryOverride::Nothing) = (saved.log_position(), terms.word) else {
+        let approved_start =
+            self.identity
+                .check_pipeline_may_start(None, Some(&saved), &EarlierRuns::default(), recovery)?;
+        let (LogPosition::Mysql(saved), RecoveryOverride::Nothing) = (saved.log_position(), approved_start.recovery)
+        else {
             return Ok(());
         };
         let facts = MysqlServerInfo::query(client).await?;
@@ -76,7 +77,7 @@ impl BinlogOwnershipCheck<'_> {
         self,
         from: Option<&Position>,
         marks: Vec<EarlierRunMark>,
-        word: RecoveryOverride,
+        recovery: RecoveryOverride,
     ) -> Result<ApprovedBinlogStart, MysqlError> {
         let mut runs = self.identity.classify_earlier_runs(marks, None);
         if !runs.own.is_empty() || !runs.alike.is_empty() {
@@ -87,7 +88,7 @@ impl BinlogOwnershipCheck<'_> {
             runs.alike = self.exclude_running_pipelines(alike, &mut client).await?;
             client.close().await;
         }
-        let terms = self.identity.check_pipeline_may_start(None, from, &runs, word)?;
+        let approved_start = self.identity.check_pipeline_may_start(None, from, &runs, recovery)?;
         let resumable = runs.own.iter().find_map(|mark| {
             let checkpoint = mark.checkpoint.as_ref().filter(|checkpoint| checkpoint.can_resume)?;
             Some(EarlierRun::Continued {
@@ -101,7 +102,7 @@ impl BinlogOwnershipCheck<'_> {
                 .first()
                 .map(|mark| self.identity.renamed_pipeline_error(mark))
         });
-        let earlier = match (terms.word, resumable, obstacle) {
+        let earlier = match (approved_start.recovery, resumable, obstacle) {
             (_, None, None) => EarlierRun::None,
             (RecoveryOverride::FromSlot, ..) => EarlierRun::Skipped {
                 gap: "the marks of an earlier run are set aside because of --from-slot".to_owned(),
@@ -110,7 +111,10 @@ impl BinlogOwnershipCheck<'_> {
             (RecoveryOverride::AcceptGap, None, Some(error)) => EarlierRun::Skipped { gap: error.to_string() },
             (RecoveryOverride::Nothing, None, Some(error)) => return Err(error.into()),
         };
-        Ok(ApprovedBinlogStart { terms, earlier })
+        Ok(ApprovedBinlogStart {
+            approved_start,
+            earlier,
+        })
     }
 
     /// Drops the marks of other servers, such as those of a staging system with the same names.
@@ -163,10 +167,10 @@ impl BinlogOwnershipCheck<'_> {
 /// The last run's renamed outboxes, without those that have left the file or that the operator gives up now.
 pub(crate) fn renamed_outboxes_to_watch(
     identity: &PipelineIdentity,
-    terms: &ApprovedStart,
+    approved_start: &ApprovedStart,
     has_gap: bool,
 ) -> BTreeMap<String, String> {
-    let Some(last_run) = &terms.last_run else {
+    let Some(last_run) = &approved_start.last_run else {
         return BTreeMap::new();
     };
     let removed = last_run.removed_outbox_patterns(identity.selected_patterns());
@@ -174,7 +178,7 @@ pub(crate) fn renamed_outboxes_to_watch(
     renamed.retain(|name, _| {
         let (schema, table) = split_schema_and_table(name);
         let is_selected_by = |patterns: &Scope| patterns.selects_table(NameCase::Insensitive, schema, table);
-        let is_given_up = terms.may_give_up_former_outboxes(has_gap)
+        let is_given_up = approved_start.may_give_up_former_outboxes(has_gap)
             && last_run.skipped_until_us.contains_key(name)
             && !is_selected_by(identity.selected_patterns());
         if is_given_up {

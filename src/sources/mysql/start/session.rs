@@ -70,19 +70,19 @@ pub(crate) struct LockedServer {
 pub(crate) async fn connect_and_lock(
     config: &config::MysqlSourceConfig,
     identity: &PipelineIdentity,
-    word: RecoveryOverride,
+    recovery: RecoveryOverride,
     log: &LogChannel,
 ) -> Result<LockedServer, MysqlError> {
     let (endpoint, mut client) =
         MysqlEndpoint::connect_to_first_usable(&config.dsn, config.galera_node.as_deref()).await?;
-    let claimant = BinlogOwnershipCheck {
+    let ownership_check = BinlogOwnershipCheck {
         identity,
         endpoint: &endpoint,
     };
     let asking = &mut client;
     identity
         .check_checkpoint_owner_once(log, move |saved| {
-            claimant.reject_other_pipelines_checkpoint(asking, saved, word)
+            ownership_check.reject_other_pipelines_checkpoint(asking, saved, recovery)
         })
         .await?;
     let held = PipelineLock::for_pipeline(identity)
@@ -114,7 +114,7 @@ pub(crate) async fn open_binlog_stream(
     if !options.again {
         require_supported_binlog_format(config, &facts)?;
     }
-    let fresh = from.is_none() || options.word == RecoveryOverride::FromSlot;
+    let fresh = from.is_none() || options.recovery == RecoveryOverride::FromSlot;
     if fresh && config.start != MysqlStart::Earliest {
         warn_of_prepared_xa(control).await;
     }
@@ -139,9 +139,16 @@ pub(crate) async fn open_binlog_stream(
     };
     let mut plan = match from.zip(mismatch) {
         Some((saved, mismatch)) => {
-            plan_start_after_binlog_mismatch(saved, &facts, mismatch, start_gtids.as_ref(), options.word)?
+            plan_start_after_binlog_mismatch(saved, &facts, mismatch, start_gtids.as_ref(), options.recovery)?
         }
-        None => plan_start(from, &facts, &config.start, start_gtids.as_ref(), options.word, refused)?,
+        None => plan_start(
+            from,
+            &facts,
+            &config.start,
+            start_gtids.as_ref(),
+            options.recovery,
+            refused,
+        )?,
     };
     plan.position.mark.galera_node = config.galera_node.as_deref().map(Into::into);
     let control = &mut held.client;

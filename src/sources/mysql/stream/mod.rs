@@ -143,9 +143,9 @@ impl BinlogStreamOptions {
                 position = %self.from,
                 "a gap was accepted by the operator; events before this position may be missing"
             );
-            log.view.record_accepted_gap();
+            log.source_status.record_accepted_gap();
         }
-        log.view.record_stream_start();
+        log.source_status.record_stream_start();
     }
 }
 
@@ -285,7 +285,9 @@ impl BinlogStream {
             options.ddl_seen.notify_one();
         }
         for renamed in news.renamed {
-            options.report.report_insert_into_renamed_outbox(&log.view, renamed);
+            options
+                .report
+                .report_insert_into_renamed_outbox(&log.source_status, renamed);
         }
     }
 
@@ -332,7 +334,7 @@ impl BinlogStream {
                 let reason = "a transaction waits for a semi-synchronous replica, so its events cannot be published yet. Remedy: \
                      bring that replica back online";
                 self.troubled = true;
-                if log.view.set_stall_reason(Some(reason.to_owned())) {
+                if log.source_status.set_stall_reason(Some(reason.to_owned())) {
                     tracing::warn!("{reason}");
                 }
             }
@@ -376,12 +378,12 @@ impl BinlogStream {
                 waited,
             };
             // A reconnect may not help, so keep the problem in the pipeline's status until reading advances.
-            log.view.set_stall_reason(Some(error.to_string()));
+            log.source_status.set_stall_reason(Some(error.to_string()));
             return Err(error);
         }
         if self.troubled && self.progress.has_progressed() {
             self.troubled = false;
-            if log.view.set_stall_reason(None) {
+            if log.source_status.set_stall_reason(None) {
                 tracing::info!("replication resumed");
             }
         }
@@ -436,7 +438,7 @@ impl BinlogStream {
         watched: &mut MonitorHandle,
     ) -> Result<BinlogStreamEnd, MysqlError> {
         tracing::warn!(error = %error, "database connection closed until there is room in the in-flight window");
-        log.view.set_waiting(error.to_string());
+        log.source_status.set_waiting(error.to_string());
         drop(self);
         let lock = watched.clone_lock_status_view();
         while batch.is_some() {

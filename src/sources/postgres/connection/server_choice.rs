@@ -152,7 +152,7 @@ impl<'a> UsableServerSearch<'a> {
                 tls: Arc::clone(&self.tls),
                 server,
                 encoding: Encoding::from_name(&control.query_setting("server_encoding").await?),
-                badge: None,
+                identity_locks: None,
             },
             control,
             in_recovery,

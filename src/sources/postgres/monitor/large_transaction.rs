@@ -38,15 +38,15 @@ impl DecodingCounters {
 
 /// Clears the status when it is dropped.
 pub(super) struct LargeTransactionWatch<'a> {
-    view: &'a SourceStatus,
+    source_status: &'a SourceStatus,
     before: Option<DecodingCounters>,
     is_decoding: bool,
 }
 
 impl<'a> LargeTransactionWatch<'a> {
-    pub(super) fn new(view: &'a SourceStatus) -> Self {
+    pub(super) fn new(source_status: &'a SourceStatus) -> Self {
         Self {
-            view,
+            source_status,
             before: None,
             is_decoding: false,
         }
@@ -63,13 +63,13 @@ impl<'a> LargeTransactionWatch<'a> {
             .zip(self.before)
             .is_some_and(|(now, before)| now.suggests_large_transaction(before, self.is_decoding, walsender));
         self.before = now;
-        self.view.set_decoding_large_transaction(self.is_decoding);
+        self.source_status.set_decoding_large_transaction(self.is_decoding);
     }
 }
 
 impl Drop for LargeTransactionWatch<'_> {
     fn drop(&mut self) {
-        self.view.set_decoding_large_transaction(false);
+        self.source_status.set_decoding_large_transaction(false);
     }
 }
 

@@ -90,7 +90,7 @@ impl PostgresObservation {
 pub(super) struct PostgresMonitor {
     pub(super) starter: ReplicationStarter,
     pub(super) selector: ChangeSelector,
-    pub(super) view: SourceStatus,
+    pub(super) source_status: SourceStatus,
     pub(super) report: TableCoverageReport,
     /// The publication's state when the stream started.
     pub(super) revision: Option<PublicationRevision>,
@@ -115,7 +115,7 @@ impl PostgresMonitor {
                 starter: &self.starter,
                 selector: &self.selector,
                 report: &self.report,
-                view: &self.view,
+                source_status: &self.source_status,
             },
         );
         let watching = async {
@@ -162,7 +162,7 @@ impl PostgresMonitor {
         let mut stream = self.stream.clone();
         stream.mark_changed();
         let mut warned = None;
-        let mut decoding = LargeTransactionWatch::new(&self.view);
+        let mut decoding = LargeTransactionWatch::new(&self.source_status);
         loop {
             let result = tokio::select! {
                 biased; // the end of the connection before the next use of it
@@ -225,9 +225,10 @@ impl PostgresMonitor {
         decoding: &mut LargeTransactionWatch<'_>,
     ) -> Result<(), PostgresError> {
         let end = control.query_log_end().await?;
-        self.view.set_log_files(vec![LogCoordinates { file: 0, offset: end.0 }]);
+        self.source_status
+            .set_log_files(vec![LogCoordinates { file: 0, offset: end.0 }]);
         if let Some(slot) = control.query_slot(&self.starter.config.slot).await? {
-            self.view.set_retained_log(RetainedLog::Slot {
+            self.source_status.set_retained_log(RetainedLog::Slot {
                 slot: self.starter.config.slot.clone(),
                 bytes: slot.restart.map(|restart| end.0.saturating_sub(restart.0)),
                 wal_status: slot.wal_status.clone(),

@@ -66,7 +66,7 @@ impl<'a> TableCoverageWatch<'a> {
             starter,
             selector,
             report,
-            view,
+            source_status,
         } = self.adopter;
         let fingerprint = match selector.selects_any_table() {
             true => query_catalog_fingerprint(control).await?,
@@ -79,21 +79,22 @@ impl<'a> TableCoverageWatch<'a> {
         {
             return Ok(());
         }
-        let survey = PublicationCoverage::read(control, &starter.config, selector).await?;
-        if let Some(doubt) = survey.missed_rows_warning(std::mem::replace(&mut self.revision, survey.revision()), None)
+        let coverage = PublicationCoverage::read(control, &starter.config, selector).await?;
+        if let Some(doubt) =
+            coverage.missed_rows_warning(std::mem::replace(&mut self.revision, coverage.revision()), None)
         {
             tracing::warn!("{doubt}");
         }
-        self.outbox_ids = survey.outbox_table_oids();
-        let mut comparison = survey.table_and_publication_findings();
-        let needs_adoption = survey.has_tables_to_add();
+        self.outbox_ids = coverage.outbox_table_oids();
+        let mut comparison = coverage.table_and_publication_findings();
+        let needs_adoption = coverage.has_tables_to_add();
         if needs_adoption {
             comparison.faults.extend_from_slice(&self.obstacles.borrow());
             // A full channel means that the adopter is about to run anyway.
             let _ = self.wake_adopter.try_send(());
         }
         self.settled = (!needs_adoption && comparison.faults.is_empty()).then(|| (fingerprint, Instant::now()));
-        report.report_coverage_changes(view, comparison);
+        report.report_coverage_changes(source_status, comparison);
         Ok(())
     }
 }

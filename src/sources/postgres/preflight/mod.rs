@@ -127,14 +127,15 @@ async fn check_server(
     let Some(mut client) = replication else {
         return Ok(());
     };
-    let claimant = SlotOwnershipCheck {
+    let ownership_check = SlotOwnershipCheck {
         identity,
         config,
         control: &control,
         server: &identify_system(&mut client).await?,
     };
     let connect = Box::pin(ReplicationClient::connect(&config.dsn, endpoint, tls));
-    if let Err(error) = start::add_slot_findings(claimant, (client, connect), slot.as_ref(), beginning, findings).await
+    if let Err(error) =
+        start::add_slot_findings(ownership_check, (client, connect), slot.as_ref(), beginning, findings).await
     {
         findings.push(Finding::bad("slot", error_chain(&error)));
     }

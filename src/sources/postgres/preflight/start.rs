@@ -23,7 +23,7 @@ use crate::sources::{PositionOrMarks, RecoveryAction, RecoveryOverride};
 /// # Errors
 /// The error with which a start would halt.
 pub(super) async fn add_slot_findings(
-    claimant: SlotOwnershipCheck<'_>,
+    ownership_check: SlotOwnershipCheck<'_>,
     (mut client, connect): (
         ReplicationClient,
         impl Future<Output = Result<ReplicationClient, PostgresError>>,
@@ -32,7 +32,7 @@ pub(super) async fn add_slot_findings(
     beginning: Option<&PositionOrMarks>,
     findings: &mut Vec<Finding>,
 ) -> Result<(), PostgresError> {
-    let SlotOwnershipCheck { config, control, .. } = claimant;
+    let SlotOwnershipCheck { config, control, .. } = ownership_check;
     let from = beginning.and_then(|beginning| beginning.from.as_ref());
     let database = control.query_database_name().await?;
     let mut wanted = StartSettings {
@@ -40,13 +40,13 @@ pub(super) async fn add_slot_findings(
         database: &database,
         create: config.create,
         start: config.start,
-        word: RecoveryOverride::Nothing,
+        recovery: RecoveryOverride::Nothing,
         refused: None,
         how_to_keep_slots: slot_failover_advice(control.version()),
     };
     let reader = slot.and_then(|slot| slot.active_pid);
     if let Some(pid) = reader {
-        let error = claimant.diagnose_busy_slot(pid, from.is_some()).await;
+        let error = ownership_check.diagnose_busy_slot(pid, from.is_some()).await;
         match error.recovery_action() {
             RecoveryAction::Halt => return Err(error),
             RecoveryAction::WaitForReader => findings.push(Finding::warning("slot", error_chain(&error))),
@@ -54,16 +54,16 @@ pub(super) async fn add_slot_findings(
         }
     }
     let selector = ChangeSelector::for_postgres(config);
-    let survey = PublicationCoverage::read(control, config, &selector).await?;
+    let coverage = PublicationCoverage::read(control, config, &selector).await?;
     if let Some(beginning) = beginning {
-        let admission = claimant
-            .check_ownership(from, beginning.marks.found.clone(), wanted.word)
+        let admission = ownership_check
+            .check_ownership(from, beginning.marks.found.clone(), wanted.recovery)
             .await?;
-        findings.extend(admission.terms.findings());
-        let doubt = survey.missed_rows_warning(admission.revision, admission.selected.as_ref());
+        findings.extend(admission.approved_start.findings());
+        let doubt = coverage.missed_rows_warning(admission.revision, admission.selected.as_ref());
         findings.extend(doubt.map(|text| Finding::warning("publication", text)));
         if let (None, Some(slot)) = (from, slot) {
-            wanted.start = claimant.choose_start_in_slot(slot, &admission, connect).await?;
+            wanted.start = ownership_check.choose_start_in_slot(slot, &admission, connect).await?;
             findings.extend((config.start == PostgresStart::Latest && wanted.start != PostgresStart::Latest).then(|| {
                 let text = "`latest`, but the slot exists and there is no checkpoint: the events that the slot holds are \
                             published, unless the start has --accept-gap or the slot is older than the publication";
@@ -71,21 +71,21 @@ pub(super) async fn add_slot_findings(
             }));
         }
         if from.is_none() && reader.is_none() {
-            let notice = notice::no_checkpoint_notice(config, &survey, &admission, slot, wanted.start);
+            let notice = notice::no_checkpoint_notice(config, &coverage, &admission, slot, wanted.start);
             findings.extend(notice.map(|text| Finding::warning("checkpoint", text)));
         }
     }
-    if config.start == PostgresStart::Latest && !survey.can_record_slot_reader() {
-        findings.extend(claimant.identity.checkpoint_loss_finding(from.is_some()));
+    if config.start == PostgresStart::Latest && !coverage.can_record_slot_reader() {
+        findings.extend(ownership_check.identity.checkpoint_loss_finding(from.is_some()));
     }
     // A running pipeline moves its slot past the checkpoint that was read a moment ago.
     let mut unread_from = Lsn::ZERO;
     if let (None, Some(LogPosition::Postgres(saved))) = (reader, from.map(Position::log_position)) {
         unread_from = saved.base;
-        findings.extend(check_checkpoint_is_resumable(claimant, &mut client, saved, slot, wanted).await?);
+        findings.extend(check_checkpoint_is_resumable(ownership_check, &mut client, saved, slot, wanted).await?);
     }
     if beginning.is_some() && from.is_none() && matches!(wanted.start, PostgresStart::Lsn(_)) {
-        plan_start(None, claimant.server, slot, wanted)?;
+        plan_start(None, ownership_check.server, slot, wanted)?;
     }
     findings.push(check_slot_state(slot, wanted)?);
     // Check the publication's age only for an idle slot: a running stream would already have failed if the publication
@@ -105,25 +105,25 @@ pub(super) async fn add_slot_findings(
 
 /// Compares the checkpoint with the slot and the log. Returns a warning if the log could not be read.
 async fn check_checkpoint_is_resumable(
-    claimant: SlotOwnershipCheck<'_>,
+    ownership_check: SlotOwnershipCheck<'_>,
     client: &mut ReplicationClient,
     saved: &PostgresPosition,
     slot: Option<&SlotFacts>,
     wanted: StartSettings<'_>,
 ) -> Result<Option<Finding>, PostgresError> {
     let saved = PostgresPosition {
-        landmark: claimant.usable_log_identity_marker(saved, slot),
+        landmark: ownership_check.usable_log_identity_marker(saved, slot),
         ..saved.clone()
     };
     let confirmed = slot.and_then(|slot| slot.confirmed).unwrap_or_default();
-    let recognition = match plan_start(Some(&saved), claimant.server, slot, wanted)? {
+    let recognition = match plan_start(Some(&saved), ownership_check.server, slot, wanted)? {
         PostgresStartPlan::Resume { position, .. } => SameLogCheck::new(&position, confirmed),
         PostgresStartPlan::CreateSlot { .. } => None,
     };
     let Some(recognition) = recognition else {
         return Ok(None);
     };
-    match slot_copy_decoding::verify_same_log(client, claimant.config, recognition).await {
+    match slot_copy_decoding::verify_same_log(client, ownership_check.config, recognition).await {
         Ok(()) => Ok(None),
         Err(error @ PostgresError::OtherLog { .. }) => Err(error),
         Err(error) => {

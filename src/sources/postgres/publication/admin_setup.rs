@@ -16,8 +16,8 @@ pub(in crate::sources::postgres) async fn plan_publication_setup(
     setup: &mut ServerSetup,
 ) -> Result<(), PostgresError> {
     let selector = ChangeSelector::for_postgres(config);
-    let mut survey = PublicationCoverage::read(control, config, &selector).await?;
-    for table in &mut survey.catalog.tables {
+    let mut coverage = PublicationCoverage::read(control, config, &selector).await?;
+    for table in &mut coverage.catalog.tables {
         if table.unlogged.take_if(|kind| kind == UNLOGGED).is_some() {
             setup.statements.push(format!(
                 "-- This locks the table while it is rewritten.\nALTER TABLE {} SET LOGGED",
@@ -30,11 +30,11 @@ pub(in crate::sources::postgres) async fn plan_publication_setup(
         "ALTER PUBLICATION {} OWNER TO {quoted_role}",
         quote_identifier(&config.publication)
     );
-    if let Some(found) = &survey.publication {
+    if let Some(found) = &coverage.publication {
         let has_own_form = found.via_root && !(found.all_tables || found.updates || found.deletes);
-        match survey.publication_error() {
+        match coverage.publication_error() {
             Some(PostgresError::PublicationLacksTables { .. }) if has_own_form => {
-                plan_adding_missing_tables(&survey, setup)
+                plan_adding_missing_tables(&coverage, setup)
             }
             error => setup.other_steps.extend(error.map(|error| error.to_string())),
         }
@@ -43,19 +43,19 @@ pub(in crate::sources::postgres) async fn plan_publication_setup(
         }
         return Ok(());
     }
-    match check_can_create_publication(control, &survey).await {
+    match check_can_create_publication(control, &coverage).await {
         Err(PostgresError::MayNotPublish { .. }) => {
-            setup.statements.extend([survey.create_publication_sql()?, hand_over])
+            setup.statements.extend([coverage.create_publication_sql()?, hand_over])
         }
         checked => checked?,
     }
     Ok(())
 }
 
-fn plan_adding_missing_tables(survey: &PublicationCoverage<'_>, setup: &mut ServerSetup) {
-    for table in survey.tables_to_publish() {
-        if !survey.published.contains_key(&table.name) {
-            setup.statements.push(survey.add_table_statement(table));
+fn plan_adding_missing_tables(coverage: &PublicationCoverage<'_>, setup: &mut ServerSetup) {
+    for table in coverage.tables_to_publish() {
+        if !coverage.published.contains_key(&table.name) {
+            setup.statements.push(coverage.add_table_statement(table));
             setup.other_steps.push(format!(
                 "the publication lacks {}, so send its present rows with `tailpost replay --from rows`",
                 table.name.quoted()

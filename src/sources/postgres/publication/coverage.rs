@@ -43,13 +43,13 @@ impl<'a> PublicationCoverage<'a> {
         config: &'a config::PostgresSourceConfig,
         selector: &'a ChangeSelector,
     ) -> Result<Self, PostgresError> {
-        let mut survey = Self::read_without_retry(control, config, selector).await?;
+        let mut coverage = Self::read_without_retry(control, config, selector).await?;
         // Read again if a table seems missing. The queries share no snapshot, so a table renamed or dropped between
         // them looks unpublished.
-        if survey.publication.is_some() && !survey.missing_tables().is_empty() {
-            survey = Self::read_without_retry(control, config, selector).await?;
+        if coverage.publication.is_some() && !coverage.missing_tables().is_empty() {
+            coverage = Self::read_without_retry(control, config, selector).await?;
         }
-        Ok(survey)
+        Ok(coverage)
     }
 
     async fn read_without_retry(

@@ -41,17 +41,17 @@ pub(super) async fn ensure_publication<'a>(
     again: bool,
 ) -> Result<PublicationCoverage<'a>, PostgresError> {
     let name = &config.publication;
-    let mut survey = PublicationCoverage::read(control, config, selector).await?;
+    let mut coverage = PublicationCoverage::read(control, config, selector).await?;
     // A temporary slot means `tailpost tail`, which only watches and so cannot lose events.
     if first_start && !again && !config.slot_kind.is_temporary() {
-        for gap in survey.find_uncaptured_tables() {
+        for gap in coverage.find_uncaptured_tables() {
             if let CaptureGap::Fault(error) = gap {
                 return Err(error);
             }
         }
     }
-    if survey.publication.is_none() {
-        let statement = survey.create_publication_sql()?;
+    if coverage.publication.is_none() {
+        let statement = coverage.create_publication_sql()?;
         // A replay copies the slot of a pipeline that has run, and creates nothing whatever the file allows.
         let is_replay = matches!(config.slot_kind, config::SlotKind::CopyOf(_));
         if !config.create && !is_replay {
@@ -70,24 +70,24 @@ pub(super) async fn ensure_publication<'a>(
         if control.create_publication_if_absent(name, &statement).await? {
             tracing::info!(publication = name, statement, "publication created");
         }
-        survey = PublicationCoverage::read(control, config, selector).await?;
+        coverage = PublicationCoverage::read(control, config, selector).await?;
     }
-    if let Some(statement) = survey
+    if let Some(statement) = coverage
         .generated_columns_statement()
-        .filter(|_| survey.may_alter_publication())
+        .filter(|_| coverage.may_alter_publication())
     {
         control.execute("publish the generated columns", &statement).await?;
         tracing::info!(
             statement,
             "publication changed, so that the server accepts the application's updates"
         );
-        survey = PublicationCoverage::read(control, config, selector).await?;
+        coverage = PublicationCoverage::read(control, config, selector).await?;
     }
-    match survey.publication_error() {
+    match coverage.publication_error() {
         // After a reconnect, keep streaming the other tables. The pipeline reports that it is not ready.
-        Some(PostgresError::PublicationLacksTables { .. }) if again => Ok(survey),
+        Some(PostgresError::PublicationLacksTables { .. }) if again => Ok(coverage),
         Some(error) => Err(error),
-        None => Ok(survey),
+        None => Ok(coverage),
     }
 }
 
@@ -95,24 +95,24 @@ pub(super) async fn ensure_publication<'a>(
 /// Returns true if it added any.
 pub(super) async fn add_tables_needing_no_copy(
     control: &ControlConnection,
-    survey: &PublicationCoverage<'_>,
+    coverage: &PublicationCoverage<'_>,
     old_rows: &ExistingRowsDecision,
 ) -> Result<bool, PostgresError> {
-    let mut tables = survey.addable_tables();
+    let mut tables = coverage.addable_tables();
     tables.retain(|table| {
         table
-            .selected_own_or_ancestor_name(survey.selector)
+            .selected_own_or_ancestor_name(coverage.selector)
             .is_some_and(|name| old_rows.is_backfilled_or_skipped(&name.schema, &name.name))
     });
     for table in &tables {
         control
-            .execute("add the table to the publication", &survey.add_table_statement(table))
+            .execute("add the table to the publication", &coverage.add_table_statement(table))
             .await?;
         tracing::info!(table = %table.name, "a new table was added to the publication");
     }
     if !tables.is_empty() {
         let relations: Vec<u32> = tables.iter().map(|table| table.oid).collect();
-        adoption::wait_for_writers(control, &survey.config.publication, &relations).await?;
+        adoption::wait_for_writers(control, &coverage.config.publication, &relations).await?;
     }
     Ok(!tables.is_empty())
 }
@@ -125,12 +125,12 @@ pub(super) async fn check_publication(
 ) -> Result<Vec<Finding>, PostgresError> {
     const SUBJECT: &str = "publication";
     let (name, selector) = (&config.publication, ChangeSelector::for_postgres(config));
-    let survey = PublicationCoverage::read(control, config, &selector).await?;
-    let addable = survey.addable_tables();
-    let mut findings = vec![match (&survey.publication, survey.publication_error()) {
+    let coverage = PublicationCoverage::read(control, config, &selector).await?;
+    let addable = coverage.addable_tables();
+    let mut findings = vec![match (&coverage.publication, coverage.publication_error()) {
         (None, _) if !config.create => Finding::bad(
             SUBJECT,
-            match survey.create_publication_sql() {
+            match coverage.create_publication_sql() {
                 Ok(statement) => format!(
                     "`{name}` does not exist, and the pipeline file has `create: false`. Remedy: before you create the \
                      slot, run {statement}"
@@ -139,7 +139,7 @@ pub(super) async fn check_publication(
             },
         ),
         (None, _) if !is_first_start => {
-            let lost = survey
+            let lost = coverage
                 .create_publication_sql()
                 .map(|remedy| PostgresError::PublicationLost {
                     publication: name.clone(),
@@ -147,7 +147,7 @@ pub(super) async fn check_publication(
                 });
             Finding::bad(SUBJECT, error_chain(&lost.unwrap_or_else(|error| error)))
         }
-        (None, _) => match check_can_create_publication(control, &survey).await {
+        (None, _) => match check_can_create_publication(control, &coverage).await {
             Ok(()) => Finding::good(
                 SUBJECT,
                 format!("`{name}` does not exist; tailpost creates it at the pipeline's first start"),
@@ -166,30 +166,31 @@ pub(super) async fn check_publication(
             ),
         ),
     }];
-    if selector.selects_any_table() && config.create && survey.publication.as_ref().is_none_or(|found| found.is_ours) {
+    if selector.selects_any_table() && config.create && coverage.publication.as_ref().is_none_or(|found| found.is_ours)
+    {
         findings.push(Finding::good(
             "new tables",
             "a running pipeline adds each new matching table to the publication within 10 seconds, and publishes the \
              table's existing rows; rows that were deleted before that are lost",
         ));
     }
-    findings.extend(survey.selected_table_findings().into_findings(is_first_start));
+    findings.extend(coverage.selected_table_findings().into_findings(is_first_start));
     Ok(findings)
 }
 
 /// Checks that a first start can create the publication.
 async fn check_can_create_publication(
     control: &ControlConnection,
-    survey: &PublicationCoverage<'_>,
+    coverage: &PublicationCoverage<'_>,
 ) -> Result<(), PostgresError> {
-    let create = survey.create_publication_sql()?;
-    let mut foreign = survey.tables_to_publish();
+    let create = coverage.create_publication_sql()?;
+    let mut foreign = coverage.tables_to_publish();
     foreign.retain(|table| !table.owned);
     let can_create = control.may_create_in_database().await?;
     if can_create && foreign.is_empty() {
         return Ok(());
     }
-    let role = quote_identifier(survey.config.dsn.config.get_user().unwrap_or_default());
+    let role = quote_identifier(coverage.config.dsn.config.get_user().unwrap_or_default());
     let (what, statement) = if foreign.is_empty() {
         let database = quote_identifier(&control.query_database_name().await?);
 
@@ -203,12 +204,12 @@ async fn check_can_create_publication(
             // Only its owner can leave the mark that reveals a lost slot.
             format!(
                 "{create}; ALTER PUBLICATION {} OWNER TO {role}",
-                quote_identifier(&survey.config.publication)
+                quote_identifier(&coverage.config.publication)
             ),
         )
     };
     Err(PostgresError::MayNotPublish {
-        publication: survey.config.publication.clone(),
+        publication: coverage.config.publication.clone(),
         what,
         statement,
     })

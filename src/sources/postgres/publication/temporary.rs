@@ -43,16 +43,16 @@ impl TemporaryPublication {
             drop_publication(&control, &name).await?;
         }
         let selector = ChangeSelector::for_postgres(pipeline);
-        let survey = PublicationCoverage::read(&control, pipeline, &selector).await?;
-        if survey.publication.is_some() && survey.addable_tables().is_empty() {
+        let coverage = PublicationCoverage::read(&control, pipeline, &selector).await?;
+        if coverage.publication.is_some() && coverage.addable_tables().is_empty() {
             return Ok(None);
         }
-        for gap in survey.find_uncaptured_tables() {
+        for gap in coverage.find_uncaptured_tables() {
             if let CaptureGap::Fault(error) = gap {
                 return Err(error);
             }
         }
-        check_can_create_publication(&control, &survey).await?;
+        check_can_create_publication(&control, &coverage).await?;
         let pid: i32 = first_cell(
             &control.query_rows(ACTION, "SELECT pg_backend_pid()", &[]).await?,
             ACTION,

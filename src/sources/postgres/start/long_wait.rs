@@ -61,7 +61,7 @@ impl StartStep {
         self,
         work: impl Future<Output = T>,
         mut idle: IdleConnection<'_>,
-        view: &SourceStatus,
+        source_status: &SourceStatus,
     ) -> T {
         let (mut work, mut patience, mut obstacle) = (pin!(work), PATIENCE, None);
         loop {
@@ -71,7 +71,7 @@ impl StartStep {
             patience *= 2;
             let reason = self.explain_wait(&mut idle).await;
             drop(obstacle);
-            obstacle = Some(view.report_why_start_waits(reason));
+            obstacle = Some(source_status.report_why_start_waits(reason));
         }
     }
 

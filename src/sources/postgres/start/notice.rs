@@ -8,14 +8,14 @@ use crate::sources::postgres::publication::PublicationCoverage;
 /// `start` is where the pipeline begins in `slot`. `None` for a first start that an earlier one would have prevented.
 pub(crate) fn no_checkpoint_notice(
     config: &config::PostgresSourceConfig,
-    survey: &PublicationCoverage<'_>,
+    coverage: &PublicationCoverage<'_>,
     admission: &SlotAdmission,
     slot: Option<&SlotFacts>,
     start: PostgresStart,
 ) -> Option<String> {
     let (name, publication) = (&config.slot, &config.publication);
     let Some(confirmed) = slot.and_then(|slot| slot.confirmed) else {
-        return (!survey.can_record_slot_reader()).then(|| {
+        return (!coverage.can_record_slot_reader()).then(|| {
             format!(
                 "this is a first start, because there is no checkpoint and no slot `{name}`: the pipeline sends the log's \
                  events from now on. tailpost can leave no mark on publication `{publication}`, so only a checkpoint \
@@ -41,16 +41,16 @@ pub(crate) fn no_checkpoint_notice(
         (None, PostgresStart::Earliest | PostgresStart::Lsn(_)) => format!(
             "the pipeline has no checkpoint, and takes over slot `{name}` at {confirmed}. Nothing shows whose slot that \
              is. Remedy: if another pipeline or program still needs it, give this pipeline its own `slot`{}",
-            describe_possible_outboxes(survey)
+            describe_possible_outboxes(coverage)
         ),
     })
 }
 
 /// A lost checkpoint may have known one of these tables as a renamed outbox.
-fn describe_possible_outboxes(survey: &PublicationCoverage<'_>) -> String {
+fn describe_possible_outboxes(coverage: &PublicationCoverage<'_>) -> String {
     const MOST_NAMED: usize = 10;
     let names = Vec::from_iter(
-        survey
+        coverage
             .unselected_tables_with_outbox_columns()
             .into_iter()
             .take(MOST_NAMED),

@@ -37,7 +37,7 @@ pub(crate) struct SlotOwnershipCheck<'a> {
 /// The terms for a start, with what is known of earlier runs.
 #[derive(Debug)]
 pub(crate) struct SlotAdmission {
-    pub(crate) terms: ApprovedStart,
+    pub(crate) approved_start: ApprovedStart,
     /// The place that shows an earlier run of a pipeline without a checkpoint.
     pub(crate) has_run: Option<String>,
     /// The furthest position that this earlier run is known to have reached.
@@ -69,7 +69,7 @@ impl SlotOwnershipCheck<'_> {
         self,
         from: Option<&Position>,
         marks: Vec<EarlierRunMark>,
-        word: RecoveryOverride,
+        recovery: RecoveryOverride,
     ) -> Result<SlotAdmission, PostgresError> {
         let own = self.query_slot_identity().await?;
         let runs = match from {
@@ -77,9 +77,11 @@ impl SlotOwnershipCheck<'_> {
             _ => EarlierRuns::default(),
         };
         let evidence = from.map(OwnerEvidence::Checkpoint).or(runs.ownership_evidence());
-        let terms = self.identity.check_pipeline_may_start(Some(&own), from, &runs, word)?;
+        let approved_start = self
+            .identity
+            .check_pipeline_may_start(Some(&own), from, &runs, recovery)?;
         let earlier_slot = evidence.and_then(|earlier| earlier.reader_identity()?.slot.as_ref());
-        let outboxes = match &terms.last_run {
+        let outboxes = match &approved_start.last_run {
             Some(earlier)
                 if earlier
                     .slot
@@ -107,16 +109,16 @@ impl SlotOwnershipCheck<'_> {
                 .and_then(OwnerEvidence::reader_identity)
                 .map(|earlier| earlier.last_run_patterns().clone()),
             outboxes,
-            terms,
+            approved_start,
         };
-        if admission.terms.word == RecoveryOverride::FromSlot {
+        if admission.approved_start.recovery == RecoveryOverride::FromSlot {
             if let Some(earlier) = earlier_slot.filter(|earlier| earlier.name != own.name) {
                 self.warn_of_abandoned_slot(earlier).await?;
             }
         } else if let Some(LogPosition::Postgres(saved)) = from.map(Position::log_position) {
             check_same_server(saved, self.server)?;
         } else if let Some(error) = self.find_reason_to_refuse_start(&runs).await? {
-            match (admission.terms.word, &error) {
+            match (admission.approved_start.recovery, &error) {
                 (_, PostgresError::Ownership(other))
                     if matches!(
                         **other,
@@ -159,8 +161,8 @@ impl SlotOwnershipCheck<'_> {
             _ if self.identity.is_temporary_reader() => false,
             PostgresStart::Lsn(start) => has_run && Some(start) < slot.confirmed,
             // If the flag answers a halt or confirms a narrower file, it does not also skip the slot's events.
-            PostgresStart::Latest if admission.terms.word == RecoveryOverride::AcceptGap => {
-                has_run && (admission.gap.is_some() || admission.terms.has_removed_patterns())
+            PostgresStart::Latest if admission.approved_start.recovery == RecoveryOverride::AcceptGap => {
+                has_run && (admission.gap.is_some() || admission.approved_start.has_removed_patterns())
             }
             // A slot that is older than the publication cannot be read.
             PostgresStart::Latest => {
@@ -367,9 +369,9 @@ impl SlotOwnershipCheck<'_> {
 /// Takes the badge's locks, which last as long as the connection. They are shared, so nobody waits for them.
 pub(crate) async fn take_identity_locks(
     client: &mut ReplicationClient,
-    badge: &IdentityLocks,
+    identity_locks: &IdentityLocks,
 ) -> Result<(), PostgresError> {
-    let locks = badge
+    let locks = identity_locks
         .locks_to_hold()
         .map(|number| format!("pg_try_advisory_lock_shared({number}::int8)"));
     match client

@@ -69,7 +69,7 @@ impl SameLogCheck {
             self.is_expected = false;
         } else if self.is_expected && (is_new || found.sort_key() >= self.landmark.sort_key()) {
             return Err(self.missing_log_entry_error());
-        } else if !is_new && !self.predates_expected_entry(found) {
+        } else if !is_new && !self.is_older_than_saved_landmark(found) {
             return Err(self.log_mismatch_error(format!("it has {found}, which tailpost has not read")));
         }
         Ok(if is_new {
@@ -81,7 +81,7 @@ impl SameLogCheck {
 
     /// A slot can go back behind the position at which the pipeline found it. After a restart of the server, the
     /// transactions there are an earlier reader's. After a restore they are new, and only their time shows that.
-    fn predates_expected_entry(&self, found: Landmark) -> bool {
+    fn is_older_than_saved_landmark(&self, found: Landmark) -> bool {
         let is_old = match (self.landmark, found) {
             (Landmark::SlotStart { time_us: began_us, .. }, Landmark::Transaction { time_us, .. }) => {
                 time_us <= began_us

@@ -50,7 +50,7 @@ pub(crate) struct PostgresConnection {
 pub(crate) struct StreamStart {
     pub(crate) position: PostgresPosition,
     /// The operator's flag, if it has taken effect.
-    pub(crate) word: RecoveryOverride,
+    pub(crate) recovery: RecoveryOverride,
     /// A description of the gap in the log that the operator accepted, if any.
     pub(crate) gap: Option<String>,
     /// The earlier patterns that the pipeline file lacks.
@@ -70,7 +70,7 @@ pub(crate) async fn open_wal_stream(
         source,
         config: &source.config,
         selector,
-        view: log.view.clone(),
+        source_status: log.source_status.clone(),
         backfill: log.diversion.as_ref().map(|diversion| Arc::clone(&diversion.plan)),
     };
     let mut choice = UsableServerSearch::new(&source.config)?;
@@ -87,7 +87,7 @@ pub(crate) async fn open_wal_stream(
 struct StreamOpener<'a> {
     source: &'a PostgresSource,
     config: &'a Arc<config::PostgresSourceConfig>,
-    view: SourceStatus,
+    source_status: SourceStatus,
     backfill: Option<Arc<BackfillPlan>>,
     selector: &'a ChangeSelector,
 }
@@ -117,13 +117,18 @@ impl StreamOpener<'_> {
         if let SlotKind::CopyOf(original) = &self.config.slot_kind {
             reached.slot = copy_slot(&reached.control, &mut client, original, &self.config.slot).await?;
         }
-        reached.starter.badge = Some(Arc::new(identity.identity_locks()));
-        let (claimant, word) = (self.slot_ownership_check(&reached), self.source.options.word);
-        let compare = |saved| async move { claimant.check_ownership(Some(&saved), Vec::new(), word).await.map(drop) };
+        reached.starter.identity_locks = Some(Arc::new(identity.identity_locks()));
+        let (ownership_check, recovery) = (self.slot_ownership_check(&reached), self.source.options.recovery);
+        let compare = |saved| async move {
+            ownership_check
+                .check_ownership(Some(&saved), Vec::new(), recovery)
+                .await
+                .map(drop)
+        };
         identity.check_checkpoint_owner_once(log, compare).await?;
         let (lock_first, has_checkpoint) = (!log.is_start_position_known(), identity.has_checkpoint(log));
         let can_be_held = reached.slot.as_ref().is_some_and(|slot| {
-            let kind = check_slot_kind(slot, self.start_settings(&reached, word));
+            let kind = check_slot_kind(slot, self.start_settings(&reached, recovery));
             kind.is_ok() && slot.invalidation_cause().is_none()
         });
         if let Some(pid) = reached
@@ -132,7 +137,7 @@ impl StreamOpener<'_> {
             .and_then(|slot| slot.active_pid)
             .filter(|_| can_be_held)
         {
-            return Err(claimant.diagnose_busy_slot(pid, has_checkpoint).await.into());
+            return Err(ownership_check.diagnose_busy_slot(pid, has_checkpoint).await.into());
         }
         let holds = lock_first && can_be_held && self.is_slot_readable(&reached).await?;
         let (beginning, replication) = if holds {
@@ -202,7 +207,7 @@ impl StreamOpener<'_> {
         link: &mut ReplicationSocket,
         log: &mut LogChannel,
     ) -> Result<PositionOrMarks, SourceError> {
-        log.view.set_starting();
+        log.source_status.set_starting();
         let (identity, slot, patience) = (
             &self.source.identity,
             &self.config.slot,
@@ -231,20 +236,24 @@ impl StreamOpener<'_> {
         replication: ReplicationPhase,
         PositionOrMarks { from, marks }: PositionOrMarks,
     ) -> Result<(ReplicationSocket, StreamStart), SourceError> {
-        let claimant = self.slot_ownership_check(reached);
-        let admission = claimant
-            .check_ownership(from.as_ref(), marks.found, self.source.options.word)
+        let ownership_check = self.slot_ownership_check(reached);
+        let admission = ownership_check
+            .check_ownership(from.as_ref(), marks.found, self.source.options.recovery)
             .await?;
-        let (word, is_past_backfill) = (admission.terms.word, admission.terms.is_past_backfill());
+        let (recovery, is_past_backfill) = (
+            admission.approved_start.recovery,
+            admission.approved_start.is_past_backfill(),
+        );
         let old_rows = self
             .backfill
             .as_ref()
-            .map(|plan| ExistingRowsDecision::new(plan, from.as_ref(), word, is_past_backfill));
+            .map(|plan| ExistingRowsDecision::new(plan, from.as_ref(), recovery, is_past_backfill));
         let reads_rows = matches!(self.config.slot_kind, SlotKind::CopyOf(_))
             && from.as_ref().and_then(Position::backfill_position).is_some();
-        let mut from: Option<PostgresPosition> = checkpoint_to_source_position(from, admission.terms.word)?;
+        let mut from: Option<PostgresPosition> =
+            checkpoint_to_source_position(from, admission.approved_start.recovery)?;
         if let Some(from) = &mut from {
-            from.landmark = claimant.usable_log_identity_marker(from, reached.slot.as_ref());
+            from.landmark = ownership_check.usable_log_identity_marker(from, reached.slot.as_ref());
             if let (Some(Landmark::SlotStart { at, .. }), Some(slot)) = (from.landmark, &reached.slot)
                 && slot.confirmed < Some(at)
                 && !self.is_slot_readable(reached).await?
@@ -284,26 +293,26 @@ impl StreamOpener<'_> {
         admission: SlotAdmission,
         old_rows: Option<ExistingRowsDecision>,
     ) -> Result<(ReplicationSocket, StreamStart), PostgresError> {
-        let (config, options, word) = (self.config, self.source.options, admission.terms.word);
+        let (config, options, recovery) = (self.config, self.source.options, admission.approved_start.recovery);
         let ConnectedServer {
             control, starter, slot, ..
         } = reached;
         let is_first = from.is_none() && admission.has_run.is_none();
-        let may_create = is_first || word != RecoveryOverride::Nothing;
+        let may_create = is_first || recovery != RecoveryOverride::Nothing;
         let ensuring = publication::ensure_publication(control, config, self.selector, may_create, options.again);
-        let mut survey = self
+        let mut coverage = self
             .await_publication_change(Box::pin(ensuring), &mut replication)
             .await?;
-        let doubt = survey.missed_rows_warning(admission.revision, admission.selected.as_ref());
+        let doubt = coverage.missed_rows_warning(admission.revision, admission.selected.as_ref());
         if let Some(old_rows) = old_rows
-            && let adding = publication::add_tables_needing_no_copy(control, &survey, &old_rows)
+            && let adding = publication::add_tables_needing_no_copy(control, &coverage, &old_rows)
             && self.await_publication_change(adding, &mut replication).await?
         {
-            survey = PublicationCoverage::read(control, config, self.selector).await?;
+            coverage = PublicationCoverage::read(control, config, self.selector).await?;
         }
         let confirmed = slot.as_ref().and_then(|slot| slot.confirmed);
-        let rereads = confirmed.is_some_and(|confirmed| survey.has_table_addition_after(confirmed));
-        let mut wanted = self.start_settings(reached, word);
+        let rereads = confirmed.is_some_and(|confirmed| coverage.has_table_addition_after(confirmed));
+        let mut wanted = self.start_settings(reached, recovery);
         if let (None, Some(slot)) = (from, slot) {
             let connect = Box::pin(ReplicationClient::connect(&config.dsn, &starter.endpoint, &starter.tls));
             wanted.start = self
@@ -315,7 +324,7 @@ impl StreamOpener<'_> {
         let creates_slot = matches!(plan, PostgresStartPlan::CreateSlot { .. });
         let (link, mut position, gap, recognition) = match plan {
             PostgresStartPlan::Resume { position, gap } => {
-                if options.once && survey.has_tables_to_add() {
+                if options.once && coverage.has_tables_to_add() {
                     self.add_new_tables_to_publication(starter).await?;
                 }
                 let recognition = SameLogCheck::new(&position, confirmed.unwrap_or_default());
@@ -335,7 +344,7 @@ impl StreamOpener<'_> {
             }
         };
         let is_skipping = from.is_none() && slot.is_some() && wanted.start == PostgresStart::Latest;
-        let gap = gap.or(admission.gap.clone()).or_else(|| match word {
+        let gap = gap.or(admission.gap.clone()).or_else(|| match recovery {
             RecoveryOverride::FromSlot => {
                 Some("--from-slot: the checkpoint is set aside, and reading starts at the slot's position".to_owned())
             }
@@ -346,14 +355,17 @@ impl StreamOpener<'_> {
         });
         let is_unexplained = from.is_none() && gap.is_none() && !self.source.identity.is_temporary_reader();
         let notice = is_unexplained
-            .then(|| notice::no_checkpoint_notice(config, &survey, &admission, slot.as_ref(), wanted.start));
+            .then(|| notice::no_checkpoint_notice(config, &coverage, &admission, slot.as_ref(), wanted.start));
         for warning in notice.flatten().into_iter().chain(doubt) {
             tracing::warn!("{warning}");
         }
-        let terms = admission.terms.with_publication_revision(survey.revision());
-        self.source.identity.trigger_delete_unpublished_once(&terms).await;
-        let (outbox_ids, mut watched) = (survey.outbox_table_oids(), admission.outboxes);
-        let given_up = terms
+        let approved_start = admission.approved_start.with_publication_revision(coverage.revision());
+        self.source
+            .identity
+            .trigger_delete_unpublished_once(&approved_start)
+            .await;
+        let (outbox_ids, mut watched) = (coverage.outbox_table_oids(), admission.outboxes);
+        let given_up = approved_start
             .may_give_up_former_outboxes(gap.is_some())
             .then(|| watched.give_up_reported_tables());
         if !self.source.identity.is_temporary_reader() {
@@ -361,19 +373,20 @@ impl StreamOpener<'_> {
         }
         let earlier_outboxes = EarlierOutboxes::new(&watched.ids, &outbox_ids, starter.server.log_end, given_up);
         let left_out;
-        (position.read_by, left_out) = terms.into_reader_and_excluded_scope(gap.is_some(), &self.view);
+        (position.read_by, left_out) =
+            approved_start.into_reader_and_excluded_scope(gap.is_some(), &self.source_status);
         if let Some(read_by) = position.read_by.as_mut().map(Arc::make_mut) {
             // After a gap, the slot may be another one with the same name.
             read_by.created_slots.main = creates_slot || (read_by.created_slots.main && gap.is_none());
             read_by.outbox_ids = outbox_ids_to_remember(&watched.ids, &outbox_ids);
         }
-        self.register_as_slot_reader(reached, &survey, &position).await;
+        self.register_as_slot_reader(reached, &coverage, &position).await;
         if replay_slot::create_replay_slot_if_needed(control, config).await {
             if let Some(read_by) = position.read_by.as_mut().map(Arc::make_mut) {
                 read_by.created_slots.replay = true;
             }
             if !is_first {
-                self.view.record_replay_slot_created();
+                self.source_status.record_replay_slot_created();
             }
         }
         if from.is_none() {
@@ -381,17 +394,17 @@ impl StreamOpener<'_> {
         }
         self.source
             .report
-            .report_coverage_changes(&self.view, survey.table_and_publication_findings());
+            .report_coverage_changes(&self.source_status, coverage.table_and_publication_findings());
         let start = StreamStart {
             position,
-            word,
+            recovery,
             gap,
             left_out,
             is_against_start: config.start == PostgresStart::Latest && wanted.start != PostgresStart::Latest,
             facts: DatabaseFacts {
                 encoding: starter.encoding,
                 publication: config.publication.clone(),
-                tables: survey.known_tables(),
+                tables: coverage.known_tables(),
                 earlier_outboxes,
                 rereads: rereads || recognition.is_some(),
                 recognition,
@@ -411,7 +424,7 @@ impl StreamOpener<'_> {
             ReplicationPhase::Holding(_) => IdleConnection::None,
         };
         StartStep::Publication
-            .run_and_report_if_slow(change, idle, &self.view)
+            .run_and_report_if_slow(change, idle, &self.source_status)
             .await
     }
 
@@ -435,7 +448,7 @@ impl StreamOpener<'_> {
         if drop_first {
             control.drop_slot_if_unusable(&config.slot).await?;
         }
-        let made = create_new_slot(control, &mut client, config, &self.view).await?;
+        let made = create_new_slot(control, &mut client, config, &self.source_status).await?;
         let base = made.max(from);
         let position = PostgresPosition {
             // A new slot has no earlier transaction.
@@ -474,11 +487,11 @@ impl StreamOpener<'_> {
     async fn register_as_slot_reader(
         &self,
         reached: &ConnectedServer,
-        survey: &PublicationCoverage<'_>,
+        coverage: &PublicationCoverage<'_>,
         position: &PostgresPosition,
     ) {
         let (control, name) = (&reached.control, self.source.identity.name());
-        if let Some(read_by) = position.read_by.as_ref().filter(|_| survey.may_alter_publication())
+        if let Some(read_by) = position.read_by.as_ref().filter(|_| coverage.may_alter_publication())
             && let Err(error) = readers::record_slot_reader(control, name, position.system_identifier, read_by).await
         {
             tracing::warn!(error = %error_chain(&error), "the server does not show which pipeline reads the slot");
@@ -494,13 +507,13 @@ impl StreamOpener<'_> {
         }
     }
 
-    fn start_settings<'w>(&'w self, reached: &'w ConnectedServer, word: RecoveryOverride) -> StartSettings<'w> {
+    fn start_settings<'w>(&'w self, reached: &'w ConnectedServer, recovery: RecoveryOverride) -> StartSettings<'w> {
         StartSettings {
             slot: &self.config.slot,
             database: &reached.database,
             create: self.config.create || self.config.slot_kind.is_temporary(),
             start: self.config.start,
-            word,
+            recovery,
             refused: self.source.refused.as_deref(),
             how_to_keep_slots: slot_failover_advice(reached.control.version()),
         }
@@ -512,12 +525,12 @@ impl StreamOpener<'_> {
             starter,
             selector: self.selector,
             report: &self.source.report,
-            view: &self.view,
+            source_status: &self.source_status,
         };
         let report_obstacles = |obstacles: Vec<String>| {
             obstacles
                 .into_iter()
-                .for_each(|text| self.source.report.report_missed_events(&self.view, text))
+                .for_each(|text| self.source.report.report_missed_events(&self.source_status, text))
         };
         Box::pin(adopter.run(report_obstacles)).await
     }

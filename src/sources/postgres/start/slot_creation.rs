@@ -15,7 +15,7 @@ pub(crate) async fn create_new_slot(
     control: &ControlConnection,
     client: &mut ReplicationClient,
     config: &config::PostgresSourceConfig,
-    view: &SourceStatus,
+    source_status: &SourceStatus,
 ) -> Result<Lsn, PostgresError> {
     let step = match control.is_in_recovery().await? {
         true => StartStep::SlotOnStandby,
@@ -24,11 +24,11 @@ pub(crate) async fn create_new_slot(
     if config.slot_kind.is_temporary() {
         let creating = create_temporary_slot(client, config);
         return step
-            .run_and_report_if_slow(creating, IdleConnection::Control(control), view)
+            .run_and_report_if_slow(creating, IdleConnection::Control(control), source_status)
             .await;
     }
     let creating = control.create_slot(&config.slot, config.failover);
-    step.run_and_report_if_slow(creating, IdleConnection::Replication(client), view)
+    step.run_and_report_if_slow(creating, IdleConnection::Replication(client), source_status)
         .await
 }
 

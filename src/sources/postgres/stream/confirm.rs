@@ -62,7 +62,7 @@ impl LsnConfirmationState {
 
     fn record_confirmed(&mut self, confirmed: Lsn, log: &LogChannel) {
         (self.confirmed, self.since) = (confirmed, Instant::now());
-        log.view.record_confirmed(DisplayPosition::Lsn(confirmed));
+        log.source_status.record_confirmed(DisplayPosition::Lsn(confirmed));
     }
 }
 

@@ -161,7 +161,9 @@ impl WalStream {
                 self.assembler.record_publication_revision(revision);
             }
             for renamed in self.assembler.take_renamed_outboxes() {
-                options.report.report_insert_into_renamed_outbox(&log.view, renamed);
+                options
+                    .report
+                    .report_insert_into_renamed_outbox(&log.source_status, renamed);
             }
             if self.reply_due {
                 self.send_status(false).await?;
@@ -317,7 +319,7 @@ impl WalStream {
         log: &mut LogChannel,
     ) -> Result<WalStreamEnd, PostgresError> {
         tracing::warn!(error = %error, "database connection closed until there is room in the in-flight window");
-        log.view.set_waiting(error.to_string());
+        log.source_status.set_waiting(error.to_string());
         self.link.close().await;
         tokio::select! {
             biased; // a stop ends the wait: the batch will be read again
@@ -368,7 +370,7 @@ impl WalStream {
             None | Some(WalsenderState::AtWork) => Ok(()),
             Some(WalsenderState::HeldBack(reason)) => {
                 self.troubled = true;
-                if log.view.set_stall_reason(Some(reason.clone())) {
+                if log.source_status.set_stall_reason(Some(reason.clone())) {
                     tracing::warn!(reason, "the server sends no changes although its log advances");
                 }
                 Ok(())
@@ -380,7 +382,7 @@ impl WalStream {
                     received: self.assembler.fully_processed_lsn(),
                     pid: self.link.pid(),
                 };
-                log.view.set_stall_reason(Some(error.to_string()));
+                log.source_status.set_stall_reason(Some(error.to_string()));
                 Err(error)
             }
         }
@@ -404,13 +406,13 @@ impl WalStream {
     fn report_stream_started_or_resumed(&mut self, log: &LogChannel) {
         if !self.is_announced && self.assembler.is_same_log_verified() {
             self.is_announced = true;
-            log.view.record_stream_start();
+            log.source_status.record_stream_start();
         }
         if !mem::take(&mut self.progressed) {
             return;
         }
         self.progress.reset_stall_timer();
-        if mem::take(&mut self.troubled) && log.view.set_stall_reason(None) {
+        if mem::take(&mut self.troubled) && log.source_status.set_stall_reason(None) {
             tracing::info!("replication resumed");
         }
     }

@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_idle_wal_is_not_a_stall_even_if_its_end_is_a_page_header_ahead() {
+    async fn a_lag_of_only_one_wal_page_header_is_not_a_stall() {
         let mut progress = WalProgress::new();
         for log_end in [900, 1_000, 1_040] {
             assert_eq!(a_minute_later(&mut progress, log_end, 1_000).await, None);

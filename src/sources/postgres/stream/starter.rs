@@ -36,7 +36,7 @@ pub(crate) struct ReplicationStarter {
     pub(crate) server: ClusterFacts,
     pub(crate) encoding: Encoding,
     /// The locks by which a stand-by knows the pipeline; `None` until a stream is to be started.
-    pub(crate) badge: Option<Arc<IdentityLocks>>,
+    pub(crate) identity_locks: Option<Arc<IdentityLocks>>,
 }
 
 impl ReplicationStarter {
@@ -91,8 +91,8 @@ impl ReplicationStarter {
             quote_literal(&quote_identifier(&self.config.publication)),
         );
         let starting = async {
-            if let Some(badge) = &self.badge {
-                take_identity_locks(&mut client, badge).await?;
+            if let Some(identity_locks) = &self.identity_locks {
+                take_identity_locks(&mut client, identity_locks).await?;
             }
             let command = match self.encoding {
                 Encoding::Utf8 => command.into_bytes(),

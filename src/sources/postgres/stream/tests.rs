@@ -75,7 +75,7 @@ fn start(room: usize) -> Peer {
         confirmed,
         claim: crate::sources::StartPositionSource::Known { shared: false },
         stop: stop.clone(),
-        view: SourceStatus::new(std::sync::Arc::clone(&status)),
+        source_status: SourceStatus::new(std::sync::Arc::clone(&status)),
         diversion: None,
     };
     // Clears each offered position, as the monitor does on a server without synchronous standbys.

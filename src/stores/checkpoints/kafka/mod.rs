@@ -114,7 +114,7 @@ impl From<DeliveryError> for KafkaStoreError {
 pub struct KafkaStore {
     kafka: Arc<config::KafkaConfig>,
     topic: CheckpointTopic,
-    heading: CheckpointOwner,
+    checkpoint_owner: CheckpointOwner,
     /// The store's own producer; `None` if the sink saves the checkpoints.
     own: Option<StoreProducer>,
     /// Whether a position is known to have been saved, by this instance or a former one.
@@ -133,8 +133,8 @@ impl fmt::Debug for KafkaStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("KafkaStore")
             .field("topic", &self.topic)
-            .field("pipeline", &self.heading.pipeline)
-            .field("source", &self.heading.source)
+            .field("pipeline", &self.checkpoint_owner.pipeline)
+            .field("source", &self.checkpoint_owner.source)
             .finish_non_exhaustive()
     }
 }
@@ -143,7 +143,7 @@ impl KafkaStore {
     pub fn new(
         kafka: Arc<config::KafkaConfig>,
         topic: CheckpointTopic,
-        heading: CheckpointOwner,
+        checkpoint_owner: CheckpointOwner,
         writer: WrittenBy,
     ) -> Self {
         // Use another transactional id than the sink's, because both can be in use at the same time.
@@ -157,7 +157,7 @@ impl KafkaStore {
         Self {
             kafka,
             topic,
-            heading,
+            checkpoint_owner,
             own: transactional_id.map(|transactional_id| StoreProducer {
                 transactional_id: transactional_id.into(),
                 writer: Arc::default(),
@@ -190,7 +190,7 @@ impl KafkaStore {
     /// # Errors
     /// When the checkpoint cannot be saved.
     pub async fn save_manual_position(&mut self, position: &Position) -> Result<(), KafkaStoreError> {
-        self.save_document(self.heading.build_document_for_manual_position(position))
+        self.save_document(self.checkpoint_owner.build_document_for_manual_position(position))
             .await
     }
 
@@ -213,7 +213,7 @@ impl KafkaStore {
         if let Some(own) = self.own.clone() {
             let (topic, key) = (
                 self.topic.name.clone(),
-                record::checkpoint_key(&self.heading.pipeline, &self.heading.source),
+                record::checkpoint_key(&self.checkpoint_owner.pipeline, &self.checkpoint_owner.source),
             );
             run_blocking(move || own.save(&topic, &key, None)).await?;
         }
@@ -235,7 +235,7 @@ impl KafkaStore {
     /// Reads the pipeline's checkpoint document. The topic must exist.
     async fn read_document(&self) -> Result<Option<Document>, KafkaStoreError> {
         let (kafka, topic) = (Arc::clone(&self.kafka), self.topic.name.clone());
-        let key = record::checkpoint_key(&self.heading.pipeline, &self.heading.source);
+        let key = record::checkpoint_key(&self.checkpoint_owner.pipeline, &self.checkpoint_owner.source);
         let read = run_blocking(move || match read::read_last_committed(&kafka, &topic, &key)? {
             Some(value) => record::decode_document(&topic, &key, &value).map(Some),
             None => Ok(None),
@@ -262,7 +262,7 @@ impl CheckpointStore for KafkaStore {
         if self.is_saved && position.is_none() {
             return Err(CheckpointError::from(KafkaStoreError::Vanished {
                 topic: self.topic.name.clone(),
-                pipeline: self.heading.pipeline.clone(),
+                pipeline: self.checkpoint_owner.pipeline.clone(),
             }));
         }
         self.is_saved |= position.is_some();
@@ -270,7 +270,9 @@ impl CheckpointStore for KafkaStore {
     }
 
     async fn save(&mut self, position: &Position) -> Result<(), CheckpointError> {
-        Ok(self.save_document(self.heading.build_document(position)).await?)
+        Ok(self
+            .save_document(self.checkpoint_owner.build_document(position))
+            .await?)
     }
 
     fn take_gap_accepted_flag(&mut self) -> bool {
@@ -310,10 +312,10 @@ impl StoreProducer {
 pub(super) async fn read_uncommitted_checkpoint(
     kafka: &config::KafkaConfig,
     topic: &CheckpointTopic,
-    heading: &CheckpointOwner,
+    checkpoint_owner: &CheckpointOwner,
 ) -> Result<Option<Document>, KafkaStoreError> {
     let (kafka, topic) = (kafka.clone(), topic.name.clone());
-    let key = record::checkpoint_key(&heading.pipeline, &heading.source);
+    let key = record::checkpoint_key(&checkpoint_owner.pipeline, &checkpoint_owner.source);
     run_blocking(move || {
         let value = read::read_last_written(&kafka, &topic, &key)?;
         value

@@ -153,7 +153,7 @@ impl Process {
             sinks: PipelineSink::all_from_pipeline(&pipeline, &status),
             pipeline,
             once: false,
-            word: RecoveryOverride::Nothing,
+            recovery: RecoveryOverride::Nothing,
             journal: AuditHandle::default(),
             status: Arc::clone(&status),
             stop: stop.clone(),

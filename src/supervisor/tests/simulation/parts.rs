@@ -284,7 +284,7 @@ impl Connection {
             world.note(format_args!("connection {number} streams from {from:?}"));
             world.log.cursor(from.as_ref())
         };
-        log.view.record_stream_start();
+        log.source_status.record_stream_start();
         connection.stream(cursor, options, log).await
     }
 

@@ -60,7 +60,7 @@ pub(crate) async fn watch_selected_tables(
     config: Arc<config::MysqlSourceConfig>,
     ddl_seen: Arc<Notify>,
     report: TableCoverageReport,
-    view: SourceStatus,
+    source_status: SourceStatus,
 ) {
     loop {
         let pace = if report.has_faults() { PACE_WITH_FAULTS } else { PACE };
@@ -75,7 +75,7 @@ pub(crate) async fn watch_selected_tables(
             compared
         };
         match compared.await {
-            Ok((comparison, _)) => report.report_coverage_changes(&view, comparison),
+            Ok((comparison, _)) => report.report_coverage_changes(&source_status, comparison),
             Err(error) => {
                 tracing::debug!(error = %error_chain(&error), "cannot check whether the selected tables are captured")
             }

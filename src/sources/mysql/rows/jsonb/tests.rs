@@ -382,7 +382,7 @@ proptest! {
     }
 
     #[test]
-    fn a_corrupted_document_renders_to_at_most_six_times_its_size(
+    fn a_corrupted_document_cannot_make_the_output_over_six_times_its_size(
         index: prop::sample::Index,
         changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..8),
     ) {

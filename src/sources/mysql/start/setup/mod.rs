@@ -38,7 +38,7 @@ pub(crate) fn plan_start(
     server: &MysqlServerInfo,
     start: &MysqlStart,
     start_gtids: Option<&MariadbGtids>,
-    word: RecoveryOverride,
+    recovery: RecoveryOverride,
     refused: Option<&MysqlError>,
 ) -> Result<MysqlStartPlan, MysqlError> {
     if let Some(refused) = refused {
@@ -47,7 +47,7 @@ pub(crate) fn plan_start(
             gap: Some(refused.to_string()),
         });
     }
-    let aside = word == RecoveryOverride::FromSlot && saved.is_some();
+    let aside = recovery == RecoveryOverride::FromSlot && saved.is_some();
     let Some(saved) = saved.filter(|_| !aside) else {
         return Ok(MysqlStartPlan {
             position: first_start_position(server, start, start_gtids)?,
@@ -59,7 +59,7 @@ pub(crate) fn plan_start(
         Err(StartRefusal {
             error,
             otherwise: Some(otherwise),
-        }) if word == RecoveryOverride::AcceptGap => Ok(MysqlStartPlan {
+        }) if recovery == RecoveryOverride::AcceptGap => Ok(MysqlStartPlan {
             position: *otherwise,
             gap: Some(error.to_string()),
         }),
@@ -78,7 +78,7 @@ pub(crate) fn plan_start_after_binlog_mismatch(
     server: &MysqlServerInfo,
     mismatch: BinlogMismatch,
     unread_gtids: Option<&MariadbGtids>,
-    word: RecoveryOverride,
+    recovery: RecoveryOverride,
 ) -> Result<MysqlStartPlan, MysqlError> {
     let start = match &mismatch.unread_from {
         Some(place) => MysqlStart::File {
@@ -92,7 +92,7 @@ pub(crate) fn plan_start_after_binlog_mismatch(
         (Some(_), Err(refusal)) => *refusal.error,
         _ => mismatch.into_error(saved),
     };
-    match word {
+    match recovery {
         RecoveryOverride::AcceptGap => Ok(MysqlStartPlan {
             position: first_start_position(server, &start, unread_gtids)?,
             gap: Some(error.to_string()),

@@ -54,9 +54,9 @@ fn saved(server: &MysqlServerInfo, base: MysqlBase, place: BinlogCoordinates) ->
 fn go(
     saved: Option<&MysqlPosition>,
     server: &MysqlServerInfo,
-    word: RecoveryOverride,
+    recovery: RecoveryOverride,
 ) -> Result<MysqlStartPlan, MysqlError> {
-    plan_start(saved, server, &MysqlStart::Earliest, None, word, None)
+    plan_start(saved, server, &MysqlStart::Earliest, None, recovery, None)
 }
 
 fn begin(server: &MysqlServerInfo, start: &MysqlStart) -> Result<MysqlPosition, String> {

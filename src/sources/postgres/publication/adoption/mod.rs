@@ -107,7 +107,7 @@ pub(crate) struct TableAdopter<'a> {
     pub starter: &'a ReplicationStarter,
     pub selector: &'a ChangeSelector,
     pub report: &'a TableCoverageReport,
-    pub view: &'a SourceStatus,
+    pub source_status: &'a SourceStatus,
 }
 
 /// The open transactions that must end before a new table's rows are copied.
@@ -129,11 +129,11 @@ impl TableAdopter<'_> {
         let mut backoff = Backoff::with_doubling_delay(FIRST_PAUSE, LONGEST_PAUSE);
         loop {
             let mut obstacles = Vec::new();
-            let survey = PublicationCoverage::read(&control, &self.starter.config, self.selector).await?;
-            for table in survey.addable_tables() {
+            let coverage = PublicationCoverage::read(&control, &self.starter.config, self.selector).await?;
+            for table in coverage.addable_tables() {
                 waits.remove(&table.oid);
                 if let Err(error) = self
-                    .add_table_to_publication(&control, &mut journal, &survey, table)
+                    .add_table_to_publication(&control, &mut journal, &coverage, table)
                     .await
                 {
                     control
@@ -143,7 +143,7 @@ impl TableAdopter<'_> {
                         )
                         .await?;
                     let (name, error, statement) =
-                        (&table.name, error_chain(&error), survey.add_table_statement(table));
+                        (&table.name, error_chain(&error), coverage.add_table_statement(table));
                     obstacles.push(format!(
                         "table `{name}` is not in the publication: {error}. Remedy: fix this error, or run {statement}"
                     ));
@@ -213,7 +213,7 @@ impl TableAdopter<'_> {
         self,
         control: &ControlConnection,
         journal: &mut AdoptionJournal,
-        survey: &PublicationCoverage<'_>,
+        coverage: &PublicationCoverage<'_>,
         table: &TableFacts,
     ) -> Result<(), PostgresError> {
         const ACTION: &str = "add the table to the publication";
@@ -225,7 +225,7 @@ impl TableAdopter<'_> {
                 .clone(),
         };
         control
-            .execute(ACTION, &format!("BEGIN; {}", survey.add_table_statement(table)))
+            .execute(ACTION, &format!("BEGIN; {}", coverage.add_table_statement(table)))
             .await?;
         // Another table may have taken this name since the catalog was read. If so, roll back; the next comparison
         // finds that table.
@@ -290,7 +290,7 @@ impl TableAdopter<'_> {
                         table.selected_as,
                         error_chain(&error)
                     );
-                    self.report.report_missed_events(self.view, text);
+                    self.report.report_missed_events(self.source_status, text);
                 }
                 self.record_add_table_step(control, journal, table, AdoptionStep::NotCopied)
                     .await?

@@ -44,7 +44,7 @@ pub(crate) struct StartSettings<'a> {
     pub(crate) database: &'a str,
     pub(crate) create: bool,
     pub(crate) start: PostgresStart,
-    pub(crate) word: RecoveryOverride,
+    pub(crate) recovery: RecoveryOverride,
     /// Why an earlier stream did not recognise the log; `None` if none has refused it.
     pub(crate) refused: Option<&'a str>,
     /// Advice on how to make the slot survive a promotion. It depends on the server's version.
@@ -59,14 +59,14 @@ pub(crate) fn plan_start(
     slot: Option<&SlotFacts>,
     wanted: StartSettings<'_>,
 ) -> Result<PostgresStartPlan, PostgresError> {
-    let saved = saved.filter(|_| wanted.word != RecoveryOverride::FromSlot);
+    let saved = saved.filter(|_| wanted.recovery != RecoveryOverride::FromSlot);
     // With `--accept-gap`, the error that would have stopped the start becomes the gap's description.
-    let unless_accepted = |error: PostgresError| match wanted.word {
+    let unless_accepted = |error: PostgresError| match wanted.recovery {
         RecoveryOverride::AcceptGap => Ok(Some(error.to_string())),
         _ => Err(error),
     };
     if let (None, PostgresStart::Lsn(start), RecoveryOverride::Nothing | RecoveryOverride::AcceptGap) =
-        (saved, wanted.start, wanted.word)
+        (saved, wanted.start, wanted.recovery)
         && start > server.log_end
     {
         return Err(PostgresError::StartTooLate {
@@ -122,7 +122,9 @@ pub(crate) fn plan_start(
         landmark: Some(log_identity_marker_at_start(base, confirmed, slot.seen_us)),
         ..PostgresPosition::at_lsn(server.system_identifier, server.timeline, base)
     };
-    let refused = wanted.refused.filter(|_| wanted.word == RecoveryOverride::AcceptGap);
+    let refused = wanted
+        .refused
+        .filter(|_| wanted.recovery == RecoveryOverride::AcceptGap);
     let position = match (carried, refused) {
         // The checkpoint does not fit the server's timeline, and the operator accepted the gap.
         (None, _) if saved.is_some() => at(confirmed.max(done)),
@@ -164,7 +166,7 @@ fn start_lsn_without_checkpoint(
     wanted: StartSettings<'_>,
 ) -> Result<Lsn, PostgresError> {
     // `--from-slot` starts at the slot's position, whatever `start` says in the pipeline file.
-    if wanted.word == RecoveryOverride::FromSlot {
+    if wanted.recovery == RecoveryOverride::FromSlot {
         return Ok(confirmed);
     }
     match wanted.start {
@@ -276,7 +278,7 @@ fn new_slot_start_lsn(
     wanted: StartSettings<'_>,
 ) -> Result<Lsn, PostgresError> {
     match wanted.start {
-        PostgresStart::Lsn(start) if saved.is_none() && wanted.word == RecoveryOverride::Nothing => {
+        PostgresStart::Lsn(start) if saved.is_none() && wanted.recovery == RecoveryOverride::Nothing => {
             if start < server.log_end {
                 return Err(PostgresError::StartTooEarly {
                     slot: wanted.slot.to_owned(),

@@ -50,13 +50,13 @@ fn promoted(switch_point: u64) -> ClusterFacts {
     }
 }
 
-fn wanted(word: RecoveryOverride) -> StartSettings<'static> {
+fn wanted(recovery: RecoveryOverride) -> StartSettings<'static> {
     StartSettings {
         slot: "s",
         database: "shop",
         create: true,
         start: PostgresStart::Earliest,
-        word,
+        recovery,
         how_to_keep_slots: "make it with failover",
         refused: None,
     }
@@ -142,8 +142,8 @@ fn a_checkpoint_of_another_server_is_refused_even_with_the_accept_gap_flag() {
         system_identifier: 8,
         ..server()
     };
-    for word in [RecoveryOverride::Nothing, RecoveryOverride::AcceptGap] {
-        let error = plan_start(Some(&saved(150)), &other, Some(&slot()), wanted(word)).expect_err("another server");
+    for recovery in [RecoveryOverride::Nothing, RecoveryOverride::AcceptGap] {
+        let error = plan_start(Some(&saved(150)), &other, Some(&slot()), wanted(recovery)).expect_err("another server");
         assert!(error.to_string().contains("--from-slot"), "{error}");
     }
     assert_eq!(
@@ -287,7 +287,7 @@ fn a_slot_lost_in_a_promotion_halts_and_recommends_a_failover_slot() {
         (invalid, "is invalid (rows_removed)"),
     ] {
         let drop_first = slot.is_some();
-        let decide = |word| plan_start(Some(&saved(150)), &promoted(200), slot.as_ref(), wanted(word));
+        let decide = |recovery| plan_start(Some(&saved(150)), &promoted(200), slot.as_ref(), wanted(recovery));
         let text = decide(RecoveryOverride::Nothing).expect_err("no slot").to_string();
         for part in [found, "timeline 2", "make it with failover", "--accept-gap"] {
             assert!(text.contains(part), "`{part}`: {text}");
@@ -305,7 +305,7 @@ fn delivered_events_lost_in_a_failover_fail_the_start_and_accept_gap_resumes_at_
         last_event_end: Lsn(150),
         ..saved(150)
     };
-    let decide = |word| plan_start(Some(&ahead), &promoted(120), Some(&synced(|_| {})), wanted(word));
+    let decide = |recovery| plan_start(Some(&ahead), &promoted(120), Some(&synced(|_| {})), wanted(recovery));
     assert!(matches!(
         decide(RecoveryOverride::Nothing),
         Err(PostgresError::PastSwitchPoint { .. })
@@ -320,8 +320,8 @@ fn a_replaced_primary_is_refused_even_with_the_accept_gap_flag() {
         timeline: 2,
         ..saved(150)
     };
-    for word in [RecoveryOverride::Nothing, RecoveryOverride::AcceptGap] {
-        let error = plan_start(Some(&ahead), &server(), Some(&slot()), wanted(word)).expect_err("an old primary");
+    for recovery in [RecoveryOverride::Nothing, RecoveryOverride::AcceptGap] {
+        let error = plan_start(Some(&ahead), &server(), Some(&slot()), wanted(recovery)).expect_err("an old primary");
         assert!(matches!(error, PostgresError::OlderTimeline { .. }), "{error}");
         assert!(error.may_succeed_on_another_server());
     }
