@@ -62,7 +62,7 @@ pub struct UsedSchema {
     pub id: u32,
     /// Tells this schema from another one that gets its id later.
     #[serde(skip)]
-    pub text_checksum: u32,
+    pub checksum: u32,
     /// The Protobuf message or Avro branch, if the pipeline file names one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,

@@ -7,6 +7,7 @@ use super::registry::{accepting_target, pipeline_to};
 use crate::support::beds::any::DEAD_LETTERS;
 use crate::support::beds::kept_rows;
 use crate::support::registry::{SchemaType, TestRegistry};
+use crate::support::relay::Relay;
 use crate::support::target::{Answer, Target};
 use crate::support::{Bed, DEADLINE, Db, Event, eventually};
 
@@ -33,6 +34,16 @@ fn int_schema(id: u32) -> Value {
 
 fn registry_keys(url: &str, refresh_interval: &str) -> String {
     format!("url: '{url}', refresh_interval: {refresh_interval}")
+}
+
+/// No refresh falls into a test, so only the clean-up can notice a change.
+fn relay_with_clean_up(bed: &Bed, url: &str, encoding: &str) -> Relay {
+    let spec = format!(
+        "cleanup: {{after: 0s}}\n  schema_registry: {{{}}}",
+        registry_keys(url, "1h")
+    );
+    let sink = format!("id: k1, encoding: {{type: avro, {encoding}}}");
+    bed.relay(&kept_rows::pipeline(bed, "", &spec).replace("id: k1", &sink))
 }
 
 fn wait_for_more_requests(registry: &Target, path: &str, more: usize) {
@@ -81,14 +92,13 @@ fn a_fixed_version_that_is_registered_anew_gets_its_new_id_and_alerts_until_a_re
 #[test]
 fn the_clean_up_keeps_a_row_that_got_a_deleted_schema_id_before_the_next_refresh() {
     let (bed, registry) = (kept_rows::bed(Db::Postgres), TestRegistry::shared());
-    registry.register(&bed.name, SchemaType::Avro, r#""int""#);
-    let spec = format!(
-        "cleanup: {{after: 0s}}\n  schema_registry: {{{}}}",
-        registry_keys(&registry.url(), "1h")
+    // The id of a schema that another test has registered too would outlast the delete.
+    registry.register(
+        &bed.name,
+        SchemaType::Avro,
+        &json!({"type": "int", "doc": bed.name}).to_string(),
     );
-    let file = kept_rows::pipeline(&bed, "", &spec)
-        .replace("id: k1", "id: k1, encoding: {type: avro, subject: <name>, version: 1}");
-    let mut relay = bed.relay(&file);
+    let mut relay = relay_with_clean_up(&bed, &registry.url(), "subject: <name>, version: 1");
     relay.expect_error(ID_CHANGED);
     relay.start_ready();
     bed.app().run("INSERT INTO events (id, payload) VALUES ('e1', '1')");
@@ -112,13 +122,7 @@ fn the_clean_up_keeps_only_the_rows_whose_schema_id_was_deleted_between_two_runs
         let schema = json!({"type": "record", "name": row, "doc": subject.clone() + doc, "fields": []});
         registry.register(&subject, SchemaType::Avro, &schema.to_string())
     };
-    let spec = format!(
-        "cleanup: {{after: 0s}}\n  schema_registry: {{url: '{}'}}",
-        registry.url()
-    );
-    let file = kept_rows::pipeline(&bed, "", &spec)
-        .replace("id: k1", "id: k1, encoding: {type: avro, subject: '<name>-${id}'}");
-    let mut relay = bed.relay(&file);
+    let mut relay = relay_with_clean_up(&bed, &registry.url(), "subject: '<name>-${id}'");
     relay.run_once();
     for row in ["lost", "hidden", "intact"] {
         register(row, "");
@@ -151,6 +155,50 @@ fn the_clean_up_keeps_only_the_rows_whose_schema_id_was_deleted_between_two_runs
     relay.wait_log("the clean-up keeps their rows");
     kept_rows::wait_kept(&relay, 1);
     kept_rows::wait_rows(&bed, "events", 1);
+}
+
+#[test]
+fn a_replaced_reference_alerts_and_keeps_the_row_although_the_schema_has_its_old_id() {
+    let (bed, registry) = (kept_rows::bed(Db::Postgres), accepting_target());
+    let serve_symbols = |symbols: [&str; 2]| {
+        let side = json!({"type": "enum", "name": "Side", "symbols": symbols}).to_string();
+        let references = json!([{"name": "Side", "subject": "b", "version": 1}]);
+        let parent = json!({"id": 1, "version": 1, "schema": r#"["Side"]"#, "references": references});
+        serve_answers(
+            &registry,
+            json!({
+                "/subjects/a/versions/1": parent,
+                "/schemas/ids/1": parent,
+                "/subjects/b/versions/1": {"id": 2, "version": 1, "schema": side},
+            }),
+        );
+    };
+    serve_symbols(["debit", "credit"]);
+    let mut relay = relay_with_clean_up(&bed, &registry.url(), "subject: a, version: 1");
+    relay.expect_error(ID_CHANGED);
+    relay.start_ready();
+    bed.app()
+        .run(r#"INSERT INTO events (id, payload) VALUES ('e1', '"debit"')"#);
+    kept_rows::wait_rows(&bed, "events", 0);
+    serve_symbols(["credit", "debit"]);
+    bed.app()
+        .run(r#"INSERT INTO events (id, payload) VALUES ('e2', '"debit"')"#);
+    relay.wait_not_ready(ID_CHANGED);
+    relay.signal(Signal::HUP);
+    kept_rows::wait_kept(&relay, 1);
+}
+
+#[test]
+fn the_clean_up_confirms_a_schema_that_the_registry_prints_in_another_form_than_the_file() {
+    let (bed, registry) = (kept_rows::bed(Db::Postgres), accepting_target());
+    serve_answers(
+        &registry,
+        json!({"/subjects/a": int_schema(1), "/subjects/a/versions/1": int_schema(1)}),
+    );
+    let mut relay = relay_with_clean_up(&bed, &registry.url(), r#"subject: a, schema: '{"type": "int"}'"#);
+    relay.start_ready();
+    bed.app().run("INSERT INTO events (id, payload) VALUES ('e1', '1')");
+    kept_rows::wait_rows(&bed, "events", 0);
 }
 
 #[test]

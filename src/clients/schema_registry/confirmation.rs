@@ -118,16 +118,19 @@ impl RegistryClient {
             .fetch_version(&stamp.subject, version, RegistryRequestKind::Read)
             .await
         {
-            Ok(Some(found)) if (found.id, found.schema.text_checksum()) == (stamp.id, stamp.text_checksum) => {
+            Ok(Some(found))
+                if found.id == stamp.id
+                    && self.fetch_checksum_with_references(&found.schema).await? == stamp.checksum =>
+            {
                 return Ok(true);
             }
             Ok(_) => true,
             Err(RegistryError::Refused { .. }) => false,
             Err(error) => return Err(error),
         };
-        match self.fetch_text_checksum_by_id(stamp.id, &stamp.subject).await {
+        match self.fetch_checksum_by_id(stamp.id, &stamp.subject).await {
             Err(RegistryError::Refused { .. }) if is_login_accepted => Ok(false),
-            checksum => Ok(checksum? == Some(stamp.text_checksum)),
+            checksum => Ok(checksum? == Some(stamp.checksum)),
         }
     }
 }

@@ -83,8 +83,13 @@ impl RegistryClient {
             // The version may have been registered between the two requests.
             found = self.find_version(query, may_register).await?;
         }
+        let references = match &found {
+            Some(found) => self.fetch_references(&found.schema).await?,
+            None => SchemasByVersion::new(),
+        };
         if is_for_encoding {
-            self.detect_schema_id_change(query, found.as_ref(), asked_at).await;
+            self.detect_schema_id_change(query, found.as_ref(), &references, asked_at)
+                .await;
             if let Some(found) = &found
                 && let Some(rule) = found
                     .rule_set
@@ -101,14 +106,14 @@ impl RegistryClient {
             }
         }
         let answer = match (found, &query.selector) {
+            _ if references.len() > MOST_REFERENCED => RegistryAnswer::Unusable(too_many_references_error().0),
             (Some(found), selector) => {
                 let schema = match selector {
                     // Apicurio leaves the schema's type out of the answer to a look-up.
-                    SchemaSelector::Text { text, .. } => StoredSchema::new(query.format, text),
+                    SchemaSelector::Text { .. } => found.schema.with_format(query.format),
                     SchemaSelector::Version(_) => found.schema,
                 };
-                self.compile_with_references(&schema, query.format, RegistrySchemaId(found.id), found.version)
-                    .await?
+                schema.compile(query.format, RegistrySchemaId(found.id), found.version, &references)
             }
             (None, SchemaSelector::Text { register: true, .. }) => {
                 // The next event must ask, so that it registers the text.
@@ -168,7 +173,7 @@ impl RegistryClient {
             .request_json::<StoredSchema>(&["schemas", "ids", &number.to_string()], RegistryRequestKind::Read)
             .await?
         {
-            Some(schema) => self.compile_with_references(&schema, format, id, UNKNOWN_VERSION).await,
+            Some(schema) => Ok(schema.compile(format, id, UNKNOWN_VERSION, &self.fetch_references(&schema).await?)),
             None => Ok(RegistryAnswer::Missing),
         }
     }
@@ -247,26 +252,25 @@ impl RegistryClient {
         })))
     }
 
-    async fn compile_with_references(
-        &self,
-        schema: &StoredSchema,
-        format: SchemaFormat,
-        id: RegistrySchemaId,
-        version: u32,
-    ) -> Result<RegistryAnswer, RegistryError> {
+    pub(super) async fn fetch_checksum_with_references(&self, schema: &StoredSchema) -> Result<u32, RegistryError> {
+        Ok(schema.checksum_with_references(&self.fetch_references(schema).await?))
+    }
+
+    /// Stops after one schema more than a compilation accepts.
+    async fn fetch_references(&self, schema: &StoredSchema) -> Result<SchemasByVersion, RegistryError> {
         let (mut fetched, mut wanted) = (SchemasByVersion::new(), Vec::from_iter(schema.referenced_versions()));
         while let Some(target) = wanted.pop() {
             if fetched.contains_key(&target) {
                 continue;
             }
-            if fetched.len() == MOST_REFERENCED {
-                return Ok(RegistryAnswer::Unusable(too_many_references_error().0));
+            if fetched.len() > MOST_REFERENCED {
+                break;
             }
             if let Some(found) = self.fetch_reference(&target).await? {
                 wanted.extend(found.schema.referenced_versions());
                 fetched.insert(target, found.schema);
             }
         }
-        Ok(schema.compile(format, id, version, &fetched))
+        Ok(fetched)
     }
 }

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::cache::MOST_ANSWERS;
 use super::client::{RegistryClient, RegistryRequestKind};
 use super::fetch::RegisteredVersion;
-use super::resolve::StoredSchema;
+use super::resolve::{SchemasByVersion, StoredSchema};
 use super::{RegistryAnswerCache, RegistryError, SchemaQuery, SchemaSelector};
 use crate::config::{SchemaFormat, SchemaRegistry};
 use crate::model::report::error_text::one_line_excerpt;
@@ -26,7 +26,7 @@ struct SchemaIdHistory {
 struct ConfirmedId {
     id: u32,
     version: u32,
-    text_checksum: u32,
+    checksum: u32,
     asked_at: Instant,
 }
 
@@ -51,7 +51,7 @@ impl SchemaIdHistory {
         if self
             .confirmed
             .peek(query)
-            .is_none_or(|known| (known.id, known.text_checksum) != (old.id, old.text_checksum))
+            .is_none_or(|known| (known.id, known.checksum) != (old.id, old.checksum))
         {
             return;
         }
@@ -80,23 +80,24 @@ impl RegistryClient {
         &self,
         query: &SchemaQuery,
         found: Option<&RegisteredVersion>,
+        references: &SchemasByVersion,
         asked_at: Instant,
     ) {
+        let new = found.map(|found| ConfirmedId {
+            id: found.id,
+            version: found.version,
+            checksum: found.schema.checksum_with_references(references),
+            asked_at,
+        });
         let memory = &self.config.memory;
         let old = memory.with_private_cache(|history: &mut SchemaIdHistory| history.confirmed.get(query).cloned());
         if let Some(old) = old.filter(|old| old.asked_at <= asked_at)
-            && self.has_id_changed(query, &old, found).await
+            && self.has_id_changed(query, &old, new.as_ref()).await
         {
             RegistryAnswerCache::shared_for_registry(&self.config).forget(query);
             memory.with_private_cache(|history: &mut SchemaIdHistory| history.record_change(query, &old));
         }
-        let Some(found) = found else { return };
-        let new = ConfirmedId {
-            id: found.id,
-            version: found.version,
-            text_checksum: found.schema.text_checksum(),
-            asked_at,
-        };
+        let Some(new) = new else { return };
         memory.with_private_cache(|history: &mut SchemaIdHistory| {
             if history
                 .confirmed
@@ -108,26 +109,26 @@ impl RegistryClient {
         });
     }
 
-    async fn has_id_changed(&self, query: &SchemaQuery, old: &ConfirmedId, found: Option<&RegisteredVersion>) -> bool {
+    async fn has_id_changed(&self, query: &SchemaQuery, old: &ConfirmedId, found: Option<&ConfirmedId>) -> bool {
         match found {
             Some(new) if new.id == old.id => {
                 // A look-up has compared the text already.
                 let is_look_up = matches!(query.selector, SchemaSelector::Text { .. });
-                return !is_look_up && new.schema.text_checksum() != old.text_checksum;
+                return !is_look_up && new.checksum != old.checksum;
             }
             // Keys move even if the old id stays readable.
             Some(_) if !query.selects_latest_version() => return true,
             _ => {}
         }
-        match self.fetch_text_checksum_by_id(old.id, &query.subject).await {
-            Ok(checksum) => checksum != Some(old.text_checksum),
+        match self.fetch_checksum_by_id(old.id, &query.subject).await {
+            Ok(checksum) => checksum != Some(old.checksum),
             // The user may lack the right to read by id. A higher version is the usual reason for a new id.
             Err(_) => found.is_some_and(|new| new.version <= old.version),
         }
     }
 
     /// `None` if the registry lacks the id.
-    pub(super) async fn fetch_text_checksum_by_id(&self, id: u32, subject: &str) -> Result<Option<u32>, RegistryError> {
+    pub(super) async fn fetch_checksum_by_id(&self, id: u32, subject: &str) -> Result<Option<u32>, RegistryError> {
         // Each context has its own ids, and the subject selects the context.
         let kind = match subject.starts_with(":.") {
             true => RegistryRequestKind::ReadWith("subject", subject),
@@ -136,7 +137,9 @@ impl RegistryClient {
         let stored = self
             .request_json::<StoredSchema>(&["schemas", "ids", &id.to_string()], kind)
             .await?;
-        Ok(stored.as_ref().map(StoredSchema::text_checksum))
+        let Some(mut stored) = stored else { return Ok(None) };
+        stored.qualify_reference_subjects(subject);
+        self.fetch_checksum_with_references(&stored).await.map(Some)
     }
 }
 

@@ -210,7 +210,7 @@ impl RegistryAnswer {
 pub(crate) struct FetchedSchema {
     pub(crate) id: RegistrySchemaId,
     pub(crate) version: u32,
-    pub(crate) text_checksum: u32,
+    pub(crate) checksum: u32,
     pub(crate) encoder: Box<dyn Encoder>,
     /// `None` unless the schema is a JSON Schema.
     pub(crate) validator: Option<Arc<Validator>>,

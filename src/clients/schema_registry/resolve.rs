@@ -1,6 +1,6 @@
 //! Compiles a registered schema together with the schemas that it refers to. This module does no I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, de};
@@ -67,8 +67,22 @@ impl StoredSchema {
         }
     }
 
-    /// Ignores the layout, because the operations of a registry can print one schema in different ways. Notes store it.
-    pub(super) fn text_checksum(&self) -> u32 {
+    /// Covers the referenced schemas too, because Apicurio gives a text its old id whatever they have become. A reference to
+    /// a latest version is meant to change, so it is left out. Notes store the result.
+    pub(super) fn checksum_with_references(&self, others: &SchemasByVersion) -> u32 {
+        let (mut checksum, mut seen, mut pending) = (0_u32, BTreeSet::new(), vec![self]);
+        while let Some(schema) = pending.pop() {
+            checksum = checksum.wrapping_add(schema.text_checksum());
+            let fixed = schema
+                .referenced_versions()
+                .filter(|target| target.version != UNKNOWN_VERSION && seen.insert(target.clone()));
+            pending.extend(fixed.filter_map(|target| others.get(&target)));
+        }
+        checksum
+    }
+
+    /// Ignores the layout, because the operations of a registry can print one schema in different ways.
+    fn text_checksum(&self) -> u32 {
         let normalized = match serde_json::from_str::<serde_json::Value>(&self.text) {
             Ok(mut json) => {
                 json.sort_all_objects();
@@ -77,6 +91,13 @@ impl StoredSchema {
             Err(_) => self.text.split_whitespace().collect(),
         };
         crc32fast::hash(normalized.as_bytes())
+    }
+
+    pub(super) fn with_format(self, format: SchemaFormat) -> Self {
+        Self {
+            schema_type: Some(schema_type_name(format).to_owned()),
+            ..self
+        }
     }
 
     pub(super) fn referenced_versions(&self) -> impl Iterator<Item = SubjectVersion> {
@@ -119,7 +140,7 @@ impl StoredSchema {
             Ok(FetchedSchema {
                 id,
                 version,
-                text_checksum: self.text_checksum(),
+                checksum: self.checksum_with_references(others),
                 encoder,
                 validator: validator.map(Arc::new),
             })

@@ -8,7 +8,7 @@ use crate::model::encoded::UsedSchema;
 pub(crate) struct SchemaStamp {
     pub(crate) id: u32,
     pub(crate) version: u32,
-    pub(crate) text_checksum: u32,
+    pub(crate) checksum: u32,
     pub(crate) subject: String,
 }
 
@@ -18,7 +18,7 @@ pub(crate) struct SchemaStamps(pub(crate) Vec<u8>);
 
 impl SchemaStamps {
     pub(crate) fn add(&mut self, schema: &UsedSchema) {
-        let numbers = [schema.id, schema.version, schema.text_checksum].map(u32::to_be_bytes);
+        let numbers = [schema.id, schema.version, schema.checksum].map(u32::to_be_bytes);
         let stamp = [numbers.as_flattened(), schema.subject.as_bytes()].concat();
         if length_prefixed_parts(&self.0).all(|known| known != stamp) {
             push_length_prefixed(&mut self.0, &stamp).expect("a subject has at most 512 characters");
@@ -32,11 +32,11 @@ impl SchemaStamp {
         let parse = |stamp: &[u8]| {
             let (id, rest) = stamp.split_first_chunk()?;
             let (version, rest) = rest.split_first_chunk()?;
-            let (text_checksum, subject) = rest.split_first_chunk()?;
+            let (checksum, subject) = rest.split_first_chunk()?;
             Some(Self {
                 id: u32::from_be_bytes(*id),
                 version: u32::from_be_bytes(*version),
-                text_checksum: u32::from_be_bytes(*text_checksum),
+                checksum: u32::from_be_bytes(*checksum),
                 subject: str::from_utf8(subject).ok()?.to_owned(),
             })
         };

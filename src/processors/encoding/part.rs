@@ -192,7 +192,7 @@ impl PartEncoder {
                 subject: subject(),
                 wanted: match &self.selector {
                     text @ SchemaSelector::Text { .. } => {
-                        format!("{text} (`tailpost run` adds it with `register: true`)")
+                        format!("{text} (with `register: true`, `tailpost run` adds it for its next event)")
                     }
                     version => version.to_string(),
                 },
@@ -227,7 +227,7 @@ impl PartEncoder {
             subject: self.subject.text.clone(),
             version: schema.version,
             id: schema.id.0,
-            text_checksum: schema.text_checksum,
+            checksum: schema.checksum,
             message: self.last_message_type_name().map(str::to_owned),
         });
         self.recent.truncate(MOST_RECENT_SCHEMAS - 1);
