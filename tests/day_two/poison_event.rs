@@ -1,7 +1,7 @@
 //! `tailpost give-up --stopped` puts one event aside, and neither loses nor repeats the events around it.
 
 use super::{assert_ended, json_output};
-use crate::support::beds::kept_rows::{IN_A_TOPIC, exactly_once};
+use crate::support::beds::kept_rows::{self, IN_A_TOPIC, exactly_once};
 use crate::support::cli::Ended;
 use crate::support::relay::Relay;
 use crate::support::target::{Answer, Target};
@@ -146,4 +146,20 @@ fn an_event_that_was_given_up_while_stopped_raises_the_alert_until_it_is_purged(
             relay.status()["pipelines"][0]["open_after_give_up"] == 0
         });
     }
+}
+
+#[test]
+fn another_machine_keeps_the_row_of_an_event_that_was_given_up_into_a_local_file() {
+    let bed = kept_rows::bed(Db::Postgres);
+    let file = kept_rows::pipeline(&bed, "", "cleanup: {after: 0s}").replace("<topic>", "<name>.${id}") + IN_A_TOPIC;
+    let mut relay = bed.relay(&file);
+    relay.run_once();
+    bed.app()
+        .run("INSERT INTO events (id, payload) VALUES ('no:topic', '1'), ('events', '2')");
+    let position = position_of_halt(&mut relay);
+    assert_ended(&give_up(&relay, &[&position]), 0, "gave up the event");
+    let mut other_machine = bed.relay(&file);
+    other_machine.start_ready();
+    kept_rows::wait_kept(&other_machine, 1);
+    kept_rows::wait_rows(&bed, "events", 1);
 }
