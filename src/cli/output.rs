@@ -74,3 +74,9 @@ pub(super) fn escape_control_chars(text: &str) -> String {
     };
     text.chars().map(escape).collect()
 }
+
+/// `None` if the stream is no terminal, or tells no size.
+pub(super) fn terminal_columns(stream: impl std::os::fd::AsFd) -> Option<usize> {
+    let columns = rustix::termios::tcgetwinsize(stream).ok()?.ws_col;
+    (columns > 0).then_some(columns.into())
+}

@@ -4,7 +4,7 @@ use std::env;
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
-use super::output::print_to_stderr;
+use super::output::{print_to_stderr, terminal_columns};
 
 const REDRAW: Duration = Duration::from_millis(200);
 const LOG_LINE: Duration = Duration::from_secs(5);
@@ -49,7 +49,12 @@ impl ProgressBar {
         self.shown_at = Instant::now();
         match self.is_terminal {
             // The cursor returns to the start of the line, so that a log line overwrites the bar.
-            true => print_to_stderr(format_args!("{}{ERASE_LINE}\r", self.render_line(count, fraction))),
+            true => {
+                // A line that wraps would stay on the screen.
+                let mut line = self.render_line(count, fraction);
+                line.truncate(terminal_columns(io::stderr()).map_or(line.len(), |columns| columns - 1));
+                print_to_stderr(format_args!("{line}{ERASE_LINE}\r"));
+            }
             false => log(),
         }
     }

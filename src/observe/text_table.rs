@@ -7,14 +7,10 @@ use crate::model::report::finding::FindingLevel;
 
 pub(crate) const HEADINGS: [&str; 7] = ["PIPELINE", "STATE", "FOR", "PUBLISHED", "DEAD", "LAG", "PROBLEM"];
 pub(crate) const STATE_COLUMN: usize = 1;
-const MOST_PROBLEM_CHARS: usize = 50;
+pub(crate) const PROBLEM_COLUMN: usize = HEADINGS.len() - 1;
 
 /// `now` is in seconds since 1970.
 pub(crate) fn pipeline_table_row(pipeline: &PipelineReport, now: u64) -> [String; HEADINGS.len()] {
-    let mut problem = Diagnosis::from_message(pipeline.not_ready_because.as_deref().unwrap_or_default()).cause;
-    if let Some((cut, _)) = problem.char_indices().nth(MOST_PROBLEM_CHARS) {
-        problem.replace_range(cut.., "...");
-    }
     [
         pipeline.name.clone(),
         pipeline.source.name().replace('_', " "),
@@ -22,7 +18,7 @@ pub(crate) fn pipeline_table_row(pipeline: &PipelineReport, now: u64) -> [String
         pipeline.states.published.to_string(),
         pipeline.states.dead.max(pipeline.open_after_give_up).to_string(),
         pipeline.lag_bytes.map_or_else(|| "-".to_owned(), format_size),
-        problem,
+        Diagnosis::from_message(pipeline.not_ready_because.as_deref().unwrap_or_default()).cause,
     ]
 }
 

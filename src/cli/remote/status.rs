@@ -13,7 +13,7 @@ use crate::clients::kafka::group::GroupName;
 use crate::model::report::error_text::error_chain;
 use crate::observe::report::{PipelineReport, Report};
 use crate::observe::text;
-use crate::observe::text_table::{HEADINGS, STATE_COLUMN, health_level, pipeline_table_row};
+use crate::observe::text_table::{HEADINGS, PROBLEM_COLUMN, STATE_COLUMN, health_level, pipeline_table_row};
 
 #[derive(Debug, Args)]
 pub(crate) struct StatusArguments {
@@ -113,6 +113,9 @@ fn render_details(report: &Report) -> String {
 }
 
 fn render_table(report: &Report) -> String {
+    const PROBLEM_CHARS_WITHOUT_TERMINAL: usize = 50;
+    const FEWEST_PROBLEM_CHARS: usize = 10;
+    const CUT_MARK: &str = "...";
     let mut rows = vec![(HEADINGS.map(str::to_owned), None)];
     rows.extend(
         report
@@ -122,8 +125,15 @@ fn render_table(report: &Report) -> String {
     );
     let width_of = |column: usize| rows.iter().map(|(cells, _)| cells[column].len()).max().unwrap_or(0);
     let widths = Vec::from_iter((0..HEADINGS.len()).map(width_of));
+    let taken = widths[..PROBLEM_COLUMN].iter().map(|width| width + 2).sum::<usize>() + CUT_MARK.len();
+    let problem_chars = output::terminal_columns(std::io::stdout()).map_or(PROBLEM_CHARS_WITHOUT_TERMINAL, |columns| {
+        columns.saturating_sub(taken).max(FEWEST_PROBLEM_CHARS)
+    });
     let mut table = String::new();
-    for (cells, pipeline) in &rows {
+    for (mut cells, pipeline) in rows {
+        if let Some((cut, _)) = cells[PROBLEM_COLUMN].char_indices().nth(problem_chars) {
+            cells[PROBLEM_COLUMN].replace_range(cut.., CUT_MARK);
+        }
         let cells = cells.iter().zip(&widths).enumerate().map(|(column, (cell, &width))| {
             let padded = format!("{:width$}  ", output::escape_control_chars(cell));
             colour_by_health(&padded, pipeline.filter(|_| column == STATE_COLUMN))
