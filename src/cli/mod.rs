@@ -94,7 +94,7 @@ enum Command {
     /// Show the status of the pipelines in a running process.
     #[command(
         after_help = "Example:\n  tailpost status --http 10.0.0.5:9095\n\nExit codes: 0 all pipelines are ready; 1 a pipeline \
-             is not ready, or the process does not answer."
+             is not ready, or the process does not answer. With --group, only the state of the group counts."
     )]
     Status(remote::status::StatusArguments),
     /// Pause pipelines of a running process. They keep their position in the database's log, and publish nothing.

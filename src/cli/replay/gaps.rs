@@ -123,7 +123,7 @@ impl RangeCoverageGaps {
         for (name, table) in found.tables {
             if table.is_purged && !has_met_all_ids {
                 self.add_failure(format!(
-                    "published rows were deleted or changed, and `{name}` does not reach back to --since, so events may be \
+                    "published rows were deleted, changed or moved, and `{name}` does not reach back to --since, so events may be \
                      missing: {verb} from the log, or give a later --since"
                 ));
             }

@@ -168,7 +168,10 @@ impl MysqlSource {
         let stream = BinlogStream::new(started, assembler, &options);
         let result = Box::pin(stream.run(log, watched, &options)).await;
         stop_monitor.cancel();
-        if let Err(error) = watching.await {
+        // The end of the process cancels the task.
+        if let Err(error) = watching.await
+            && error.is_panic()
+        {
             tracing::error!(error = %error, "the task that monitors the database server failed");
         }
         let saved = log.confirmed.borrow().clone();
