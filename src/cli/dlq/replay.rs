@@ -12,6 +12,7 @@ use bytes::Bytes;
 use clap::Args;
 use serde_json::json;
 use tokio::time::{Interval, MissedTickBehavior, interval};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::DlqStoreArguments;
 use super::encoder::ReplayEncoder;
@@ -30,6 +31,7 @@ use crate::processors::with_remedy_for_masked_event;
 use crate::status::trace::span::ParentSpan;
 use crate::stores::audit::{AuditEntry, AuditOutcome, DispatchLog};
 use crate::stores::dead_letters::{DeadLetterId, ListedDeadLetter, PUBLISHED, StoredDeadLetter, replay_marker_record};
+use crate::supervisor::replay::newer_records::{ReplayedTopics, warn_if_newer_records_may_be_erased};
 
 const REPLAY_OF: &str = "tailpost-replay-of";
 
@@ -104,6 +106,9 @@ fn parse_timeout(text: &str) -> Result<Duration, ParseValueError> {
         .ok_or(ParseValueError::Duration)
 }
 
+/// A dry run must end even if the target is away.
+const COMPACTION_CHECK_PATIENCE: Duration = Duration::from_secs(10);
+
 /// The number of dead letters with each outcome.
 #[derive(Debug, Default)]
 struct ReplayCounts {
@@ -172,6 +177,8 @@ struct SinkForReplay {
     pipeline: Pipeline,
     encoder: ReplayEncoder,
     sender: ReplaySender,
+    topics: ReplayedTopics,
+    compaction_check: AbortOnDropHandle<()>,
 }
 
 /// The state of one run of `tailpost dlq replay`.
@@ -197,7 +204,11 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
             if arguments.dry_run {
                 pipeline.forbid_schema_registration();
             }
+            let (topics, new_topics) = ReplayedTopics::channel();
+            let checking = Box::pin(warn_if_newer_records_may_be_erased(pipeline.clone(), new_topics));
             SinkForReplay {
+                topics,
+                compaction_check: AbortOnDropHandle::new(tokio::spawn(checking)),
                 encoder: ReplayEncoder::new(&pipeline, arguments.timeout),
                 sender: ReplaySender::new(&pipeline, arguments.timeout),
                 pipeline,
@@ -244,6 +255,9 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
             }
             unsendable => unsendable,
         };
+        if let (Ok(RebuildOutcome::Record(record)), None) = (&remade, options.to) {
+            self.sinks[sink].topics.add(&record.topic);
+        }
         match remade.map_err(|why| DlqError::Schema { id, why })? {
             RebuildOutcome::LeftOut(why) if arguments.id.is_some() => Err(DlqError::NotToBeSent { id, why }),
             RebuildOutcome::LeftOut(why) => self.count_and_print_skip(id, &why),
@@ -343,6 +357,8 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
     async fn close(&mut self) {
         for sink in self.sinks.drain(..) {
             sink.sender.close().await;
+            drop(sink.topics);
+            let _ = tokio::time::timeout(COMPACTION_CHECK_PATIENCE, sink.compaction_check).await;
         }
         if let Some(dispatches) = self.dispatches.take() {
             let lost = dispatches.close().await;

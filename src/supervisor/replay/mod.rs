@@ -1,7 +1,7 @@
 //! Sends published events again, beside the running pipeline. The replay has its own connection, lock and temporary slot,
 //! and saves no checkpoint.
 
-mod newer_records;
+pub(crate) mod newer_records;
 pub(crate) mod scan;
 mod sink;
 

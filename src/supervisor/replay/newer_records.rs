@@ -12,13 +12,13 @@ const MOST_CHECKED_TOPICS: usize = 1000;
 
 /// Passes each topic of a replay on once. Only the records tell the topics.
 #[derive(Debug, Clone)]
-pub(super) struct ReplayedTopics {
+pub(crate) struct ReplayedTopics {
     seen: HashSet<Arc<str>>,
     sender: mpsc::Sender<Arc<str>>,
 }
 
 impl ReplayedTopics {
-    pub(super) fn channel() -> (Self, mpsc::Receiver<Arc<str>>) {
+    pub(crate) fn channel() -> (Self, mpsc::Receiver<Arc<str>>) {
         let (sender, receiver) = mpsc::channel(MOST_CHECKED_TOPICS);
         (
             Self {
@@ -29,7 +29,7 @@ impl ReplayedTopics {
         )
     }
 
-    pub(super) fn add(&mut self, topic: &Arc<str>) {
+    pub(crate) fn add(&mut self, topic: &Arc<str>) {
         if self.seen.len() < MOST_CHECKED_TOPICS && self.seen.insert(Arc::clone(topic)) {
             // The receiver is gone after its warning.
             let _ = self.sender.try_send(Arc::clone(topic));
@@ -38,7 +38,7 @@ impl ReplayedTopics {
 }
 
 /// Ends after the first warning, or when all senders are dropped.
-pub(super) async fn warn_if_newer_records_may_be_erased(pipeline: Pipeline, mut topics: mpsc::Receiver<Arc<str>>) {
+pub(crate) async fn warn_if_newer_records_may_be_erased(pipeline: Pipeline, mut topics: mpsc::Receiver<Arc<str>>) {
     let Some(mut topic) = topics.recv().await else { return };
     // The kinds of target that cannot be read replace no records. The sink itself reports a failed connection.
     let Ok(mut target) = TargetReader::connect(&pipeline, ReadPurpose::Following).await else {

@@ -7,7 +7,7 @@ use super::{KEPT_LOG, RANGE, accept_gap, emit, listed, replay_warns_of_erasing, 
 use crate::support::beds::kept_rows::exactly_once;
 use crate::support::kafka::acl;
 use crate::support::server::OwnServer;
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, eventually};
+use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, Event, eventually};
 
 /// Writes the records that [`emit`] would cause, and leaves their transaction open. A text after `/` replaces the value.
 fn write_in_transaction(bed: &Bed, ids: &[&str]) -> ThreadedProducer<DefaultProducerContext> {
@@ -227,4 +227,22 @@ fn a_topic_whose_oldest_record_is_much_newer_than_the_event_gives_cannot_know() 
     );
     producer.commit_transaction(DEADLINE).unwrap();
     verify(&relay, &[], 3, &[("cannot_know", 1)]);
+}
+
+#[test]
+fn a_dead_letter_replay_and_its_dry_run_warn_only_of_a_compacted_topic() {
+    for policy in ["compact", "delete"] {
+        let settings = [("cleanup.policy", policy), ("max.message.bytes", "1000")];
+        let (bed, mut relay) = started_pipeline(&settings, |file| format!("{file}{DEAD_LETTERS}"));
+        bed.app().emit(&Event::of("1".repeat(2000)).key("a"));
+        relay.run_once();
+        for options in [&["--all", "--dry-run"][..], &["--all"]] {
+            let ended = relay.command(&["dlq", "replay"], options);
+            assert_eq!(
+                ended.stderr.contains("can erase a newer record"),
+                policy == "compact",
+                "{ended:?}"
+            );
+        }
+    }
 }
