@@ -356,3 +356,19 @@ fn remove_refuses_while_an_open_transaction_has_written_a_row_or_a_message() {
         assert_ended(&remove(&relay, &[]), 0, "done");
     }
 }
+
+#[test]
+fn remove_refuses_until_the_existing_rows_of_a_new_table_are_published() {
+    let bed = kept_rows::bed(Db::Mysql);
+    bed.create_like("other", "events");
+    bed.app().run("INSERT INTO other (id, payload) VALUES ('e1', '1')");
+    let file = kept_rows::pipeline(&bed, "", "");
+    let mut relay = bed.relay(&file);
+    relay.run_once();
+    let wider = file.replace("<schema>.events]", "<schema>.events, <schema>.other]") + "  existing_rows: publish\n";
+    relay.rewrite(&bed.fill(&wider));
+    assert_ended(&remove(&relay, &[]), 1, "the backfill is not complete");
+    relay.run_once();
+    assert_eq!(bed.values(1), ["1"]);
+    assert_ended(&remove(&relay, &[]), 0, "done");
+}

@@ -19,7 +19,7 @@ use crate::clients::kafka::group::leftovers::ControlTopic;
 use crate::config::environment::OptionalSecrets;
 use crate::config::pipeline_names::list_files_with_pipeline_names;
 use crate::config::{
-    self, CheckpointConfig, DeadLetterStorage, LoadedPipeline, Pipeline, ProcessEnvironment, SinkConfig,
+    self, CheckpointConfig, DeadLetterStorage, ExistingRows, LoadedPipeline, Pipeline, ProcessEnvironment, SinkConfig,
 };
 use crate::model::delivery::DeliveryError;
 use crate::model::position::{Position, ReaderIdentity};
@@ -279,7 +279,16 @@ impl<'a> RemovalPlan<'a> {
     }
 
     async fn find_undelivered_events(&self, saved: &Position) -> Option<RemovalObstacle> {
-        if saved.backfill_position().is_some() {
+        let pipeline = &self.file.pipeline;
+        let has_new_tables = saved.reader_identity().is_some_and(|read_by| {
+            pipeline
+                .source
+                .selection_patterns()
+                .selects_tables_not_in(read_by.last_run_patterns())
+        });
+        if saved.backfill_position().is_some()
+            || has_new_tables && pipeline.existing_rows == Some(ExistingRows::Publish)
+        {
             return Some(RemovalObstacle::InBackfill);
         }
         let (mut count, enough) = (0, CancellationToken::new());
