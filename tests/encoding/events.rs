@@ -282,11 +282,16 @@ fn the_clean_up_keeps_a_row_whose_masked_value_does_not_fit() {
 
 #[test]
 fn a_replay_by_id_sends_the_original_of_a_dead_letter_that_a_mask_has_broken() {
+    assert_original_is_replayed_by_id(MASK_TAGS);
+    assert_original_is_replayed_by_id(&MASK_TAGS.replace("action: remove", "action: round, digits: 1"));
+}
+
+fn assert_original_is_replayed_by_id(mask: &str) {
     let (bed, registry) = (kept_rows::bed(Db::Postgres), TestRegistry::shared());
     let schema = register_tags(&registry, &bed.fill("<topic>-value"), "int");
     let spec = format!("schema_registry: {{url: '{}'}}\n{DEAD_LETTERS}", registry.url());
     let file = kept_rows::pipeline(&bed, "", &spec).replace("id: k1", "id: k1, encoding: {type: avro}");
-    let mut relay = bed.relay(&file.replace("processors: [", MASK_TAGS));
+    let mut relay = bed.relay(&file.replace("processors: [", mask));
     relay.run_once();
     bed.app()
         .run(r#"INSERT INTO events (id, payload) VALUES ('e1', '{"tags": [7]}')"#);

@@ -209,8 +209,13 @@ pub(in crate::cli) async fn read_dead_lettered_events(
     for ListedDeadLetter { letter, .. } in read_unreplayed_dead_letters(pipeline, sink, state_dir).await? {
         // `dlq replay` cannot send a stub's event, so only a replay can, once the file or the target takes it.
         // The same holds after a wrong mask, but only the operator knows whether the mask was wrong.
-        let needs_original =
-            letter.is_payload_omitted() || are_events_named_by_id && was_refused_after_masking(&letter.error);
+        let cannot_be_restored = || {
+            letter
+                .stored_event()
+                .is_some_and(|stored| stored.restore_for_replay(pipeline, None).is_err())
+        };
+        let needs_original = letter.is_payload_omitted()
+            || are_events_named_by_id && (was_refused_after_masking(&letter.error) || cannot_be_restored());
         if !needs_original {
             refused.add(letter.position, letter.event_id, letter.key);
         }

@@ -54,7 +54,8 @@ pub(super) async fn rebuild_record(
         Ok(revived) => revived,
         Err(error) => {
             return Ok(RebuildOutcome::LeftOut(format!(
-                "{error}; pass `--as-is --to TARGET` to send the stored value unchanged"
+                "{error}; pass `--as-is --to TARGET` to send the stored value unchanged, or send the original with \
+                 `tailpost replay --since TIME --id EVENT_ID`"
             )));
         }
     };
