@@ -107,7 +107,7 @@ impl CleanupArguments {
         let mut deleted = 0;
         if self.dry_run || !self.yes {
             let advice = if rows > 0 {
-                ": add --yes to do so. Their events are lost unless the target has them"
+                ": add --yes to do so. Their events are lost unless the target has them in a readable form"
             } else {
                 ""
             };

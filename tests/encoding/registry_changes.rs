@@ -125,7 +125,9 @@ fn the_clean_up_keeps_only_the_rows_whose_schema_id_was_deleted_between_two_runs
     let mut relay = relay_with_clean_up(&bed, &registry.url(), "subject: '<name>-${id}'");
     relay.run_once();
     for row in ["lost", "hidden", "intact"] {
-        register(row, "");
+        // A consumer's request puts the id into the registry's cache.
+        let by_id = format!("/schemas/ids/{}", register(row, "").id);
+        assert_eq!(registry.request("GET", &by_id, "").code, 200);
         bed.app()
             .run(&format!("INSERT INTO events (id, payload) VALUES ('{row}', '{{}}')"));
     }
@@ -169,6 +171,7 @@ fn a_replaced_reference_alerts_and_keeps_the_row_although_the_schema_has_its_old
             json!({
                 "/subjects/a/versions/1": parent,
                 "/schemas/ids/1": parent,
+                "/schemas/ids/1/versions?deleted=true": [{}],
                 "/subjects/b/versions/1": {"id": 2, "version": 1, "schema": side},
             }),
         );

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use hashlink::LruCache;
 use jiff::Timestamp;
+use serde::de::IgnoredAny;
 use tokio::time::Instant;
 
 use super::cache::MOST_ANSWERS;
@@ -127,6 +128,16 @@ impl RegistryClient {
         }
     }
 
+    /// Apicurio serves a permanently deleted id from a cache for a while, but lists no version for it. A registry that
+    /// cannot list the versions counts as having one.
+    async fn is_id_without_versions(&self, id: u32) -> bool {
+        let path = ["schemas", "ids", &id.to_string(), "versions"];
+        let versions = self
+            .request_json::<Vec<IgnoredAny>>(&path, RegistryRequestKind::ReadWith("deleted", "true"))
+            .await;
+        versions.is_ok_and(|versions| versions.unwrap_or_default().is_empty())
+    }
+
     /// `None` if the registry lacks the id.
     pub(super) async fn fetch_checksum_by_id(&self, id: u32, subject: &str) -> Result<Option<u32>, RegistryError> {
         // Each context has its own ids, and the subject selects the context.
@@ -138,6 +149,9 @@ impl RegistryClient {
             .request_json::<StoredSchema>(&["schemas", "ids", &id.to_string()], kind)
             .await?;
         let Some(mut stored) = stored else { return Ok(None) };
+        if matches!(kind, RegistryRequestKind::Read) && self.is_id_without_versions(id).await {
+            return Ok(None);
+        }
         stored.qualify_reference_subjects(subject);
         self.fetch_checksum_with_references(&stored).await.map(Some)
     }
