@@ -192,6 +192,24 @@ fn a_replaced_reference_alerts_and_keeps_the_row_although_the_schema_has_its_old
 }
 
 #[test]
+fn the_clean_up_waits_while_the_registry_fails_to_say_whether_an_id_was_deleted() {
+    let (bed, registry) = (kept_rows::bed(Db::Postgres), accepting_target());
+    let serve_versions = |versions: Value| {
+        let mut bodies = json!({SUBJECT_A: int_schema(1), "/schemas/ids/1": int_schema(1)});
+        bodies["/schemas/ids/1/versions?deleted=true"] = versions;
+        serve_answers(&registry, bodies);
+    };
+    serve_versions(json!({"error_code": 50301}));
+    let mut relay = relay_with_clean_up(&bed, &registry.url(), "subject: a");
+    relay.start_ready();
+    bed.app().run("INSERT INTO events (id, payload) VALUES ('e1', '1')");
+    relay.wait_log("cannot confirm the schema ids");
+    kept_rows::wait_rows(&bed, "events", 1);
+    serve_versions(json!([]));
+    kept_rows::wait_rows(&bed, "events", 0);
+}
+
+#[test]
 fn the_clean_up_confirms_a_schema_that_the_registry_prints_in_another_form_than_the_file() {
     let (bed, registry) = (kept_rows::bed(Db::Postgres), accepting_target());
     serve_answers(

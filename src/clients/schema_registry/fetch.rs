@@ -173,6 +173,7 @@ impl RegistryClient {
             .request_json::<StoredSchema>(&["schemas", "ids", &number.to_string()], RegistryRequestKind::Read)
             .await?
         {
+            Some(_) if self.is_id_permanently_deleted(id.0).await? => Ok(RegistryAnswer::Missing),
             Some(schema) => Ok(schema.compile(format, id, UNKNOWN_VERSION, &self.fetch_references(&schema).await?)),
             None => Ok(RegistryAnswer::Missing),
         }

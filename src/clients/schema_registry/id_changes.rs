@@ -128,14 +128,17 @@ impl RegistryClient {
         }
     }
 
-    /// Apicurio serves a permanently deleted id from a cache for a while, but lists no version for it. A registry that
-    /// cannot list the versions counts as having one.
-    async fn is_id_without_versions(&self, id: u32) -> bool {
+    /// Apicurio serves a permanently deleted id from a cache for a while, but not the list of its versions. False if the
+    /// registry has no such list, or refuses it.
+    pub(super) async fn is_id_permanently_deleted(&self, id: u32) -> Result<bool, RegistryError> {
         let path = ["schemas", "ids", &id.to_string(), "versions"];
-        let versions = self
-            .request_json::<Vec<IgnoredAny>>(&path, RegistryRequestKind::ReadWith("deleted", "true"))
-            .await;
-        versions.is_ok_and(|versions| versions.unwrap_or_default().is_empty())
+        match self
+            .request_json::<IgnoredAny>(&path, RegistryRequestKind::ReadWith("deleted", "true"))
+            .await
+        {
+            Err(RegistryError::Foreign { .. } | RegistryError::Refused { .. }) => Ok(false),
+            versions => Ok(versions?.is_none()),
+        }
     }
 
     /// `None` if the registry lacks the id.
@@ -149,7 +152,7 @@ impl RegistryClient {
             .request_json::<StoredSchema>(&["schemas", "ids", &id.to_string()], kind)
             .await?;
         let Some(mut stored) = stored else { return Ok(None) };
-        if matches!(kind, RegistryRequestKind::Read) && self.is_id_without_versions(id).await {
+        if matches!(kind, RegistryRequestKind::Read) && self.is_id_permanently_deleted(id).await? {
             return Ok(None);
         }
         stored.qualify_reference_subjects(subject);

@@ -62,7 +62,7 @@ impl OutboxCleaner {
             format!(
                 "the clean-up keeps {rows} old rows, because nothing shows that they were delivered ({}). Remedy: if the \
                  target lacks them or their schema is lost, send them with `tailpost replay {arguments} --kept`. \
-                 Then run `tailpost cleanup {arguments}`, which counts them, and deletes them with --yes",
+                 Once that succeeds, run `tailpost cleanup {arguments}`, which counts them, and deletes them with --yes",
                 tables.collect::<Vec<_>>().join(", ")
             )
         });
