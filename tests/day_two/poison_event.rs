@@ -163,3 +163,16 @@ fn another_machine_keeps_the_row_of_an_event_that_was_given_up_into_a_local_file
     kept_rows::wait_kept(&other_machine, 1);
     kept_rows::wait_rows(&bed, "events", 1);
 }
+
+#[test]
+fn the_halt_for_a_failed_mask_says_that_giving_up_loses_the_value() {
+    let bed = kept_rows::bed(Db::Postgres);
+    let mask = "processors: [{type: mask, rules: [{path: payload.lat, action: round, digits: 1}]}, ";
+    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "", "").replace("processors: [", mask));
+    relay.run_once();
+    bed.app()
+        .run(r#"INSERT INTO events (id, payload) VALUES ('e1', '{"lat": "north"}')"#);
+    let position = position_of_halt(&mut relay);
+    assert!(relay.log().contains("but loses that value"), "{}", relay.log());
+    assert_ended(&give_up(&relay, &[&position]), 0, "the dead letter lacks the value");
+}

@@ -57,7 +57,8 @@ pub(super) enum RemovalObstacle {
     )]
     WaitingEvents { count: String, run: String },
     #[error(
-        "dead letters wait for a replay: {count}. Remedy: send them with `{replay} --all`. With --force they are lost"
+        "dead letters wait for a replay: {count}. Remedy: send them with `{replay} --all`, and purge those that \
+         `tailpost replay` has sent. With --force they are lost"
     )]
     OpenDeadLetters { count: u64, replay: String },
     #[error(

@@ -129,8 +129,19 @@ impl ProcessError {
             || matches!(*self.problem, EventProblem::NotEncodable { .. })
     }
 
+    /// Whether a dead letter would have null in place of a value that could not be masked.
+    pub(crate) fn has_lost_unmaskable_value(&self) -> bool {
+        self.progress.mask.has_removed_value
+    }
+
     /// How to deliver the event after it became a dead letter; `None` if the dead letter's usual remedy applies.
     pub(crate) fn dead_letter_remedy(&self) -> Option<&'static str> {
+        if self.has_lost_unmaskable_value() {
+            return Some(
+                "the dead letter lacks the value that could not be masked: correct the mask, and run `tailpost replay \
+                 --since TIME --id EVENT_ID` while the log or the table has the event",
+            );
+        }
         if self.progress.suspected_mask.is_some() {
             return Some(MASK_REMEDY);
         }
