@@ -255,7 +255,7 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
             }
             unsendable => unsendable,
         };
-        if let (Ok(RebuildOutcome::Record(record)), None) = (&remade, options.to) {
+        if let Ok(RebuildOutcome::Record(record)) = &remade {
             self.sinks[sink].topics.add(&record.topic);
         }
         match remade.map_err(|why| DlqError::Schema { id, why })? {

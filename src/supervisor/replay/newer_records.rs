@@ -50,6 +50,7 @@ pub(crate) async fn warn_if_newer_records_may_be_erased(pipeline: Pipeline, mut 
     }
     tracing::warn!(
         "a replayed event can erase a newer record of its key: `{topic}` is compacted, has `max_msgs_per_subject`, or \
-         does not show its settings. Remedy: replay with --to, or replay the later events of the same keys too"
+         does not show its settings. Remedy: replay with --to a topic without newer records. After a replay, let the \
+         application write the present state again, or replay the later events if the database still has them"
     );
 }

@@ -17,7 +17,6 @@ use crate::sinks::{AnySink, ReturnedRecord, Sink, SinkError};
 pub(super) struct ReplayRecordChanges {
     header: Header,
     to: Option<Arc<str>>,
-    /// The topics that get a record for the second time.
     topics: ReplayedTopics,
 }
 
@@ -40,9 +39,8 @@ impl ReplayRecordChanges {
         if let Some(to) = &self.to {
             // The partition number belongs to the original topic.
             (record.topic, record.partition) = (Arc::clone(to), None);
-        } else {
-            self.topics.add(&record.topic);
         }
+        self.topics.add(&record.topic);
     }
 }
 

@@ -236,7 +236,11 @@ fn a_dead_letter_replay_and_its_dry_run_warn_only_of_a_compacted_topic() {
         let (bed, mut relay) = started_pipeline(&settings, |file| format!("{file}{DEAD_LETTERS}"));
         bed.app().emit(&Event::of("1".repeat(2000)).key("a"));
         relay.run_once();
-        for options in [&["--all", "--dry-run"][..], &["--all"]] {
+        for options in [
+            &["--all", "--dry-run"][..],
+            &["--all"],
+            &["--all", "--to", &bed.events()],
+        ] {
             let ended = relay.command(&["dlq", "replay"], options);
             assert_eq!(
                 ended.stderr.contains("can erase a newer record"),
