@@ -53,9 +53,12 @@ impl PipelineError {
         let hint = is_in_log.then(|| format!("`tailpost tail --pending {pipeline} {folder}{sink}` shows the event"));
         let way_out = position.map(|at| {
             let command = format!("tailpost give-up --stopped {pipeline} '{at}' {folder}");
-            match cause { HaltError::Process { error } if error.has_lost_unmaskable_value() => format!("correcting the mask loses nothing; `{command}` puts the event aside, but loses that value unless a \
-                     table or a kept log has it"),
-_ if sink.is_empty() => format!("`{command}` puts it aside"),
+            match cause {
+                HaltError::Process { error } if error.has_lost_unmaskable_value() => format!(
+                    "correcting the mask loses nothing; `{command}` puts the event aside, but loses that value unless \
+                     a table or a kept log has it"
+                ),
+                _ if sink.is_empty() => format!("`{command}` puts it aside"),
                 HaltError::Rejected { .. } => {
                     format!("`{command}{sink}` puts it aside (without --sink if other sinks refuse it too)")
                 }

@@ -170,7 +170,8 @@ impl BackfillChannels {
             return Err(gap);
         }
         tracing::warn!(
-            rows_sent = self.position.rows, %gap,
+            rows_sent = self.position.rows,
+            %gap,
             "a gap was accepted by the operator; some rows of the backfill are not published"
         );
         self.log.source_status.record_accepted_gap();
