@@ -120,7 +120,7 @@ impl PipelineStatus {
                      other partitions; delivery goes on{cleanup}. Remedy: restore the registry with its old ids; or \
                      register the schema and run `tailpost replay` with `--sink {sink}` and `--since \
                      1970-01-01T00:00:00Z`, or from the commit of the oldest event that a consumer still needs (it exits \
-                     with 1 if older events are gone), then `tailpost dlq replay` with `--all --again` if those had dead \
+                     with 1 if older events are gone), then `tailpost dlq replay PIPELINE --all --again` if those had dead \
                      letters; only then run `tailpost reload`"
                 );
             }

@@ -329,3 +329,28 @@ fn a_soft_deleted_or_latest_reference_is_resolved_and_a_dangling_reference_is_ex
     serve_answers(&registry, json!({"/subjects/a/versions": [1]}));
     relay.checked(1, &["is registered, but", "its references"]);
 }
+
+#[test]
+fn a_short_outage_after_a_soft_delete_of_the_latest_version_is_not_reported_as_a_lost_id() {
+    let (bed, registry, target) = (Bed::new(Db::Postgres), accepting_target(), accepting_target());
+    let second = json!({"id": 2, "version": 2, "schema": "\"long\""});
+    serve_answers(&registry, json!({SUBJECT_A: second}));
+    let mut relay = bed.relay(&pipeline_to(
+        &target,
+        &registry_keys(&registry.url(), "100ms"),
+        "subject: a",
+    ));
+    relay.start_ready();
+    bed.app().emit(&Event::of("1"));
+    relay.wait_published(1);
+    let serve_by_id = |answer: Value| {
+        let mut bodies = json!({SUBJECT_A: int_schema(1), "/schemas/ids/2/versions?deleted=true": [{}]});
+        bodies["/schemas/ids/2"] = answer;
+        serve_answers(&registry, bodies);
+    };
+    serve_by_id(json!({"error_code": 50301}));
+    relay.wait_not_ready("cannot be reached");
+    serve_by_id(second);
+    relay.wait_ready();
+    assert_eq!(relay.count_log(ID_CHANGED), 0);
+}

@@ -89,7 +89,7 @@ impl RegistryClient {
         };
         if is_for_encoding {
             self.detect_schema_id_change(query, found.as_ref(), &references, asked_at)
-                .await;
+                .await?;
             if let Some(found) = &found
                 && let Some(rule) = found
                     .rule_set

@@ -83,7 +83,7 @@ impl RegistryClient {
         found: Option<&RegisteredVersion>,
         references: &SchemasByVersion,
         asked_at: Instant,
-    ) {
+    ) -> Result<(), RegistryError> {
         let new = found.map(|found| ConfirmedId {
             id: found.id,
             version: found.version,
@@ -93,12 +93,12 @@ impl RegistryClient {
         let memory = &self.config.memory;
         let old = memory.with_private_cache(|history: &mut SchemaIdHistory| history.confirmed.get(query).cloned());
         if let Some(old) = old.filter(|old| old.asked_at <= asked_at)
-            && self.has_id_changed(query, &old, new.as_ref()).await
+            && self.has_id_changed(query, &old, new.as_ref()).await?
         {
             RegistryAnswerCache::shared_for_registry(&self.config).forget(query);
             memory.with_private_cache(|history: &mut SchemaIdHistory| history.record_change(query, &old));
         }
-        let Some(new) = new else { return };
+        let Some(new) = new else { return Ok(()) };
         memory.with_private_cache(|history: &mut SchemaIdHistory| {
             if history
                 .confirmed
@@ -108,23 +108,32 @@ impl RegistryClient {
                 history.confirmed.insert(query.clone(), new);
             }
         });
+        Ok(())
     }
 
-    async fn has_id_changed(&self, query: &SchemaQuery, old: &ConfirmedId, found: Option<&ConfirmedId>) -> bool {
+    async fn has_id_changed(
+        &self,
+        query: &SchemaQuery,
+        old: &ConfirmedId,
+        found: Option<&ConfirmedId>,
+    ) -> Result<bool, RegistryError> {
         match found {
             Some(new) if new.id == old.id => {
                 // A look-up has compared the text already.
                 let is_look_up = matches!(query.selector, SchemaSelector::Text { .. });
-                return !is_look_up && new.checksum != old.checksum;
+                return Ok(!is_look_up && new.checksum != old.checksum);
             }
             // Keys move even if the old id stays readable.
-            Some(_) if !query.selects_latest_version() => return true,
+            Some(_) if !query.selects_latest_version() => return Ok(true),
             _ => {}
         }
         match self.fetch_checksum_by_id(old.id, &query.subject).await {
-            Ok(checksum) => checksum != Some(old.checksum),
-            // The user may lack the right to read by id. A higher version is the usual reason for a new id.
-            Err(_) => found.is_some_and(|new| new.version <= old.version),
+            Ok(checksum) => Ok(checksum != Some(old.checksum)),
+            // A higher version is the usual reason for a new id.
+            Err(_) if found.is_none_or(|new| new.version > old.version) => Ok(false),
+            Err(error @ RegistryError::Unreachable { .. }) => Err(error),
+            // The user may lack the right to read by id.
+            Err(_) => Ok(true),
         }
     }
 
