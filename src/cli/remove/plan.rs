@@ -326,6 +326,13 @@ impl<'a> RemovalPlan<'a> {
                  `{verify} --from rows --since TIME` can tell"
             ));
         }
+        if read_by.flags.count > 0 {
+            let verify = self.arguments.pipeline.format_tailpost_command("verify");
+            self.unchecked.push(format!(
+                "whether the events of an accepted gap have been sent since. Before the removal, \
+                 `{verify} --from rows --since TIME` can tell"
+            ));
+        }
         let dropped = read_by.selections.patterns_dropped_after(0);
         if !dropped.is_empty() {
             self.unchecked.push(format!(

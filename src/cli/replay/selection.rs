@@ -211,7 +211,8 @@ impl EventSelection {
             );
             let begins_us = RetentionWindow::from_previous(earlier, cleanup.after, now_us).retention_start_us(now_us);
             let cause = format!(
-                "the clean-up deletes older rows (`cleanup.after` is {}). `replay --kept` sends the rows that were never delivered",
+                "the clean-up deletes older rows (`cleanup.after` is {}). `replay --kept` sends the undelivered rows that it \
+                 has kept; it deletes those that the file skips",
                 format_duration(cleanup.after)
             );
             gaps.fail_if_range_starts_too_early(

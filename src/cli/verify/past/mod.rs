@@ -178,7 +178,10 @@ async fn select_events_to_verify(
         .map(|read_by| read_by.selected.difference(&source.selection_patterns()))
         && !left_out.is_empty()
     {
-        gaps.add_failure(format!("the checkpoint names {left_out}, and this file does not, so those events were not verified: select them too"));
+        gaps.add_failure(format!(
+            "the checkpoint names {left_out}, and this file does not, so those events were not verified: \
+             select them too"
+        ));
     }
     let changed = checkpoint
         .reader_identity()
