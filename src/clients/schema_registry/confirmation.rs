@@ -9,9 +9,9 @@ use hashlink::LruCache;
 
 use super::cache::MOST_ANSWERS;
 use super::client::RegistryRequestKind;
+use super::fetch::version_or_latest;
 use super::id_changes::report_id_changes;
-use super::{RegistryAnswerCache, RegistryClient, RegistryError, UNKNOWN_VERSION};
-use crate::config::syntax::schema_version::SchemaVersion;
+use super::{RegistryAnswerCache, RegistryClient, RegistryError};
 use crate::config::{Pipeline, SchemaFormat, SchemaRegistry};
 use crate::model::receipt::SchemaStamp;
 use crate::model::report::error_text::one_line_excerpt;
@@ -110,10 +110,7 @@ impl SinkEncodingRegistry {
 impl RegistryClient {
     /// Asks by subject first, because the user may lack the right to read by id. A soft delete leaves only the id readable.
     async fn has_schema_under_id(&self, stamp: &SchemaStamp) -> Result<bool, RegistryError> {
-        let version = match stamp.version {
-            UNKNOWN_VERSION => SchemaVersion::Latest,
-            number => SchemaVersion::Number(number),
-        };
+        let version = version_or_latest(stamp.version);
         let is_login_accepted = match self
             .fetch_version(&stamp.subject, version, RegistryRequestKind::Read)
             .await

@@ -1,6 +1,7 @@
 //! The operations of a registry's API that find or register a schema.
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -35,6 +36,13 @@ pub(super) struct RegisteredVersion {
 struct RegistrationReply {
     id: u32,
     rule_set: Option<SchemaRuleSet>,
+}
+
+pub(super) fn version_or_latest(number: u32) -> SchemaVersion {
+    match number {
+        UNKNOWN_VERSION => SchemaVersion::Latest,
+        number => SchemaVersion::Number(number),
+    }
 }
 
 impl RegistryClient {
@@ -166,25 +174,44 @@ impl RegistryClient {
         format: SchemaFormat,
     ) -> Result<RegistryAnswer, RegistryError> {
         // An id has 31 bits. A registry would answer a larger number as it answers a wrong URL.
-        let Ok(number) = i32::try_from(id.0) else {
+        if i32::try_from(id.0).is_err() {
             return Ok(RegistryAnswer::Missing);
-        };
-        match self
-            .request_json::<StoredSchema>(&["schemas", "ids", &number.to_string()], RegistryRequestKind::Read)
-            .await?
-        {
-            Some(_) if self.is_id_permanently_deleted(id.0).await? => Ok(RegistryAnswer::Missing),
+        }
+        match self.fetch_stored_schema_by_id(id.0, RegistryRequestKind::Read).await? {
             Some(schema) => Ok(schema.compile(format, id, UNKNOWN_VERSION, &self.fetch_references(&schema).await?)),
             None => Ok(RegistryAnswer::Missing),
         }
     }
 
+    /// `None` if the registry lacks the id, or has deleted it permanently.
+    pub(super) async fn fetch_stored_schema_by_id(
+        &self,
+        id: u32,
+        kind: RegistryRequestKind<'_>,
+    ) -> Result<Option<StoredSchema>, RegistryError> {
+        let is_default_context = matches!(kind, RegistryRequestKind::Read);
+        match self.request_json(&["schemas", "ids", &id.to_string()], kind).await? {
+            Some(_) if is_default_context && self.is_id_permanently_deleted(id).await? => Ok(None),
+            stored => Ok(stored),
+        }
+    }
+
+    /// Apicurio serves a permanently deleted id from a cache for a while, but not the list of its versions. False if the
+    /// registry has no such list, or refuses it.
+    async fn is_id_permanently_deleted(&self, id: u32) -> Result<bool, RegistryError> {
+        let path = ["schemas", "ids", &id.to_string(), "versions"];
+        match self
+            .request_json::<IgnoredAny>(&path, RegistryRequestKind::ReadWith("deleted", "true"))
+            .await
+        {
+            Err(RegistryError::Foreign { .. } | RegistryError::Refused { .. }) => Ok(false),
+            versions => Ok(versions?.is_none()),
+        }
+    }
+
     /// A reference stays valid after a soft delete of its target.
     async fn fetch_reference(&self, target: &SubjectVersion) -> Result<Option<RegisteredVersion>, RegistryError> {
-        let version = match target.version {
-            UNKNOWN_VERSION => SchemaVersion::Latest,
-            number => SchemaVersion::Number(number),
-        };
+        let version = version_or_latest(target.version);
         match self
             .fetch_version(&target.subject, version, RegistryRequestKind::Read)
             .await?

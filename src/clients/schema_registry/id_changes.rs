@@ -4,13 +4,12 @@ use std::collections::{BTreeSet, VecDeque};
 
 use hashlink::LruCache;
 use jiff::Timestamp;
-use serde::de::IgnoredAny;
 use tokio::time::Instant;
 
 use super::cache::MOST_ANSWERS;
 use super::client::{RegistryClient, RegistryRequestKind};
 use super::fetch::RegisteredVersion;
-use super::resolve::{SchemasByVersion, StoredSchema};
+use super::resolve::SchemasByVersion;
 use super::{RegistryAnswerCache, RegistryError, SchemaQuery, SchemaSelector};
 use crate::config::{SchemaFormat, SchemaRegistry};
 use crate::model::report::error_text::one_line_excerpt;
@@ -137,19 +136,6 @@ impl RegistryClient {
         }
     }
 
-    /// Apicurio serves a permanently deleted id from a cache for a while, but not the list of its versions. False if the
-    /// registry has no such list, or refuses it.
-    pub(super) async fn is_id_permanently_deleted(&self, id: u32) -> Result<bool, RegistryError> {
-        let path = ["schemas", "ids", &id.to_string(), "versions"];
-        match self
-            .request_json::<IgnoredAny>(&path, RegistryRequestKind::ReadWith("deleted", "true"))
-            .await
-        {
-            Err(RegistryError::Foreign { .. } | RegistryError::Refused { .. }) => Ok(false),
-            versions => Ok(versions?.is_none()),
-        }
-    }
-
     /// `None` if the registry lacks the id.
     pub(super) async fn fetch_checksum_by_id(&self, id: u32, subject: &str) -> Result<Option<u32>, RegistryError> {
         // Each context has its own ids, and the subject selects the context.
@@ -157,13 +143,9 @@ impl RegistryClient {
             true => RegistryRequestKind::ReadWith("subject", subject),
             false => RegistryRequestKind::Read,
         };
-        let stored = self
-            .request_json::<StoredSchema>(&["schemas", "ids", &id.to_string()], kind)
-            .await?;
-        let Some(mut stored) = stored else { return Ok(None) };
-        if matches!(kind, RegistryRequestKind::Read) && self.is_id_permanently_deleted(id).await? {
+        let Some(mut stored) = self.fetch_stored_schema_by_id(id, kind).await? else {
             return Ok(None);
-        }
+        };
         stored.qualify_reference_subjects(subject);
         self.fetch_checksum_with_references(&stored).await.map(Some)
     }
