@@ -319,15 +319,14 @@ impl<'a> RemovalPlan<'a> {
     /// The checkpoint knows that events may have been missed, but not whether an operator has sent them since.
     fn warn_of_possibly_missed_events(&mut self, read_by: &ReaderIdentity) {
         let time = |micros| Timestamp::from_microsecond(micros).unwrap_or_default();
+        let verify = self.arguments.pipeline.format_tailpost_command("verify");
         if let Some(changed) = read_by.publication_changed_us.map(time) {
-            let verify = self.arguments.pipeline.format_tailpost_command("verify");
             self.unchecked.push(format!(
                 "whether a change of the publication before {changed:.0} left events out. Before the removal, \
                  `{verify} --from rows --since TIME` can tell"
             ));
         }
         if read_by.flags.count > 0 {
-            let verify = self.arguments.pipeline.format_tailpost_command("verify");
             self.unchecked.push(format!(
                 "whether the events of an accepted gap have been sent since. Before the removal, \
                  `{verify} --from rows --since TIME` can tell"
