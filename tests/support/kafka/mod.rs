@@ -20,7 +20,7 @@ use rdkafka::message::{BorrowedMessage, Headers, Message};
 use rdkafka::producer::{DefaultProducerContext, ThreadedProducer};
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 
-use super::DEADLINE;
+use super::{DEADLINE, found};
 
 /// Maximum number of records to read between two checks of a condition.
 const AT_ONCE: usize = 1000;
@@ -400,11 +400,21 @@ fn partitions(consumer: &BaseConsumer, topic: &str) -> Vec<i32> {
         .collect()
 }
 
+/// The metadata lists a new partition a moment before its broker leads it, so this asks until the leader answers.
 fn ends(consumer: &BaseConsumer, topic: &str) -> BTreeMap<i32, i64> {
-    let end = |partition| match consumer.fetch_watermarks(topic, partition, ANSWER) {
-        Ok((_, end)) => end,
-        Err(KafkaError::MetadataFetch(RDKafkaErrorCode::UnknownTopicOrPartition)) => 0,
+    use RDKafkaErrorCode::{LeaderNotAvailable, NotLeaderForPartition, OffsetNotAvailable, UnknownPartition};
+    let ask = |partition| match consumer.fetch_watermarks(topic, partition, ANSWER) {
+        Ok((_, end)) => Some(end),
+        Err(KafkaError::MetadataFetch(RDKafkaErrorCode::UnknownTopicOrPartition)) => Some(0),
+        Err(KafkaError::MetadataFetch(
+            LeaderNotAvailable | NotLeaderForPartition | OffsetNotAvailable | UnknownPartition,
+        )) => None,
         Err(error) => panic!("end of {topic}, partition {partition}: {error}"),
+    };
+    let end = |partition| {
+        found(DEADLINE, &format!("a leader of {topic}, partition {partition}"), || {
+            ask(partition)
+        })
     };
     let partitions = partitions(consumer, topic).into_iter();
     partitions.map(|partition| (partition, end(partition))).collect()
