@@ -1,8 +1,10 @@
 //! Reads a cluster's metadata.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use rdkafka::error::KafkaResult;
+use rdkafka::ClientContext;
+use rdkafka::client::Client;
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::metadata::{Metadata, MetadataBroker, MetadataTopic};
 
 use crate::clients::kafka::brokers::BootstrapBrokers;
@@ -44,6 +46,44 @@ pub(crate) fn switch_to_advertised_broker(mut ask: impl FnMut(Duration) -> Kafka
     }
 }
 
+/// Repeats a request for offsets while a partition of the topic is new, or changes its leader. This call blocks.
+pub(crate) fn retry_until_leader_answers<T>(
+    client: &Client<impl ClientContext>,
+    topic: &str,
+    ask: impl Fn() -> KafkaResult<T>,
+) -> KafkaResult<T> {
+    use RDKafkaErrorCode as Code;
+    const PAUSE: Duration = Duration::from_millis(100);
+    let deadline = Instant::now() + REQUEST;
+    loop {
+        let answer = ask();
+        let lacks_leader = matches!(
+            answer.as_ref().err().and_then(KafkaError::rdkafka_error_code),
+            Some(
+                Code::UnknownPartition
+                    | Code::UnknownTopicOrPartition
+                    | Code::NotLeaderForPartition
+                    | Code::LeaderNotAvailable
+                    | Code::OffsetNotAvailable
+            )
+        );
+        if !lacks_leader || Instant::now() >= deadline {
+            return answer;
+        }
+        std::thread::sleep(PAUSE);
+        client.fetch_metadata(Some(topic), REQUEST)?;
+    }
+}
+
+/// The first offset of a partition, and the offset after its last record. This call blocks.
+pub(crate) fn fetch_start_and_end_offsets(
+    client: &Client<impl ClientContext>,
+    topic: &str,
+    partition: i32,
+) -> KafkaResult<(i64, i64)> {
+    retry_until_leader_answers(client, topic, || client.fetch_watermarks(topic, partition, REQUEST))
+}
+
 /// The id of the first broker. Any broker can be asked for any topic's settings.
 ///
 /// # Errors
@@ -67,5 +107,31 @@ pub(crate) fn unavailable_error(text: String) -> DeliveryError {
     DeliveryError {
         kind: DeliveryErrorKind::Unavailable,
         text,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rdkafka::ClientConfig;
+    use rdkafka::consumer::{BaseConsumer, Consumer};
+    use rdkafka::mocking::MockCluster;
+    use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
+
+    use super::*;
+
+    #[test]
+    fn offsets_are_fetched_although_the_broker_does_not_lead_the_partition_at_first() {
+        let cluster = MockCluster::new(1).unwrap();
+        cluster.create_topic("t", 1, 1).unwrap();
+        cluster.request_errors(
+            RDKafkaApiKey::ListOffsets,
+            &[RDKafkaRespErr::RD_KAFKA_RESP_ERR_NOT_LEADER_FOR_PARTITION; 6],
+        );
+        let consumer: BaseConsumer = ClientConfig::new()
+            .set("bootstrap.servers", cluster.bootstrap_servers())
+            .create()
+            .unwrap();
+        assert!(consumer.fetch_watermarks("t", 0, REQUEST).is_err());
+        assert_eq!(fetch_start_and_end_offsets(consumer.client(), "t", 0), Ok((0, 0)));
     }
 }

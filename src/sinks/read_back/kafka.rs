@@ -17,7 +17,7 @@ use super::{
 };
 use crate::clients::kafka::admin::KafkaAdmin;
 use crate::clients::kafka::consumer::{PartitionConsumer, create_consumer, is_transient, record_from_message};
-use crate::clients::kafka::metadata::{REQUEST, first_broker_id};
+use crate::clients::kafka::metadata::{REQUEST, first_broker_id, retry_until_leader_answers};
 use crate::clients::kafka::native::calls::partition_for_key;
 use crate::clients::kafka::remedies::explain_client_error;
 use crate::clients::kafka::settings::{SettingsResource, fetch_settings};
@@ -32,7 +32,6 @@ const TOPIC_LIST_LIFETIME: Duration = Duration::from_secs(2);
 const UNORDERED_TIMESTAMPS: usize = 100;
 /// Kafka does not tell when a topic was created. A topic counts as this much older than its oldest record.
 const EMPTY_TOPIC_MS: i64 = 60_000;
-const NEW_PARTITION_RETRIES: usize = 20;
 /// librdkafka unpacks a whole answer at once, so answers must be small. A larger batch still arrives, alone.
 const SMALL_FETCHES: [(&str, &str); 7] = [
     ("message.max.bytes", "262144"),
@@ -298,21 +297,7 @@ impl KafkaReader {
 
     /// `at` is the beginning, the end or a time. A partition is left out if it has no record from that time on.
     fn list_offsets(&self, consumer: &PartitionConsumer, topic: &str, at: Offset) -> KafkaResult<OffsetByPartition> {
-        use RDKafkaErrorCode::{LeaderNotAvailable, NotLeaderForPartition, UnknownPartition, UnknownTopicOrPartition};
-        for _ in 0..NEW_PARTITION_RETRIES {
-            let answer = self.list_offsets_once(consumer, topic, at);
-            let code = answer.as_ref().err().and_then(KafkaError::rdkafka_error_code);
-            if !matches!(
-                code,
-                Some(UnknownPartition | UnknownTopicOrPartition | NotLeaderForPartition | LeaderNotAvailable)
-            ) {
-                return answer;
-            }
-            // The topic may have grown since this client fetched its metadata.
-            std::thread::sleep(POLL);
-            consumer.fetch_metadata(Some(topic), REQUEST)?;
-        }
-        self.list_offsets_once(consumer, topic, at)
+        retry_until_leader_answers(consumer.client(), topic, || self.list_offsets_once(consumer, topic, at))
     }
 
     fn list_offsets_once(

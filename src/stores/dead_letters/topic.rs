@@ -19,6 +19,7 @@ use super::{DeadLetterId, LastReplay, ListedDeadLetter, StoredDeadLetter};
 use crate::clients::kafka::brokers::BootstrapBrokers;
 use crate::clients::kafka::connection::no_answer_message;
 use crate::clients::kafka::consumer::{create_consumer, is_transient, record_from_message};
+use crate::clients::kafka::metadata::fetch_start_and_end_offsets;
 use crate::config::pipeline::{HeaderEncoding, HeaderNames, ProcessorConfig};
 use crate::config::{self, Pipeline};
 use crate::json::strip_connect_schema;
@@ -176,7 +177,7 @@ pub(super) fn scan_records(
     let mut assignment = TopicPartitionList::new();
     for partition in found.partitions() {
         let id = partition.id();
-        let watermarks = consumer.fetch_watermarks(topic, id, REQUEST);
+        let watermarks = fetch_start_and_end_offsets(consumer.client(), topic, id);
         let (low, end) = watermarks.map_err(|error| failed(&error))?;
         // A remembered offset outside the partition's range may belong to an earlier topic of the same name. Start from
         // the beginning then.

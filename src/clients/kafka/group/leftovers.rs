@@ -8,7 +8,7 @@ use rdkafka::error::{KafkaError, KafkaResult};
 use super::description::fetch_group_description;
 use super::{GroupCluster, GroupName};
 use crate::clients::kafka::admin::KafkaAdmin;
-use crate::clients::kafka::metadata::REQUEST;
+use crate::clients::kafka::metadata::{REQUEST, fetch_start_and_end_offsets};
 use crate::clients::kafka::remedies::explain_client_error;
 use crate::config::KafkaConfig;
 use crate::model::delivery::DeliveryError;
@@ -49,7 +49,7 @@ impl ControlTopic {
                 .members
                 .into_iter()
                 .filter(|member| group.is_rebalancing || member.files.contains(pipeline));
-            let offsets = admin.client.inner().fetch_watermarks(topic.name(), 0, REQUEST);
+            let offsets = fetch_start_and_end_offsets(admin.client.inner(), topic.name(), 0);
             found.push(Self {
                 admin: Arc::clone(&admin),
                 name: topic.name().to_owned(),
