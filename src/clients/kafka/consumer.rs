@@ -30,6 +30,14 @@ impl ConsumerContext for QuietTopicContext {}
 
 /// Creates a consumer of committed records. The error is a text for the operator.
 pub(crate) fn create_consumer(kafka: &KafkaConfig, overrides: &[(&str, &str)]) -> Result<PartitionConsumer, String> {
+    create_consumer_with_context(kafka, overrides, QuietTopicContext)
+}
+
+pub(crate) fn create_consumer_with_context<C: ConsumerContext + 'static>(
+    kafka: &KafkaConfig,
+    overrides: &[(&str, &str)],
+    context: C,
+) -> Result<TokenRenewingClient<BaseConsumer<C>>, String> {
     let mut settings = client_config(kafka);
     settings
         // librdkafka needs a group id to assign partitions. Nothing joins this group or commits offsets to it.
@@ -41,7 +49,7 @@ pub(crate) fn create_consumer(kafka: &KafkaConfig, overrides: &[(&str, &str)]) -
     for (name, value) in overrides {
         settings.set(*name, *value);
     }
-    let made = settings.create_with_context(QuietTopicContext);
+    let made = settings.create_with_context(context);
     made.map(|consumer| TokenRenewingClient::new(consumer, kafka))
         .map_err(|error| explain_client_error(&error, kafka))
 }

@@ -1,6 +1,6 @@
 //! Reads the committed records of Kafka topics. All calls block.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::message::Message;
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 
-use super::key_set::{KeyBloomFilter, key_checksum};
+use super::earlier_compaction::{TopicAndPartition, find_partitions_with_removed_records};
 use super::{
     PATIENCE, ReadPurpose, RecordCallback, RecordPlace, StartTimeByTopic, UnverifiableCause, UnverifiableRange,
     UnverifiableRangesByTopic, unverifiable_ranges_from_result,
@@ -25,7 +25,7 @@ use crate::config::{KafkaConfig, Pipeline, ProcessorConfig};
 use crate::model::delivery::DeliveryError;
 use crate::model::record::{REPLAYED_AT, Record};
 
-const POLL: Duration = Duration::from_millis(100);
+pub(super) const POLL: Duration = Duration::from_millis(100);
 const TRANSACTION_PATIENCE: Duration = Duration::from_secs(3);
 const TOPIC_LIST_LIFETIME: Duration = Duration::from_secs(2);
 /// Only the pipeline's own commit times have an order. Of other timestamps, the newest of this many dates a partition's start.
@@ -33,7 +33,7 @@ const UNORDERED_TIMESTAMPS: usize = 100;
 /// Kafka does not tell when a topic was created. A topic counts as this much older than its oldest record.
 const EMPTY_TOPIC_MS: i64 = 60_000;
 /// librdkafka unpacks a whole answer at once, so answers must be small. A larger batch still arrives, alone.
-const SMALL_FETCHES: [(&str, &str); 7] = [
+pub(super) const SMALL_FETCHES: [(&str, &str); 7] = [
     ("message.max.bytes", "262144"),
     ("fetch.max.bytes", "262144"),
     ("queued.max.messages.kbytes", "8192"),
@@ -53,10 +53,9 @@ pub(super) struct KafkaReader {
     purpose: ReadPurpose,
     /// The id headers that mark a record as the pipeline's own. Empty if the application chooses the timestamps.
     commit_time_headers: Vec<String>,
-    /// The number of offsets that the sink itself leaves empty between two records.
-    commit_marker_offsets: i64,
-    /// Compaction leaves a hole, and a later record of the same key.
-    pub(super) keys_after_holes: KeyBloomFilter,
+    config: KafkaConfig,
+    /// The ranges that were read and have empty offsets, although their topic is not compacted today.
+    with_empty_offsets: BTreeMap<TopicAndPartition, Range<i64>>,
     has_skipped_records: bool,
     cluster: TopicList,
     next_offsets: HashMap<Arc<str>, OffsetByPartition>,
@@ -106,8 +105,8 @@ impl KafkaReader {
             uncommitted: create_consumer(kafka, &uncommitted).map_err(DeliveryError::refused)?,
             purpose,
             commit_time_headers: id_headers.filter(|_| has_commit_times).map(str::to_owned).collect(),
-            commit_marker_offsets: pipeline.sink.is_exactly_once().into(),
-            keys_after_holes: KeyBloomFilter::default(),
+            config: kafka.clone(),
+            with_empty_offsets: BTreeMap::new(),
             has_skipped_records: false,
             next_offsets: HashMap::new(),
         })
@@ -168,16 +167,7 @@ impl KafkaReader {
         let ranges = nonempty_offset_ranges(&starts, &ends);
         let (is_whole_topic, mut oldest_ms) = (starts.values().all(|start| *start == 0), i64::MAX);
         let mut counts = BTreeMap::<i32, i64>::new();
-        let (mut next, mut past_hole, mut keys) = (starts, HashSet::new(), std::mem::take(&mut self.keys_after_holes));
-        let read = self.read_offset_ranges(topic, ranges.clone(), |record, partition, offset| {
-            if offset - next.insert(partition, offset + 1).unwrap_or(0) > self.commit_marker_offsets {
-                past_hole.insert(partition);
-            }
-            if past_hole.contains(&partition)
-                && let Some(key) = key_checksum(&record)
-            {
-                keys.insert(key);
-            }
+        self.read_offset_ranges(topic, ranges.clone(), |record, partition, offset| {
             *counts.entry(partition).or_default() += 1;
             if record.timestamp_ms < oldest_ms && record.headers.iter().all(|header| &*header.name != REPLAYED_AT) {
                 oldest_ms = record.timestamp_ms;
@@ -191,9 +181,7 @@ impl KafkaReader {
                 },
             );
             true
-        });
-        self.keys_after_holes = keys;
-        read?;
+        })?;
         if self.purpose == ReadPurpose::Proof {
             // Retention goes on during the read, so look for its traces afterwards.
             spots.extend(self.find_ranges_lost_to_retention(topic, &ends)?);
@@ -212,10 +200,23 @@ impl KafkaReader {
                         .into_keys()
                         .map(|partition| unverifiable_partition_range(partition, UnverifiableCause::Compaction, None)),
                 );
+            } else {
+                let ranges = with_holes
+                    .into_iter()
+                    .map(|(partition, range)| ((Arc::clone(topic), partition), range));
+                self.with_empty_offsets.extend(ranges);
             }
         }
         self.next_offsets.insert(Arc::clone(topic), ends);
         Ok(spots)
+    }
+
+    pub(super) fn add_ranges_of_earlier_compaction(&mut self, spots: &mut UnverifiableRangesByTopic) {
+        let ranges = std::mem::take(&mut self.with_empty_offsets);
+        for (topic, partition) in find_partitions_with_removed_records(&self.config, ranges) {
+            let spot = unverifiable_partition_range(partition, UnverifiableCause::Compaction, None);
+            spots.entry(topic).or_default().push(spot);
+        }
     }
 
     /// Waits a little for the transactions that are open now. A committed record may lie behind one of them.

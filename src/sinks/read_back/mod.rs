@@ -1,8 +1,8 @@
 //! Reads records back from a sink's target. A reader consumes nothing, and creates nothing on the server.
 
+mod earlier_compaction;
 mod jetstream;
 mod kafka;
-mod key_set;
 mod redis;
 
 use std::collections::{BTreeMap, HashMap};
@@ -18,7 +18,6 @@ use crate::model::delivery::DeliveryError;
 use crate::model::record::Record;
 use jetstream::JetstreamReader;
 use kafka::KafkaReader;
-pub(crate) use key_set::{KeyBloomFilter, key_checksum};
 
 /// How long a target may be silent.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -183,9 +182,11 @@ impl TargetReader {
         }
     }
 
-    /// Whether the key with this [`key_checksum`] may have lost records while its topic was still compacted.
-    pub(crate) fn may_have_compacted_key(&self, key: u64) -> bool {
-        matches!(&self.0, AnyReader::Kafka(reader) if reader.keys_after_holes.may_contain(key))
+    /// Looks for partitions that were compacted under earlier settings. This can take as long as the last read.
+    pub(crate) fn add_ranges_of_earlier_compaction(&mut self, spots: &mut UnverifiableRangesByTopic) {
+        if let AnyReader::Kafka(reader) = &mut self.0 {
+            block_in_place(|| reader.add_ranges_of_earlier_compaction(spots));
+        }
     }
 
     /// Makes the next read start at its given times. Returns false if there are surely no earlier records.

@@ -9,6 +9,20 @@ use crate::support::kafka::acl;
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, Event, eventually};
 
+const QUICK_COMPACTION: [(&str, &str); 4] = [
+    ("cleanup.policy", "compact"),
+    ("segment.ms", "1"),
+    ("min.cleanable.dirty.ratio", "0"),
+    ("delete.retention.ms", "1"),
+];
+
+fn switch_compaction_off(bed: &Bed) {
+    bed.kafka.alter_topic(&bed.events(), &[("cleanup.policy", "delete")]);
+    eventually(DEADLINE, "the new policy", || {
+        bed.kafka.topic_config(&bed.events(), "cleanup.policy") == "delete"
+    });
+}
+
 /// Writes the records that [`emit`] would cause, and leaves their transaction open. A text after `/` replaces the value.
 fn write_in_transaction(bed: &Bed, ids: &[&str]) -> ThreadedProducer<DefaultProducerContext> {
     let (producer, topic) = (bed.kafka.transactional_producer(&bed.topic("writer")), bed.events());
@@ -99,12 +113,7 @@ fn verify_is_inconclusive_for_expired_records_but_still_reports_a_later_missing_
 #[test]
 #[ignore = "make test-all"]
 fn verify_is_inconclusive_for_compacted_records_but_still_reports_a_later_missing_event() {
-    let settings = [
-        ("cleanup.policy", "compact"),
-        ("segment.ms", "1"),
-        ("min.cleanable.dirty.ratio", "0"),
-    ];
-    let (bed, mut relay) = started_pipeline(&settings, str::to_owned);
+    let (bed, mut relay) = started_pipeline(&QUICK_COMPACTION, str::to_owned);
     for ids in [&["b1", "a1", "a2", "a3"][..], &["c1"]] {
         emit(&bed, ids);
         relay.run_once();
@@ -117,7 +126,7 @@ fn verify_is_inconclusive_for_compacted_records_but_still_reports_a_later_missin
         listed(&report, "cannot_know", "reason")[0].contains("compaction"),
         "{report}"
     );
-    bed.kafka.alter_topic(&bed.events(), &[("cleanup.policy", "delete")]);
+    switch_compaction_off(&bed);
     verify(&relay, &[], 3, &[("cannot_know", 2), ("found", 3)]);
     emit(&bed, &["a4"]);
     accept_gap(&bed, &relay);
@@ -249,4 +258,53 @@ fn a_dead_letter_replay_and_its_dry_run_warn_only_of_a_compacted_topic() {
             );
         }
     }
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn verify_does_not_mistake_one_compacted_record_for_a_commit_marker_after_compaction_is_switched_off() {
+    let (bed, mut relay) = started_pipeline(&QUICK_COMPACTION, exactly_once);
+    for ids in [&["b1", "a1", "a2"][..], &["c1"]] {
+        emit(&bed, ids);
+        relay.run_once();
+    }
+    eventually(DEADLINE, "the topic is compacted", || {
+        bed.reader(&["events"]).all().len() == 3
+    });
+    switch_compaction_off(&bed);
+    verify(&relay, &[], 3, &[("cannot_know", 1), ("found", 3)]);
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn verify_is_inconclusive_for_a_key_that_a_tombstone_removed_before_compaction_was_switched_off() {
+    let (bed, mut relay) = started_pipeline(&QUICK_COMPACTION, str::to_owned);
+    emit(&bed, &["b1", "a1"]);
+    relay.run_once();
+    let (producer, topic) = (write_in_transaction(&bed, &[]), bed.events());
+    assert!(producer.send(BaseRecord::<str, str>::to(&topic).key("a")).is_ok());
+    producer.commit_transaction(DEADLINE).unwrap();
+    eventually(DEADLINE * 2, "the key and its tombstone are gone", || {
+        // Kafka compacts only after a further segment.
+        write_in_transaction(&bed, &["x"]).commit_transaction(DEADLINE).unwrap();
+        bed.reader(&["events"])
+            .all()
+            .iter()
+            .all(|record| record.key_text() != Some("a"))
+    });
+    switch_compaction_off(&bed);
+    verify(&relay, &[], 3, &[("cannot_know", 1), ("found", 1)]);
+}
+
+#[test]
+fn verify_reports_a_missing_event_although_an_aborted_transaction_has_left_empty_offsets() {
+    let (bed, mut relay) = started_pipeline(&[], exactly_once);
+    emit(&bed, &["a1"]);
+    accept_gap(&bed, &relay);
+    write_in_transaction(&bed, &["a1", "a2"])
+        .abort_transaction(DEADLINE)
+        .unwrap();
+    emit(&bed, &["a2"]);
+    relay.run_once();
+    verify(&relay, &[], 1, &[("missing", 1), ("found", 1)]);
 }

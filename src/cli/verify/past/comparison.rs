@@ -18,7 +18,7 @@ use crate::cli::verify::{CLOCK_SKEW_MS, MOST_TOPICS, VerifyArguments};
 use crate::config::Pipeline;
 use crate::model::delivery::DeliveryError;
 use crate::model::record::{OrderingKey, REPLAYED_AT, Record};
-use crate::sinks::read_back::{ReadPurpose, StartTimeByTopic, TargetReader, UnverifiableRange, key_checksum};
+use crate::sinks::read_back::{ReadPurpose, StartTimeByTopic, TargetReader, UnverifiableRange};
 use crate::supervisor::replay::scan::{ScanOutcome, ScannedEvent};
 
 const UNRECOGNISABLE_ROW: &str = "its record has no id that the row tells: verify from the log";
@@ -124,7 +124,6 @@ impl PastEventsComparison {
             [Some(_), _] => record.partition,
             [None, _] => target.predict_partition(&record),
         };
-        label.key_checksum = key_checksum(&record);
         label.earliest_ms = label.earliest_ms.min(record.timestamp_ms);
         target.convert_to_stored_form(&mut record);
         self.add_expected_record(&label, &record, parts, order_key, event.is_wanted)
@@ -146,7 +145,6 @@ impl PastEventsComparison {
             refusal: None,
             topic: None,
             partition: None,
-            key_checksum: None,
             earliest_ms: event.time_us.div_euclid(1000),
         }
     }
@@ -245,7 +243,7 @@ impl PastEventsComparison {
                 (count <= self.expected_count).then(|| count as f64 / self.expected_count as f64),
             );
         };
-        let spots = match &mut self.target {
+        let mut spots = match &mut self.target {
             Ok(target) => target.read_to_end(&self.topics, &mut take).await,
             Err(_) => HashMap::new(),
         };
@@ -256,6 +254,9 @@ impl PastEventsComparison {
                 .await?;
         }
         let matches = match_records(self.expected.read_sorted()?, stored.read_sorted()?, &renamed)?;
+        if let (Ok(target), true) = (&mut self.target, matches.lacks_due_record) {
+            target.add_ranges_of_earlier_compaction(&mut spots);
+        }
         Ok((
             matches,
             spots
@@ -341,7 +342,6 @@ impl PastEventsComparison {
                     .first_found
                     .get(&event.topic)
                     .is_some_and(|first| *first < event.label),
-                key_may_be_compacted: matches!((&self.target, label.key_checksum), (Ok(target), Some(key)) if target.may_have_compacted_key(key)),
                 row_clock_lead_ms: matches
                     .clock_lead_ms
                     .min(if self.is_from_rows { ROW_CLOCK_LEAD_MS } else { 0 }),

@@ -7,6 +7,7 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Seek};
 
+use super::checksum_set::ChecksumBloomFilter;
 use super::disk_sort::{DiskEntry, DiskSort, SortedEntries, create_temporary_file, struct_as_disk_entry};
 use super::matching::{TargetRecord, id_or_content_hash};
 use crate::cli::verify::fingerprint::{Fingerprint, Fingerprinter, checksum};
@@ -14,7 +15,7 @@ use crate::cli::verify::reencoder::{ReencodeError, Reencoder, UnencodedPart, sch
 use crate::encoding::RegistrySchemaId;
 use crate::model::encoded::RecordPart;
 use crate::model::record::Record;
-use crate::sinks::read_back::{KeyBloomFilter, RecordPlace};
+use crate::sinks::read_back::RecordPlace;
 
 /// Any binary value can seem to begin with a schema's id.
 const MOST_SCHEMAS_OF_TOPIC: usize = 1000;
@@ -56,9 +57,9 @@ pub(super) struct EarlierEncodings {
     /// By [`Self::topic_checksum_unless_renamable`].
     stored_schemas: HashMap<Option<u64>, HashSet<RecordSchemaIds>>,
     /// Each stored pair of an event's id and [`RecordSchemaIds`]. Any other pair need not be tried.
-    stored_pairs: KeyBloomFilter,
+    stored_pairs: ChecksumBloomFilter,
     /// The labels of the events whose record may have a schema that the registry does not give.
-    doubted_labels: KeyBloomFilter,
+    doubted_labels: ChecksumBloomFilter,
     /// The places of the first encoded key and value, by topic and partition.
     first_encoded: HashMap<(u64, Option<i32>), [Option<RecordPlace>; 2]>,
 }
@@ -71,8 +72,8 @@ impl EarlierEncodings {
             event_count: 0,
             may_rename_topics,
             stored_schemas: HashMap::new(),
-            stored_pairs: KeyBloomFilter::default(),
-            doubted_labels: KeyBloomFilter::default(),
+            stored_pairs: ChecksumBloomFilter::default(),
+            doubted_labels: ChecksumBloomFilter::default(),
             first_encoded: HashMap::new(),
         })
     }

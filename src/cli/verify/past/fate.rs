@@ -114,7 +114,6 @@ pub(super) fn explain_possible_silent_skip(pipeline: &Pipeline) -> Option<String
 #[derive(Default, Clone, Copy)]
 pub(super) struct MissingRecordEvidence {
     pub(super) topic_has_earlier_event: bool,
-    pub(super) key_may_be_compacted: bool,
     /// How far the times of rows lie after the timestamps of their records.
     pub(super) row_clock_lead_ms: i64,
     /// Whether a record without an id has the event's key and timestamp, but belongs to no event.
@@ -223,9 +222,6 @@ impl OrderingKeyHistory {
                 spot.cause
             )),
             Some(spot) => EventFate::CannotKnow.with_reason(spot.cause.to_string()),
-            None if clues.key_may_be_compacted && !has_older_record => EventFate::CannotKnow.with_reason(
-                "its key has a record after empty offsets, so an earlier compaction may have removed the record",
-            ),
             None if clues.has_changed_twin => {
                 EventFate::CannotKnow.with_reason("a record without an id has its key and timestamp, but another value")
             }
@@ -279,7 +275,6 @@ mod tests {
                 refusal: None,
                 topic: None,
                 partition,
-                key_checksum: None,
                 earliest_ms: hour * HOUR_MS,
             };
             OrderingKeyHistory::default()

@@ -16,7 +16,6 @@ pub(super) struct EventLabel {
     /// `None` if the event has no record.
     pub(super) topic: Option<String>,
     pub(super) partition: Option<i32>,
-    pub(super) key_checksum: Option<u64>,
     /// The earlier of the event's time and its record's timestamp.
     pub(super) earliest_ms: i64,
 }
@@ -28,7 +27,7 @@ pub(super) struct EventRefusal {
 }
 
 struct_as_disk_entry!(EventRefusal: is_skipped, reason);
-struct_as_disk_entry!(EventLabel: id, position, time_us, is_before_checkpoint, dead_letter, refusal, topic, partition, key_checksum, earliest_ms);
+struct_as_disk_entry!(EventLabel: id, position, time_us, is_before_checkpoint, dead_letter, refusal, topic, partition, earliest_ms);
 
 pub(super) struct EventLabelFile {
     file: BufWriter<File>,

@@ -3,6 +3,7 @@
 //! The checkpoint is read first, and the target last. So the target had acknowledged each event before that checkpoint
 //! when its topics were read.
 
+mod checksum_set;
 mod comparison;
 mod dead_letters;
 mod disk_sort;
