@@ -281,19 +281,31 @@ impl KafkaReader {
             }
             !dates.contains_key(&partition)
         })?;
-        let oldest = |partition| dates.get(&partition).copied();
+        // The oldest record may be a late one of another relay, so that younger records before it have expired.
+        let expired_until_ms = (!dates.is_empty()).then(|| self.fetch_expiry_time_ms(topic)).flatten();
+        let oldest = |partition| expired_until_ms.max(Some(*dates.get(&partition)?));
         Ok(starts
             .into_keys()
             .map(|partition| unverifiable_partition_range(partition, UnverifiableCause::Retention, oldest(partition)))
             .collect())
     }
 
-    pub(super) fn may_be_compacted(&self, topic: &str) -> bool {
+    /// The timestamp up to which `retention.ms` lets the broker delete records now.
+    fn fetch_expiry_time_ms(&self, topic: &str) -> Option<i64> {
+        let settings = fetch_settings(&self.admin, SettingsResource::Topic(topic), self.cluster.broker).ok()?;
+        jiff::Timestamp::now()
+            .as_millisecond()
+            .checked_sub_unsigned(settings.numeric_value("retention.ms")?)
+    }
+
+    /// `None` if the broker does not show the topic's settings.
+    pub(super) fn is_compacted(&self, topic: &str) -> Option<bool> {
         let settings = fetch_settings(&self.admin, SettingsResource::Topic(topic), self.cluster.broker);
-        settings
-            .ok()
-            .and_then(|settings| settings.has_cleanup_policy("compact"))
-            .unwrap_or(true)
+        settings.ok()?.has_cleanup_policy("compact")
+    }
+
+    pub(super) fn may_be_compacted(&self, topic: &str) -> bool {
+        self.is_compacted(topic).unwrap_or(true)
     }
 
     /// `at` is the beginning, the end or a time. A partition is left out if it has no record from that time on.

@@ -4,7 +4,7 @@ use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ThreadedProducer};
 
 use super::{KEPT_LOG, RANGE, accept_gap, emit, listed, replay_warns_of_erasing, started_pipeline, verify};
-use crate::support::beds::kept_rows::exactly_once;
+use crate::support::beds::kept_rows::{self, exactly_once};
 use crate::support::kafka::acl;
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, Event, eventually};
@@ -307,4 +307,38 @@ fn verify_reports_a_missing_event_although_an_aborted_transaction_has_left_empty
     emit(&bed, &["a2"]);
     relay.run_once();
     verify(&relay, &[], 1, &[("missing", 1), ("found", 1)]);
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn verify_is_inconclusive_for_an_expired_row_with_a_local_time_if_no_other_row_is_found() {
+    let bed = kept_rows::bed(Db::Postgres);
+    bed.kafka.create_topic(&bed.topic("one"), 1, &[]);
+    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "", "").replace("<topic>", "<name>.one"));
+    relay.run_once();
+    bed.app()
+        .run("ALTER TABLE events ALTER created_at SET DEFAULT now() + interval '2 hours'");
+    kept_rows::insert(&mut bed.app(), 0..2);
+    relay.run_once();
+    bed.kafka.delete_records_before(&bed.topic("one"), 1);
+    verify(&relay, &["--id", "e0"], 3, &[("cannot_know", 1)]);
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn a_late_record_of_another_relay_does_not_make_verify_call_an_expired_event_lost() {
+    let (bed, mut relay) = started_pipeline(&[("retention.ms", "59000")], str::to_owned);
+    emit(&bed, &["a1"]);
+    relay.run_once();
+    let (producer, topic) = (write_in_transaction(&bed, &[]), bed.events());
+    let headers = OwnedHeaders::new().insert(Header {
+        key: "df-event-id",
+        value: Some("x"),
+    });
+    let old_ms = jiff::Timestamp::now().as_millisecond() - 600_000;
+    let late = BaseRecord::to(&topic).key("x").payload("x").timestamp(old_ms);
+    assert!(producer.send(late.headers(headers)).is_ok());
+    producer.commit_transaction(DEADLINE).unwrap();
+    bed.kafka.delete_records_before(&topic, 1);
+    verify(&relay, &[], 3, &[("cannot_know", 1)]);
 }

@@ -322,6 +322,7 @@ impl PastEventsComparison {
     ) -> io::Result<(FateTally, EventLabelFile)> {
         let (mut matches, spots) = self.match_with_widening_search().await?;
         let mut matched = matches.events.read_sorted()?;
+        let most_lead_ms = if self.is_from_rows { ROW_CLOCK_LEAD_MS } else { 0 };
         let (mut key, mut history) = (None, OrderingKeyHistory::default());
         while let Some(event) = matched.next_if(|_| true)? {
             if event.order_key.is_none() || event.order_key != key {
@@ -342,9 +343,8 @@ impl PastEventsComparison {
                     .first_found
                     .get(&event.topic)
                     .is_some_and(|first| *first < event.label),
-                row_clock_lead_ms: matches
-                    .clock_lead_ms
-                    .min(if self.is_from_rows { ROW_CLOCK_LEAD_MS } else { 0 }),
+                row_clock_lead_ms: matches.clock_lead_ms.unwrap_or(0).clamp(0, most_lead_ms),
+                unmeasured_clock_lead_ms: matches.clock_lead_ms.map_or(most_lead_ms, |_| 0),
                 has_changed_twin: event.key_and_time.is_some_and(|own| matches.unclaimed.contains(&own)),
             };
             let mut fate = fate::classify_undelivered_event(&label).unwrap_or_else(|| {

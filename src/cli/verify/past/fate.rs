@@ -116,6 +116,8 @@ pub(super) struct MissingRecordEvidence {
     pub(super) topic_has_earlier_event: bool,
     /// How far the times of rows lie after the timestamps of their records.
     pub(super) row_clock_lead_ms: i64,
+    /// How far they may lie after them, if no found row shows it.
+    pub(super) unmeasured_clock_lead_ms: i64,
     /// Whether a record without an id has the event's key and timestamp, but belongs to no event.
     pub(super) has_changed_twin: bool,
 }
@@ -200,11 +202,11 @@ impl OrderingKeyHistory {
                 UnverifiableCause::YoungStream | UnverifiableCause::CreatedLater => clues.topic_has_earlier_event,
                 _ => has_older_record && spot.cause.removes_oldest_records_first(),
             };
-            // Each topic has a beginning, so a margin there would hide every early gap.
-            let margin_ms = if matches!(spot.cause, UnverifiableCause::CreatedLater) {
-                0
-            } else {
-                CLOCK_SKEW_MS
+            let margin_ms = match spot.cause {
+                // Each topic has a beginning, so a margin there would hide every early gap.
+                UnverifiableCause::CreatedLater => 0,
+                UnverifiableCause::Retention => CLOCK_SKEW_MS + clues.unmeasured_clock_lead_ms,
+                _ => CLOCK_SKEW_MS,
             };
             (is_own(spot) || !is_partition_certain)
                 && !is_disproved

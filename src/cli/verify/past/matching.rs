@@ -88,8 +88,8 @@ pub(super) struct RangeMatches {
     /// For each topic, the label of the first event whose original record was found.
     pub(super) first_found: HashMap<u64, u64>,
     pub(super) lacks_due_record: bool,
-    /// The most by which an event's time lies after the timestamp of its record.
-    pub(super) clock_lead_ms: i64,
+    /// The most by which an event's time lies after the timestamp of its record; `None` if no record shows it.
+    pub(super) clock_lead_ms: Option<i64>,
     /// The [`topic_key_and_time_checksum`] of each record that equals no event.
     pub(super) unclaimed: HashSet<u64>,
 }
@@ -121,7 +121,7 @@ pub(super) fn match_records(
         events: DiskSort::create()?,
         first_found: HashMap::new(),
         lacks_due_record: false,
-        clock_lead_ms: 0,
+        clock_lead_ms: None,
         unclaimed: HashSet::new(),
     };
     let (mut events, mut records) = (Vec::new(), Vec::new());
@@ -181,7 +181,7 @@ fn match_records_with_same_id(
                 Some(own)
             });
             if let (Some([record]), [_], Some(_)) = (own, events, wanted.id) {
-                matched.clock_lead_ms = event.time_ms.saturating_sub(record.time_ms).max(matched.clock_lead_ms);
+                matched.clock_lead_ms = Some(event.time_ms.saturating_sub(record.time_ms)).max(matched.clock_lead_ms);
             }
             let copies = own.map(|own| summarize_found_copies(&wanted, own));
             if twins.len() == 1 && copies.as_ref().is_some_and(|copies| copies.originals > 0) {
