@@ -31,7 +31,9 @@ use crate::processors::with_remedy_for_masked_event;
 use crate::status::trace::span::ParentSpan;
 use crate::stores::audit::{AuditEntry, AuditOutcome, DispatchLog};
 use crate::stores::dead_letters::{DeadLetterId, ListedDeadLetter, PUBLISHED, StoredDeadLetter, replay_marker_record};
-use crate::supervisor::replay::newer_records::{ReplayedTopics, warn_if_newer_records_may_be_erased};
+use crate::supervisor::replay::newer_records::{
+    NewerRecordGuard, ReplayedTopics, WOULD_ERASE_NEWER_RECORD, warn_if_newer_records_may_be_erased,
+};
 
 const REPLAY_OF: &str = "tailpost-replay-of";
 
@@ -73,6 +75,9 @@ pub(super) struct DlqReplayArguments {
     /// Also send dead letters that an earlier replay has already published.
     #[arg(long)]
     again: bool,
+    /// Send an event even if it erases a newer record of its key in a compacted topic.
+    #[arg(long)]
+    erase_newer: bool,
     /// Only show which dead letters would be sent.
     #[arg(long)]
     dry_run: bool,
@@ -178,6 +183,7 @@ struct SinkForReplay {
     encoder: ReplayEncoder,
     sender: ReplaySender,
     topics: ReplayedTopics,
+    guard: Option<Arc<NewerRecordGuard>>,
     compaction_check: AbortOnDropHandle<()>,
 }
 
@@ -208,6 +214,7 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
             let checking = Box::pin(warn_if_newer_records_may_be_erased(pipeline.clone(), new_topics));
             SinkForReplay {
                 topics,
+                guard: NewerRecordGuard::for_kafka_sink(&pipeline).filter(|_| !arguments.erase_newer),
                 compaction_check: AbortOnDropHandle::new(tokio::spawn(checking)),
                 encoder: ReplayEncoder::new(&pipeline, arguments.timeout),
                 sender: ReplaySender::new(&pipeline, arguments.timeout),
@@ -256,7 +263,11 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
             unsendable => unsendable,
         };
         if let Ok(RebuildOutcome::Record(record)) = &remade {
-            self.sinks[sink].topics.add(&record.topic);
+            let SinkForReplay { topics, guard, .. } = &mut self.sinks[sink];
+            if guard.as_ref().is_some_and(|guard| guard.must_hold_back(record)) {
+                return self.count_and_print_failure(id, WOULD_ERASE_NEWER_RECORD);
+            }
+            topics.add(&record.topic);
         }
         match remade.map_err(|why| DlqError::Schema { id, why })? {
             RebuildOutcome::LeftOut(why) if arguments.id.is_some() => Err(DlqError::NotToBeSent { id, why }),
@@ -264,8 +275,7 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
             RebuildOutcome::Invalid(why) => {
                 let why = with_remedy_for_masked_event(why, &letter.error);
                 if arguments.dry_run {
-                    self.counts.failed += 1;
-                    return self.print_progress(format!("{id}\twould fail: {why}\n"));
+                    return self.count_and_print_failure(id, &why);
                 }
                 store_replay_outcome(
                     self.stored,
@@ -337,7 +347,8 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
 
     fn count_and_print_failure(&mut self, id: DeadLetterId, why: &str) -> Result<(), DlqError> {
         self.counts.failed += 1;
-        self.print_progress(format!("{id}\tfailed: {why}\n"))
+        let outcome = if self.arguments.dry_run { "would fail" } else { "failed" };
+        self.print_progress(format!("{id}\t{outcome}: {why}\n"))
     }
 
     fn count_and_print_skip(&mut self, id: DeadLetterId, why: &str) -> Result<(), DlqError> {

@@ -27,6 +27,7 @@ use crate::processors::DeadLetteredEvents;
 use crate::sources::cleanup::{CleanupContext, KeptRowSet};
 use crate::sources::replay::PublishHistory;
 use crate::sources::{LogEnd, SourceError};
+use crate::supervisor::replay::newer_records::NewerRecordGuard;
 use crate::supervisor::replay::{ReplayProgress, ReplayRequest, replay};
 use crate::supervisor::{PipelineError, new_pipeline_status};
 use gaps::{CommandVerbForms, RangeCoverageGaps};
@@ -56,6 +57,9 @@ pub(super) struct ReplayArguments {
     /// --before-start. Without --since, all of them are sent.
     #[arg(long)]
     kept: bool,
+    /// With --id, --ids or --kept: send an event even if it erases a newer record of its key in a compacted topic.
+    #[arg(long)]
+    erase_newer: bool,
     /// Only count the events.
     #[arg(long)]
     dry_run: bool,
@@ -137,6 +141,8 @@ impl ReplayArguments {
                 .await
                 .map_err(Box::new)?,
         };
+        // A range of time also sends the later events of a key, and single events do not.
+        let is_guarded = (ids.is_some() || self.kept) && !self.erase_newer;
         let mut gaps = RangeCoverageGaps::new(WORDS, times, ids);
         let past = PublishHistory::from_checkpoint(&published, selection.before_start || self.kept);
         let origin = match place {
@@ -154,11 +160,13 @@ impl ReplayArguments {
             events: selection.build_past_events_query(origin, published, past, &gaps),
             refused: Arc::new(refused),
             to: self.to.clone(),
+            guard: NewerRecordGuard::for_kafka_sink(&pipeline).filter(|_| is_guarded),
             is_dry_run: self.dry_run,
         };
         let summary = ReplaySummary {
             gaps,
             refused: Arc::clone(&request.refused),
+            guard: request.guard.clone(),
             is_dry_run: self.dry_run,
         };
         let mut bar = ProgressBar::new(if self.dry_run { "events counted" } else { "events sent" });

@@ -12,20 +12,28 @@ use crate::cli::{FAILURE, SUCCESS};
 use crate::processors::DeadLetteredEvents;
 use crate::sources::TimeRange;
 use crate::status::Totals;
+use crate::supervisor::replay::newer_records::{NewerRecordGuard, WOULD_ERASE_NEWER_RECORD};
 
 pub(super) struct ReplaySummary {
     pub(super) gaps: RangeCoverageGaps,
     pub(super) refused: Arc<DeadLetteredEvents>,
+    pub(super) guard: Option<Arc<NewerRecordGuard>>,
     pub(super) is_dry_run: bool,
 }
 
 impl ReplaySummary {
     pub(super) fn print(mut self, totals: &Totals, as_json: bool) -> ExitCode {
         self.report_undelivered_events(totals);
+        let held_back = self.guard.as_ref().map_or(0, |guard| guard.held_back_count());
+        if held_back > 0 {
+            self.gaps.add_failure(format!(
+                "{held_back} more events are held back: {WOULD_ERASE_NEWER_RECORD}"
+            ));
+        }
         let TimeRange { since, until } = self.gaps.times;
         let unpublished = self.gaps.tally.lock_findings().unpublished;
         let failures = self.gaps.finish_and_list_failures();
-        let stored = totals.published.saturating_sub(totals.dropped_repeats);
+        let stored = totals.published.saturating_sub(totals.dropped_repeats + held_back);
         if as_json {
             let report = json!({
                 "dry_run": self.is_dry_run,

@@ -3,6 +3,7 @@
 mod earlier_compaction;
 mod jetstream;
 mod kafka;
+mod newest_records;
 mod redis;
 
 use std::collections::{BTreeMap, HashMap};
@@ -18,6 +19,7 @@ use crate::model::delivery::DeliveryError;
 use crate::model::record::Record;
 use jetstream::JetstreamReader;
 use kafka::KafkaReader;
+pub(crate) use newest_records::NewestRecordsByKey;
 
 /// How long a target may be silent.
 const PATIENCE: Duration = Duration::from_secs(30);

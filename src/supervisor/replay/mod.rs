@@ -31,7 +31,7 @@ use crate::sources::replay::{PublishHistory, PublishedRange, ReplayFilter, Share
 use crate::sources::{LogChannel, SourceError, SourceOptions, TimeRange};
 use crate::status::{PipelineStatus, Totals};
 use crate::stores::checkpoints::CheckpointError;
-use newer_records::{ReplayedTopics, warn_if_newer_records_may_be_erased};
+use newer_records::{NewerRecordGuard, ReplayedTopics, warn_if_newer_records_may_be_erased};
 use sink::{ReplayRecordChanges, ReplaySink};
 
 /// The time between two reports of the progress.
@@ -53,13 +53,14 @@ pub(crate) struct PastEventSelection {
 }
 
 /// The events to replay, and where they go.
-#[derive(Debug)]
 pub(crate) struct ReplayRequest {
     pub(crate) events: PastEventSelection,
     /// The topic or URL that replaces each record's own.
     pub(crate) to: Option<String>,
     pub(crate) refused: Arc<DeadLetteredEvents>,
     pub(crate) is_dry_run: bool,
+    /// The records that it holds back count as published.
+    pub(crate) guard: Option<Arc<NewerRecordGuard>>,
 }
 
 pub(crate) struct ReplayProgress {
@@ -117,6 +118,7 @@ pub(crate) async fn replay(
         filter,
         events,
         refused: request.refused,
+        guard: request.guard,
         redirect,
         sink: (!request.is_dry_run).then(|| SinkFactory::new(&pipeline, Path::new(""))),
         mark: ReplayRecordChanges::new(request.to.as_deref(), topics),
@@ -249,6 +251,7 @@ struct ReplayParts {
     /// `None` for a dry run.
     sink: Option<SinkFactory>,
     mark: ReplayRecordChanges,
+    guard: Option<Arc<NewerRecordGuard>>,
     status: Arc<PipelineStatus>,
 }
 
@@ -271,9 +274,15 @@ impl PartsFactory for ReplayParts {
     }
 
     fn create_sink(&self, _sink_index: SinkIndex, acks: Acks) -> Result<ReplaySink, SinkError> {
-        Ok(match &self.sink {
-            Some(sink) => ReplaySink::Sending(Box::new(sink.create_sink(acks, &self.status)?), self.mark.clone()),
-            None => ReplaySink::Counting(acks, self.mark.clone()),
+        let target = self
+            .sink
+            .as_ref()
+            .map(|sink| sink.create_sink(acks.clone(), &self.status));
+        Ok(ReplaySink {
+            target: target.transpose()?.map(Box::new),
+            acks,
+            changes: self.mark.clone(),
+            guard: self.guard.clone(),
         })
     }
 

@@ -1,14 +1,46 @@
-//! Warns if a replayed record can erase a newer record in the target.
+//! Holds back a replayed record that would erase a newer record in the target, and warns where one may.
 
 use std::collections::HashSet;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::mpsc;
 
 use crate::config::Pipeline;
-use crate::sinks::read_back::{ReadPurpose, TargetReader};
+use crate::model::record::Record;
+use crate::sinks::read_back::{NewestRecordsByKey, ReadPurpose, TargetReader};
 
 const MOST_CHECKED_TOPICS: usize = 1000;
+
+pub(crate) const WOULD_ERASE_NEWER_RECORD: &str = "the topic is compacted, and the replay would erase a newer record \
+    of the same key. Remedy: replay with --to another topic, or leave the event out. With --erase-newer, the newer \
+    record is lost";
+
+/// All sessions of a replay's sink share one guard.
+pub(crate) struct NewerRecordGuard {
+    newest: Mutex<NewestRecordsByKey>,
+    held_back: AtomicU64,
+}
+
+impl NewerRecordGuard {
+    pub(crate) fn for_kafka_sink(pipeline: &Pipeline) -> Option<Arc<Self>> {
+        Some(Arc::new(Self {
+            newest: Mutex::new(NewestRecordsByKey::for_kafka_sink(pipeline)?),
+            held_back: AtomicU64::new(0),
+        }))
+    }
+
+    pub(crate) fn must_hold_back(&self, record: &Record) -> bool {
+        let mut newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
+        let would_erase = newest.would_erase_newer_record(record);
+        self.held_back.fetch_add(would_erase.into(), Ordering::Relaxed);
+        would_erase
+    }
+
+    pub(crate) fn held_back_count(&self) -> u64 {
+        self.held_back.load(Ordering::Relaxed)
+    }
+}
 
 /// Passes each topic of a replay on once. Only the records tell the topics.
 #[derive(Debug, Clone)]

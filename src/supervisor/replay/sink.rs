@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use tokio::time::Instant;
 
-use super::newer_records::ReplayedTopics;
+use super::newer_records::{NewerRecordGuard, ReplayedTopics};
 use crate::model::acks::{Acks, Seq};
 use crate::model::outgoing::OutgoingRecord;
 use crate::model::record::{Header, REPLAYED_AT, Record};
@@ -44,66 +44,62 @@ impl ReplayRecordChanges {
     }
 }
 
-pub(super) enum ReplaySink {
-    Sending(Box<AnySink>, ReplayRecordChanges),
-    /// Acknowledges each record without sending it.
-    Counting(Acks, ReplayRecordChanges),
-}
-
-impl ReplaySink {
-    fn inner_sink_mut(&mut self) -> Option<&mut AnySink> {
-        match self {
-            Self::Sending(sink, _) => Some(sink),
-            Self::Counting(..) => None,
-        }
-    }
+pub(super) struct ReplaySink {
+    /// `None` for a dry run.
+    pub(super) target: Option<Box<AnySink>>,
+    pub(super) acks: Acks,
+    pub(super) changes: ReplayRecordChanges,
+    pub(super) guard: Option<Arc<NewerRecordGuard>>,
 }
 
 impl Sink for ReplaySink {
     fn send(&mut self, seq: Seq, mut outgoing: OutgoingRecord) -> Result<(), ReturnedRecord> {
-        let (Self::Sending(_, changes) | Self::Counting(_, changes)) = self;
         if let OutgoingRecord::Record(record) = &mut outgoing {
-            changes.apply(record);
+            self.changes.apply(record);
         }
-        match self {
-            Self::Sending(sink, _) => sink.send(seq, outgoing),
-            Self::Counting(acks, _) => {
-                acks.report_acked(seq);
+        let is_held_back = self
+            .guard
+            .as_ref()
+            .is_some_and(|guard| guard.must_hold_back(outgoing.record()));
+        match &mut self.target {
+            Some(sink) if !is_held_back => sink.send(seq, outgoing),
+            _ => {
+                self.acks.report_acked(seq);
                 Ok(())
             }
         }
     }
 
     async fn ready(&mut self) -> Result<(), SinkError> {
-        match self.inner_sink_mut() {
+        match &mut self.target {
             Some(sink) => sink.ready().await,
             None => Ok(()),
         }
     }
 
     async fn poll_reports(&mut self) {
-        match self.inner_sink_mut() {
+        match &mut self.target {
             Some(sink) => sink.poll_reports().await,
             None => std::future::pending().await,
         }
     }
 
     fn flush(&mut self) {
-        if let Some(sink) = self.inner_sink_mut() {
+        if let Some(sink) = &mut self.target {
             sink.flush();
         }
     }
 
     fn release_refused_record(&mut self, seq: Seq) {
-        if let Some(sink) = self.inner_sink_mut() {
+        if let Some(sink) = &mut self.target {
             sink.release_refused_record(seq);
         }
     }
 
     async fn close(self, deadline: Instant) -> Result<(), SinkError> {
-        match self {
-            Self::Sending(sink, _) => sink.close(deadline).await,
-            Self::Counting(..) => Ok(()),
+        match self.target {
+            Some(sink) => sink.close(deadline).await,
+            None => Ok(()),
         }
     }
 }

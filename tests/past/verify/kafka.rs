@@ -342,3 +342,49 @@ fn a_late_record_of_another_relay_does_not_make_verify_call_an_expired_event_los
     bed.kafka.delete_records_before(&topic, 1);
     verify(&relay, &[], 3, &[("cannot_know", 1)]);
 }
+
+#[test]
+fn a_replay_by_id_holds_back_only_the_event_that_would_erase_a_newer_record() {
+    let (bed, mut relay) = started_pipeline(&[("cleanup.policy", "compact")], str::to_owned);
+    relay.start_ready();
+    emit(&bed, &["a1", "a2", "b1"]);
+    bed.wait_done_to_the_end(&relay);
+    let ended = relay.command(&["replay", "--id", "a1", "--id", "b1"], &RANGE);
+    assert!(ended.code == 1 && ended.stdout.starts_with("replayed 1 "), "{ended:?}");
+    assert_eq!(
+        relay.command(&["replay", "--id", "a1", "--erase-newer"], &RANGE).code,
+        0
+    );
+    assert_eq!(bed.values(5)[3..], ["\"secret b1\"", "\"secret a1\""]);
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn a_dead_letter_stays_open_if_its_replay_would_erase_a_newer_record() {
+    let small = "client_conf: {message.max.bytes: '2000'}, brokers:";
+    let (bed, mut relay) = started_pipeline(&[("cleanup.policy", "compact")], |file| {
+        file.replace("brokers:", small) + DEAD_LETTERS
+    });
+    bed.app()
+        .emit_all(&["a", "b"].map(|key| Event::of("1".repeat(5000)).key(key)))
+        .unwrap();
+    emit(&bed, &["a2"]);
+    relay.run_once();
+    relay.rewrite(&bed.fill(&format!("{ANY_OUTBOX}{DEAD_LETTERS}")));
+    for (options, code, summary) in [
+        (&["--dry-run"][..], 0, "1 would be sent, 1 would fail"),
+        (&[], 1, "1 published, 1 failed"),
+        (&["--erase-newer"], 0, "1 published, 0 failed"),
+    ] {
+        let ended = relay.command(&["dlq", "replay", "--all"], options);
+        assert!(ended.code == code && ended.stdout.contains(summary), "{ended:?}");
+    }
+    let mut reader = bed.reader(&["events"]);
+    assert!(
+        reader
+            .exactly(3)
+            .iter()
+            .filter_map(|record| record.key_text())
+            .eq(["a", "b", "a"])
+    );
+}
