@@ -354,3 +354,25 @@ fn a_short_outage_after_a_soft_delete_of_the_latest_version_is_not_reported_as_a
     relay.wait_ready();
     assert_eq!(relay.count_log(ID_CHANGED), 0);
 }
+
+#[test]
+fn the_clean_up_keeps_a_row_whose_schema_id_in_a_slower_optional_sink_is_lost() {
+    let (bed, registry, target) = (kept_rows::bed(Db::Postgres), accepting_target(), accepting_target());
+    registry.behave(|_, _| Answer::Status(503));
+    let spec = format!(
+        "cleanup: {{after: 0s}}\n  schema_registry: {{url: '{}'}}",
+        registry.url()
+    );
+    let keys = format!("id: slow, required: false, url: '{}'", target.url());
+    let optional =
+        "'<brokers>'}}, {type: http, config: {<keys>, encoding: {type: avro, subject: a}}}".replace("<keys>", &keys);
+    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "", &spec).replace("'<brokers>'}}", &optional));
+    relay.start_ready();
+    bed.app().run("INSERT INTO events (id, payload) VALUES ('e1', '1')");
+    relay.wait_published(1);
+    // The sink gets the schema, but nothing confirms its id.
+    serve_answers(&registry, json!({SUBJECT_A: int_schema(1)}));
+    target.wait(1);
+    relay.wait_log("the clean-up keeps their rows");
+    kept_rows::wait_rows(&bed, "events", 1);
+}
