@@ -192,7 +192,7 @@ fn a_replaced_reference_alerts_and_keeps_the_row_although_the_schema_has_its_old
 }
 
 #[test]
-fn the_clean_up_waits_while_the_registry_fails_to_say_whether_an_id_was_deleted() {
+fn the_clean_up_keeps_a_row_while_the_registry_fails_or_refuses_to_say_whether_an_id_was_deleted() {
     let (bed, registry) = (kept_rows::bed(Db::Postgres), accepting_target());
     let serve_versions = |versions: Value| {
         let mut bodies = json!({SUBJECT_A: int_schema(1), "/schemas/ids/1": int_schema(1)});
@@ -205,8 +205,12 @@ fn the_clean_up_waits_while_the_registry_fails_to_say_whether_an_id_was_deleted(
     bed.app().run("INSERT INTO events (id, payload) VALUES ('e1', '1')");
     relay.wait_log("cannot confirm the schema ids");
     kept_rows::wait_rows(&bed, "events", 1);
-    serve_versions(json!([]));
+    serve_versions(json!([{}]));
     kept_rows::wait_rows(&bed, "events", 0);
+    serve_versions(json!({"error_code": 40301}));
+    bed.app().run("INSERT INTO events (id, payload) VALUES ('e2', '2')");
+    relay.wait_log("the clean-up keeps their rows");
+    kept_rows::wait_rows(&bed, "events", 1);
 }
 
 #[test]

@@ -134,7 +134,7 @@ impl RegistryClient {
                     reason: one_line_excerpt(fault.message.unwrap_or_default().as_bytes()),
                 })
             }
-            (408 | 429 | 500..=599, _) => Err(self.busy_error(code)),
+            (408 | 429 | 500..=599, _) => Err(self.busy_error(path, code)),
             _ => Err(self.not_a_registry_error(code)),
         }
     }
@@ -204,11 +204,15 @@ impl RegistryClient {
         }
     }
 
-    fn busy_error(&self, code: StatusCode) -> RegistryError {
+    fn busy_error(&self, path: &[&str], code: StatusCode) -> RegistryError {
         RegistryError::Unreachable {
             url: self.config.url.to_string(),
             key: self.config.key_names.url,
-            cause: format!("it answered with HTTP status {}", code.as_u16()),
+            cause: format!(
+                "it answered with HTTP status {} for {}",
+                code.as_u16(),
+                self.endpoint(path).path()
+            ),
         }
     }
 

@@ -127,7 +127,20 @@ impl RegistryClient {
         };
         match self.fetch_checksum_by_id(stamp.id, &stamp.subject).await {
             Err(RegistryError::Refused { .. }) if is_login_accepted => Ok(false),
-            checksum => Ok(checksum? == Some(stamp.checksum)),
+            checksum => Ok(checksum? == Some(stamp.checksum) && self.does_a_subject_have_id(stamp).await?),
+        }
+    }
+
+    /// An answer by id proves nothing alone, because it may come from a cache.
+    async fn does_a_subject_have_id(&self, stamp: &SchemaStamp) -> Result<bool, RegistryError> {
+        let also_deleted = RegistryRequestKind::ReadWith("deleted", "true");
+        match self
+            .fetch_version(&stamp.subject, version_or_latest(stamp.version), also_deleted)
+            .await
+        {
+            Ok(Some(found)) if found.id == stamp.id => Ok(true),
+            Err(error @ RegistryError::Unreachable { .. }) => Err(error),
+            _ => Ok(self.is_id_listed_in_a_subject(stamp.id).await? == Some(true)),
         }
     }
 }

@@ -191,21 +191,22 @@ impl RegistryClient {
     ) -> Result<Option<StoredSchema>, RegistryError> {
         let is_default_context = matches!(kind, RegistryRequestKind::Read);
         match self.request_json(&["schemas", "ids", &id.to_string()], kind).await? {
-            Some(_) if is_default_context && self.is_id_permanently_deleted(id).await? => Ok(None),
+            Some(_) if is_default_context && self.is_id_listed_in_a_subject(id).await? == Some(false) => Ok(None),
             stored => Ok(stored),
         }
     }
 
-    /// Apicurio serves a permanently deleted id from a cache for a while, but not the list of its versions. False if the
-    /// registry has no such list, or refuses it.
-    async fn is_id_permanently_deleted(&self, id: u32) -> Result<bool, RegistryError> {
+    /// Apicurio serves a permanently deleted id from a cache for a while, but not the list of its versions. `None` if
+    /// the list is empty, refused or not offered.
+    pub(super) async fn is_id_listed_in_a_subject(&self, id: u32) -> Result<Option<bool>, RegistryError> {
         let path = ["schemas", "ids", &id.to_string(), "versions"];
         match self
-            .request_json::<IgnoredAny>(&path, RegistryRequestKind::ReadWith("deleted", "true"))
+            .request_json::<Vec<IgnoredAny>>(&path, RegistryRequestKind::ReadWith("deleted", "true"))
             .await
         {
-            Err(RegistryError::Foreign { .. } | RegistryError::Refused { .. }) => Ok(false),
-            versions => Ok(versions?.is_none()),
+            Err(RegistryError::Foreign { .. } | RegistryError::Refused { .. }) => Ok(None),
+            Ok(Some(versions)) if versions.is_empty() => Ok(None),
+            versions => Ok(Some(versions?.is_some())),
         }
     }
 
