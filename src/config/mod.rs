@@ -58,7 +58,7 @@ pub use pipeline::{
     SinkEncoding, SinkPayloadSource, SlotKind, SourceConfig, SslMode, StateTable, StdoutSinkConfig, TableLayout,
     TlsSettings, TopicRule, WebhookConfig, cluster_hash_tag,
 };
-pub(crate) use pipeline::{EncodingConfig, EncodingInput, RESERVED_HEADERS, SchemaChoice};
+pub(crate) use pipeline::{EncodingConfig, EncodingInput, RESERVED_HEADERS, SchemaChoice, SchemaRegistration};
 pub use reload::PipelineFiles;
 pub use schema::json_schema;
 pub(crate) use suggest::lowercase_alphanumerics;

@@ -12,6 +12,7 @@ use super::sink_progress::SinkIndex;
 use super::{PipelineError, Supervisor};
 use crate::config::{
     CheckpointConfig, DeadLetterConfig, DeadLetterStorage, ErrorPolicy, OversizedDeadLetter, Pipeline,
+    SchemaRegistration,
 };
 use crate::model::acks::Acks;
 use crate::model::position::Position;
@@ -95,7 +96,7 @@ pub(super) fn pipeline_without_side_effects(
     start: &TemporaryReaderStart,
 ) -> Pipeline {
     pipeline.sink.disable_exactly_once();
-    pipeline.forbid_schema_registration();
+    pipeline.set_schema_registration(SchemaRegistration::Simulated);
     // Every field is named, so that the compiler asks whether a visit needs a new feature.
     Pipeline {
         name: pipeline.name,

@@ -380,3 +380,28 @@ fn the_clean_up_keeps_a_row_whose_schema_id_in_a_slower_optional_sink_is_lost() 
     relay.wait_log("the clean-up keeps their rows");
     kept_rows::wait_rows(&bed, "events", 1);
 }
+
+#[test]
+fn a_replay_registers_the_schema_of_the_file_but_verify_and_a_dry_run_do_not() {
+    let (bed, registry) = (kept_rows::bed(Db::Postgres), TestRegistry::shared());
+    let encoding = r#"subject: <name>, schema: '"int"', register: true"#;
+    let mut relay = relay_with_clean_up(&bed, &registry.url(), encoding);
+    let fetch_schema = || registry.request("GET", &bed.fill("/subjects/<name>/versions/1"), "");
+    relay.run_once();
+    bed.app().run("INSERT INTO events (id, payload) VALUES ('e1', '1')");
+    let ended = relay.command(&["verify"], &["--since", "1h"]);
+    assert!(ended.stdout.contains("after the checkpoint is `e1`"), "{ended:?}");
+    kept_rows::skip_the_log(&bed, &relay);
+    relay.start_ready();
+    for options in [&["--kept", "--dry-run"][..], &["--kept"]] {
+        assert_eq!(fetch_schema().code, 404);
+        let ended = relay.command(&["replay"], options);
+        assert!(ended.code == 0 && ended.stdout.contains(" 1 events"), "{ended:?}");
+    }
+    assert_eq!(fetch_schema().code, 200);
+    let schema = registry.register(&bed.name, SchemaType::Avro, r#""int""#);
+    assert_eq!(
+        bed.reader(&["events"]).exactly(1)[0].value,
+        Some(schema.with_wire_prefix(&[2]))
+    );
+}

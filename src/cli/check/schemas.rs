@@ -6,7 +6,9 @@ use std::sync::Arc;
 use crate::clients::schema_registry::{
     RegistryAnswer, RegistryClient, RegistryError, SchemaPurpose, SchemaQuery, SchemaRequest, SchemaSelector,
 };
-use crate::config::pipeline::{EncodingConfig, OnMissingSchema, SchemaChoice, SchemaStorage, SchemasConfig};
+use crate::config::pipeline::{
+    EncodingConfig, OnMissingSchema, SchemaChoice, SchemaRegistration, SchemaStorage, SchemasConfig,
+};
 use crate::config::syntax::schema_version::SchemaVersion;
 use crate::config::{Pipeline, ProcessorConfig, SchemaFormat};
 use crate::model::report::finding::{Finding, FindingLevel};
@@ -73,9 +75,13 @@ impl ReadOnlySchemaFetcher {
         request: &SchemaRequest,
     ) -> Result<RegistryAnswer, RegistryError> {
         Ok(match (self.fetch(request).await?, &request.query.selector) {
-            (RegistryAnswer::Missing, SchemaSelector::Text { text, register: true }) => {
-                RegistryAnswer::compile_with_dummy_id(request.query.format, text)
-            }
+            (
+                RegistryAnswer::Missing,
+                SchemaSelector::Text {
+                    text,
+                    register: SchemaRegistration::On,
+                },
+            ) => RegistryAnswer::compile_with_dummy_id(request.query.format, text),
             (answer, _) => answer,
         })
     }
@@ -86,7 +92,7 @@ impl ReadOnlySchemaFetcher {
         }
         let mut query = request.query.clone();
         if let SchemaSelector::Text { register, .. } = &mut query.selector {
-            *register = false;
+            *register = SchemaRegistration::Off;
         }
         let result = RegistryClient::new(&request.registry)?
             .fetch_and_cache_answer(&query)
@@ -201,7 +207,13 @@ impl FixedSubjectSchema {
                     format!("{format}, version {}, id {}", schema.version, schema.id.0),
                 );
             }
-            (Ok(RegistryAnswer::Missing), SchemaSelector::Text { register: true, .. }) => {
+            (
+                Ok(RegistryAnswer::Missing),
+                SchemaSelector::Text {
+                    register: SchemaRegistration::On,
+                    ..
+                },
+            ) => {
                 return Finding::good(subject, "the first event will register the pipeline file's `schema`");
             }
             (Ok(RegistryAnswer::Missing), _) => {

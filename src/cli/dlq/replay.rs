@@ -24,7 +24,7 @@ use super::sender::{ReplayDelivery, ReplaySender};
 use crate::cli::progress::ProgressBar;
 use crate::cli::{self, output};
 use crate::config::syntax::quantity::{DURATION, parse_duration};
-use crate::config::{DispatchOutputConfig, Pipeline, SinkConfig};
+use crate::config::{DispatchOutputConfig, Pipeline, SchemaRegistration, SinkConfig};
 use crate::model::record::{Header, OrderingKey, REPLAYED_AT, Record};
 use crate::model::time::calendar::format_rfc3339_millis;
 use crate::processors::with_remedy_for_masked_event;
@@ -208,7 +208,7 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
     ) -> Result<Self, DlqError> {
         let sinks = pipeline.single_sink_pipelines().map(|mut pipeline| {
             if arguments.dry_run {
-                pipeline.forbid_schema_registration();
+                pipeline.set_schema_registration(SchemaRegistration::Simulated);
             }
             let (topics, new_topics) = ReplayedTopics::channel();
             let checking = Box::pin(warn_if_newer_records_may_be_erased(pipeline.clone(), new_topics));

@@ -13,8 +13,8 @@ use super::rules::SchemaRuleSet;
 use super::{
     RegistryAnswer, RegistryAnswerCache, RegistryError, SchemaPurpose, SchemaQuery, SchemaSelector, UNKNOWN_VERSION,
 };
-use crate::config::SchemaFormat;
 use crate::config::syntax::schema_version::SchemaVersion;
+use crate::config::{SchemaFormat, SchemaRegistration};
 use crate::encoding::RegistrySchemaId;
 
 const LISTED_BUT_NOT_FOUND: &str =
@@ -123,7 +123,20 @@ impl RegistryClient {
                 };
                 schema.compile(query.format, RegistrySchemaId(found.id), found.version, &references)
             }
-            (None, SchemaSelector::Text { register: true, .. }) => {
+            (
+                None,
+                SchemaSelector::Text {
+                    register: SchemaRegistration::Simulated,
+                    text,
+                },
+            ) => RegistryAnswer::compile_with_dummy_id(query.format, text),
+            (
+                None,
+                SchemaSelector::Text {
+                    register: SchemaRegistration::On,
+                    ..
+                },
+            ) => {
                 // The next event must ask, so that it registers the text.
                 known.forget(query);
                 return Ok(RegistryAnswer::Missing);
@@ -146,7 +159,7 @@ impl RegistryClient {
                     .await
             }
             SchemaSelector::Text { text, register } => {
-                self.find_or_register_schema_text(query, text, *register && may_register)
+                self.find_or_register_schema_text(query, text, *register == SchemaRegistration::On && may_register)
                     .await
             }
         }

@@ -26,7 +26,7 @@ use std::sync::Arc;
 use jsonschema::Validator;
 
 use crate::config::syntax::schema_version::SchemaVersion;
-use crate::config::{SchemaFormat, SchemaRegistry};
+use crate::config::{SchemaFormat, SchemaRegistration, SchemaRegistry};
 use crate::encoding::{Encoder, RegistrySchemaId};
 use resolve::{SchemasByVersion, StoredSchema};
 
@@ -141,10 +141,10 @@ pub(crate) enum SchemaPurpose {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) enum SchemaSelector {
     Version(SchemaVersion),
-    /// The version that has this text. With `register`, the text is registered if the subject lacks it.
+    /// The version that has this text.
     Text {
         text: Arc<str>,
-        register: bool,
+        register: SchemaRegistration,
     },
 }
 

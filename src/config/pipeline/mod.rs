@@ -62,7 +62,7 @@ pub use sink::{
     RedisSentinel, RedisTopology, RedisTrim, RetryConfig, SchemaFormat, SinkConfig, SinkEncoding, SinkPayloadSource,
     StdoutSinkConfig, cluster_hash_tag,
 };
-pub(crate) use sink::{EncodingConfig, EncodingInput, SchemaChoice};
+pub(crate) use sink::{EncodingConfig, EncodingInput, SchemaChoice, SchemaRegistration};
 pub use sinks::{AdditionalSink, CommitPolicy};
 pub use source::{
     GtidStart, MysqlSourceConfig, MysqlStart, OutboxSelection, ParseGtidStartError, PostgresSourceConfig,
@@ -160,11 +160,11 @@ impl Pipeline {
             .collect()
     }
 
-    /// Switches `register` off in all encodings, for a command that must change nothing.
-    pub fn forbid_schema_registration(&mut self) {
+    /// Changes the effect of `register: true` in all encodings.
+    pub(crate) fn set_schema_registration(&mut self, mode: SchemaRegistration) {
         let further = self.further_sinks.iter_mut().map(|further| &mut further.sink);
         for sink in further.chain([&mut self.sink]) {
-            sink.encoding_mut().disable_schema_registration();
+            sink.encoding_mut().set_schema_registration(mode);
         }
     }
 

@@ -190,12 +190,7 @@ impl PartEncoder {
             (RegistryAnswer::Missing, None) => EventProblem::NoEncodingSchema {
                 part,
                 subject: subject(),
-                wanted: match &self.selector {
-                    text @ SchemaSelector::Text { .. } => {
-                        format!("{text} (with `register: true`, `tailpost run` adds it for its next event)")
-                    }
-                    version => version.to_string(),
-                },
+                wanted: self.selector.to_string(),
             },
             (RegistryAnswer::Unusable(fault), _) => {
                 let schema = match &self.selector {

@@ -19,7 +19,7 @@ use super::parts::PartsFactory;
 use super::sink_progress::SinkIndex;
 use super::tail::{NullCheckpointStore, pipeline_without_side_effects, run_without_checkpoint, unique_reader_identity};
 use crate::config::pipeline::BrokenRuleAction;
-use crate::config::{ErrorPolicy, Pipeline, ProcessorConfig};
+use crate::config::{ErrorPolicy, Pipeline, ProcessorConfig, SchemaRegistration};
 use crate::model::acks::Acks;
 use crate::model::position::{BackfillPosition, Position};
 use crate::processors::{DeadLetteredEvents, ProcessorChain, WantedEventIds};
@@ -99,6 +99,9 @@ pub(crate) async fn replay(
     let span = tracing::info_span!("replay", name = pipeline.name);
     let events = request.events;
     let mut pipeline = pipeline_for_replay(pipeline, "replay", &events.origin);
+    if !request.is_dry_run {
+        pipeline.set_schema_registration(SchemaRegistration::On);
+    }
     let redirect = request.to.clone().map(|to| (to, Box::new(pipeline.clone())));
     if request.to.is_some() {
         pipeline.set_dummy_destinations();

@@ -87,7 +87,7 @@ impl EventScan {
     pub(crate) fn open_unpublished_events(pipeline: &Pipeline, checkpoint: Position) -> Self {
         let reader = pipeline_without_side_effects(pipeline.clone(), COMMAND, &TemporaryReaderStart::Checkpoint);
         let plan = SourcePlan::whole_log_from(Some(checkpoint));
-        Self::new(pipeline, DirectSource::start(&reader, COMMAND, plan, ReadUntil::LogEnd))
+        Self::new(&reader, DirectSource::start(&reader, COMMAND, plan, ReadUntil::LogEnd))
     }
 
     /// Follows the log from its present end. The caller must call [`Self::close`].
@@ -97,7 +97,7 @@ impl EventScan {
         let source = DirectSource::start(&reader, COMMAND, SourcePlan::whole_log_from(None), ReadUntil::Dropped);
         Ok(Self {
             publication,
-            ..Self::new(pipeline, source)
+            ..Self::new(&reader, source)
         })
     }
 

@@ -25,7 +25,7 @@ use crate::config::syntax::template::Template;
 
 pub use any::SinkConfig;
 pub use aws::{AwsConfig, AwsService};
-pub(crate) use encoding::{EncodingConfig, EncodingInput, SchemaChoice};
+pub(crate) use encoding::{EncodingConfig, EncodingInput, SchemaChoice, SchemaRegistration};
 pub use encoding::{SchemaFormat, SinkEncoding};
 pub(super) use encoding::{WrittenEncoding, check_and_prune_encodings, check_one_format_per_topic};
 pub use http::{BatchFormat, HttpBatch, HttpBodyFormat, HttpMethod, HttpSinkConfig, HttpStatusSet};

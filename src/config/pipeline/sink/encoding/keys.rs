@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use reqwest::Url;
 
-use super::{EncodingConfig, EncodingInput, SchemaChoice, SchemaFormat, SinkEncoding, WrittenEncoding};
+use super::{
+    EncodingConfig, EncodingInput, SchemaChoice, SchemaFormat, SchemaRegistration, SinkEncoding, WrittenEncoding,
+};
 use crate::config::error::FileProblem;
 use crate::config::error_text::describe_value;
 use crate::config::key::{
@@ -214,7 +216,11 @@ fn build_encoding(
     let (version, register) = (keys.version.value?, keys.register.value?);
     let schema = keys.schema.value?.map_or(version, |text| SchemaChoice::Text {
         text: text.into(),
-        register,
+        register: if register {
+            SchemaRegistration::On
+        } else {
+            SchemaRegistration::Off
+        },
     });
     let (message, input) = (keys.message.value?, keys.input.value?);
     let (of_sink, of_pipeline) = (deltaforge.into_registry(), reader.facts.schema_registry.clone());

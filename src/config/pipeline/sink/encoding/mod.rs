@@ -78,10 +78,12 @@ impl SinkEncoding {
             .collect()
     }
 
-    pub(in crate::config::pipeline) fn disable_schema_registration(&mut self) {
+    pub(in crate::config::pipeline) fn set_schema_registration(&mut self, mode: SchemaRegistration) {
         for config in self.value.iter_mut().chain(&mut self.key) {
-            if let SchemaChoice::Text { register, .. } = &mut Arc::make_mut(config).schema {
-                *register = false;
+            if let SchemaChoice::Text { register, .. } = &mut Arc::make_mut(config).schema
+                && *register != SchemaRegistration::Off
+            {
+                *register = mode;
             }
         }
     }
@@ -127,11 +129,20 @@ impl EncodingConfig {
 pub(crate) enum SchemaChoice {
     Version(SchemaVersion),
     VersionOfEvent(Template),
-    /// The version that has this text. With `register`, tailpost adds it if the subject lacks it.
+    /// The version that has this text.
     Text {
         text: Arc<str>,
-        register: bool,
+        register: SchemaRegistration,
     },
+}
+
+/// Whether tailpost adds a schema's text to a subject that lacks it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum SchemaRegistration {
+    Off,
+    On,
+    /// The schema gets a made-up id. This is only for commands that send nothing.
+    Simulated,
 }
 
 /// How the bytes of a key or value are read before they are encoded.
