@@ -79,6 +79,13 @@ impl<S: Sink> Relay<S> {
             {
                 break end;
             }
+            if self.processing.is_blocked_by_failing_registry() && stop.is_cancelled() && self.operator.status.required
+            {
+                // The stop may be the reload that brings a new secret. The next start reads the event again.
+                self.end_batch_before_current_event();
+                around.source_ended = true;
+                continue;
+            }
             let paused = *self.operator.pauses.borrow_and_update();
             if !paused {
                 self.operator.resume();

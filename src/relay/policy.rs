@@ -310,6 +310,12 @@ impl<S: Sink> Relay<S> {
     /// Stops taking events. The relay still waits for the records in flight, and saves the position before the failed
     /// event.
     fn halt(&mut self, halt: HaltError) {
+        self.end_batch_before_current_event();
+        self.policy.halted = Some(halt);
+    }
+
+    /// The relay must take no further batch afterwards.
+    pub(super) fn end_batch_before_current_event(&mut self) {
         self.processing.report_processor_faults();
         self.processing.chain.discard_waiting_event();
         self.unsent = None;
@@ -317,6 +323,5 @@ impl<S: Sink> Relay<S> {
             self.add_resume_point(point);
         }
         self.intake.close_batch();
-        self.policy.halted = Some(halt);
     }
 }

@@ -32,6 +32,10 @@ impl ProcessorRunner {
         self.chain.pending_schema_request().is_some() || self.lookups.has_refresher()
     }
 
+    pub(super) fn is_blocked_by_failing_registry(&self) -> bool {
+        self.chain.event_awaiting_schema().is_some() && self.lookups.has_last_request_failed()
+    }
+
     /// Fetches the next schema that the processors need, and gives it to them. Cancel safe.
     pub(super) async fn fetch_schema(&mut self) -> Result<(), RegistryError> {
         let waiting_us = self

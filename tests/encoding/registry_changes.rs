@@ -405,3 +405,30 @@ fn a_replay_registers_the_schema_of_the_file_but_verify_and_a_dry_run_do_not() {
         Some(schema.with_wire_prefix(&[2]))
     );
 }
+
+#[test]
+fn a_stop_does_not_wait_for_a_failing_registry_and_the_next_start_sends_the_rest_once() {
+    let (bed, registry, target) = (Bed::new(Db::Postgres), accepting_target(), accepting_target());
+    serve_answers(
+        &registry,
+        json!({SUBJECT_A: int_schema(1), SUBJECT_B: {"error_code": 50301}}),
+    );
+    let mut relay = bed.relay(&pipeline_to(
+        &target,
+        &registry_keys(&registry.url(), "1h"),
+        "subject: '${event_type}'",
+    ));
+    relay.start_ready();
+    let events =
+        [("1", "a"), ("2", "b"), ("3", "a")].map(|(value, subject)| Event::of(value).key("k").event_type(subject));
+    bed.app().emit_all(&events).unwrap();
+    relay.wait_not_ready(SUBJECT_B);
+    relay.stop();
+    assert_eq!(relay.count_log("drain_timeout expired"), 0);
+    serve_answers(&registry, json!({SUBJECT_A: int_schema(1), SUBJECT_B: int_schema(1)}));
+    relay.run_once();
+    assert_eq!(
+        Vec::from_iter(target.requests().iter().map(|request| request.body[5])),
+        [2, 4, 6]
+    );
+}

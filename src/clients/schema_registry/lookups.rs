@@ -67,6 +67,10 @@ impl SchemaFetcher {
         lookups
     }
 
+    pub(crate) fn has_last_request_failed(&self) -> bool {
+        self.outages.is_event_blocked()
+    }
+
     pub(crate) fn has_refresher(&self) -> bool {
         self.refresher.is_some()
     }

@@ -31,13 +31,17 @@ impl OutageReporter {
         }
     }
 
+    pub(super) fn is_event_blocked(&self) -> bool {
+        self.is_event_blocked.load(Ordering::Relaxed)
+    }
+
     /// Waits until an event gets its answer after failed requests. Cancel safe.
     pub(super) async fn wait_for_unblocked_event(&self) {
         self.event_unblocked.notified().await;
     }
 
     pub(super) fn report_success(&self, status: &PipelineStatus) {
-        if self.is_event_blocked.load(Ordering::Relaxed) {
+        if self.is_event_blocked() {
             return;
         }
         status.record_access_success(RequiredAccess::Registry);
