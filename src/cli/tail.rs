@@ -54,10 +54,21 @@ pub(super) fn run(arguments: &TailArguments) -> ExitCode {
         let signals =
             super::run::stop_on_signals(stop.clone()).map_err(|error| format!("cannot listen for signals: {error}"))?;
         let tailed = match checkpoint {
-            Some(checkpoint) => Box::pin(tail::print_pending_events(pipeline, checkpoint, stop, closed.clone())).await,
-            None => Box::pin(tail::tail(pipeline, stop, closed.clone())).await,
+            Some(checkpoint) => {
+                Box::pin(tail::print_pending_events(
+                    pipeline,
+                    checkpoint,
+                    stop.clone(),
+                    closed.clone(),
+                ))
+                .await
+            }
+            None => Box::pin(tail::tail(pipeline, stop.clone(), closed.clone())).await,
         };
         if arguments.pending && tailed.is_ok() {
+            if stop.is_cancelled() {
+                return Err("the command was stopped, so more events may be pending".to_owned());
+            }
             complain!("note: the events were only printed: no record was sent, and no dead letter was stored");
             complain!("note: an event that only the target refuses, such as for its size, looks like any other");
         }

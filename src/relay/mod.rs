@@ -92,6 +92,8 @@ pub struct RelayParts<S> {
     pub chain: ProcessorChain,
     /// Builds dead letters; `None` if the pipeline does not use them.
     pub dead_letters: Option<DeadLetterBuilder>,
+    /// Whether the sink prints dead letters instead of storing them, as in `tailpost tail`.
+    pub only_prints_dead_letters: bool,
     pub sink: S,
     pub window: InFlightWindow,
     pub policies: ErrorPolicies,
@@ -173,7 +175,12 @@ impl<S: Sink> Relay<S> {
             sent: SentEvents::default(),
             window,
             transaction: longest_open.map(|limit| SinkTransaction::new(delivery.transaction_interval, limit)),
-            policy: RelayErrorPolicies::new(parts.policies, parts.dead_letters, &status),
+            policy: RelayErrorPolicies::new(
+                parts.policies,
+                parts.dead_letters,
+                parts.only_prints_dead_letters,
+                &status,
+            ),
             failures: CollectedFailures::default(),
             search: RefusalSearch::new(parts.search_state),
             listeners: RelayListeners::new(&status, listening),

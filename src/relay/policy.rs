@@ -52,6 +52,7 @@ pub(super) struct RelayErrorPolicies {
     pub(super) errors: ErrorPolicies,
     /// Builds dead letters; `None` if the pipeline does not use them.
     pub(super) dead_letters: Option<DeadLetterBuilder>,
+    only_prints_dead_letters: bool,
     /// The error of the event that has halted the relay.
     pub(super) halted: Option<HaltError>,
     /// Refused records whose dead letters are not stored yet. The sink holds their ordering keys until then.
@@ -67,11 +68,13 @@ impl RelayErrorPolicies {
     pub(super) fn new(
         errors: ErrorPolicies,
         dead_letters: Option<DeadLetterBuilder>,
+        only_prints_dead_letters: bool,
         status: &Arc<PipelineStatus>,
     ) -> Self {
         Self {
             errors,
             dead_letters,
+            only_prints_dead_letters,
             halted: None,
             replaced: Vec::new(),
             seq_after_rejection: Seq(0),
@@ -102,6 +105,9 @@ impl RelayErrorPolicies {
         remedy: &str,
     ) {
         let reason = dead_letter.reason.label();
+        if self.only_prints_dead_letters {
+            return tracing::warn!(%at, reason, %error, "the pipeline would refuse this event");
+        }
         if let Some(spared) = self.dead_letter_lines.suppressed_count_if_may_log(Instant::now()) {
             let spared = (spared > 0).then_some(spared);
             tracing::warn!(%at, reason, attempts, %error, remedy, spared, "event dead-lettered");

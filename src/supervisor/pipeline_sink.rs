@@ -12,6 +12,7 @@ use crate::sinks::{SinkError, acks_in_any_order};
 use crate::status::events::PipelineOutline;
 use crate::status::{PipelineStatus, RequiredAccess, StatusConfig};
 use crate::stores::audit::AuditHandle;
+use crate::stores::checkpoints::CheckpointStore;
 use crate::stores::dead_letters::notifier::create_notices_for_webhook;
 
 /// The settings and status of one sink.
@@ -80,6 +81,7 @@ impl PipelineSink {
         RelayParts {
             chain: parts.create_processor_chain(pipeline),
             dead_letters: DeadLetterBuilder::new(pipeline),
+            only_prints_dead_letters: !P::Store::IS_DURABLE,
             sink,
             port: journal.open_sender(pipeline.sink.id(), window.acks()),
             notes: parts.delivery_notes().filter(|_| self.is_counted),

@@ -55,6 +55,7 @@ fn a_halt_at_broken_json_names_the_error_and_tail_pending_shows_the_event(db: Db
 
     let before = relay.checkpoint();
     let ended = relay.command(&["tail"], &["--pending"]);
+    assert!(!ended.stderr.contains("dead-lettered"), "{ended:?}");
     let [poison, next] = Vec::from_iter(ended.stdout.lines())[..] else {
         panic!("{ended:?}")
     };

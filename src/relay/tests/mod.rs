@@ -241,6 +241,7 @@ fn start_with(
         delivery: pipeline.delivery,
         status: Arc::clone(&status),
         notes: None,
+        only_prints_dead_letters: false,
         port: journal.open_sender(pipeline.sink.id(), acks.clone()),
         search_state,
         counted: 0,
