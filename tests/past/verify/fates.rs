@@ -118,6 +118,7 @@ fn verify_exits_3_for_an_unchecked_sink_a_filter_without_matches_or_an_unpublish
     relay.run_once();
     verify(&relay, &["--sink", "k1"], 0, &[]);
     verify(&relay, &[], 3, &[]);
+    verify(&relay, &["--sink", "k1", "--ids", "/dev/null"], 3, &[]);
     verify(&relay, &["--sink", "k1", "--where", "aggregateid=1"], 3, &[]);
     let name = bed.app().text("SELECT pubname::text FROM pg_publication p JOIN pg_publication_rel ON prpubid = p.oid WHERE prrelid = 'events'::regclass");
     let table = bed.app().text("SELECT current_schema() || '.events'");

@@ -150,7 +150,11 @@ async fn select_events_to_verify(
     if checkpoint.backfill_position().is_some() {
         return Err(VerifyError::InBackfill);
     }
+    let has_ids = ids.is_some();
     let mut gaps = RangeCoverageGaps::new(WORDS, times, ids);
+    if has_ids && gaps.ids_not_found().is_empty() {
+        gaps.add_failure("the list of --ids is empty, so no event was verified".to_owned());
+    }
     let past = PublishHistory {
         wants_unpublished: true,
         ..PublishHistory::from_checkpoint(&checkpoint, selection.before_start)
