@@ -81,19 +81,28 @@ impl Fingerprinter {
     /// `None` if values are not compared.
     pub(super) fn value_checksum(&self, value: Option<&[u8]>) -> Option<u64> {
         self.compares_values
-            .then(|| checksum(value.map(|value| self.split_around_debezium_sequence(value))))
+            .then(|| checksum(value.map(|value| self.split_around_debezium_sequences(value))))
     }
 
     /// Leaves out `source.sequence` of Debezium's envelopes, which depends on where the reader of the log began.
-    fn split_around_debezium_sequence<'v>(&self, value: &'v [u8]) -> (&'v [u8], &'v [u8]) {
+    fn split_around_debezium_sequences<'v>(&self, value: &'v [u8]) -> [&'v [u8]; 3] {
+        let cut_list = |bytes: &'v [u8], start: Option<usize>| {
+            let (before, rest) = bytes.split_at(start.unwrap_or(bytes.len()));
+            (before, rest.split_at(memchr(b']', rest).unwrap_or(0)).1)
+        };
+        let has_position_id = self.has_debezium_cloudevent && value.starts_with(br#"{"id":"name:"#);
+        let (id_start, value) = match has_position_id.then(|| memmem::find(value, b";sequence:[")).flatten() {
+            None => (&[][..], value),
+            start => cut_list(value, start),
+        };
         let start = self
             .has_debezium_envelope
             .then(|| memmem::rfind(value, br#""sequence":"["#));
         let in_cloudevent = self
             .has_debezium_cloudevent
             .then(|| memmem::find(value, br#""iodebeziumsequence":"["#));
-        let (before, rest) = value.split_at(in_cloudevent.flatten().or(start.flatten()).unwrap_or(value.len()));
-        (before, rest.split_at(memchr(b']', rest).unwrap_or(0)).1)
+        let (before, after) = cut_list(value, in_cloudevent.flatten().or(start.flatten()));
+        [id_start, before, after]
     }
 }
 

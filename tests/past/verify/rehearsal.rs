@@ -87,3 +87,20 @@ fn a_rehearsal_of_cloudevents_passes_after_earlier_events_and_with_added_partiti
     bed.app().emit(&Event::of(r#"{"n":2}"#).id("after"));
     assert_eq!(rehearsal.wait_for_report(0, DEADLINE)["counts"]["same"], 2);
 }
+
+#[test]
+#[ignore = "make test-all"]
+fn a_cloudevent_id_from_the_log_position_is_the_same_for_a_reader_that_began_later() {
+    let (bed, mut relay) = super::started_pipeline(&[], |file| {
+        file.replace(
+            "raw_payload: true",
+            "raw_payload: true, payload_as: json_string, debezium_cloudevent: {id_from_position: true}",
+        )
+    });
+    relay.start_ready();
+    super::emit(&bed, &["a1"]);
+    assert!(bed.values(1)[0].contains(";sequence:["));
+    let mut rehearsal = RunningVerify::follow(&relay, &["--events", "1"]);
+    super::emit(&bed, &["a2"]);
+    rehearsal.wait_for_report(0, DEADLINE);
+}
