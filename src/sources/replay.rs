@@ -40,6 +40,8 @@ pub(crate) struct ReplayedTable {
     pub(crate) is_purged: bool,
     /// Whether rows were left out, although the backfill sent more rows than its condition chooses today.
     pub(crate) has_fewer_rows_than_backfill_sent: bool,
+    /// Whether rows were left out, because the file no longer tells whether the backfill sent them.
+    pub(crate) has_backfill_selection_changed: bool,
     /// Whether the times have no zone, and the pipeline file names none.
     pub(crate) lacks_zone: bool,
     /// Whether the first row's time lay before its commit as it does in a zone west of UTC.

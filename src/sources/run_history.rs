@@ -68,7 +68,12 @@ impl RunHistoryRecorder {
         };
         // A batch comes either from a backfill or from the log.
         match batch.events.first() {
-            Some(event) if event.position.is_backfilled() => first_run.backfilled_us = Some(event.commit_time_us),
+            Some(event) if event.position.is_backfilled() => {
+                first_run.backfilled_us = Some(event.commit_time_us);
+                let choice = batch.end.backfill_position().and_then(|backfill| backfill.choice);
+                // The checksum of no settings is 0.
+                first_run.backfill_choice = choice.filter(|choice| *choice != 0).or(first_run.backfill_choice);
+            }
             Some(event) if first_run.first_event.is_none() => {
                 first_run.first_event = Some((event.commit_time_us, event.position.to_string()))
             }

@@ -127,7 +127,12 @@ impl RangeCoverageGaps {
                      missing: {verb} from the log, or give a later --since"
                 ));
             }
-            if table.has_fewer_rows_than_backfill_sent {
+            if table.has_backfill_selection_changed {
+                self.add_failure(format!(
+                    "the backfill had another `where` or `tables` than this file, so the old rows of `{name}` were not {done}: \
+                     restore those keys. --before-start {takes} all rows of the range"
+                ));
+            } else if table.has_fewer_rows_than_backfill_sent {
                 self.add_failure(format!(
                     "backfilled rows of `{name}` were deleted or changed, so `start.backfill.where` no longer tells which rows \
                      were published: --before-start {takes} all rows of the range"

@@ -23,6 +23,9 @@ pub struct FirstRun {
     /// When a backfill last read a row.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backfilled_us: Option<i64>,
+    /// The checksum of the `tables` and `where` of that backfill; `None` if it sent all rows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backfill_choice: Option<u32>,
     /// The outboxes that have had rows, as `schema.table`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub outboxes: BTreeMap<String, OutboxHistory>,

@@ -92,6 +92,15 @@ impl TableToBackfill {
     }
 }
 
+pub(super) fn checksum_of_row_selection(backfill: &BackfillConfig) -> u32 {
+    let texts = backfill
+        .tables
+        .iter()
+        .map(NamePattern::as_str)
+        .chain(backfill.condition.as_deref());
+    crc32fast::hash(Vec::from_iter(texts).join("\n").as_bytes())
+}
+
 pub(super) fn pattern_matches_table(pattern: &NamePattern, stored: &TableDescription) -> bool {
     pattern.matches_with_case(stored.table.name_case, &stored.table.schema, &stored.table.name)
 }
@@ -107,13 +116,7 @@ impl BackfillPlan {
 
     /// A checksum of the settings that choose the rows.
     pub(super) fn row_selection_settings_checksum(&self) -> Option<u32> {
-        let BackfillConfig { tables, condition, .. } = self.backfill_settings()?;
-        let texts: Vec<&str> = tables
-            .iter()
-            .map(NamePattern::as_str)
-            .chain(condition.as_deref())
-            .collect();
-        Some(crc32fast::hash(texts.join("\n").as_bytes()))
+        self.backfill_settings().map(checksum_of_row_selection)
     }
 
     pub(crate) fn replay_settings(&self) -> Option<&RowReplay> {

@@ -2,7 +2,7 @@
 
 use jiff::{SignedDuration, Timestamp};
 
-use super::plan::pattern_matches_table;
+use super::plan::{checksum_of_row_selection, pattern_matches_table};
 use crate::config::{BackfillConfig, TableFields};
 use crate::model::position::OutboxHistory;
 use crate::model::row::ColumnKind;
@@ -142,6 +142,7 @@ impl RowReplay {
                 .await?,
             has_fewer_rows_than_backfill_sent: before_start > 0
                 && self.has_fewer_rows_than_backfill_sent(connection, table, time).await?,
+            has_backfill_selection_changed: before_start > 0 && self.has_backfill_selection_changed(),
             lacks_zone: table.lacks_time_zone(time),
             is_behind_commits: !self.past.wants_earlier && lag_suggests_time_zone_offset(&history),
         };
@@ -153,6 +154,12 @@ impl RowReplay {
         }
         findings.tables.insert(table.name.clone(), found);
         Ok(wanted)
+    }
+
+    /// Whether the file no longer tells which old rows its backfill has left out.
+    fn has_backfill_selection_changed(&self) -> bool {
+        let used = self.past.run.backfill_choice;
+        used.is_some() && used != self.backfill.as_ref().map(checksum_of_row_selection)
     }
 
     /// Whether the backfill's condition chooses fewer old rows than the backfill has sent.
@@ -257,7 +264,13 @@ impl RowReplay {
         {
             signs.push(format!("{} < {lowest}", table.columns[at].quoted));
         }
-        if let Some(BackfillConfig { tables, condition, .. }) = backfill {
+        if self.has_backfill_selection_changed() {
+            signs.push(rows_before_time_sql(
+                table,
+                time,
+                truncate_to_second(or_start(first_us)),
+            ));
+        } else if let Some(BackfillConfig { tables, condition, .. }) = backfill {
             let is_listed = added_us.is_some()
                 || tables.is_empty()
                 || tables.iter().any(|pattern| pattern_matches_table(pattern, table));

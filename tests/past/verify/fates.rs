@@ -180,3 +180,17 @@ fn a_given_up_event_is_shown_with_the_command_that_lists_it() {
         "{report}"
     );
 }
+
+#[test]
+fn a_row_that_the_backfill_left_out_is_not_called_missing_after_its_condition_is_removed() {
+    let bed = kept_rows::bed(Db::Postgres);
+    kept_rows::insert(&mut bed.app(), 0..3);
+    bed.app()
+        .run("UPDATE events SET created_at = created_at - interval '10 seconds'");
+    let mut relay = kept_rows::relay(&bed, "{backfill: {where: 'seq <> 2'}}", "");
+    relay.run_once();
+    verify(&relay, &[], 0, &[("found", 2)]);
+    relay.rewrite(&bed.fill(&kept_rows::pipeline(&bed, "", "")));
+    let report = verify(&relay, &[], 3, &[]);
+    assert!(report["doubts"].to_string().contains("another `where`"), "{report}");
+}
