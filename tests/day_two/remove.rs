@@ -372,3 +372,19 @@ fn remove_refuses_until_the_existing_rows_of_a_new_table_are_published() {
     assert_eq!(bed.values(1), ["1"]);
     assert_ended(&remove(&relay, &[]), 0, "done");
 }
+
+#[test]
+#[ignore = "make test-all"]
+fn remove_recognises_its_own_slot_right_after_the_selection_is_replaced() {
+    let bed = Bed::new(Db::Postgres);
+    let mut relay = relay_that_has_run(&bed, ANY_OUTBOX);
+    relay.rewrite(&bed.fill(&ANY_OUTBOX.replace("<outbox>", "prefixes: [other]")));
+    assert_eq!(
+        relay
+            .command(&["position", "set"], &["--selection", "--accept-gap"])
+            .code,
+        0
+    );
+    assert_ended(&remove(&relay, &[]), 0, "done");
+    assert_eq!(server_objects(&bed), "");
+}

@@ -178,9 +178,15 @@ impl LeftoverRemovalPlanner<'_> {
 
     fn is_this_pipeline(&self, reader: &SlotReader) -> bool {
         let identity = self.evidence.identity;
+        // After `position set --selection`, the server has the earlier patterns until the next run.
+        let saved = self.evidence.saved.and_then(Position::reader_identity);
+        let mut own_patterns = saved
+            .iter()
+            .flat_map(|saved| &saved.replaced)
+            .chain([identity.selected_patterns()]);
         reader.pipeline == identity.name()
             && reader.slot() == self.config.slot
-            && reader.read_by.selected.overlaps(identity.selected_patterns())
+            && own_patterns.any(|own| reader.read_by.selected.overlaps(own))
     }
 
     /// The facts that this pipeline has recorded about the file's slot, in its checkpoint and on the server.
