@@ -6,7 +6,7 @@ use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
-use crate::status::{GiveUpRefusal, PipelineStatus};
+use crate::status::{GiveUpRefusal, PipelineStatus, State};
 
 /// How long to wait for a relay's answer. A running relay checks for requests at least once a second, and the CLI
 /// commands wait longer than this.
@@ -37,6 +37,10 @@ pub(super) async fn ask_relays_to_give_up_event(
     pipeline: &PipelineStatus,
     request: &GiveUp,
 ) -> Result<Vec<GivenUp>, (StatusCode, String)> {
+    if matches!(pipeline.state(), State::StandBy { .. }) {
+        let text = "this instance stands by: give --http the address of the instance that streams\n";
+        return Err((StatusCode::CONFLICT, text.to_owned()));
+    }
     let is_meant = |status: &&PipelineStatus| request.sink.as_ref().is_none_or(|id| *id == status.sink);
     let sinks = pipeline.sink_statuses().filter(is_meant);
     let asked: Vec<_> = sinks

@@ -88,7 +88,8 @@ impl RangeCoverageGaps {
                     .map(|id| format!("`{:.80}`", id.escape_debug().to_string())),
             );
             self.add_failure(format!(
-                "{count} of the given ids match no event to {} in the range, such as {}: check the ids, or give an earlier --since",
+                "{count} of the given ids match no event to {} in the range, such as {}: check the ids, or give an earlier --since. \
+                 For an id that a mask changes, give --where event_id=ID",
                 self.words.verb, named.join(", ")
             ));
         }

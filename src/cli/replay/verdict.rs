@@ -63,7 +63,8 @@ impl ReplaySummary {
     fn report_undelivered_events(&mut self, totals: &Totals) {
         if let count @ 1.. = self.refused.left_out.load(Ordering::Relaxed) {
             complain!(
-                "note: {count} events are left out, because they are open dead letters; `tailpost dlq replay` sends them"
+                "note: {count} events are left out, because they are open dead letters; `tailpost dlq replay` sends them \
+                 to their stored target or to --to, or says why it cannot"
             );
         }
         if let count @ 1.. = self.refused.wrongly_skipped_row_count() {

@@ -19,7 +19,10 @@ use crate::sources::{DatabaseHosting, OwnershipError, REUSED_IDS, RecoveryAction
 pub enum PostgresError {
     #[error(transparent)]
     Client(#[from] PostgresClientError),
-    #[error("slot `{slot}` does not exist, so its log cannot be read. Remedy: run `tailpost check`")]
+    #[error(
+        "slot `{slot}` does not exist, so its log cannot be read. Remedy: run `tailpost check`. Once the pipeline runs \
+         again, `--from rows` reads the rows of a gap"
+    )]
     NothingKept { slot: String },
     #[error(
         "the pooler at {address} shares sessions between clients, so tailpost cannot add a new table to the \

@@ -241,7 +241,7 @@ async fn check_server_id_conflict(
         format!(
             "{wanted} is also the server_id of a connected replica (which reports the host `{}`), and the server \
              disconnects one of two replicas with the same id; expected a unique id. Remedy: set another `server_id` \
-             in spec.source.config",
+             in spec.source.config. If this pipeline has just stopped, it is its own connection: check again in a minute",
             cell(&found, 1)
         ),
     ))
