@@ -164,7 +164,10 @@ impl PostgresSource {
         let stream = stream.with_warning_for_events_before(is_against_start.then_some(log_end));
         let result = stream.run(log, observed, &options).await;
         stop_monitor.cancel();
-        if let Err(error) = watching.await {
+        // The end of the process cancels the task.
+        if let Err(error) = watching.await
+            && error.is_panic()
+        {
             tracing::error!(error = %error, "the task that monitors the PostgreSQL server failed");
         }
         Ok(result.map(drop)?)
