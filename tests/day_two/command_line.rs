@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use super::{assert_ended, json_output};
+use crate::support::beds::kept_rows;
 use crate::support::cli::{program, tailpost_in};
 use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, Db};
 
@@ -111,6 +112,23 @@ spec:
             &run("remove orders --yes"),
             2,
             "several files have a pipeline named `orders`",
+        );
+    }
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn check_does_not_warn_of_an_aggregate_type_column_that_no_record_needs() {
+    let bed = kept_rows::bed(Db::Postgres);
+    bed.app().run("ALTER TABLE events ADD aggregatetype text");
+    for (header, is_needed) in [("kind", true), ("null", false)] {
+        let keys = format!("header_names: {{aggregate_type: {header}}}, raw_payload");
+        let relay = bed.relay(&kept_rows::pipeline(&bed, "", "").replace("raw_payload", &keys));
+        let ended = relay.command(&["check"], &[]);
+        assert_eq!(
+            ended.stdout.contains("no column `aggregate_type`"),
+            is_needed,
+            "{ended:?}"
         );
     }
 }

@@ -210,7 +210,8 @@ impl ProcessorFields {
                 format!(", which `{}` requires of each event", field.setting),
             ),
             FieldPurpose::Optional if is_meant => (Severity::Warning, String::new()),
-            FieldPurpose::Optional => return None,
+            FieldPurpose::Unsent if !field.is_default => (Severity::Warning, String::new()),
+            FieldPurpose::Optional | FieldPurpose::Unsent => return None,
         };
         let found = match (is_unlogged, self.layout) {
             (true, _) => format!(

@@ -26,6 +26,8 @@ pub(super) struct ReferencedField {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FieldPurpose {
+    /// Neither a header nor the value has the field.
+    Unsent,
     Key,
     /// A topic, an exchange or a URL.
     Destination,
@@ -124,7 +126,10 @@ pub(super) fn fields_needed_for_record(outbox: &OutboxConfig, sinks: &[&SinkConf
             "aggregate_type",
             Some(&columns.aggregate_type),
             Some(&defaults.aggregate_type),
-            Optional,
+            match outbox.raw_payload && outbox.header_names.aggregate_type.is_none() {
+                true => FieldPurpose::Unsent,
+                false => Optional,
+            },
         ),
         (
             "event_type",
