@@ -1,5 +1,6 @@
 //! The cells of a table with one line for each pipeline.
 
+use super::page::health::is_pipeline_stuck;
 use super::report::PipelineReport;
 use super::status_lines::{StatusSeverity, format_age, format_size, status_severity};
 use crate::model::report::diagnosis::Diagnosis;
@@ -13,7 +14,10 @@ pub(crate) const PROBLEM_COLUMN: usize = HEADINGS.len() - 1;
 pub(crate) fn pipeline_table_row(pipeline: &PipelineReport, now: u64) -> [String; HEADINGS.len()] {
     [
         pipeline.name.clone(),
-        pipeline.source.name().replace('_', " "),
+        match is_pipeline_stuck(pipeline) {
+            true => "stuck".to_owned(),
+            false => pipeline.source.name().replace('_', " "),
+        },
         format_age(now.saturating_sub(pipeline.since)),
         pipeline.states.published.to_string(),
         pipeline.states.dead.max(pipeline.open_after_give_up).to_string(),
@@ -25,6 +29,7 @@ pub(crate) fn pipeline_table_row(pipeline: &PipelineReport, now: u64) -> [String
 pub(crate) fn health_level(pipeline: &PipelineReport) -> FindingLevel {
     match status_severity(pipeline) {
         StatusSeverity::Good => FindingLevel::Good,
+        StatusSeverity::Waits if is_pipeline_stuck(pipeline) => FindingLevel::Bad,
         StatusSeverity::Waits => FindingLevel::Warning,
         StatusSeverity::Bad => FindingLevel::Bad,
     }

@@ -57,12 +57,10 @@ pub(super) struct Health {
 impl Health {
     pub(super) fn from_report(pipeline: &PipelineReport, trend: &Trend) -> Self {
         let faults = readiness_faults(pipeline);
-        let stops_events =
-            |fault: &&NotReady| fault.part != PipelinePart::Pipeline && !pipeline.not_captured.contains(&fault.reason);
         let (level, word) = match status_severity(pipeline) {
             StatusSeverity::Bad => (Urgency::Trouble, "failed"),
             StatusSeverity::Good => return Self::for_ready_pipeline(pipeline, trend),
-            StatusSeverity::Waits if faults.iter().any(stops_events) => (Urgency::Trouble, "stuck"),
+            StatusSeverity::Waits if is_pipeline_stuck(pipeline) => (Urgency::Trouble, "stuck"),
             StatusSeverity::Waits if !faults.is_empty() => (Urgency::Trouble, "not ready"),
             StatusSeverity::Waits if matches!(pipeline.source, State::StandBy { .. }) => {
                 (Urgency::Inactive, "stand-by")
@@ -129,6 +127,13 @@ impl Health {
     pub(super) fn badge_html(&self) -> String {
         format!(r#"<span class="badge">{}{}</span>"#, self.level.icon_html(), self.word)
     }
+}
+
+/// Whether a fault stops the events of a pipeline that has not failed.
+pub(in crate::observe) fn is_pipeline_stuck(pipeline: &PipelineReport) -> bool {
+    let stops_events =
+        |fault: &&NotReady| fault.part != PipelinePart::Pipeline && !pipeline.not_captured.contains(&fault.reason);
+    matches!(status_severity(pipeline), StatusSeverity::Waits) && readiness_faults(pipeline).iter().any(stops_events)
 }
 
 /// The reasons for not being ready, without those that only name a state in which nothing is wrong.

@@ -5,7 +5,7 @@ mod errors;
 mod events;
 mod flow;
 mod graph;
-mod health;
+pub(super) mod health;
 mod html;
 mod number_format;
 mod overview;

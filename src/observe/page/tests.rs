@@ -245,3 +245,9 @@ fn without_the_access_token_the_page_shows_the_backlog_of_a_hot_key_but_hides_th
         "{page}"
     );
 }
+
+#[test]
+fn the_status_table_calls_a_pipeline_stuck_if_the_page_does() {
+    use crate::observe::text_table::{STATE_COLUMN, pipeline_table_row};
+    assert_eq!(pipeline_table_row(&stuck("p", "why"), 0)[STATE_COLUMN], "stuck");
+}
