@@ -1,6 +1,9 @@
 //! Writes a command's output to standard output and standard error.
 
+use std::fs::File;
 use std::io::{self, IsTerminal as _, Write as _};
+use std::os::fd::AsFd;
+use std::os::unix::fs::FileTypeExt;
 use std::process::ExitCode;
 use std::{env, fmt};
 
@@ -76,7 +79,13 @@ pub(super) fn escape_control_chars(text: &str) -> String {
 }
 
 /// `None` if the stream is no terminal, or tells no size.
-pub(super) fn terminal_columns(stream: impl std::os::fd::AsFd) -> Option<usize> {
+pub(super) fn terminal_columns(stream: impl AsFd) -> Option<usize> {
     let columns = rustix::termios::tcgetwinsize(stream).ok()?.ws_col;
     (columns > 0).then_some(columns.into())
+}
+
+pub(super) fn is_stdout_a_pipe() -> bool {
+    let file = io::stdout().as_fd().try_clone_to_owned().map(File::from);
+    file.and_then(|file| file.metadata())
+        .is_ok_and(|metadata| metadata.file_type().is_fifo())
 }

@@ -41,6 +41,23 @@ impl ProgressBar {
         self.draw_or_log(count, Some(fraction), || {});
     }
 
+    /// Draws the bar at once, because a printed line has replaced it.
+    pub(super) fn redraw(&self, count: u64, fraction: Option<f64>) {
+        if self.is_terminal {
+            // A line that wraps would stay on the screen.
+            let mut line = self.render_line(count, fraction);
+            line.truncate(terminal_columns(io::stderr()).map_or(line.len(), |columns| columns - 1));
+            // The cursor returns to the start of the line, so that a log line overwrites the bar.
+            print_to_stderr(format_args!("{line}{ERASE_LINE}\r"));
+        }
+    }
+
+    pub(super) fn erase(&self) {
+        if self.is_terminal {
+            print_to_stderr(format_args!("{ERASE_LINE}"));
+        }
+    }
+
     /// Like [`Self::update`], but the caller writes the log line.
     pub(super) fn draw_or_log(&mut self, count: u64, fraction: Option<f64>, log: impl FnOnce()) {
         if self.shown_at.elapsed() < if self.is_terminal { REDRAW } else { LOG_LINE } {
@@ -48,13 +65,7 @@ impl ProgressBar {
         }
         self.shown_at = Instant::now();
         match self.is_terminal {
-            // The cursor returns to the start of the line, so that a log line overwrites the bar.
-            true => {
-                // A line that wraps would stay on the screen.
-                let mut line = self.render_line(count, fraction);
-                line.truncate(terminal_columns(io::stderr()).map_or(line.len(), |columns| columns - 1));
-                print_to_stderr(format_args!("{line}{ERASE_LINE}\r"));
-            }
+            true => self.redraw(count, fraction),
             false => log(),
         }
     }
@@ -69,9 +80,7 @@ impl ProgressBar {
 
 impl Drop for ProgressBar {
     fn drop(&mut self) {
-        if self.is_terminal {
-            print_to_stderr(format_args!("{ERASE_LINE}"));
-        }
+        self.erase();
     }
 }
 

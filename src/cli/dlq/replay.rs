@@ -3,7 +3,6 @@
 //! Dead letters are sent one at a time, and each is marked before the next is sent. So an interrupted replay leaves at
 //! most one dead letter sent but not marked.
 
-use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -137,11 +136,9 @@ pub(super) async fn run(
     let letters = select_dead_letters(stored, arguments).await?;
     let mut replayer = DeadLetterReplayer::new(pipeline, stored, arguments)?;
     let mut result = Ok(());
-    // The lines for the single dead letters show the progress, unless they go to a file or a pipe.
-    let mut bar = (!replayer.is_stdout_taken && !io::stdout().is_terminal()).then(|| ProgressBar::new("dead letters"));
     for (done, ListedDeadLetter { id, letter, .. }) in (0..).zip(&letters) {
-        if let Some(bar) = &mut bar {
-            bar.draw_on_terminal(done, done as f64 / letters.len() as f64);
+        if let Some(bar) = &replayer.bar {
+            bar.redraw(done, Some(done as f64 / letters.len() as f64));
         }
         result = replayer.replay_dead_letter(*id, letter).await;
         if let Err(error) = &result {
@@ -149,7 +146,7 @@ pub(super) async fn run(
             break;
         }
     }
-    drop(bar);
+    replayer.bar = None;
     replayer.close().await;
     if let Err(error @ (DlqError::NotToBeSent { .. } | DlqError::Output(_))) = result {
         return Err(error);
@@ -197,6 +194,8 @@ struct DeadLetterReplayer<'a, 'p> {
     pace: Option<Interval>,
     /// Whether JSON, records or dispatch records go to standard output. If so, progress lines must not go there.
     is_stdout_taken: bool,
+    /// `None` if other output could land in the middle of the bar.
+    bar: Option<ProgressBar>,
     counts: ReplayCounts,
 }
 
@@ -221,6 +220,8 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
                 pipeline,
             }
         });
+        let prints_records = pipeline.sinks().any(|sink| matches!(sink, SinkConfig::Stdout(_)))
+            || matches!(pipeline.dispatches, Some(DispatchOutputConfig::Stdout));
         Ok(Self {
             stored,
             arguments,
@@ -234,9 +235,9 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
                 pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
                 pace
             }),
-            is_stdout_taken: arguments.json
-                || pipeline.sinks().any(|sink| matches!(sink, SinkConfig::Stdout(_)))
-                || matches!(pipeline.dispatches, Some(DispatchOutputConfig::Stdout)),
+            is_stdout_taken: arguments.json || prints_records,
+            bar: (!prints_records && (arguments.json || !output::is_stdout_a_pipe()))
+                .then(|| ProgressBar::new("dead letters")),
             counts: ReplayCounts::default(),
         })
     }
@@ -357,6 +358,9 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
     }
 
     fn print_progress(&self, text: String) -> Result<(), DlqError> {
+        if let Some(bar) = &self.bar {
+            bar.erase();
+        }
         if self.is_stdout_taken {
             output::print_to_stderr(format_args!("{text}"));
             return Ok(());

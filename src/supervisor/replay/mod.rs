@@ -147,7 +147,9 @@ pub(crate) async fn replay(
             sent: snapshot.totals.published,
             rows,
             log_bytes_left,
-            fraction: snapshot.saved.as_ref().and_then(backfill_fraction_done).or(of_log),
+            fraction: rows
+                .map(|rows| snapshot.totals.received as f64 / rows.max(1) as f64)
+                .or(of_log),
         });
     }
 }
