@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use serde_json::json;
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::output::{print_json, print_or_report_error};
@@ -57,6 +58,8 @@ enum CleanupError {
         "cannot find the rows that the pipeline has still to publish, so nothing is deleted; start the pipeline first"
     )]
     Log(#[source] SourceError),
+    #[error("cannot listen for signals")]
+    Signals(#[source] std::io::Error),
     #[error(transparent)]
     Checkpoint(#[from] PositionError),
     #[error(transparent)]
@@ -115,13 +118,17 @@ impl CleanupArguments {
         } else {
             let mut bar = ProgressBar::new("rows deleted");
             let show_progress = move |count| bar.update(count, Some(count as f64 / rows as f64));
-            deleted = manual_cleanup.delete_scanned_old_rows(show_progress).await?;
+            let stop = CancellationToken::new();
+            let _signals =
+                AbortOnDropHandle::new(super::run::stop_on_signals(stop.clone()).map_err(CleanupError::Signals)?);
+            deleted = manual_cleanup.delete_scanned_old_rows(&stop, show_progress).await?;
             self.print_unless_json(format!("deleted {deleted} rows\n"));
             if deleted < rows {
-                complain!(
-                    "error: {} rows were locked, changed or already gone: run the command again",
-                    rows - deleted
-                );
+                let cause = match stop.is_cancelled() {
+                    true => "not reached before the stop",
+                    false => "locked, changed or already gone",
+                };
+                complain!("error: {} rows were {cause}: run the command again", rows - deleted);
                 code = ExitCode::from(super::FAILURE);
             }
         }

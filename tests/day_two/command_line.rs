@@ -1,11 +1,14 @@
 //! Every command takes a pipeline's file or its name, and reports as JSON on request.
 
-use std::process::Command;
+use std::process::{Command, Stdio};
+
+use rustix::process::{Pid, Signal, kill_process};
 
 use super::{assert_ended, json_output};
 use crate::support::beds::kept_rows;
 use crate::support::cli::{program, tailpost_in};
-use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, Db};
+use crate::support::relay::Relay;
+use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, eventually};
 
 #[test]
 fn commands_accept_a_pipeline_file_or_a_pipeline_name_and_can_print_json() {
@@ -131,4 +134,40 @@ fn check_does_not_warn_of_an_aggregate_type_column_that_no_record_needs() {
             "{ended:?}"
         );
     }
+}
+
+/// Sends SIGINT to the command once it has begun its work. Checks that it exits with 1, and returns its stdout.
+fn interrupt_command(relay: &Relay, words: &[&str], has_begun: impl FnMut() -> bool) -> String {
+    let mut command = Command::new(program());
+    command
+        .args(words)
+        .arg("--state-dir")
+        .args([relay.state_dir(), relay.pipeline_file()]);
+    let child = command.stdout(Stdio::piped()).spawn().unwrap();
+    eventually(DEADLINE, "the command has begun its work", has_begun);
+    kill_process(Pid::from_child(&child), Signal::INT).unwrap();
+    let output = child.wait_with_output().unwrap();
+    assert_eq!(output.status.code(), Some(1));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn an_interrupted_dead_letter_replay_or_cleanup_prints_how_much_it_has_done() {
+    let bed = kept_rows::bed(Db::Postgres);
+    let pipeline = kept_rows::pipeline(&bed, "", "cleanup: {after: 0s, rows_per_second: 1}") + DEAD_LETTERS;
+    let mut relay = bed.relay(&pipeline.replace("<topic>", "${no_such_column}"));
+    relay.run_once();
+    kept_rows::insert(&mut bed.app(), 0..100);
+    relay.run_once();
+    relay.rewrite(&bed.fill(&pipeline));
+    let sent = || bed.kafka.ends(&bed.events()).values().sum::<i64>();
+    let summary = interrupt_command(&relay, &["dlq", "replay", "--all", "--rate", "1"], || sent() > 0);
+    assert!(
+        summary.contains(&format!("\n{} published, 0 failed", sent())),
+        "{summary}"
+    );
+    let deleted = || 100 - kept_rows::count(&mut bed.app(), "events");
+    let summary = interrupt_command(&relay, &["cleanup", "--yes"], || deleted() > 0);
+    assert!(summary.contains(&format!("deleted {} rows", deleted())), "{summary}");
 }

@@ -36,6 +36,10 @@ pub(in crate::cli) enum DlqError {
     },
     #[error("cannot replay dead letter {id}: {why}")]
     NotToBeSent { id: DeadLetterId, why: String },
+    #[error("the replay was stopped: run it again for the other dead letters")]
+    Stopped,
+    #[error("cannot listen for signals")]
+    Signals(#[source] io::Error),
     #[error("dead letter {id} was already replayed and published at {at}: pass --again to send it once more")]
     Replayed { id: DeadLetterId, at: String },
     #[error("no dead letters are selected: pass an ID, a filter such as --reason, or --all")]

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use clap::Args;
 use serde_json::json;
 use tokio::time::{Interval, MissedTickBehavior, interval};
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::DlqStoreArguments;
@@ -136,7 +137,13 @@ pub(super) async fn run(
     let letters = select_dead_letters(stored, arguments).await?;
     let mut replayer = DeadLetterReplayer::new(pipeline, stored, arguments)?;
     let mut result = Ok(());
+    let stop = CancellationToken::new();
+    let _signals = AbortOnDropHandle::new(cli::run::stop_on_signals(stop.clone()).map_err(DlqError::Signals)?);
     for (done, ListedDeadLetter { id, letter, .. }) in (0..).zip(&letters) {
+        if stop.is_cancelled() {
+            result = Err(DlqError::Stopped);
+            break;
+        }
         if let Some(bar) = &replayer.bar {
             bar.redraw(done, Some(done as f64 / letters.len() as f64));
         }

@@ -3,6 +3,8 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use tokio_util::sync::CancellationToken;
+
 use super::table::TableToClean;
 use super::unmarked_rows::RowsNotMarkedDelivered;
 use super::{CleanupContext, OutboxCleaner, table_index, timestamp_ago};
@@ -163,10 +165,14 @@ impl ManualCleanup {
     }
 
     /// Deletes the counted rows, except those that were locked or changed since. Returns their number, and reports it as it grows.
-    pub(crate) async fn delete_scanned_old_rows(&mut self, mut report: impl FnMut(u64)) -> Result<u64, SourceError> {
+    pub(crate) async fn delete_scanned_old_rows(
+        &mut self,
+        stop: &CancellationToken,
+        mut report: impl FnMut(u64),
+    ) -> Result<u64, SourceError> {
         let mut deleted = 0;
         for at in 0..self.rows.tables.len() {
-            while self.rows.counts[at] > 0 {
+            while self.rows.counts[at] > 0 && !stop.is_cancelled() {
                 let (rows, table) = (
                     self.rows.take_rows(at, self.context.max_rows_per_statement())?,
                     &self.rows.tables[at],
