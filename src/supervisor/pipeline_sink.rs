@@ -23,8 +23,8 @@ pub(crate) struct PipelineSink {
     pub(super) status: Arc<PipelineStatus>,
     /// Whether the pipeline always waits for this sink: it is required, and the commit policy is not a quorum.
     pub(super) is_waited_for: bool,
-    /// Whether the sink's acknowledgement counts for the commit policy.
-    is_counted: bool,
+    /// Whether the sink's acknowledgement counts for the clean-up.
+    signs_receipts: bool,
 }
 
 impl PipelineSink {
@@ -35,11 +35,12 @@ impl PipelineSink {
         let required = std::iter::once(true).chain(required);
         let statuses = std::iter::once(status).chain(status.secondary_sink_statuses()).cloned();
         let parts = pipeline.single_sink_pipelines().zip(statuses).zip(required);
+        let all_sign = !counted || pipeline.does_cleanup_wait_for_every_sink();
         let sinks = parts.map(|((pipeline, status), required)| Self {
             pipeline,
             status,
             is_waited_for: required && counted,
-            is_counted: required || !counted,
+            signs_receipts: required || all_sign,
         });
         sinks.collect()
     }
@@ -84,7 +85,7 @@ impl PipelineSink {
             only_prints_dead_letters: !P::Store::IS_DURABLE,
             sink,
             port: journal.open_sender(pipeline.sink.id(), window.acks()),
-            notes: parts.delivery_notes().filter(|_| self.is_counted),
+            notes: parts.delivery_notes().filter(|_| self.signs_receipts),
             window,
             policies: pipeline.errors,
             delivery: pipeline.delivery,

@@ -373,7 +373,7 @@ fn the_clean_up_keeps_a_row_whose_schema_id_in_a_slower_optional_sink_is_lost() 
     let mut relay = bed.relay(&kept_rows::pipeline(&bed, "", &spec).replace("'<brokers>'}}", &optional));
     relay.start_ready();
     bed.app().run("INSERT INTO events (id, payload) VALUES ('e1', '1')");
-    relay.wait_published(1);
+    kept_rows::wait_kept(&relay, 1);
     // The sink gets the schema, but nothing confirms its id.
     serve_answers(&registry, json!({SUBJECT_A: int_schema(1)}));
     target.wait(1);

@@ -160,6 +160,18 @@ impl Pipeline {
             .collect()
     }
 
+    /// Whether a sink encodes that the checkpoint does not wait for. Only the row can repair its record after a wrong or
+    /// lost schema, so the clean-up must wait for that sink.
+    pub(crate) fn does_cleanup_wait_for_every_sink(&self) -> bool {
+        match self.commit_policy {
+            CommitPolicy::Required => self
+                .further_sinks
+                .iter()
+                .any(|further| !further.required && further.sink.encoding().is_set()),
+            CommitPolicy::Quorum(_) => self.sinks().any(|sink| sink.encoding().is_set()),
+        }
+    }
+
     /// Changes the effect of `register: true` in all encodings.
     pub(crate) fn set_schema_registration(&mut self, mode: SchemaRegistration) {
         let further = self.further_sinks.iter_mut().map(|further| &mut further.sink);

@@ -8,7 +8,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-use crate::model::record::Record;
 use crate::model::row::CellValue;
 
 pub(crate) use schema_stamp::{SchemaStamp, SchemaStamps};
@@ -109,13 +108,6 @@ pub struct DeliveryReceipt {
 impl DeliveryReceipt {
     pub(crate) fn lock_schema_stamps(&self) -> MutexGuard<'_, SchemaStamps> {
         self.schema_stamps.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) fn add_schema_stamps_of_record(&self, record: &Record) {
-        let Some(encoded) = &record.encoded_from else { return };
-        for part in encoded.key.iter().chain(&encoded.value) {
-            self.lock_schema_stamps().add(&part.schema);
-        }
     }
 
     /// Returns the number of signatures, with this one.

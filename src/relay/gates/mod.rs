@@ -12,7 +12,6 @@ use std::sync::Arc;
 use crate::model::event::ChangeEvent;
 use crate::model::position::Position;
 use crate::model::progress::WatermarkProgress;
-use crate::model::receipt::DeliveryReceipt;
 use crate::stores::audit::AuditSender;
 use crate::stores::delivered::DeliveryNotes;
 use crate::stores::sequences::PipelineSequenceNumbers;
@@ -31,8 +30,6 @@ pub(super) struct Gates {
     sequences: Option<Arc<PipelineSequenceNumbers>>,
     /// `None` if the pipeline has no clean-up, or the clean-up does not wait for this sink.
     receipts: Option<ReceiptGate>,
-    /// The current event's receipt, if the clean-up does not wait for this sink. It only gets the record's schemas.
-    receipt_to_stamp: Option<Arc<DeliveryReceipt>>,
 }
 
 impl Gates {
@@ -49,7 +46,6 @@ impl Gates {
             audit: audit.map(AuditGate::new),
             sequences,
             receipts: notes.map(|notes| ReceiptGate::new(notes, window.acks())),
-            receipt_to_stamp: None,
         }
     }
 
@@ -59,12 +55,6 @@ impl Gates {
         }
         if let Some(receipts) = &mut self.receipts {
             receipts.track_receipts_from_update(update);
-        } else if let Some(receipt) = &self.receipt_to_stamp {
-            match update {
-                RelayUpdate::Sent(sent) => receipt.add_schema_stamps_of_record(sent.outgoing.record()),
-                RelayUpdate::BatchHandled { .. } => self.receipt_to_stamp = None,
-                _ => {}
-            }
         }
     }
 
@@ -72,8 +62,6 @@ impl Gates {
     pub(super) fn begin_event(&mut self, event: &mut ChangeEvent) {
         if let Some(receipts) = &mut self.receipts {
             receipts.current = event.receipt.take();
-        } else {
-            self.receipt_to_stamp = event.receipt.take();
         }
     }
 

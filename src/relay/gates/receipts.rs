@@ -42,8 +42,10 @@ impl ReceiptGate {
                     OutgoingRecord::DeadLetter(dead_letter) => dead_letter.can_restore,
                 };
                 let receipt = self.current.take().filter(|_| is_whole);
-                if let Some(receipt) = &receipt {
-                    receipt.add_schema_stamps_of_record(sent.outgoing.record());
+                if let (Some(receipt), Some(encoded)) = (&receipt, &sent.outgoing.record().encoded_from) {
+                    for part in encoded.key.iter().chain(&encoded.value) {
+                        receipt.lock_schema_stamps().add(&part.schema);
+                    }
                 }
                 self.in_flight.extend(receipt.map(|receipt| (sent.seq, receipt)));
             }

@@ -55,6 +55,9 @@ fn warning_for_local_dead_letters(pipeline: &Pipeline) -> Option<Finding> {
 /// Says which sinks may lack a deleted row; `None` if all have it.
 fn sinks_may_miss_rows_warning(pipeline: &Pipeline) -> Option<String> {
     const LIMIT: &str = "`tailpost replay --sink` can send a missed row only until `cleanup.after` is over";
+    if pipeline.does_cleanup_wait_for_every_sink() {
+        return None;
+    }
     if let CommitPolicy::Quorum(size) = pipeline.commit_policy {
         return Some(format!("a row is deleted when {size} of the sinks have it: {LIMIT}"));
     }

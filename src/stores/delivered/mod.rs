@@ -10,7 +10,6 @@ pub(super) mod storage;
 mod store_task;
 mod topic;
 
-use std::collections::VecDeque;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -34,9 +33,6 @@ pub(crate) use note::{DeliveryNote, NoteId, NoteSection};
 
 /// How long a checkpoint waits for the notes. After one such wait, none waits until the notes are quick again.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// How long a note waits for the schemas of a sink that is not required. The checkpoint does not wait.
-const SLOW_SINK_PATIENCE: Duration = Duration::from_secs(10);
-const MOST_AWAITING_SCHEMAS: usize = 100_000;
 /// The most notes in memory: 32 MiB.
 const MOST_UNWRITTEN: usize = (32 << 20) / note::FULL_BYTES;
 
@@ -45,8 +41,6 @@ const MOST_UNWRITTEN: usize = (32 << 20) / note::FULL_BYTES;
 pub struct DeliveryNotes {
     /// The number of sinks that must sign a row's receipt.
     signatures: usize,
-    /// Whether a sink may encode a row after the row has all its signatures.
-    may_get_late_schemas: bool,
     unwritten: Mutex<UnwrittenNotes>,
     requests: mpsc::Sender<NoteRequest>,
     is_slow: AtomicBool,
@@ -55,8 +49,6 @@ pub struct DeliveryNotes {
 #[derive(Debug, Default)]
 struct UnwrittenNotes {
     notes: Vec<DeliveryNote>,
-    /// The delivered rows that a slower sink may still encode, each with the end of its wait.
-    awaiting_schemas: VecDeque<(Arc<DeliveryReceipt>, Instant)>,
     /// The number of notes that the keeper has taken out of `notes`.
     being_written: usize,
     has_overflown: bool,
@@ -80,19 +72,6 @@ impl UnwrittenNotes {
     fn take_new_session_position(&mut self) -> Option<Option<String>> {
         self.is_beginning = self.new_session.is_some();
         self.new_session.take()
-    }
-
-    /// A sink drops its reference to a receipt when it has encoded or missed the event.
-    fn add_rows_that_await_no_sink(&mut self) {
-        while let Some((receipt, deadline)) = self.awaiting_schemas.pop_front() {
-            if Arc::strong_count(&receipt) > 1
-                && self.awaiting_schemas.len() < MOST_AWAITING_SCHEMAS
-                && Instant::now() < deadline
-            {
-                return self.awaiting_schemas.push_front((receipt, deadline));
-            }
-            self.add(&receipt);
-        }
     }
 
     fn add(&mut self, receipt: &DeliveryReceipt) {
@@ -121,15 +100,9 @@ impl DeliveryNotes {
         let (requests, received) = mpsc::channel(8);
         let notes = Arc::new(Self {
             signatures: match pipeline.commit_policy {
+                _ if pipeline.does_cleanup_wait_for_every_sink() => pipeline.sinks().count(),
                 CommitPolicy::Required => 1 + pipeline.further_sinks.iter().filter(|sink| sink.required).count(),
                 CommitPolicy::Quorum(size) => size,
-            },
-            may_get_late_schemas: match pipeline.commit_policy {
-                CommitPolicy::Required => pipeline
-                    .further_sinks
-                    .iter()
-                    .any(|further| !further.required && further.sink.encoding().is_set()),
-                CommitPolicy::Quorum(_) => pipeline.sinks().any(|sink| sink.encoding().is_set()),
             },
             unwritten: Mutex::default(),
             requests,
@@ -145,9 +118,7 @@ impl DeliveryNotes {
     }
 
     fn lock_unwritten_notes(&self) -> MutexGuard<'_, UnwrittenNotes> {
-        let mut unwritten = self.unwritten.lock().unwrap_or_else(PoisonError::into_inner);
-        unwritten.add_rows_that_await_no_sink();
-        unwritten
+        self.unwritten.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Called when a session starts, with its checkpoint.
@@ -161,14 +132,7 @@ impl DeliveryNotes {
     pub(crate) fn confirm_rows_for_one_sink(&self, receipts: impl Iterator<Item = Arc<DeliveryReceipt>>) {
         let mut unwritten = self.lock_unwritten_notes();
         let complete = receipts.filter(|receipt| receipt.increment_confirmation_count() == self.signatures);
-        if self.may_get_late_schemas {
-            let deadline = Instant::now() + SLOW_SINK_PATIENCE;
-            unwritten
-                .awaiting_schemas
-                .extend(complete.map(|receipt| (receipt, deadline)));
-        } else {
-            complete.for_each(|receipt| unwritten.add(&receipt));
-        }
+        complete.for_each(|receipt| unwritten.add(&receipt));
     }
 
     /// Notes a row that the operator has given up.
@@ -197,7 +161,10 @@ impl DeliveryNotes {
         relay: Acks,
     ) -> Option<PreparedNotes> {
         let mut notes = Vec::new();
-        receipts.for_each(|receipt| note::append_delivered_row(&mut notes, receipt));
+        // The commit gives only its own signature.
+        receipts
+            .filter(|receipt| receipt.signatures.load(Ordering::Relaxed) + 1 >= self.signatures)
+            .for_each(|receipt| note::append_delivered_row(&mut notes, receipt));
         if self.is_slow.load(Ordering::Relaxed)
             || notes.is_empty() && self.lock_unwritten_notes().may_advance_checkpoint()
         {
@@ -294,7 +261,6 @@ mod tests {
         let (requests, _received) = mpsc::channel(8);
         let notes = DeliveryNotes {
             signatures: 1,
-            may_get_late_schemas: false,
             unwritten: Mutex::default(),
             requests,
             is_slow: AtomicBool::new(false),
