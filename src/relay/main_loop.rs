@@ -79,8 +79,7 @@ impl<S: Sink> Relay<S> {
             {
                 break end;
             }
-            if self.processing.is_blocked_by_failing_registry() && stop.is_cancelled() && self.operator.status.required
-            {
+            if self.processing.is_blocked_by_failing_registry() && stop.is_cancelled() {
                 // The stop may be the reload that brings a new secret. The next start reads the event again.
                 self.end_batch_before_current_event();
                 around.source_ended = true;
