@@ -32,7 +32,7 @@ use crate::status::trace::span::ParentSpan;
 use crate::stores::audit::{AuditEntry, AuditOutcome, DispatchLog};
 use crate::stores::dead_letters::{DeadLetterId, ListedDeadLetter, PUBLISHED, StoredDeadLetter, replay_marker_record};
 use crate::supervisor::replay::newer_records::{
-    NewerRecordGuard, ReplayedTopics, WOULD_ERASE_NEWER_RECORD, warn_if_newer_records_may_be_erased,
+    MAY_ERASE_NEWER_RECORD, NewerRecordGuard, ReplayedTopics, warn_if_newer_records_may_be_erased,
 };
 
 const REPLAY_OF: &str = "tailpost-replay-of";
@@ -77,7 +77,7 @@ pub(super) struct DlqReplayArguments {
     again: bool,
     /// Send an event even if it erases a newer record of its key in a compacted topic.
     #[arg(long)]
-    erase_newer: bool,
+    overwrite: bool,
     /// Only show which dead letters would be sent.
     #[arg(long)]
     dry_run: bool,
@@ -220,7 +220,7 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
             let checking = Box::pin(warn_if_newer_records_may_be_erased(pipeline.clone(), new_topics));
             SinkForReplay {
                 topics,
-                guard: NewerRecordGuard::for_kafka_sink(&pipeline).filter(|_| !arguments.erase_newer),
+                guard: NewerRecordGuard::for_kafka_sink(&pipeline).filter(|_| !arguments.overwrite),
                 compaction_check: AbortOnDropHandle::new(tokio::spawn(checking)),
                 encoder: ReplayEncoder::new(&pipeline, arguments.timeout),
                 sender: ReplaySender::new(&pipeline, arguments.timeout),
@@ -273,7 +273,7 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
         if let Ok(RebuildOutcome::Record(record)) = &remade {
             let SinkForReplay { topics, guard, .. } = &mut self.sinks[sink];
             if guard.as_ref().is_some_and(|guard| guard.must_hold_back(record)) {
-                return self.count_and_print_failure(id, WOULD_ERASE_NEWER_RECORD);
+                return self.count_and_print_failure(id, MAY_ERASE_NEWER_RECORD);
             }
             topics.add(&record.topic);
         }

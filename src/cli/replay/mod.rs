@@ -59,7 +59,7 @@ pub(super) struct ReplayArguments {
     kept: bool,
     /// With --id, --ids or --kept: send an event even if it erases a newer record of its key in a compacted topic.
     #[arg(long)]
-    erase_newer: bool,
+    overwrite: bool,
     /// Only count the events.
     #[arg(long)]
     dry_run: bool,
@@ -76,7 +76,7 @@ enum ReplayError {
     NoCheckpoint,
     #[error("the pipeline is in its backfill: replay when the backfill is complete")]
     InBackfill,
-    #[error("the replay was stopped after {0} events")]
+    #[error("the replay was stopped after {0} events: run it again, or an old event can stay the last one of its key")]
     Stopped(u64),
     #[error("cannot listen for signals")]
     Signals(#[source] std::io::Error),
@@ -86,7 +86,7 @@ enum ReplayError {
     DeadLetters(#[from] Box<DlqError>),
     #[error(transparent)]
     Source(#[from] SourceError),
-    #[error("the replay failed; some events may have been sent")]
+    #[error("the replay failed; some events may have been sent, so run it again after the remedy")]
     Pipeline(#[source] PipelineError),
     #[error("the dry run failed; no event was sent")]
     DryRun(#[source] PipelineError),
@@ -142,7 +142,7 @@ impl ReplayArguments {
                 .map_err(Box::new)?,
         };
         // A range of time also sends the later events of a key, and single events do not.
-        let is_guarded = (ids.is_some() || self.kept) && !self.erase_newer;
+        let is_guarded = (ids.is_some() || self.kept) && !self.overwrite;
         let mut gaps = RangeCoverageGaps::new(WORDS, times, ids);
         let past = PublishHistory::from_checkpoint(&published, selection.before_start || self.kept);
         let origin = match place {
@@ -172,7 +172,11 @@ impl ReplayArguments {
         let mut bar = ProgressBar::new(if self.dry_run { "events counted" } else { "events sent" });
         let stop = CancellationToken::new();
         let signals = super::run::stop_on_signals(stop.clone()).map_err(ReplayError::Signals)?;
-        let totals = replay(pipeline, request, stop.clone(), move |progress| {
+        let guard = request.guard.clone();
+        let totals = replay(pipeline, request, stop.clone(), move |mut progress| {
+            progress.sent = progress
+                .sent
+                .saturating_sub(guard.as_ref().map_or(0, |guard| guard.held_back_count()));
             show_progress(&mut bar, &progress)
         })
         .await;

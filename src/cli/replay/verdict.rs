@@ -12,7 +12,7 @@ use crate::cli::{FAILURE, SUCCESS};
 use crate::processors::DeadLetteredEvents;
 use crate::sources::TimeRange;
 use crate::status::Totals;
-use crate::supervisor::replay::newer_records::{NewerRecordGuard, WOULD_ERASE_NEWER_RECORD};
+use crate::supervisor::replay::newer_records::{MAY_ERASE_NEWER_RECORD, NewerRecordGuard};
 
 pub(super) struct ReplaySummary {
     pub(super) gaps: RangeCoverageGaps,
@@ -27,7 +27,7 @@ impl ReplaySummary {
         let held_back = self.guard.as_ref().map_or(0, |guard| guard.held_back_count());
         if held_back > 0 {
             self.gaps.add_failure(format!(
-                "{held_back} more events are held back: {WOULD_ERASE_NEWER_RECORD}"
+                "{held_back} more events are held back: {MAY_ERASE_NEWER_RECORD}"
             ));
         }
         let TimeRange { since, until } = self.gaps.times;

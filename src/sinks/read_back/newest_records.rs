@@ -11,8 +11,10 @@ use super::kafka::KafkaReader;
 use crate::config::{Pipeline, ProcessorConfig};
 use crate::model::record::Record;
 
-/// A topic is read from this long before the replayed record, so that a slightly older one needs no further read.
+/// A topic is read from this much earlier than needed, so that a slightly older record needs no further read.
 const READ_MARGIN_MS: i64 = 3_600_000;
+/// Commits that overlap can reach the log in another order than their times.
+const COMMIT_TIME_DOUBT_MS: i64 = 1000;
 /// This many keys take about 100 MB.
 const MOST_KEYS: usize = 3_500_000;
 
@@ -22,6 +24,8 @@ pub(crate) struct NewestRecordsByKey {
     /// `None` until Kafka has answered.
     reader: Option<KafkaReader>,
     has_tried_to_connect: bool,
+    /// A record with a timestamp this much earlier may still be the newer one.
+    doubt_ms: i64,
     /// For each topic, the timestamp from which a record needs no further read.
     known_since_ms: HashMap<Arc<str>, i64>,
     checksums: RecordChecksums,
@@ -58,11 +62,18 @@ impl NewestRecordsByKey {
     pub(crate) fn for_kafka_sink(pipeline: &Pipeline) -> Option<Self> {
         pipeline.sink.as_kafka()?;
         let outboxes = pipeline.processors.iter().filter_map(ProcessorConfig::as_outbox);
+        let has_commit_times = outboxes.clone().all(|outbox| outbox.columns.timestamp.is_none());
         let id_headers = outboxes.filter_map(|outbox| outbox.header_names.event_id.as_deref());
         Some(Self {
             pipeline: pipeline.clone(),
             reader: None,
             has_tried_to_connect: false,
+            // The application's own times tell nothing about the order of commits.
+            doubt_ms: if has_commit_times {
+                COMMIT_TIME_DOUBT_MS
+            } else {
+                i64::MAX
+            },
             known_since_ms: HashMap::new(),
             checksums: RecordChecksums {
                 hasher: RandomState::new(),
@@ -73,21 +84,19 @@ impl NewestRecordsByKey {
     }
 
     /// False if the topic or its settings cannot be read. Blocks while it reads a topic.
-    pub(crate) fn would_erase_newer_record(&mut self, record: &Record) -> bool {
+    pub(crate) fn may_erase_newer_record(&mut self, record: &Record) -> bool {
+        let earliest_ms = record.timestamp_ms.saturating_sub(self.doubt_ms).max(0);
         match self.known_since_ms.get(&record.topic) {
-            None => block_in_place(|| {
-                self.read_if_compacted(&record.topic, record.timestamp_ms.saturating_sub(READ_MARGIN_MS))
-            }),
-            Some(since_ms) if record.timestamp_ms < *since_ms => {
+            None => block_in_place(|| self.read_if_compacted(&record.topic, earliest_ms - READ_MARGIN_MS)),
+            Some(since_ms) if earliest_ms < *since_ms => {
                 block_in_place(|| self.read_if_compacted(&record.topic, i64::MIN))
             }
             Some(_) => {}
         }
-        // The events of one transaction have the same timestamp, so an equal one may be newer.
         self.newest
             .get(&self.checksums.of_topic_and_key(record))
             .is_some_and(|newest| {
-                newest.timestamp_ms >= record.timestamp_ms && newest.event_checksum != self.checksums.of_event(record)
+                newest.timestamp_ms >= earliest_ms && newest.event_checksum != self.checksums.of_event(record)
             })
     }
 

@@ -12,9 +12,9 @@ use crate::sinks::read_back::{NewestRecordsByKey, ReadPurpose, TargetReader};
 
 const MOST_CHECKED_TOPICS: usize = 1000;
 
-pub(crate) const WOULD_ERASE_NEWER_RECORD: &str = "the topic is compacted, and the replay would erase a newer record \
-    of the same key. Remedy: replay with --to another topic, or leave the event out. With --erase-newer, the newer \
-    record is lost";
+pub(crate) const MAY_ERASE_NEWER_RECORD: &str = "the topic is compacted, and the key's last record is another \
+    event that may be newer. Remedy: compare the two, or replay with --to another topic. With --overwrite, the \
+    replayed event erases that record";
 
 /// All sessions of a replay's sink share one guard.
 pub(crate) struct NewerRecordGuard {
@@ -32,9 +32,9 @@ impl NewerRecordGuard {
 
     pub(crate) fn must_hold_back(&self, record: &Record) -> bool {
         let mut newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
-        let would_erase = newest.would_erase_newer_record(record);
-        self.held_back.fetch_add(would_erase.into(), Ordering::Relaxed);
-        would_erase
+        let may_erase = newest.may_erase_newer_record(record);
+        self.held_back.fetch_add(may_erase.into(), Ordering::Relaxed);
+        may_erase
     }
 
     pub(crate) fn held_back_count(&self) -> u64 {

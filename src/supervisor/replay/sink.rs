@@ -61,6 +61,12 @@ impl Sink for ReplaySink {
             .guard
             .as_ref()
             .is_some_and(|guard| guard.must_hold_back(outgoing.record()));
+        if let (true, Some(about)) = (is_held_back, &outgoing.record().about) {
+            tracing::warn!(
+                id = about.event_id,
+                "event held back, because it may erase a newer record"
+            );
+        }
         match &mut self.target {
             Some(sink) if !is_held_back => sink.send(seq, outgoing),
             _ => {

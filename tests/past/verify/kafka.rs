@@ -350,11 +350,11 @@ fn a_replay_by_id_holds_back_only_the_event_that_would_erase_a_newer_record() {
     emit(&bed, &["a1", "a2", "b1"]);
     bed.wait_done_to_the_end(&relay);
     let ended = relay.command(&["replay", "--id", "a1", "--id", "b1"], &RANGE);
-    assert!(ended.code == 1 && ended.stdout.starts_with("replayed 1 "), "{ended:?}");
-    assert_eq!(
-        relay.command(&["replay", "--id", "a1", "--erase-newer"], &RANGE).code,
-        0
+    assert!(
+        ended.code == 1 && ended.stdout.starts_with("replayed 1 ") && ended.stderr.contains(r#"id="a1""#),
+        "{ended:?}"
     );
+    assert_eq!(relay.command(&["replay", "--id", "a1", "--overwrite"], &RANGE).code, 0);
     assert_eq!(bed.values(5)[3..], ["\"secret b1\"", "\"secret a1\""]);
 }
 
@@ -374,7 +374,7 @@ fn a_dead_letter_stays_open_if_its_replay_would_erase_a_newer_record() {
     for (options, code, summary) in [
         (&["--dry-run"][..], 0, "1 would be sent, 1 would fail"),
         (&[], 1, "1 published, 1 failed"),
-        (&["--erase-newer"], 0, "1 published, 0 failed"),
+        (&["--overwrite"], 0, "1 published, 0 failed"),
     ] {
         let ended = relay.command(&["dlq", "replay", "--all"], options);
         assert!(ended.code == code && ended.stdout.contains(summary), "{ended:?}");
@@ -387,4 +387,23 @@ fn a_dead_letter_stays_open_if_its_replay_would_erase_a_newer_record() {
             .filter_map(|record| record.key_text())
             .eq(["a", "b", "a"])
     );
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn a_replay_by_id_does_not_erase_a_later_commit_whose_row_has_an_earlier_time() {
+    let bed = kept_rows::bed(Db::Postgres);
+    bed.kafka
+        .create_topic(&bed.topic("last"), 1, &[("cleanup.policy", "compact")]);
+    let keys = "'<name>.last', columns: {timestamp: created_at}";
+    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "", KEPT_LOG.trim()).replace("'<topic>'", keys));
+    relay.start_ready();
+    let rows = "('e1', 'k', '1', now()), ('e2', 'k', '2', now() - interval '3 hours')";
+    bed.app().run(&format!(
+        "INSERT INTO events (id, aggregate_id, payload, created_at) VALUES {rows}"
+    ));
+    bed.wait_done_to_the_end(&relay);
+    let ended = relay.command(&["replay", "--id", "e1"], &RANGE);
+    assert!(ended.code == 1 && ended.stderr.contains("held back"), "{ended:?}");
+    bed.reader(&["last"]).exactly(2);
 }
