@@ -70,9 +70,13 @@ impl RunHistoryRecorder {
         match batch.events.first() {
             Some(event) if event.position.is_backfilled() => {
                 first_run.backfilled_us = Some(event.commit_time_us);
-                let choice = batch.end.backfill_position().and_then(|backfill| backfill.choice);
-                // The checksum of no settings is 0.
-                first_run.backfill_choice = choice.filter(|choice| *choice != 0).or(first_run.backfill_choice);
+                if let Some(backfill) = batch.end.backfill_position() {
+                    let covers_all_tables = backfill.scope.as_ref().is_none_or(|scope| scope.earlier.is_empty());
+                    let begins_anew = covers_all_tables && backfill.rows <= batch.events.len() as u64;
+                    // A later choice does not send the rows that the first has left out. The checksum of no settings is 0.
+                    let first_choice = first_run.backfill_choice.filter(|_| !begins_anew);
+                    first_run.backfill_choice = first_choice.or(backfill.choice.filter(|choice| *choice != 0));
+                }
             }
             Some(event) if first_run.first_event.is_none() => {
                 first_run.first_event = Some((event.commit_time_us, event.position.to_string()))

@@ -122,7 +122,7 @@ impl RangeCoverageGaps {
             ));
         }
         for (name, table) in found.tables {
-            if table.is_purged && !has_met_all_ids {
+            if table.is_purged && !has_met_all_ids && !table.has_backfill_selection_changed {
                 self.add_failure(format!(
                     "published rows were deleted, changed or moved, and `{name}` does not reach back to --since, so events may be \
                      missing: {verb} from the log, or give a later --since"
@@ -131,7 +131,7 @@ impl RangeCoverageGaps {
             if table.has_backfill_selection_changed {
                 self.add_failure(format!(
                     "the backfill had another `where` or `tables` than this file, so the old rows of `{name}` were not {done}: \
-                     restore those keys. --before-start {takes} all rows of the range"
+                     --before-start {takes} all rows of the range, and a file with the earlier keys only those that they chose"
                 ));
             } else if table.has_fewer_rows_than_backfill_sent {
                 self.add_failure(format!(

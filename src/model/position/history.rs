@@ -23,7 +23,7 @@ pub struct FirstRun {
     /// When a backfill last read a row.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backfilled_us: Option<i64>,
-    /// The checksum of the `tables` and `where` of that backfill; `None` if it sent all rows.
+    /// The checksum of the first `tables` and `where` that limited a backfill; `None` if none did.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backfill_choice: Option<u32>,
     /// The outboxes that have had rows, as `schema.table`.

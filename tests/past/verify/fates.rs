@@ -2,7 +2,7 @@
 
 use super::{KEPT_LOG, RANGE, emit, listed, started_pipeline, verify};
 use crate::support::beds::kept_rows;
-use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, Db, Event, over_each};
+use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, Event, over_each};
 
 over_each!(verify_lists_each_event_of_an_aggregate_as_found_skipped_dead_lettered_or_waiting);
 fn verify_lists_each_event_of_an_aggregate_as_found_skipped_dead_lettered_or_waiting(db: Db) {
@@ -193,4 +193,24 @@ fn a_row_that_the_backfill_left_out_is_not_called_missing_after_its_condition_is
     relay.rewrite(&bed.fill(&kept_rows::pipeline(&bed, "", "")));
     let report = verify(&relay, &[], 3, &[]);
     assert!(report["doubts"].to_string().contains("another `where`"), "{report}");
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn verify_is_inconclusive_after_the_condition_was_widened_in_the_middle_of_a_backfill() {
+    let bed = kept_rows::bed(Db::Postgres);
+    kept_rows::insert(&mut bed.app(), 0..4);
+    bed.app()
+        .run("ALTER TABLE events ADD kind text DEFAULT 'events'; UPDATE events SET kind = '?' WHERE seq = 4");
+    bed.app()
+        .run("UPDATE events SET created_at = created_at - interval '10 seconds'");
+    let pipeline = kept_rows::pipeline(&bed, "{backfill: {where: 'seq > 1'}}", "");
+    let mut relay = bed.relay(&pipeline.replace("<topic>", "<name>.${kind}"));
+    relay.start();
+    relay.wait_halted(&["topic"]);
+    relay.rewrite(&bed.fill(&pipeline.replace("seq > 1", "seq > 0")));
+    relay.start_with(&["--once", "--accept-gap"]);
+    assert_eq!(relay.wait_exit(DEADLINE), 0);
+    verify(&relay, &[], 3, &[]);
+    verify(&relay, &["--before-start"], 1, &[("found", 3), ("missing", 1)]);
 }
