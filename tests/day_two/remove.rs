@@ -388,3 +388,15 @@ fn remove_recognises_its_own_slot_right_after_the_selection_is_replaced() {
     assert_ended(&remove(&relay, &[]), 0, "done");
     assert_eq!(server_objects(&bed), "");
 }
+
+#[test]
+#[ignore = "make test-all"]
+fn remove_refuses_while_the_clean_up_keeps_the_rows_of_a_gap() {
+    let bed = kept_rows::bed(Db::Postgres);
+    let mut relay = relay_that_has_run(&bed, &kept_rows::pipeline(&bed, "", "cleanup: {after: 1h}"));
+    kept_rows::insert(&mut bed.app(), 0..2);
+    kept_rows::skip_the_log(&bed, &relay);
+    kept_rows::insert(&mut bed.app(), 2..5);
+    relay.run_once();
+    assert_refused_without_a_statement(&relay, "without a note of their delivery: 2");
+}

@@ -9,6 +9,7 @@ use std::path::Path;
 use jiff::Timestamp;
 use tokio::task::block_in_place;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::RemoveArguments;
 use crate::cli::dlq::delete_all_dead_letters;
@@ -26,6 +27,7 @@ use crate::model::position::{Position, ReaderIdentity};
 use crate::model::report::diagnosis::Diagnosis;
 use crate::model::report::error_text::error_chain;
 use crate::model::report::leftover::{Leftover, LeftoverKind, ReasonToKeep};
+use crate::sources::cleanup::{CleanupContext, KeptRowSet};
 use crate::sources::database::leftovers::{
     DatabaseRemovalStep, NeighbourPipeline, OwnershipEvidence, find_database_objects_to_remove,
 };
@@ -33,6 +35,7 @@ use crate::sources::{PipelineIdentity, SourceError};
 use crate::stores::dead_letters::{DeadLetterCounter, given_up_events_file_name};
 use crate::stores::leftovers::{self, StoreRemoval};
 use crate::stores::marks::{EarlierRunSearch, PipelinePresence};
+use crate::supervisor::new_pipeline_status;
 use crate::supervisor::unpublished::read_batches_to_log_end;
 
 /// The search for waiting events ends at this number.
@@ -65,6 +68,11 @@ pub(super) enum RemovalObstacle {
         "the backfill is not complete. Remedy: let the pipeline finish it. With --force the other rows are not sent"
     )]
     InBackfill,
+    #[error(
+        "the clean-up keeps rows without a note of their delivery: {count}. Remedy: send them \
+         with `{replay} --kept`. Once that succeeds, or to leave them unsent, add --force"
+    )]
+    KeptRows { count: u64, replay: String },
     #[error(
         "no checkpoint shows that the pipeline has sent all its events. Remedy: check --state-dir. If the state is lost, run \
          the pipeline once. After an earlier `remove`, add --force"
@@ -189,6 +197,11 @@ impl<'a> RemovalPlan<'a> {
         }
         plan.obstacles
             .extend(plan.find_state_ownership_obstacle(saved.is_some()));
+        // Its remedy is --force, so no other obstacle may be left.
+        if saved.is_some() && plan.obstacles.is_empty() && !arguments.force {
+            let kept = Box::pin(plan.find_rows_kept_by_cleanup()).await;
+            plan.obstacles.extend(kept);
+        }
         plan.obstacles
             .retain(|obstacle| !(arguments.force && obstacle.can_be_forced()));
         if !plan.obstacles.is_empty() {
@@ -314,6 +327,24 @@ impl<'a> RemovalPlan<'a> {
             count,
             run: self.arguments.pipeline.format_tailpost_command("run"),
         })
+    }
+
+    /// Only the notes tell these rows from the delivered ones, and the removal deletes the notes.
+    async fn find_rows_kept_by_cleanup(&self) -> Option<RemovalObstacle> {
+        let (pipeline, chosen) = (&self.file.pipeline, &self.arguments.pipeline);
+        let (context, keeping) = CleanupContext::new(pipeline, chosen.state_dir(), &new_pipeline_status(pipeline))?;
+        let _keeping = AbortOnDropHandle::new(tokio::spawn(keeping));
+        match KeptRowSet::read(context).await.map(|rows| rows.count()) {
+            Ok(0) => None,
+            Ok(count) => Some(RemovalObstacle::KeptRows {
+                count,
+                replay: chosen.format_tailpost_command("replay"),
+            }),
+            Err(error) => Some(RemovalObstacle::could_not_check(
+                "the clean-up keeps unsent rows",
+                error_chain(&error),
+            )),
+        }
     }
 
     /// The checkpoint knows that events may have been missed, but not whether an operator has sent them since.

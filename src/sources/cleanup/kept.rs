@@ -211,6 +211,15 @@ impl KeptRowSet {
         Ok(Self(Mutex::new(manual_cleanup.rows)))
     }
 
+    pub(crate) fn count(&self) -> u64 {
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .counts
+            .iter()
+            .sum()
+    }
+
     /// In doubt, a row is sent once more.
     pub(in crate::sources) fn contains(&self, receipt: &DeliveryReceipt) -> bool {
         let rows = self.0.lock().unwrap_or_else(PoisonError::into_inner);
