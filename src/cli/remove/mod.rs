@@ -1,5 +1,6 @@
 //! `tailpost remove`: lists the things that a pipeline has left, and removes those that are proven to be its own.
 
+mod obstacle;
 mod plan;
 mod report;
 
