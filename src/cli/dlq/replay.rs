@@ -111,6 +111,8 @@ fn parse_timeout(text: &str) -> Result<Duration, ParseValueError> {
         .ok_or(ParseValueError::Duration)
 }
 
+/// How long the current dead letter may take after a signal.
+const STOP_PATIENCE: Duration = Duration::from_secs(5);
 /// A dry run must end even if the target is away.
 const COMPACTION_CHECK_PATIENCE: Duration = Duration::from_secs(10);
 
@@ -147,7 +149,14 @@ pub(super) async fn run(
         if let Some(bar) = &replayer.bar {
             bar.redraw(done, Some(done as f64 / letters.len() as f64));
         }
-        result = replayer.replay_dead_letter(*id, letter).await;
+        let out_of_patience = async {
+            stop.cancelled().await;
+            tokio::time::sleep(STOP_PATIENCE).await;
+        };
+        result = tokio::select! {
+            result = replayer.replay_dead_letter(*id, letter) => result,
+            () = out_of_patience => Err(DlqError::Stopped),
+        };
         if let Err(error) = &result {
             replayer.counts.failed += usize::from(!matches!(error, DlqError::Unmarked { .. }));
             break;
