@@ -31,7 +31,7 @@ pub(crate) trait PartsFactory: Send + Sync + 'static {
     fn open_checkpoint_store(&self) -> Result<Self::Store, CheckpointError>;
 
     /// Called when a session starts, with the checkpoint that it starts from.
-    fn begin_session(&self, _from: Option<&Position>) {}
+    fn on_session_start(&self, _from: Option<&Position>) {}
 
     /// The notes of delivered rows; `None` if nothing is cleaned up.
     fn delivery_notes(&self) -> Option<Arc<DeliveryNotes>> {
@@ -128,7 +128,7 @@ impl PartsFactory for PipelineParts {
         Ok(StoreWithSequences { store, sequences })
     }
 
-    fn begin_session(&self, from: Option<&Position>) {
+    fn on_session_start(&self, from: Option<&Position>) {
         if let Some(sequences) = &self.sequences {
             sequences.begin_session(from);
         }

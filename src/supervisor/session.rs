@@ -101,7 +101,7 @@ impl<P: PartsFactory> Supervisor<P> {
                 }
             }
         }
-        self.parts.begin_session(carry_over.from.as_ref());
+        self.parts.on_session_start(carry_over.from.as_ref());
         let _ending_stream = self.status.planned_give_up().map(|plan| {
             super::give_up::end_stream_after_event(
                 plan,

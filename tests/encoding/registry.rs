@@ -75,7 +75,7 @@ fn a_hanging_registry_delays_only_the_event_that_needs_a_newer_schema() {
 }
 
 #[test]
-fn a_revoked_oauth_token_is_replaced_and_a_404_of_a_proxy_is_not_a_missing_subject() {
+fn a_revoked_oauth_token_is_replaced_and_a_404_of_a_proxy_counts_as_an_outage() {
     let (bed, target) = (Bed::new(Db::Postgres), accepting_target());
     let token = |name: &str| Answer::Full(200, String::new(), json!({"access_token": name}).to_string());
     let provider = Target::new(move |_, _| token("old-token"));

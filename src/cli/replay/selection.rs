@@ -209,7 +209,8 @@ impl EventSelection {
                 Timestamp::now().as_microsecond(),
                 published.reader_identity().and_then(|read_by| read_by.uncleaned),
             );
-            let begins_us = RetentionWindow::from_previous(earlier, cleanup.after, now_us).retention_start_us(now_us);
+            let begins_us =
+                RetentionWindow::continue_with_keep_time(earlier, cleanup.after, now_us).retention_start_us(now_us);
             let cause = format!(
                 "the clean-up deletes older rows (`cleanup.after` is {}). `replay --kept` sends the undelivered rows that it \
                  has kept; it deletes those that the file skips",

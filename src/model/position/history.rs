@@ -98,7 +98,7 @@ pub struct RetentionWindow {
 
 impl RetentionWindow {
     /// The span of a pipeline that now runs with `keep`. A longer time brings no events back.
-    pub(crate) fn from_previous(earlier: Option<Self>, keep: Duration, now_us: i64) -> Self {
+    pub(crate) fn continue_with_keep_time(earlier: Option<Self>, keep: Duration, now_us: i64) -> Self {
         let keep_seconds = keep.as_secs();
         let since_us = earlier.map_or(0, |earlier| match earlier.keep_seconds < keep_seconds {
             true => earlier.retention_start_us(now_us),

@@ -293,7 +293,9 @@ impl MysqlSource {
         }
         connection
             .held
-            .keep_alive_during(Box::pin(identity.trigger_delete_unpublished_once(&approved_start)))
+            .keep_alive_during(Box::pin(
+                identity.apply_delete_unpublished_setting_if_new(&approved_start),
+            ))
             .await?;
         let renamed_outboxes =
             start::ownership::renamed_outboxes_to_watch(identity, &approved_start, connection.gap.is_some());

@@ -179,9 +179,10 @@ impl PipelineIdentity {
             selections: continued
                 .selections
                 .with_current_patterns(self.selected_patterns(), started_us),
-            kept_log: keep.map(|keep| RetentionWindow::from_previous(continued.kept_log, keep, started_us)),
-            uncleaned: cleanup
-                .map(|cleanup| RetentionWindow::from_previous(continued.uncleaned, cleanup.after, started_us)),
+            kept_log: keep.map(|keep| RetentionWindow::continue_with_keep_time(continued.kept_log, keep, started_us)),
+            uncleaned: cleanup.map(|cleanup| {
+                RetentionWindow::continue_with_keep_time(continued.uncleaned, cleanup.after, started_us)
+            }),
             is_past_backfill,
             has_left_out: continued.has_left_out,
             bare_ids: continued.bare_ids.clone(),

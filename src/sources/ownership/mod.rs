@@ -150,7 +150,7 @@ impl PipelineIdentity {
     }
 
     /// Applies `cleanup.delete_unpublished`, if this is the first start with that key.
-    pub(super) async fn trigger_delete_unpublished_once(&self, approved_start: &ApprovedStart) {
+    pub(super) async fn apply_delete_unpublished_setting_if_new(&self, approved_start: &ApprovedStart) {
         let give_up = self.give_up.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(give_up) = give_up.filter(|_| approved_start.gives_up_rows) {
             give_up.trigger_and_wait_until_done(approved_start.recovery).await;

@@ -51,7 +51,7 @@ fn the_standard_json_mapping_is_decoded_unchanged() {
 }
 
 #[test]
-fn other_spellings_keep_their_value() {
+fn accepted_json_variants_decode_to_the_canonical_protobuf_json() {
     for (members, expected) in [
         (r#""order_id": 9007199254740993.0"#, r#""orderId": "9007199254740993""#),
         (

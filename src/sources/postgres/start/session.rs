@@ -362,7 +362,7 @@ impl StreamOpener<'_> {
         let approved_start = admission.approved_start.with_publication_revision(coverage.revision());
         self.source
             .identity
-            .trigger_delete_unpublished_once(&approved_start)
+            .apply_delete_unpublished_setting_if_new(&approved_start)
             .await;
         let (outbox_ids, mut watched) = (coverage.outbox_table_oids(), admission.outboxes);
         let given_up = approved_start
