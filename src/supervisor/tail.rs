@@ -11,7 +11,7 @@ use super::pipeline_sink::PipelineSink;
 use super::sink_progress::SinkIndex;
 use super::{PipelineError, Supervisor};
 use crate::config::{
-    CheckpointConfig, DeadLetterConfig, DeadLetterStorage, ErrorPolicy, OversizedDeadLetter, Pipeline,
+    CheckpointConfig, CommitPolicy, DeadLetterConfig, DeadLetterStorage, ErrorPolicy, OversizedDeadLetter, Pipeline,
     SchemaRegistration,
 };
 use crate::model::acks::Acks;
@@ -106,7 +106,6 @@ pub(super) fn pipeline_without_side_effects(
         source: database::config_for_temporary_reader(pipeline.source, command, start),
         processors: pipeline.processors,
         sink: pipeline.sink,
-        commit_policy: pipeline.commit_policy,
         errors: pipeline.errors,
         delivery: pipeline.delivery,
         restart: pipeline.restart,
@@ -118,6 +117,8 @@ pub(super) fn pipeline_without_side_effects(
         existing_rows: pipeline.existing_rows,
         cleanup: pipeline.cleanup,
         further_sinks: Vec::new(),
+        // A quorum needs the other sinks.
+        commit_policy: CommitPolicy::Required,
         audit: None,
         dispatches: None,
         checkpoint: CheckpointConfig::File,

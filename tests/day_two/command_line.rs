@@ -171,3 +171,19 @@ fn an_interrupted_dead_letter_replay_or_cleanup_prints_how_much_it_has_done() {
     let summary = interrupt_command(&relay, &["cleanup", "--yes"], || deleted() > 0);
     assert!(summary.contains(&format!("deleted {} rows", deleted())), "{summary}");
 }
+
+#[test]
+fn tail_and_replay_give_the_events_of_a_pipeline_with_a_quorum() {
+    let bed = kept_rows::bed(Db::Postgres);
+    let pipeline = kept_rows::pipeline(&bed, "", "commit_policy: {mode: quorum, quorum: 2}");
+    let mut relay =
+        bed.relay(&pipeline.replace("'<brokers>'}}", "'<brokers>'}}, {type: stdout, config: {id: second}}"));
+    relay.run_once();
+    kept_rows::insert(&mut bed.app(), 0..3);
+    assert_ended(&relay.command(&["tail"], &["--pending"]), 0, "\"e2\"");
+    relay.start_ready();
+    bed.reader(&["events"]).exactly(3);
+    bed.wait_done_to_the_end(&relay);
+    assert_ended(&relay.command(&["replay"], &["--since", "1h"]), 0, "replayed 3 events");
+    bed.reader(&["events"]).exactly(6);
+}
