@@ -17,6 +17,7 @@ use crate::model::report::error_text::error_chain;
 use crate::observe::logs::{self, LogFormat};
 use crate::sources::SourceError;
 use crate::sources::cleanup::{CleanupContext, ManualCleanup};
+use crate::stores::marks::PipelinePresence;
 use crate::supervisor::new_pipeline_status;
 use crate::supervisor::unpublished;
 
@@ -55,6 +56,11 @@ enum CleanupError {
     )]
     NewTable(String),
     #[error(
+        "the pipeline is running, and a sink that it does not wait for may lack further rows by now. Remedy: stop the \
+         pipeline, run `tailpost replay --kept` for such sinks again, and then repeat this command"
+    )]
+    SinkMayLackNewRows,
+    #[error(
         "cannot find the rows that the pipeline has still to publish, so nothing is deleted; start the pipeline first"
     )]
     Log(#[source] SourceError),
@@ -86,6 +92,12 @@ impl CleanupArguments {
             CleanupContext::new(pipeline, self.pipeline.state_dir(), &new_pipeline_status(pipeline))
                 .ok_or(CleanupError::NoCleanup)?;
         let _keeping = AbortOnDropHandle::new(tokio::spawn(keeping));
+        if self.yes
+            && pipeline.does_cleanup_wait_for_every_sink()
+            && PipelinePresence::is_registered_as_running(self.pipeline.state_dir(), &pipeline.name)
+        {
+            return Err(CleanupError::SinkMayLackNewRows);
+        }
         let checkpoint = self.read_checkpoint(pipeline).await?;
         let is_wanted = |name: &str| self.tables.is_empty() || self.tables.iter().any(|table| table == name);
         let mut bar = ProgressBar::new("old rows read");

@@ -378,6 +378,7 @@ fn the_clean_up_keeps_a_row_whose_schema_id_in_a_slower_optional_sink_is_lost() 
     serve_answers(&registry, json!({SUBJECT_A: int_schema(1)}));
     target.wait(1);
     relay.wait_log("the clean-up keeps their rows");
+    assert_eq!(relay.command(&["cleanup"], &["--yes"]).code, 1);
     kept_rows::wait_rows(&bed, "events", 1);
 }
 

@@ -119,7 +119,8 @@ impl ReplayArguments {
                 .chain(whole.further_sinks.iter().map(|further| &further.sink));
             let options: Vec<String> = sinks.map(|sink| format!("--sink {}", sink.id())).collect();
             return Err(ReplayError::Usage(format!(
-                "each sink may lack the kept rows, so run this command once for each before you delete them: {}",
+                "each sink may lack the kept rows, so run this command once for each before you delete them: {}. \
+                 A sink that has them gets them twice; `tailpost verify --sink` can tell",
                 options.join(", ")
             )));
         }
