@@ -84,10 +84,12 @@ impl<P: PartsFactory> OptionalSink<P> {
             }
         };
         batches.close();
+        let mut queued = 0;
         while let Ok(batch) = batches.try_recv() {
             status.record_lost_events(batch.events.len() as u64);
+            queued += batch.events.len() as u64;
         }
-        let lost = status.count_in_flight_as_lost();
+        let lost = queued + status.count_in_flight_as_lost();
         self.mark_batches_lost(0, &acked);
         match &error {
             Some(error) => {
