@@ -391,7 +391,7 @@ fn remove_recognises_its_own_slot_right_after_the_selection_is_replaced() {
 
 #[test]
 #[ignore = "make test-all"]
-fn remove_refuses_while_the_clean_up_keeps_the_rows_of_a_gap() {
+fn remove_needs_accept_gap_for_kept_rows_or_an_earlier_gap_and_still_refuses_waiting_events() {
     let bed = kept_rows::bed(Db::Postgres);
     let mut relay = relay_that_has_run(&bed, &kept_rows::pipeline(&bed, "", "cleanup: {after: 1h}"));
     kept_rows::insert(&mut bed.app(), 0..2);
@@ -399,4 +399,18 @@ fn remove_refuses_while_the_clean_up_keeps_the_rows_of_a_gap() {
     kept_rows::insert(&mut bed.app(), 2..5);
     relay.run_once();
     assert_refused_without_a_statement(&relay, "without a note of their delivery: 2");
+    relay.rewrite(&bed.fill(&kept_rows::pipeline(&bed, "", "")));
+    bed.admin()
+        .run(&bed.fill("SELECT pg_drop_replication_slot('<name>_slot')"));
+    assert_eq!(
+        relay
+            .command(&["run", "--once", "--http", "off"], &["--accept-gap"])
+            .code,
+        0
+    );
+    assert_refused_without_a_statement(&relay, "an earlier gap may be unsent");
+    kept_rows::insert(&mut bed.app(), 5..6);
+    assert_ended(&remove(&relay, &["--accept-gap"]), 1, "events wait in the log: 1");
+    relay.run_once();
+    assert_ended(&remove(&relay, &["--accept-gap"]), 0, "done");
 }

@@ -90,7 +90,7 @@ impl<'a> RemovalPlan<'a> {
         let checkpoint = peek_checkpoint(pipeline, state_dir).await?;
         let copy = leftovers::read_checkpoint_copies(state_dir).find(|copy| copy.pipeline == pipeline.name);
         let saved = checkpoint.as_ref().or(copy.as_ref().map(|copy| &copy.position));
-        Box::pin(plan.plan_database_object_removal(saved)).await?;
+        let is_last_reader = Box::pin(plan.plan_database_object_removal(saved)).await?;
         if let Some(read_by) = saved.and_then(Position::reader_identity) {
             plan.warn_of_possibly_missed_events(read_by);
         }
@@ -135,10 +135,13 @@ impl<'a> RemovalPlan<'a> {
         }
         plan.obstacles
             .extend(plan.find_state_ownership_obstacle(saved.is_some()));
-        // Its remedy is --force, so no other obstacle may be left.
-        if saved.is_some() && plan.obstacles.is_empty() && !arguments.force {
+        if let Some(saved) = saved
+            && is_last_reader
+            && plan.obstacles.is_empty()
+            && !(arguments.force || arguments.accept_gap)
+        {
             let kept = Box::pin(plan.find_rows_kept_by_cleanup()).await;
-            plan.obstacles.extend(kept);
+            plan.obstacles.extend(kept.or_else(|| plan.find_earlier_gap(saved)));
         }
         plan.obstacles
             .retain(|obstacle| !(arguments.force && obstacle.can_be_forced()));
@@ -176,7 +179,8 @@ impl<'a> RemovalPlan<'a> {
             .then_some(RemovalObstacle::NoCheckpoint)
     }
 
-    async fn plan_database_object_removal(&mut self, saved: Option<&Position>) -> Result<(), SourceError> {
+    /// Returns false if the pipeline's slot is gone, or another pipeline has taken its events over.
+    async fn plan_database_object_removal(&mut self, saved: Option<&Position>) -> Result<bool, SourceError> {
         let (pipeline, state_dir) = (&self.file.pipeline, self.arguments.pipeline.state_dir());
         let search = EarlierRunSearch {
             pipeline: pipeline.clone(),
@@ -227,7 +231,7 @@ impl<'a> RemovalPlan<'a> {
                 .into_iter()
                 .map(|found| found.map_removal_step(RemovalStep::Database)),
         );
-        Ok(())
+        Ok(database.may_hold_events)
     }
 
     async fn find_undelivered_events(&self, saved: &Position) -> Option<RemovalObstacle> {
@@ -267,6 +271,14 @@ impl<'a> RemovalPlan<'a> {
         })
     }
 
+    fn find_earlier_gap(&self, saved: &Position) -> Option<RemovalObstacle> {
+        let read_by = saved.reader_identity()?;
+        let has_gap =
+            read_by.flags.count > 0 || read_by.publication_changed_us.is_some() || !read_by.skipped_until_us.is_empty();
+        let verify = self.arguments.pipeline.format_tailpost_command("verify");
+        (has_gap && self.file.pipeline.source.selects_outbox_tables()).then_some(RemovalObstacle::EarlierGap { verify })
+    }
+
     /// Only the notes tell these rows from the delivered ones, and the removal deletes the notes.
     async fn find_rows_kept_by_cleanup(&self) -> Option<RemovalObstacle> {
         let (pipeline, chosen) = (&self.file.pipeline, &self.arguments.pipeline);
@@ -288,18 +300,14 @@ impl<'a> RemovalPlan<'a> {
     /// The checkpoint knows that events may have been missed, but not whether an operator has sent them since.
     fn warn_of_possibly_missed_events(&mut self, read_by: &ReaderIdentity) {
         let time = |micros| Timestamp::from_microsecond(micros).unwrap_or_default();
-        let verify = self.arguments.pipeline.format_tailpost_command("verify");
         if let Some(changed) = read_by.publication_changed_us.map(time) {
             self.unchecked.push(format!(
-                "whether a change of the publication before {changed:.0} left events out. Before the removal, \
-                 `{verify} --from rows --since TIME` can tell"
+                "whether a change of the publication before {changed:.0} left events out"
             ));
         }
         if read_by.flags.count > 0 {
-            self.unchecked.push(format!(
-                "whether the events of an accepted gap have been sent since. Before the removal, \
-                 `{verify} --from rows --since TIME` can tell"
-            ));
+            self.unchecked
+                .push("whether the events of an accepted gap have been sent since".to_owned());
         }
         let dropped = read_by.selections.patterns_dropped_after(0);
         if !dropped.is_empty() {
