@@ -11,10 +11,8 @@ use super::kafka::KafkaReader;
 use crate::config::{Pipeline, ProcessorConfig};
 use crate::model::record::Record;
 
-/// A topic is read from this much earlier than needed, so that a slightly older record needs no further read.
-const READ_MARGIN_MS: i64 = 3_600_000;
-/// Commits that overlap can reach the log in another order than their times.
-const COMMIT_TIME_DOUBT_MS: i64 = 1000;
+/// A record's timestamp can lie this far before its commit: MariaDB logs the start of the statement.
+const COMMIT_TIME_DOUBT_MS: i64 = 3_600_000;
 /// This many keys take about 100 MB.
 const MOST_KEYS: usize = 3_500_000;
 
@@ -87,7 +85,8 @@ impl NewestRecordsByKey {
     pub(crate) fn may_erase_newer_record(&mut self, record: &Record) -> bool {
         let earliest_ms = record.timestamp_ms.saturating_sub(self.doubt_ms).max(0);
         match self.known_since_ms.get(&record.topic) {
-            None => block_in_place(|| self.read_if_compacted(&record.topic, earliest_ms - READ_MARGIN_MS)),
+            // The margin spares a slightly older record a further read.
+            None => block_in_place(|| self.read_if_compacted(&record.topic, earliest_ms - COMMIT_TIME_DOUBT_MS)),
             Some(since_ms) if earliest_ms < *since_ms => {
                 block_in_place(|| self.read_if_compacted(&record.topic, i64::MIN))
             }

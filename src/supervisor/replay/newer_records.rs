@@ -13,8 +13,8 @@ use crate::sinks::read_back::{NewestRecordsByKey, ReadPurpose, TargetReader};
 const MOST_CHECKED_TOPICS: usize = 1000;
 
 pub(crate) const MAY_ERASE_NEWER_RECORD: &str = "the topic is compacted, and the key's last record is another \
-    event that may be newer. Remedy: compare the two, or replay with --to another topic. With --overwrite, the \
-    replayed event erases that record";
+    event that may be newer. Remedy: list the key's events with `tailpost verify --where`. If this event is the \
+    newest, send it with --overwrite, which erases that record";
 
 /// All sessions of a replay's sink share one guard.
 pub(crate) struct NewerRecordGuard {
@@ -83,6 +83,6 @@ pub(crate) async fn warn_if_newer_records_may_be_erased(pipeline: Pipeline, mut 
     tracing::warn!(
         "a replayed event can erase a newer record of its key: `{topic}` is compacted, has `max_msgs_per_subject`, or \
          does not show its settings. Remedy: replay with --to a topic without newer records. After a replay, let the \
-         application write the present state again, or replay the later events if the database still has them"
+         application write the present state again, or replay the later events from the log if it still has them"
     );
 }
