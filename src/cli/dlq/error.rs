@@ -16,7 +16,8 @@ pub(in crate::cli) enum DlqError {
     NoDeadLetterStore { pipeline: String },
     #[error(
         "{path} does not exist, and the pipeline creates it at its start: run this command on the pipeline's machine, with its \
-         --state-dir. If the file is lost, replay with a copy of the pipeline file that has no `dead_letter`"
+         --state-dir. If `dead_letter` is new, start the pipeline first. \
+         If the file is lost, replay with a copy of the pipeline file that has no `dead_letter`"
     )]
     FileElsewhere { path: String },
     #[error("{place} has no dead letter {id} of pipeline `{pipeline}`")]
