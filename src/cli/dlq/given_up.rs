@@ -65,6 +65,13 @@ pub(super) fn with_given_up_events_store_of(owner: &str, mut pipeline: Pipeline)
     pipeline
 }
 
+pub(super) fn uses_given_up_events_store(pipeline: &Pipeline) -> bool {
+    let place = pipeline.dead_letter.as_ref().map(|config| &config.place);
+    // The file may have the pipeline's earlier name.
+    let ending = given_up_events_file_name("");
+    matches!(place, Some(DeadLetterStorage::File(file)) if file.path.to_string_lossy().ends_with(&ending))
+}
+
 pub(in crate::cli) fn has_given_up_events_file(pipeline: &Pipeline, state_dir: &Path) -> bool {
     state_dir.join(given_up_events_file_name(&pipeline.name)).exists()
 }

@@ -18,6 +18,7 @@ use super::DlqStoreArguments;
 use super::encoder::ReplayEncoder;
 use super::error::DlqError;
 use super::filter::{DlqFilterArguments, YesNo};
+use super::given_up::uses_given_up_events_store;
 use super::letter_store::{OpenedDeadLetterStore, OpenedDeadLetters};
 use super::rebuild::{RebuildOptions, RebuildOutcome, rebuild_record};
 use super::sender::{ReplayDelivery, ReplaySender};
@@ -28,6 +29,7 @@ use crate::config::{DispatchOutputConfig, Pipeline, SchemaRegistration, SinkConf
 use crate::model::record::{Header, OrderingKey, REPLAYED_AT, Record};
 use crate::model::time::calendar::format_rfc3339_millis;
 use crate::processors::with_remedy_for_masked_event;
+use crate::sinks::read_back::NewerIf;
 use crate::status::trace::span::ParentSpan;
 use crate::stores::audit::{AuditEntry, AuditOutcome, DispatchLog};
 use crate::stores::dead_letters::{DeadLetterId, ListedDeadLetter, PUBLISHED, StoredDeadLetter, replay_marker_record};
@@ -221,6 +223,10 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
         stored: &'a mut OpenedDeadLetters<'p>,
         arguments: &'a DlqReplayArguments,
     ) -> Result<Self, DlqError> {
+        let newer_if = match uses_given_up_events_store(pipeline) {
+            true => NewerIf::OtherEvent,
+            false => NewerIf::LaterTimestamp,
+        };
         let sinks = pipeline.single_sink_pipelines().map(|mut pipeline| {
             if arguments.dry_run {
                 pipeline.set_schema_registration(SchemaRegistration::Simulated);
@@ -229,7 +235,7 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
             let checking = Box::pin(warn_if_newer_records_may_be_erased(pipeline.clone(), new_topics));
             SinkForReplay {
                 topics,
-                guard: NewerRecordGuard::for_kafka_sink(&pipeline).filter(|_| !arguments.overwrite),
+                guard: NewerRecordGuard::for_kafka_sink(&pipeline, newer_if).filter(|_| !arguments.overwrite),
                 compaction_check: AbortOnDropHandle::new(tokio::spawn(checking)),
                 encoder: ReplayEncoder::new(&pipeline, arguments.timeout),
                 sender: ReplaySender::new(&pipeline, arguments.timeout),

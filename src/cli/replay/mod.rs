@@ -24,6 +24,7 @@ use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
 use crate::observe::logs::{self, LogFormat};
 use crate::processors::DeadLetteredEvents;
+use crate::sinks::read_back::NewerIf;
 use crate::sources::cleanup::{CleanupContext, KeptRowSet};
 use crate::sources::replay::PublishHistory;
 use crate::sources::{LogEnd, SourceError};
@@ -161,7 +162,7 @@ impl ReplayArguments {
             events: selection.build_past_events_query(origin, published, past, &gaps),
             refused: Arc::new(refused),
             to: self.to.clone(),
-            guard: NewerRecordGuard::for_kafka_sink(&pipeline).filter(|_| is_guarded),
+            guard: NewerRecordGuard::for_kafka_sink(&pipeline, NewerIf::OtherEvent).filter(|_| is_guarded),
             is_dry_run: self.dry_run,
         };
         let summary = ReplaySummary {

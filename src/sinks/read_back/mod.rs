@@ -19,7 +19,7 @@ use crate::model::delivery::DeliveryError;
 use crate::model::record::Record;
 use jetstream::JetstreamReader;
 use kafka::KafkaReader;
-pub(crate) use newest_records::NewestRecordsByKey;
+pub(crate) use newest_records::{NewerIf, NewestRecordsByKey};
 
 /// How long a target may be silent.
 const PATIENCE: Duration = Duration::from_secs(30);

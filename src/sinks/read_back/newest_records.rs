@@ -11,10 +11,19 @@ use super::kafka::KafkaReader;
 use crate::config::{Pipeline, ProcessorConfig};
 use crate::model::record::Record;
 
-/// A record's timestamp can lie this far before its commit: MariaDB logs the start of the statement.
-const COMMIT_TIME_DOUBT_MS: i64 = 3_600_000;
+/// A topic is read from this much earlier than needed, so that a slightly older record needs no further read.
+const READ_MARGIN_MS: i64 = 3_600_000;
 /// This many keys take about 100 MB.
 const MOST_KEYS: usize = 3_500_000;
+
+/// When a key's last record counts as newer than a replayed one.
+#[derive(Clone, Copy)]
+pub(crate) enum NewerIf {
+    /// This is safe, because timestamps need not have the order of the commits.
+    OtherEvent,
+    /// This keeps the replays working that earlier versions of tailpost got right.
+    LaterTimestamp,
+}
 
 /// The last record of each key, as of the time at which its topic was read.
 pub(crate) struct NewestRecordsByKey {
@@ -22,8 +31,7 @@ pub(crate) struct NewestRecordsByKey {
     /// `None` until Kafka has answered.
     reader: Option<KafkaReader>,
     has_tried_to_connect: bool,
-    /// A record with a timestamp this much earlier may still be the newer one.
-    doubt_ms: i64,
+    newer_if: NewerIf,
     /// For each topic, the timestamp from which a record needs no further read.
     known_since_ms: HashMap<Arc<str>, i64>,
     checksums: RecordChecksums,
@@ -57,21 +65,15 @@ impl RecordChecksums {
 
 impl NewestRecordsByKey {
     /// `None` unless the pipeline's leading sink is Kafka.
-    pub(crate) fn for_kafka_sink(pipeline: &Pipeline) -> Option<Self> {
+    pub(crate) fn for_kafka_sink(pipeline: &Pipeline, newer_if: NewerIf) -> Option<Self> {
         pipeline.sink.as_kafka()?;
         let outboxes = pipeline.processors.iter().filter_map(ProcessorConfig::as_outbox);
-        let has_commit_times = outboxes.clone().all(|outbox| outbox.columns.timestamp.is_none());
         let id_headers = outboxes.filter_map(|outbox| outbox.header_names.event_id.as_deref());
         Some(Self {
             pipeline: pipeline.clone(),
             reader: None,
             has_tried_to_connect: false,
-            // The application's own times tell nothing about the order of commits.
-            doubt_ms: if has_commit_times {
-                COMMIT_TIME_DOUBT_MS
-            } else {
-                i64::MAX
-            },
+            newer_if,
             known_since_ms: HashMap::new(),
             checksums: RecordChecksums {
                 hasher: RandomState::new(),
@@ -83,10 +85,12 @@ impl NewestRecordsByKey {
 
     /// False if the topic or its settings cannot be read. Blocks while it reads a topic.
     pub(crate) fn may_erase_newer_record(&mut self, record: &Record) -> bool {
-        let earliest_ms = record.timestamp_ms.saturating_sub(self.doubt_ms).max(0);
+        let earliest_ms = match self.newer_if {
+            NewerIf::OtherEvent => 0,
+            NewerIf::LaterTimestamp => record.timestamp_ms.saturating_add(1).max(0),
+        };
         match self.known_since_ms.get(&record.topic) {
-            // The margin spares a slightly older record a further read.
-            None => block_in_place(|| self.read_if_compacted(&record.topic, earliest_ms - COMMIT_TIME_DOUBT_MS)),
+            None => block_in_place(|| self.read_if_compacted(&record.topic, earliest_ms - READ_MARGIN_MS)),
             Some(since_ms) if earliest_ms < *since_ms => {
                 block_in_place(|| self.read_if_compacted(&record.topic, i64::MIN))
             }

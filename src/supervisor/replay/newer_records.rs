@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 
 use crate::config::Pipeline;
 use crate::model::record::Record;
-use crate::sinks::read_back::{NewestRecordsByKey, ReadPurpose, TargetReader};
+use crate::sinks::read_back::{NewerIf, NewestRecordsByKey, ReadPurpose, TargetReader};
 
 const MOST_CHECKED_TOPICS: usize = 1000;
 
@@ -23,9 +23,9 @@ pub(crate) struct NewerRecordGuard {
 }
 
 impl NewerRecordGuard {
-    pub(crate) fn for_kafka_sink(pipeline: &Pipeline) -> Option<Arc<Self>> {
+    pub(crate) fn for_kafka_sink(pipeline: &Pipeline, newer_if: NewerIf) -> Option<Arc<Self>> {
         Some(Arc::new(Self {
-            newest: Mutex::new(NewestRecordsByKey::for_kafka_sink(pipeline)?),
+            newest: Mutex::new(NewestRecordsByKey::for_kafka_sink(pipeline, newer_if)?),
             held_back: AtomicU64::new(0),
         }))
     }

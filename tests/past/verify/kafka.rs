@@ -365,6 +365,7 @@ fn a_dead_letter_stays_open_if_its_replay_would_erase_a_newer_record() {
     let (bed, mut relay) = started_pipeline(&[("cleanup.policy", "compact")], |file| {
         file.replace("brokers:", small) + DEAD_LETTERS
     });
+    emit(&bed, &["b0"]);
     bed.app()
         .emit_all(&["a", "b"].map(|key| Event::of("1".repeat(5000)).key(key)))
         .unwrap();
@@ -382,10 +383,10 @@ fn a_dead_letter_stays_open_if_its_replay_would_erase_a_newer_record() {
     let mut reader = bed.reader(&["events"]);
     assert!(
         reader
-            .exactly(3)
+            .exactly(4)
             .iter()
             .filter_map(|record| record.key_text())
-            .eq(["a", "b", "a"])
+            .eq(["b", "a", "b", "a"])
     );
 }
 
