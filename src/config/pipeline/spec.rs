@@ -320,7 +320,8 @@ fn check_dead_letters_suit_sinks(
         }
         Some(_) => {
             "a dead-letter topic needs all sinks to be of type `kafka` with the same `brokers`: write `{type: sqlite, \
-             config: {path: ...}}`"
+             config: {path: ...}}`. \
+             With `exactly_once`, move the other sinks into a pipeline of their own"
         }
     };
     reader.refuse_value(at, message);
