@@ -184,6 +184,8 @@ fn tail_and_replay_give_the_events_of_a_pipeline_with_a_quorum() {
     relay.start_ready();
     bed.reader(&["events"]).exactly(3);
     bed.wait_done_to_the_end(&relay);
-    assert_ended(&relay.command(&["replay"], &["--since", "1h"]), 0, "replayed 3 events");
+    let ended = relay.command(&["replay"], &["--since", "1h"]);
+    assert_ended(&ended, 0, "replayed 3 events");
+    assert_ended(&ended, 0, "`--sink second`");
     bed.reader(&["events"]).exactly(6);
 }

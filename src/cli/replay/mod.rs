@@ -121,9 +121,13 @@ impl ReplayArguments {
             let options: Vec<String> = sinks.map(|sink| format!("--sink {}", sink.id())).collect();
             return Err(ReplayError::Usage(format!(
                 "each sink may lack the kept rows, so run this command once for each before you delete them: {}. \
-                 A sink that has them gets them twice; `tailpost verify --sink` can tell",
+                 A sink that has them gets them twice",
                 options.join(", ")
             )));
+        }
+        for further in &pipeline.further_sinks {
+            let id = further.sink.id();
+            complain!("warning: sink `{id}` gets nothing from this replay. Remedy: run it again with `--sink {id}`");
         }
         let place = selection
             .choose_log_or_rows(&pipeline, self.kept)
