@@ -3,6 +3,7 @@
 //! Dead letters are sent one at a time, and each is marked before the next is sent. So an interrupted replay leaves at
 //! most one dead letter sent but not marked.
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -139,6 +140,11 @@ pub(super) async fn run(
         return Err(DlqError::NoUrl { to: to.clone() });
     }
     let letters = select_dead_letters(stored, arguments).await?;
+    let sink_ids = BTreeSet::from_iter(letters.iter().map(|listed| listed.letter.sink.as_str()));
+    if sink_ids.len() > 1 {
+        let ids = Vec::from_iter(sink_ids).join(", ");
+        complain!("warning: each dead letter goes to its own sink, also with --to; --sink chooses one of: {ids}");
+    }
     let mut replayer = DeadLetterReplayer::new(pipeline, stored, arguments)?;
     let mut result = Ok(());
     let stop = CancellationToken::new();
@@ -270,7 +276,12 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
         // A dead letter that names no sink belongs to the leading sink.
         let is_its_sink = |sink: &SinkForReplay| letter.sink.is_empty() || sink.pipeline.sink.id() == letter.sink;
         let Some(sink) = self.sinks.iter().position(is_its_sink) else {
-            return self.count_and_print_skip(id, "the dead letter's sink is not in the pipeline file");
+            let why = format!(
+                "the dead letter's sink is not in the pipeline file. Remedy: replay with a copy of the file in which a \
+                 sink has the id `{}`",
+                letter.sink
+            );
+            return self.count_and_print_skip(id, &why);
         };
         let options = RebuildOptions {
             to: arguments.to.as_deref(),
