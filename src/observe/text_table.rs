@@ -12,6 +12,12 @@ pub(crate) const PROBLEM_COLUMN: usize = HEADINGS.len() - 1;
 
 /// `now` is in seconds since 1970.
 pub(crate) fn pipeline_table_row(pipeline: &PipelineReport, now: u64) -> [String; HEADINGS.len()] {
+    let sink_trouble = || {
+        pipeline
+            .sinks
+            .iter()
+            .find_map(|sink| Some(format!("sink `{}`: {}", sink.id, sink.trouble.as_ref()?)))
+    };
     [
         pipeline.name.clone(),
         match is_pipeline_stuck(pipeline) {
@@ -22,7 +28,14 @@ pub(crate) fn pipeline_table_row(pipeline: &PipelineReport, now: u64) -> [String
         pipeline.states.published.to_string(),
         pipeline.states.dead.max(pipeline.open_after_give_up).to_string(),
         pipeline.lag_bytes.map_or_else(|| "-".to_owned(), format_size),
-        Diagnosis::from_message(pipeline.not_ready_because.as_deref().unwrap_or_default()).cause,
+        Diagnosis::from_message(
+            pipeline
+                .not_ready_because
+                .clone()
+                .or_else(sink_trouble)
+                .unwrap_or_default(),
+        )
+        .cause,
     ]
 }
 

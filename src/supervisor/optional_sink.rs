@@ -14,6 +14,7 @@ use super::sink_progress::SinkIndex;
 use crate::clients::backoff::Backoff;
 use crate::model::batch::LogBatch;
 use crate::model::position::Position;
+use crate::model::report::diagnosis::Diagnosis;
 use crate::model::report::error_text::error_chain;
 use crate::relay::window::{InFlightWindow, WindowLimits};
 use crate::relay::{HaltError, RefusalSearchState, Relay, RelayEnd, RelayOutcome};
@@ -93,7 +94,13 @@ impl<P: PartsFactory> OptionalSink<P> {
         self.mark_batches_lost(0, &acked);
         match &error {
             Some(error) => {
-                let reason = error.to_string();
+                let remedy = format!(
+                    "if the pipeline goes on, only `tailpost replay --sink {}` sends the events that this sink misses",
+                    status.sink
+                );
+                let reason = Diagnosis::from_message(error)
+                    .with_added_remedy(Some(remedy))
+                    .to_string();
                 match self.in_quorum {
                     false => {
                         tracing::error!(error = %reason, lost, "the sink failed permanently; the pipeline continues without it")

@@ -251,3 +251,11 @@ fn the_status_table_calls_a_pipeline_stuck_if_the_page_does() {
     use crate::observe::text_table::{STATE_COLUMN, pipeline_table_row};
     assert_eq!(pipeline_table_row(&stuck("p", "why"), 0)[STATE_COLUMN], "stuck");
 }
+
+#[test]
+fn the_status_table_shows_the_failed_sink_of_a_ready_pipeline() {
+    use crate::observe::text_table::{PROBLEM_COLUMN, pipeline_table_row};
+    let mut pipeline = streaming("p", |_| {});
+    pipeline.sinks[0].trouble = Some("refused".to_owned());
+    assert!(pipeline_table_row(&pipeline, 0)[PROBLEM_COLUMN].ends_with("`: refused"));
+}
