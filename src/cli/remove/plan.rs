@@ -94,6 +94,15 @@ impl<'a> RemovalPlan<'a> {
         if let Some(read_by) = saved.and_then(Position::reader_identity) {
             plan.warn_of_possibly_missed_events(read_by);
         }
+        for sink in new_pipeline_status(pipeline)
+            .sink_statuses()
+            .filter(|sink| !sink.required)
+        {
+            plan.unchecked.push(format!(
+                "whether sink `{}`, which is not required, has missed events",
+                sink.sink
+            ));
+        }
         plan.plan_removal_of_control_topics();
         // Only a position shows that the data under this name comes from this database.
         plan.plan_dead_letter_removal(pipeline.clone(), "", saved.is_some());
