@@ -11,13 +11,14 @@ use super::output::{print_json, print_or_report_error};
 use super::pipeline_choice::OnePipelineArguments;
 use super::position::{PositionError, peek_checkpoint};
 use super::progress::ProgressBar;
-use crate::config::Pipeline;
+use crate::config::{LoadedPipeline, Pipeline};
 use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
 use crate::observe::logs::{self, LogFormat};
-use crate::sources::SourceError;
 use crate::sources::cleanup::{CleanupContext, ManualCleanup};
-use crate::stores::marks::PipelinePresence;
+use crate::sources::database::leftovers::{OwnershipEvidence, find_database_objects_to_remove};
+use crate::sources::{PipelineIdentity, SourceError};
+use crate::stores::marks::{EarlierRunSearch, PipelinePresence};
 use crate::supervisor::new_pipeline_status;
 use crate::supervisor::unpublished;
 
@@ -74,8 +75,8 @@ enum CleanupError {
 
 pub(super) fn run(arguments: &CleanupArguments) -> ExitCode {
     logs::start(LogFormat::Text);
-    arguments.pipeline.run_with_pipeline(async |pipeline| {
-        let ended = Box::pin(arguments.run_cleanup(&pipeline)).await;
+    arguments.pipeline.run_with_pipeline_file(async |file| {
+        let ended = Box::pin(arguments.run_cleanup(&file)).await;
         ended.unwrap_or_else(|error| {
             complain!("error: {}", error_chain(&error));
             ExitCode::from(match error {
@@ -87,18 +88,19 @@ pub(super) fn run(arguments: &CleanupArguments) -> ExitCode {
 }
 
 impl CleanupArguments {
-    async fn run_cleanup(&self, pipeline: &Pipeline) -> Result<ExitCode, CleanupError> {
+    async fn run_cleanup(&self, file: &LoadedPipeline) -> Result<ExitCode, CleanupError> {
+        let pipeline = &file.pipeline;
         let (context, keeping) =
             CleanupContext::new(pipeline, self.pipeline.state_dir(), &new_pipeline_status(pipeline))
                 .ok_or(CleanupError::NoCleanup)?;
         let _keeping = AbortOnDropHandle::new(tokio::spawn(keeping));
-        if self.yes
-            && pipeline.does_cleanup_wait_for_every_sink()
-            && PipelinePresence::is_registered_as_running(self.pipeline.state_dir(), &pipeline.name)
-        {
-            return Err(CleanupError::SinkMayLackNewRows);
-        }
         let checkpoint = self.read_checkpoint(pipeline).await?;
+        if pipeline.does_cleanup_wait_for_every_sink() && Box::pin(self.is_running(file, &checkpoint)).await? {
+            if self.yes {
+                return Err(CleanupError::SinkMayLackNewRows);
+            }
+            complain!("warning: {}", CleanupError::SinkMayLackNewRows);
+        }
         let is_wanted = |name: &str| self.tables.is_empty() || self.tables.iter().any(|table| table == name);
         let mut bar = ProgressBar::new("old rows read");
         let mut manual_cleanup =
@@ -150,6 +152,26 @@ impl CleanupArguments {
             print_json(&json!({"dry_run": !self.yes, "tables": tables, "rows": rows, "deleted": deleted}));
         }
         Ok(code)
+    }
+
+    async fn is_running(&self, file: &LoadedPipeline, checkpoint: &Position) -> Result<bool, SourceError> {
+        let (pipeline, state_dir) = (&file.pipeline, self.pipeline.state_dir());
+        let search = EarlierRunSearch {
+            pipeline: pipeline.clone(),
+            state_dir: state_dir.to_owned(),
+            neighbours: [].into(),
+        };
+        let evidence = OwnershipEvidence {
+            identity: &PipelineIdentity::for_check(search, file.path.clone()),
+            saved: Some(checkpoint),
+            marks: &[],
+            neighbours: &[],
+        };
+        Ok(PipelinePresence::is_registered_as_running(state_dir, &pipeline.name)
+            || find_database_objects_to_remove(&pipeline.source, evidence)
+                .await?
+                .reader
+                .is_some())
     }
 
     fn print_unless_json(&self, text: String) {
