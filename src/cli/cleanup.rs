@@ -11,14 +11,12 @@ use super::output::{print_json, print_or_report_error};
 use super::pipeline_choice::OnePipelineArguments;
 use super::position::{PositionError, peek_checkpoint};
 use super::progress::ProgressBar;
-use crate::config::{LoadedPipeline, Pipeline};
+use crate::config::Pipeline;
 use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
 use crate::observe::logs::{self, LogFormat};
-use crate::sources::cleanup::{CleanupContext, ManualCleanup};
-use crate::sources::database::leftovers::{OwnershipEvidence, find_database_objects_to_remove};
-use crate::sources::{PipelineIdentity, SourceError};
-use crate::stores::marks::{EarlierRunSearch, PipelinePresence};
+use crate::sources::SourceError;
+use crate::sources::cleanup::{CleanupContext, ManualCleanup, ReplayedRowsError, ReplayedRowsFile};
 use crate::supervisor::new_pipeline_status;
 use crate::supervisor::unpublished;
 
@@ -35,6 +33,9 @@ pub(super) struct CleanupArguments {
     /// Delete the rows. Their events are lost unless the target has them.
     #[arg(long)]
     yes: bool,
+    /// After a `tailpost replay --kept`, also take the rows that it has not sent to every sink.
+    #[arg(long)]
+    also_unsent: bool,
     /// Print one JSON document instead of text.
     #[arg(long)]
     json: bool,
@@ -57,11 +58,6 @@ enum CleanupError {
     )]
     NewTable(String),
     #[error(
-        "the pipeline is running, and a sink that it does not wait for may lack further rows by now. Remedy: stop the \
-         pipeline, run `tailpost replay --kept` for such sinks again, and then repeat this command"
-    )]
-    SinkMayLackNewRows,
-    #[error(
         "cannot find the rows that the pipeline has still to publish, so nothing is deleted; start the pipeline first"
     )]
     Log(#[source] SourceError),
@@ -71,12 +67,14 @@ enum CleanupError {
     Checkpoint(#[from] PositionError),
     #[error(transparent)]
     Source(#[from] SourceError),
+    #[error(transparent)]
+    ReplayedRows(#[from] ReplayedRowsError),
 }
 
 pub(super) fn run(arguments: &CleanupArguments) -> ExitCode {
     logs::start(LogFormat::Text);
-    arguments.pipeline.run_with_pipeline_file(async |file| {
-        let ended = Box::pin(arguments.run_cleanup(&file)).await;
+    arguments.pipeline.run_with_pipeline(async |pipeline| {
+        let ended = Box::pin(arguments.run_cleanup(&pipeline)).await;
         ended.unwrap_or_else(|error| {
             complain!("error: {}", error_chain(&error));
             ExitCode::from(match error {
@@ -88,19 +86,12 @@ pub(super) fn run(arguments: &CleanupArguments) -> ExitCode {
 }
 
 impl CleanupArguments {
-    async fn run_cleanup(&self, file: &LoadedPipeline) -> Result<ExitCode, CleanupError> {
-        let pipeline = &file.pipeline;
+    async fn run_cleanup(&self, pipeline: &Pipeline) -> Result<ExitCode, CleanupError> {
         let (context, keeping) =
             CleanupContext::new(pipeline, self.pipeline.state_dir(), &new_pipeline_status(pipeline))
                 .ok_or(CleanupError::NoCleanup)?;
         let _keeping = AbortOnDropHandle::new(tokio::spawn(keeping));
         let checkpoint = self.read_checkpoint(pipeline).await?;
-        if pipeline.does_cleanup_wait_for_every_sink() && Box::pin(self.is_running(file, &checkpoint)).await? {
-            if self.yes {
-                return Err(CleanupError::SinkMayLackNewRows);
-            }
-            complain!("warning: {}", CleanupError::SinkMayLackNewRows);
-        }
         let is_wanted = |name: &str| self.tables.is_empty() || self.tables.iter().any(|table| table == name);
         let mut bar = ProgressBar::new("old rows read");
         let mut manual_cleanup =
@@ -120,7 +111,12 @@ impl CleanupArguments {
         for (table, rows) in &counts {
             self.print_unless_json(format!("{table}: {rows} old rows have no note of their delivery\n"));
         }
-        let (rows, mut code): (u64, _) = (counts.iter().map(|(_, rows)| rows).sum(), super::SUCCESS);
+        let unsent = self.spare_rows_not_replayed(&mut manual_cleanup, pipeline)?;
+        let rows = counts.iter().map(|(_, rows)| rows).sum::<u64>() - unsent;
+        let mut code = match self.yes && unsent > 0 {
+            true => ExitCode::from(super::FAILURE),
+            false => super::SUCCESS,
+        };
         let mut deleted = 0;
         if self.dry_run || !self.yes {
             let advice = if rows > 0 {
@@ -149,29 +145,26 @@ impl CleanupArguments {
         manual_cleanup.close().await;
         if self.json {
             let tables = Vec::from_iter(counts.iter().map(|(table, rows)| json!({"table": table, "rows": rows})));
-            print_json(&json!({"dry_run": !self.yes, "tables": tables, "rows": rows, "deleted": deleted}));
+            print_json(
+                &json!({"dry_run": !self.yes, "tables": tables, "rows": rows, "unsent": unsent, "deleted": deleted}),
+            );
         }
         Ok(code)
     }
 
-    async fn is_running(&self, file: &LoadedPipeline, checkpoint: &Position) -> Result<bool, SourceError> {
-        let (pipeline, state_dir) = (&file.pipeline, self.pipeline.state_dir());
-        let search = EarlierRunSearch {
-            pipeline: pipeline.clone(),
-            state_dir: state_dir.to_owned(),
-            neighbours: [].into(),
-        };
-        let evidence = OwnershipEvidence {
-            identity: &PipelineIdentity::for_check(search, file.path.clone()),
-            saved: Some(checkpoint),
-            marks: &[],
-            neighbours: &[],
-        };
-        Ok(PipelinePresence::is_registered_as_running(state_dir, &pipeline.name)
-            || find_database_objects_to_remove(&pipeline.source, evidence)
-                .await?
-                .reader
-                .is_some())
+    fn spare_rows_not_replayed(&self, cleanup: &mut ManualCleanup, pipeline: &Pipeline) -> Result<u64, CleanupError> {
+        let file = ReplayedRowsFile::new(self.pipeline.state_dir(), &pipeline.name);
+        let (mut spared, replay) = (0, self.pipeline.format_tailpost_command("replay"));
+        for sink in pipeline.sinks().map(|sink| sink.id()).filter(|_| !self.also_unsent) {
+            if let count @ 1.. = cleanup.spare_rows_not_replayed(&file, sink)? {
+                spared += count;
+                complain!(
+                    "warning: {count} rows stay, because no complete replay has sent them to sink `{sink}`. Remedy: run \
+                     `{replay} --kept --sink {sink}`. With --also-unsent, they are lost unless the sink has them"
+                );
+            }
+        }
+        Ok(spared)
     }
 
     fn print_unless_json(&self, text: String) {

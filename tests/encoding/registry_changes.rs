@@ -370,8 +370,8 @@ fn the_clean_up_keeps_a_row_whose_schema_id_in_a_slower_optional_sink_is_lost() 
     let keys = format!("id: slow, required: false, url: '{}'", target.url());
     let optional =
         "'<brokers>'}}, {type: http, config: {<keys>, encoding: {type: avro, subject: a}}}".replace("<keys>", &keys);
-    let pipeline = kept_rows::pipeline(&bed, "", &spec).replace("'<brokers>'}}", &optional) + kept_rows::IN_A_TOPIC;
-    let (mut relay, other_machine) = (bed.relay(&pipeline), bed.relay(&pipeline));
+    let pipeline = kept_rows::pipeline(&bed, "", &spec).replace("'<brokers>'}}", &optional);
+    let mut relay = bed.relay(&pipeline);
     relay.start_ready();
     bed.app().run("INSERT INTO events (id, payload) VALUES ('e1', '1')");
     kept_rows::wait_kept(&relay, 1);
@@ -379,12 +379,6 @@ fn the_clean_up_keeps_a_row_whose_schema_id_in_a_slower_optional_sink_is_lost() 
     serve_answers(&registry, json!({SUBJECT_A: int_schema(1)}));
     target.wait(1);
     relay.wait_log("the clean-up keeps their rows");
-    bed.wait_done_to_the_end(&relay);
-    let ended = other_machine.command(&["cleanup"], &["--yes"]);
-    assert!(
-        ended.code == 1 && ended.stderr.contains("the pipeline is running"),
-        "{ended:?}"
-    );
     kept_rows::wait_rows(&bed, "events", 1);
 }
 

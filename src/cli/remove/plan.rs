@@ -28,7 +28,7 @@ use crate::model::position::{Position, ReaderIdentity};
 use crate::model::report::diagnosis::Diagnosis;
 use crate::model::report::error_text::error_chain;
 use crate::model::report::leftover::{Leftover, LeftoverKind, ReasonToKeep};
-use crate::sources::cleanup::{CleanupContext, KeptRowSet};
+use crate::sources::cleanup::{CleanupContext, KeptRowSet, ReplayedRowsFile};
 use crate::sources::database::leftovers::{
     DatabaseRemovalStep, NeighbourPipeline, OwnershipEvidence, find_database_objects_to_remove,
 };
@@ -118,6 +118,9 @@ impl<'a> RemovalPlan<'a> {
                 &state_dir.join(given_up_events_file_name(&pipeline.name)),
             ));
         }
+        stored.extend(leftovers::find_sqlite_files(
+            &ReplayedRowsFile::new(state_dir, &pipeline.name).path,
+        ));
         stored.extend(leftovers::find_state_files(&pipeline.name, state_dir));
         stored.extend(
             checkpoint

@@ -25,9 +25,10 @@ use crate::model::report::error_text::error_chain;
 use crate::observe::logs::{self, LogFormat};
 use crate::processors::DeadLetteredEvents;
 use crate::sinks::read_back::NewerIf;
-use crate::sources::cleanup::{CleanupContext, KeptRowSet};
+use crate::sources::cleanup::{CleanupContext, KeptRowSet, ReplayedRowsError, ReplayedRowsFile};
 use crate::sources::replay::PublishHistory;
 use crate::sources::{LogEnd, SourceError};
+use crate::status::Totals;
 use crate::supervisor::replay::newer_records::NewerRecordGuard;
 use crate::supervisor::replay::{ReplayProgress, ReplayRequest, replay};
 use crate::supervisor::{PipelineError, new_pipeline_status};
@@ -87,6 +88,8 @@ enum ReplayError {
     DeadLetters(#[from] Box<DlqError>),
     #[error(transparent)]
     Source(#[from] SourceError),
+    #[error(transparent)]
+    ReplayedRows(#[from] ReplayedRowsError),
     #[error("the replay failed; some events may have been sent, so run it again after the remedy")]
     Pipeline(#[source] PipelineError),
     #[error("the dry run failed; no event was sent")]
@@ -114,21 +117,7 @@ impl ReplayArguments {
         let selection = &self.selection;
         let pipeline = super::tail::narrow_pipeline_to_sink(whole.clone(), selection.sink.as_deref())
             .map_err(ReplayError::Usage)?;
-        if self.kept && selection.sink.is_none() && !whole.further_sinks.is_empty() {
-            let sinks = [&whole.sink]
-                .into_iter()
-                .chain(whole.further_sinks.iter().map(|further| &further.sink));
-            let options: Vec<String> = sinks.map(|sink| format!("--sink {}", sink.id())).collect();
-            return Err(ReplayError::Usage(format!(
-                "each sink may lack the kept rows, so run this command once for each before you delete them: {}. \
-                 A sink that has them gets them twice",
-                options.join(", ")
-            )));
-        }
-        for further in &pipeline.further_sinks {
-            let id = further.sink.id();
-            complain!("warning: sink `{id}` gets nothing from this replay. Remedy: run it again with `--sink {id}`");
-        }
+        self.report_other_sinks(&pipeline).map_err(ReplayError::Usage)?;
         let place = selection
             .choose_log_or_rows(&pipeline, self.kept)
             .map_err(ReplayError::Usage)?;
@@ -139,6 +128,12 @@ impl ReplayArguments {
             .resolve_range_and_await_its_end()
             .await
             .map_err(ReplayError::Usage)?;
+        let replayed_rows = ReplayedRowsFile::new(self.pipeline.state_dir(), &whole.name);
+        if self.kept && !self.dry_run {
+            replayed_rows.create_if_missing()?;
+        }
+        // --where and --id drop events after their rows are marked.
+        let sends_all_marked_rows = !self.dry_run && ids.is_none() && selection.conditions.is_empty();
         let published = self.wait_for_checkpoint_to_catch_up(&whole).await?;
         let refused = match self.kept {
             // No dead letter is known to restore a kept row, and `tailpost cleanup` is about to delete it.
@@ -151,11 +146,9 @@ impl ReplayArguments {
         let is_guarded = (ids.is_some() || self.kept) && !self.overwrite;
         let mut gaps = RangeCoverageGaps::new(WORDS, times, ids);
         let past = PublishHistory::from_checkpoint(&published, selection.before_start || self.kept);
+        let kept = self.read_rows_kept_by_cleanup(&whole).await?;
         let origin = match place {
-            ReplayFrom::Rows => {
-                let kept = self.read_rows_kept_by_cleanup(&whole).await?;
-                selection.prepare_replay_from_rows(&whole, &published, &past, kept, &mut gaps)
-            }
+            ReplayFrom::Rows => selection.prepare_replay_from_rows(&whole, &published, &past, kept.clone(), &mut gaps),
             ReplayFrom::Log => {
                 selection
                     .prepare_replay_from_log(&whole, &published, &past, &mut gaps)
@@ -175,6 +168,16 @@ impl ReplayArguments {
             guard: request.guard.clone(),
             is_dry_run: self.dry_run,
         };
+        let sink = pipeline.sink.id().to_owned();
+        let totals = self.send_events(pipeline, request).await?;
+        let code = summary.print(&totals, self.json);
+        if let Some(kept) = kept.filter(|_| sends_all_marked_rows && code == super::SUCCESS) {
+            kept.save_replayed_rows(&replayed_rows, &sink, selection.since.is_none())?;
+        }
+        Ok(code)
+    }
+
+    async fn send_events(&self, pipeline: Pipeline, request: ReplayRequest) -> Result<Totals, ReplayError> {
         let mut bar = ProgressBar::new(if self.dry_run { "events counted" } else { "events sent" });
         let stop = CancellationToken::new();
         let signals = super::run::stop_on_signals(stop.clone()).map_err(ReplayError::Signals)?;
@@ -197,7 +200,7 @@ impl ReplayArguments {
             totals if stop.is_cancelled() || totals.in_flight_count() > 0 => {
                 Err(ReplayError::Stopped(totals.published))
             }
-            totals => Ok(summary.print(&totals, self.json)),
+            totals => Ok(totals),
         }
     }
 
@@ -218,6 +221,23 @@ impl ReplayArguments {
             }
             sleep(CHECKPOINT_POLL).await;
         }
+    }
+
+    /// A pipeline that `--sink` has narrowed has no other sinks.
+    fn report_other_sinks(&self, pipeline: &Pipeline) -> Result<(), String> {
+        if self.kept && !pipeline.further_sinks.is_empty() {
+            let options = Vec::from_iter(pipeline.sinks().map(|sink| format!("--sink {}", sink.id())));
+            return Err(format!(
+                "each sink may lack the kept rows, so run this command once for each before you delete them: {}. \
+                 A sink that has them gets them twice",
+                options.join(", ")
+            ));
+        }
+        for further in &pipeline.further_sinks {
+            let id = further.sink.id();
+            complain!("warning: sink `{id}` gets nothing from this replay. Remedy: run it again with `--sink {id}`");
+        }
+        Ok(())
     }
 
     fn validate_destination_option(&self, pipeline: &Pipeline) -> Result<(), String> {

@@ -7,7 +7,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::table::TableToClean;
 use super::unmarked_rows::RowsNotMarkedDelivered;
-use super::{CleanupContext, OutboxCleaner, table_index, timestamp_ago};
+use super::{CleanupContext, OutboxCleaner, ReplayedRowsError, ReplayedRowsFile, table_index, timestamp_ago};
 use crate::model::batch::LogBatch;
 use crate::model::position::{Position, ReaderIdentity};
 use crate::model::receipt::DeliveryReceipt;
@@ -164,6 +164,15 @@ impl ManualCleanup {
         ))
     }
 
+    /// Spares the counted rows that `replay --kept` has not sent to this sink, and returns their number.
+    pub(crate) fn spare_rows_not_replayed(
+        &mut self,
+        file: &ReplayedRowsFile,
+        sink: &str,
+    ) -> Result<u64, ReplayedRowsError> {
+        file.exclude_rows_not_sent_to(&mut self.rows, sink)
+    }
+
     /// Deletes the counted rows, except those that were locked or changed since. Returns their number, and reports it as it grows.
     pub(crate) async fn delete_scanned_old_rows(
         &mut self,
@@ -220,10 +229,24 @@ impl KeptRowSet {
             .sum()
     }
 
+    /// Call this only if the sink has acknowledged every marked row.
+    pub(crate) fn save_replayed_rows(
+        &self,
+        file: &ReplayedRowsFile,
+        sink: &str,
+        are_all_kept_rows: bool,
+    ) -> Result<(), ReplayedRowsError> {
+        file.add_rows(
+            &self.0.lock().unwrap_or_else(PoisonError::into_inner),
+            sink,
+            are_all_kept_rows,
+        )
+    }
+
     /// In doubt, a row is sent once more.
-    pub(in crate::sources) fn contains(&self, receipt: &DeliveryReceipt) -> bool {
+    pub(in crate::sources) fn mark_as_replayed_if_kept(&self, receipt: &DeliveryReceipt) -> bool {
         let rows = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         table_index(&rows.tables, &receipt.table.name)
-            .is_some_and(|at| rows.has_key(at, &receipt.print).unwrap_or(true))
+            .is_some_and(|at| rows.mark_as_replayed(at, &receipt.print).unwrap_or(true))
     }
 }

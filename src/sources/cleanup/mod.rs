@@ -9,6 +9,7 @@ mod kept;
 mod partitions;
 mod preflight;
 mod receipts;
+mod replayed_rows;
 mod round;
 mod table;
 mod unmarked_rows;
@@ -37,6 +38,7 @@ pub(crate) use delete_unpublished::DeleteUnpublishedTrigger;
 pub(crate) use kept::{KeptRowSet, ManualCleanup};
 pub(crate) use preflight::check_cleanup;
 pub(super) use receipts::RowFingerprinter;
+pub(crate) use replayed_rows::{ReplayedRowsError, ReplayedRowsFile};
 
 const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);

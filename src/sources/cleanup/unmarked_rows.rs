@@ -28,7 +28,8 @@ pub(super) struct RowsNotMarkedDelivered {
 impl RowsNotMarkedDelivered {
     pub(super) fn new(tables: Vec<TableToClean>) -> Result<Self, TableError> {
         // The key comes before the checksum, so that the rows are near the order of their table.
-        let columns = "(outbox INT, key BLOB, checksum BLOB, version INT, PRIMARY KEY (outbox, key, checksum))";
+        let columns =
+            "(outbox INT, key BLOB, checksum BLOB, version INT, is_replayed INT, PRIMARY KEY (outbox, key, checksum))";
         Ok(Self {
             database: open_temporary_database(columns)?,
             counts: vec![0; tables.len()],
@@ -61,7 +62,7 @@ impl RowsNotMarkedDelivered {
     pub(super) fn add_rows(&mut self, at: usize, rows: &[FoundRow]) -> Result<(), TableError> {
         let mut insert = self
             .database
-            .prepare_cached("INSERT OR IGNORE INTO rows VALUES (?1, ?2, ?3, ?4)")?;
+            .prepare_cached("INSERT OR IGNORE INTO rows VALUES (?1, ?2, ?3, ?4, 0)")?;
         for row in rows {
             let (checksum, key) = row.print.checksum_and_key();
             self.counts[at] += insert.execute(params![at as i64, key, checksum, row.version])? as u64;
@@ -70,11 +71,49 @@ impl RowsNotMarkedDelivered {
         Ok(())
     }
 
-    pub(super) fn has_key(&self, at: usize, print: &RowFingerprint) -> Result<bool, TableError> {
-        let mut find = self
+    /// Returns false if no row has this key.
+    pub(super) fn mark_as_replayed(&self, at: usize, print: &RowFingerprint) -> Result<bool, TableError> {
+        let mut mark = self
             .database
-            .prepare_cached("SELECT 1 FROM rows WHERE outbox = ?1 AND key = ?2")?;
-        Ok(find.exists(params![at as i64, print.checksum_and_key().1])?)
+            .prepare_cached("UPDATE rows SET is_replayed = 1 WHERE outbox = ?1 AND key = ?2")?;
+        Ok(mark.execute(params![at as i64, print.checksum_and_key().1])? > 0)
+    }
+
+    /// `visit` gets each row with the name of its table.
+    pub(super) fn for_each_replayed_row(
+        &self,
+        mut visit: impl FnMut(&str, &RowFingerprint) -> rusqlite::Result<()>,
+    ) -> rusqlite::Result<()> {
+        let mut select = self
+            .database
+            .prepare("SELECT checksum, key FROM rows WHERE outbox = ?1 AND is_replayed")?;
+        for (at, cleaned) in (0_i64..).zip(&self.tables) {
+            for print in select.query_map([at], read_fingerprint)? {
+                visit(&cleaned.table.name, &print?)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// `keeps` gets each row with the name of its table. Returns the number of rows that were taken out.
+    pub(super) fn retain(
+        &mut self,
+        mut keeps: impl FnMut(&str, &RowFingerprint) -> rusqlite::Result<bool>,
+    ) -> rusqlite::Result<u64> {
+        let before: u64 = self.counts.iter().sum();
+        let mut select = self
+            .database
+            .prepare("SELECT checksum, key FROM rows WHERE outbox = ?1")?;
+        for (at, cleaned) in self.tables.iter().enumerate() {
+            for print in select.query_map([at as i64], read_fingerprint)? {
+                let print = print?;
+                // SQLite allows a running query to lose its current row.
+                if !keeps(&cleaned.table.name, &print)? {
+                    self.counts[at] -= self.delete_row(at, &print)?;
+                }
+            }
+        }
+        Ok(before - self.counts.iter().sum::<u64>())
     }
 
     /// Returns true if the row was there.
@@ -82,14 +121,16 @@ impl RowsNotMarkedDelivered {
         if self.counts[at] == 0 {
             return Ok(false);
         }
+        let removed = self.delete_row(at, print)?;
+        self.counts[at] -= removed;
+        Ok(removed > 0)
+    }
+
+    fn delete_row(&self, at: usize, print: &RowFingerprint) -> rusqlite::Result<u64> {
         let statement = "DELETE FROM rows WHERE outbox = ?1 AND key = ?2 AND checksum = ?3";
         let (checksum, key) = print.checksum_and_key();
-        let removed = self
-            .database
-            .prepare_cached(statement)?
-            .execute(params![at as i64, key, checksum])?;
-        self.counts[at] -= removed as u64;
-        Ok(removed > 0)
+        let mut delete = self.database.prepare_cached(statement)?;
+        Ok(delete.execute(params![at as i64, key, checksum])? as u64)
     }
 
     pub(super) async fn exclude_delivered_rows(&mut self, context: &mut CleanupContext) -> Result<(), TableError> {
@@ -116,9 +157,8 @@ impl RowsNotMarkedDelivered {
     /// Takes up to `most` rows of the table with this index.
     pub(super) fn take_rows(&mut self, at: usize, most: usize) -> Result<Vec<FoundRow>, TableError> {
         let found = |row: &rusqlite::Row<'_>| {
-            let print = RowFingerprint([row.get::<_, Vec<u8>>(0)?, row.get(1)?].concat().into());
             Ok(FoundRow {
-                print,
+                print: read_fingerprint(row)?,
                 version: row.get(2)?,
                 time_us: None,
             })
@@ -134,4 +174,9 @@ impl RowsNotMarkedDelivered {
         }
         Ok(rows)
     }
+}
+
+/// The query must select the checksum and the key first.
+fn read_fingerprint(row: &rusqlite::Row<'_>) -> rusqlite::Result<RowFingerprint> {
+    Ok(RowFingerprint([row.get::<_, Vec<u8>>(0)?, row.get(1)?].concat().into()))
 }

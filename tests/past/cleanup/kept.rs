@@ -233,3 +233,31 @@ fn check_warns_if_cleanup_would_leave_a_local_sqlite_dead_letter_as_the_only_cop
     bed.relay(&pipeline)
         .checked(0, &["the SQLite file then has the only copy"]);
 }
+
+#[test]
+fn after_a_replay_cleanup_spares_newly_kept_rows_and_rows_that_a_sink_has_not_got() {
+    let bed = kept_rows::bed(Db::Postgres);
+    let sinks = "'<brokers>'}}, {type: stdout, config: {id: second}}";
+    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "", "cleanup: {after: 0s}").replace("'<brokers>'}}", sinks));
+    relay.run_once();
+    kept_rows::insert(&mut bed.app(), 0..3);
+    kept_rows::skip_the_log(&bed, &relay);
+    relay.start_ready();
+    let replay = |options: &[&str]| assert_eq!(relay.command(&["replay", "--kept"], options).code, 0);
+    let rows_left = || kept_rows::count(&mut bed.app(), "events");
+    replay(&["--sink", "k1"]);
+    replay(&["--sink", "second", "--id", "e1"]);
+    assert_eq!((relay.command(&["cleanup"], &["--yes"]).code, rows_left()), (1, 3));
+    replay(&["--sink", "second"]);
+    relay.stop();
+    kept_rows::insert(&mut bed.app(), 3..5);
+    kept_rows::skip_the_log(&bed, &relay);
+    assert_eq!((relay.command(&["cleanup"], &["--yes"]).code, rows_left()), (1, 2));
+    assert_eq!(
+        (
+            relay.command(&["cleanup"], &["--yes", "--also-unsent"]).code,
+            rows_left()
+        ),
+        (0, 0)
+    );
+}

@@ -1,0 +1,105 @@
+//! Remembers the rows that `tailpost replay --kept` has sent to each sink, so that `tailpost cleanup` deletes no others.
+//!
+//! The pipeline can keep further rows between the two commands.
+
+use std::fs::{self, OpenOptions};
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use rusqlite::{Connection, params};
+
+use super::unmarked_rows::RowsNotMarkedDelivered;
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "cannot use `{path}`, the list of the rows that `replay --kept` has sent. Remedy: check --state-dir and its rights"
+)]
+pub(crate) struct ReplayedRowsError {
+    path: PathBuf,
+    source: io::Error,
+}
+
+pub(crate) struct ReplayedRowsFile {
+    pub(crate) path: PathBuf,
+}
+
+impl ReplayedRowsFile {
+    pub(crate) fn new(state_dir: &Path, pipeline: &str) -> Self {
+        Self {
+            path: state_dir.join(format!("{pipeline}.replayed-rows.sqlite")),
+        }
+    }
+
+    /// From now on, `tailpost cleanup` needs a replay of each row.
+    pub(crate) fn create_if_missing(&self) -> Result<(), ReplayedRowsError> {
+        self.in_transaction(|_| Ok(()))
+    }
+
+    /// Adds the rows that are marked as replayed. A replay of all kept rows replaces the sink's earlier list.
+    pub(super) fn add_rows(
+        &self,
+        rows: &RowsNotMarkedDelivered,
+        sink: &str,
+        are_all_kept_rows: bool,
+    ) -> Result<(), ReplayedRowsError> {
+        self.in_transaction(|file| {
+            if are_all_kept_rows {
+                file.execute("DELETE FROM replayed WHERE sink = ?1", [sink])?;
+            }
+            let mut insert = file.prepare("INSERT OR IGNORE INTO replayed VALUES (?1, ?2, ?3, ?4)")?;
+            rows.for_each_replayed_row(|table, print| {
+                let (checksum, key) = print.checksum_and_key();
+                insert.execute(params![sink, table, key, checksum]).map(drop)
+            })
+        })
+    }
+
+    /// Takes out the rows that this sink lacks, and returns their number. Changes nothing if no replay has ever run.
+    pub(super) fn exclude_rows_not_sent_to(
+        &self,
+        rows: &mut RowsNotMarkedDelivered,
+        sink: &str,
+    ) -> Result<u64, ReplayedRowsError> {
+        if matches!(self.path.try_exists(), Ok(false)) {
+            return Ok(0);
+        }
+        self.in_transaction(|file| {
+            let mut find =
+                file.prepare("SELECT 1 FROM replayed WHERE (sink, outbox, key, checksum) = (?1, ?2, ?3, ?4)")?;
+            rows.retain(|table, print| {
+                let (checksum, key) = print.checksum_and_key();
+                find.exists(params![sink, table, key, checksum])
+            })
+        })
+    }
+
+    fn in_transaction<T>(&self, work: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> Result<T, ReplayedRowsError> {
+        const BEGIN: &str = "BEGIN IMMEDIATE; CREATE TABLE IF NOT EXISTS replayed (sink TEXT, outbox TEXT, key BLOB, \
+                             checksum BLOB, PRIMARY KEY (sink, outbox, key, checksum)) WITHOUT ROWID";
+        let transact = || {
+            let file = Connection::open(&self.path)?;
+            file.execute_batch(BEGIN)?;
+            let result = work(&file)?;
+            file.execute_batch("COMMIT").map(|()| result)
+        };
+        let result = self
+            .create_private_file()
+            .and_then(|()| transact().map_err(io::Error::other));
+        result.map_err(|source| ReplayedRowsError {
+            path: self.path.clone(),
+            source,
+        })
+    }
+
+    /// The keys of the rows are not masked.
+    fn create_private_file(&self) -> io::Result<()> {
+        self.path.parent().map_or(Ok(()), fs::create_dir_all)?;
+        OpenOptions::new()
+            .append(true)
+            .create(true)
+            .mode(0o600)
+            .open(&self.path)
+            .map(drop)
+    }
+}
