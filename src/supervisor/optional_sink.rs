@@ -95,7 +95,8 @@ impl<P: PartsFactory> OptionalSink<P> {
         match &error {
             Some(error) => {
                 let remedy = format!(
-                    "if the pipeline goes on, only `tailpost replay --sink {}` sends the events that this sink misses",
+                    "if the pipeline goes on, this sink misses its events, and `give-up` cannot save them: mend the cause, \
+                     reload, and then run `tailpost replay PIPELINE --sink {} --since TIME` before a clean-up deletes the rows",
                     status.sink
                 );
                 let reason = Diagnosis::from_message(error)
