@@ -141,7 +141,7 @@ pub(super) async fn run(
     }
     let letters = select_dead_letters(stored, arguments).await?;
     let sink_ids = BTreeSet::from_iter(letters.iter().map(|listed| listed.letter.sink.as_str()));
-    if sink_ids.len() > 1 {
+    if !sink_ids.is_empty() && !pipeline.further_sinks.is_empty() && arguments.filter.sink.is_none() {
         let ids = Vec::from_iter(sink_ids).join(", ");
         complain!("warning: each dead letter goes to its own sink, also with --to; --sink chooses one of: {ids}");
     }

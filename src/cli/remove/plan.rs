@@ -99,7 +99,7 @@ impl<'a> RemovalPlan<'a> {
             .filter(|sink| !sink.required)
         {
             plan.unchecked.push(format!(
-                "whether sink `{}`, which is not required, has missed events",
+                "whether the optional or quorum sink `{}` has missed events",
                 sink.sink
             ));
         }

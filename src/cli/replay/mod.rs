@@ -170,7 +170,7 @@ impl ReplayArguments {
         };
         let sink = pipeline.sink.id().to_owned();
         let totals = self.send_events(pipeline, request).await?;
-        let code = summary.print(&totals, self.json);
+        let code = summary.print(&sink, &totals, self.json);
         if let Some(kept) = kept.filter(|_| sends_all_marked_rows && code == super::SUCCESS) {
             kept.save_replayed_rows(&replayed_rows, &sink, selection.since.is_none())?;
         }

@@ -22,7 +22,7 @@ pub(super) struct ReplaySummary {
 }
 
 impl ReplaySummary {
-    pub(super) fn print(mut self, totals: &Totals, as_json: bool) -> ExitCode {
+    pub(super) fn print(mut self, sink: &str, totals: &Totals, as_json: bool) -> ExitCode {
         self.report_undelivered_events(totals);
         let held_back = self.guard.as_ref().map_or(0, |guard| guard.held_back_count());
         if held_back > 0 {
@@ -37,6 +37,7 @@ impl ReplaySummary {
         if as_json {
             let report = json!({
                 "dry_run": self.is_dry_run,
+                "sink": sink,
                 "events": stored,
                 "since": since.map(|since| since.to_string()),
                 "until": until.to_string(),
