@@ -30,10 +30,11 @@ pub(super) struct CleanupArguments {
     /// Only count the rows. This is the default.
     #[arg(long, conflicts_with = "yes")]
     dry_run: bool,
-    /// Delete the rows. Their events are lost unless the target has them.
+    /// Delete the rows that `tailpost replay --kept` has sent.
     #[arg(long)]
     yes: bool,
-    /// After a `tailpost replay --kept`, also take the rows that it has not sent to every sink.
+    /// Also take the rows that `tailpost replay --kept` has not sent to every sink. Their events are lost unless the sinks
+    /// have them.
     #[arg(long)]
     also_unsent: bool,
     /// Print one JSON document instead of text.
@@ -160,7 +161,8 @@ impl CleanupArguments {
                 spared += count;
                 complain!(
                     "warning: {count} rows stay, because no complete replay has sent them to sink `{sink}`. Remedy: run \
-                     `{replay} --kept --sink {sink}`. With --also-unsent, they are lost unless the sink has them"
+                     `{replay} --kept --sink {sink}`, which repeats those that it has. With --also-unsent, they are lost \
+                     for each sink that lacks them"
                 );
             }
         }

@@ -23,7 +23,7 @@ pub(super) enum RemovalObstacle {
     InBackfill,
     #[error(
         "the clean-up keeps rows without a note of their delivery: {count}. Remedy: send them \
-         with `{replay} --kept`. Once that succeeds, or to leave them unsent, add --accept-gap"
+         with `{replay} --kept`. To leave them unsent, add --accept-gap"
     )]
     KeptRows { count: u64, replay: String },
     #[error(

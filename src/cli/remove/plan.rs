@@ -296,17 +296,22 @@ impl<'a> RemovalPlan<'a> {
         let (pipeline, chosen) = (&self.file.pipeline, &self.arguments.pipeline);
         let (context, keeping) = CleanupContext::new(pipeline, chosen.state_dir(), &new_pipeline_status(pipeline))?;
         let _keeping = AbortOnDropHandle::new(tokio::spawn(keeping));
-        match KeptRowSet::read(context).await.map(|rows| rows.count()) {
-            Ok(0) => None,
-            Ok(count) => Some(RemovalObstacle::KeptRows {
-                count,
-                replay: chosen.format_tailpost_command("replay"),
-            }),
-            Err(error) => Some(RemovalObstacle::could_not_check(
-                "the clean-up keeps unsent rows",
-                error_chain(&error),
-            )),
-        }
+        let unknown = |cause| RemovalObstacle::could_not_check("the clean-up keeps unsent rows", cause);
+        let rows = match KeptRowSet::read(context).await {
+            Ok(rows) => rows,
+            Err(error) => return Some(unknown(error_chain(&error))),
+        };
+        let replayed = ReplayedRowsFile::new(chosen.state_dir(), &pipeline.name);
+        pipeline
+            .sinks()
+            .find_map(|sink| match rows.exclude_rows_not_replayed(&replayed, sink.id()) {
+                Ok(0) => None,
+                Ok(count) => Some(RemovalObstacle::KeptRows {
+                    count,
+                    replay: format!("{} --sink {}", chosen.format_tailpost_command("replay"), sink.id()),
+                }),
+                Err(error) => Some(unknown(error_chain(&error))),
+            })
     }
 
     /// The checkpoint knows that events may have been missed, but not whether an operator has sent them since.

@@ -22,6 +22,7 @@ use crate::config::syntax::url::{PORT_AS_HOST, host_is_port_number};
 use crate::config::{Pipeline, SinkConfig};
 use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
+use crate::model::skip::SkipReason;
 use crate::observe::logs::{self, LogFormat};
 use crate::processors::DeadLetteredEvents;
 use crate::sinks::read_back::NewerIf;
@@ -129,11 +130,13 @@ impl ReplayArguments {
             .await
             .map_err(ReplayError::Usage)?;
         let replayed_rows = ReplayedRowsFile::new(self.pipeline.state_dir(), &whole.name);
-        if self.kept && !self.dry_run {
-            replayed_rows.create_if_missing()?;
-        }
         // --where and --id drop events after their rows are marked.
-        let sends_all_marked_rows = !self.dry_run && ids.is_none() && selection.conditions.is_empty();
+        let lists_rows =
+            self.kept && !self.dry_run && self.to.is_none() && ids.is_none() && selection.conditions.is_empty();
+        if lists_rows && selection.since.is_none() {
+            // The operator may repeat the replay because the sink has lost the first one.
+            replayed_rows.forget_rows_of_sink(pipeline.sink.id())?;
+        }
         let published = self.wait_for_checkpoint_to_catch_up(&whole).await?;
         let refused = match self.kept {
             // No dead letter is known to restore a kept row, and `tailpost cleanup` is about to delete it.
@@ -171,8 +174,14 @@ impl ReplayArguments {
         let sink = pipeline.sink.id().to_owned();
         let totals = self.send_events(pipeline, request).await?;
         let code = summary.print(&sink, &totals, self.json);
-        if let Some(kept) = kept.filter(|_| sends_all_marked_rows && code == super::SUCCESS) {
-            kept.save_replayed_rows(&replayed_rows, &sink, selection.since.is_none())?;
+        if let Some(kept) = kept.filter(|_| lists_rows && code == super::SUCCESS) {
+            match totals.skipped.count_for(SkipReason::Filtered) {
+                0 => kept.save_replayed_rows(&replayed_rows, &sink)?,
+                count => complain!(
+                    "warning: a filter dropped {count} events, so `tailpost cleanup` spares all rows of this replay. \
+                     Remedy: correct the filter and replay again. If it is right, give `cleanup` --also-unsent"
+                ),
+            }
         }
         Ok(code)
     }
@@ -260,7 +269,7 @@ impl ReplayArguments {
         };
         let _keeping = AbortOnDropHandle::new(tokio::spawn(keeping));
         if self.selection.since.is_some() {
-            complain!("note: kept rows from before --since are not sent, but `tailpost cleanup` deletes those too");
+            complain!("note: kept rows from before --since are not sent");
         }
         Ok(Some(Arc::new(KeptRowSet::read(context).await?)))
     }

@@ -42,7 +42,7 @@ impl DeleteUnpublishedTrigger {
                 ),
                 Err(error) => tracing::warn!(
                     error = error_chain(&error),
-                    "`cleanup.delete_unpublished` could not give up all rows. Remedy: run `tailpost cleanup` for the \
+                    "`cleanup.delete_unpublished` could not give up all rows. Remedy: run `tailpost cleanup --also-unsent` for the \
                      others"
                 ),
             }

@@ -220,27 +220,18 @@ impl KeptRowSet {
         Ok(Self(Mutex::new(manual_cleanup.rows)))
     }
 
-    pub(crate) fn count(&self) -> u64 {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .counts
-            .iter()
-            .sum()
-    }
-
-    /// Call this only if the sink has acknowledged every marked row.
-    pub(crate) fn save_replayed_rows(
+    /// Takes out the rows that `replay --kept` has not sent to this sink, and returns their number.
+    pub(crate) fn exclude_rows_not_replayed(
         &self,
         file: &ReplayedRowsFile,
         sink: &str,
-        are_all_kept_rows: bool,
-    ) -> Result<(), ReplayedRowsError> {
-        file.add_rows(
-            &self.0.lock().unwrap_or_else(PoisonError::into_inner),
-            sink,
-            are_all_kept_rows,
-        )
+    ) -> Result<u64, ReplayedRowsError> {
+        file.exclude_rows_not_sent_to(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner), sink)
+    }
+
+    /// Call this only if the sink has acknowledged every marked row.
+    pub(crate) fn save_replayed_rows(&self, file: &ReplayedRowsFile, sink: &str) -> Result<(), ReplayedRowsError> {
+        file.add_rows(&self.0.lock().unwrap_or_else(PoisonError::into_inner), sink)
     }
 
     /// In doubt, a row is sent once more.

@@ -13,7 +13,8 @@ use super::unmarked_rows::RowsNotMarkedDelivered;
 
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "cannot use `{path}`, the list of the rows that `replay --kept` has sent. Remedy: check --state-dir and its rights"
+    "cannot use `{path}`, the list of the rows that `replay --kept` has sent. Remedy: check --state-dir and its rights. \
+     If the file is damaged, delete it and replay again"
 )]
 pub(crate) struct ReplayedRowsError {
     path: PathBuf,
@@ -31,22 +32,13 @@ impl ReplayedRowsFile {
         }
     }
 
-    /// From now on, `tailpost cleanup` needs a replay of each row.
-    pub(crate) fn create_if_missing(&self) -> Result<(), ReplayedRowsError> {
-        self.in_transaction(|_| Ok(()))
+    pub(crate) fn forget_rows_of_sink(&self, sink: &str) -> Result<(), ReplayedRowsError> {
+        self.in_transaction(|file| file.execute("DELETE FROM replayed WHERE sink = ?1", [sink]).map(drop))
     }
 
-    /// Adds the rows that are marked as replayed. A replay of all kept rows replaces the sink's earlier list.
-    pub(super) fn add_rows(
-        &self,
-        rows: &RowsNotMarkedDelivered,
-        sink: &str,
-        are_all_kept_rows: bool,
-    ) -> Result<(), ReplayedRowsError> {
+    /// Adds the rows that are marked as replayed.
+    pub(super) fn add_rows(&self, rows: &RowsNotMarkedDelivered, sink: &str) -> Result<(), ReplayedRowsError> {
         self.in_transaction(|file| {
-            if are_all_kept_rows {
-                file.execute("DELETE FROM replayed WHERE sink = ?1", [sink])?;
-            }
             let mut insert = file.prepare("INSERT OR IGNORE INTO replayed VALUES (?1, ?2, ?3, ?4)")?;
             rows.for_each_replayed_row(|table, print| {
                 let (checksum, key) = print.checksum_and_key();
@@ -55,14 +47,16 @@ impl ReplayedRowsFile {
         })
     }
 
-    /// Takes out the rows that this sink lacks, and returns their number. Changes nothing if no replay has ever run.
+    /// Takes out the rows that this sink lacks, and returns their number.
     pub(super) fn exclude_rows_not_sent_to(
         &self,
         rows: &mut RowsNotMarkedDelivered,
         sink: &str,
     ) -> Result<u64, ReplayedRowsError> {
         if matches!(self.path.try_exists(), Ok(false)) {
-            return Ok(0);
+            return rows
+                .retain(|_, _| Ok(false))
+                .map_err(|error| self.to_error(io::Error::other(error)));
         }
         self.in_transaction(|file| {
             let mut find =
@@ -86,10 +80,14 @@ impl ReplayedRowsFile {
         let result = self
             .create_private_file()
             .and_then(|()| transact().map_err(io::Error::other));
-        result.map_err(|source| ReplayedRowsError {
+        result.map_err(|source| self.to_error(source))
+    }
+
+    fn to_error(&self, source: io::Error) -> ReplayedRowsError {
+        ReplayedRowsError {
             path: self.path.clone(),
             source,
-        })
+        }
     }
 
     /// The keys of the rows are not masked.

@@ -245,7 +245,9 @@ fn after_a_replay_cleanup_spares_newly_kept_rows_and_rows_that_a_sink_has_not_go
     relay.start_ready();
     let replay = |options: &[&str]| assert_eq!(relay.command(&["replay", "--kept"], options).code, 0);
     let rows_left = || kept_rows::count(&mut bed.app(), "events");
+    assert_eq!((relay.command(&["cleanup"], &["--yes"]).code, rows_left()), (1, 3));
     replay(&["--sink", "k1"]);
+    replay(&["--sink", "second", "--to", "aside"]);
     replay(&["--sink", "second", "--id", "e1"]);
     assert_eq!((relay.command(&["cleanup"], &["--yes"]).code, rows_left()), (1, 3));
     replay(&["--sink", "second"]);
@@ -260,4 +262,19 @@ fn after_a_replay_cleanup_spares_newly_kept_rows_and_rows_that_a_sink_has_not_go
         ),
         (0, 0)
     );
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn cleanup_spares_a_kept_row_that_a_filter_dropped_from_the_replay() {
+    let bed = kept_rows::bed(Db::Postgres);
+    kept_rows::insert(&mut bed.app(), 0..1);
+    let filter = "processors: [{type: filter, outboxes: true, where: {id: {ne: e0}}}, ";
+    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "latest", AT_ONCE).replace("processors: [", filter));
+    relay.start_ready();
+    bed.wait_done_to_the_end(&relay);
+    let ended = relay.command(&["replay"], &["--kept"]);
+    assert!(ended.stderr.contains("a filter dropped 1 events"), "{ended:?}");
+    assert_eq!(relay.command(&["cleanup"], &["--yes"]).code, 1);
+    assert_eq!(kept_rows::count(&mut bed.app(), "events"), 1);
 }
