@@ -16,7 +16,7 @@ use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
 use crate::observe::logs::{self, LogFormat};
 use crate::sources::SourceError;
-use crate::sources::cleanup::{CleanupContext, ManualCleanup, ReplayedRowsError, ReplayedRowsFile};
+use crate::sources::cleanup::{CleanupContext, ManualCleanup, ReplayedRowsError, ReplayedRowsFile, ReplayedSink};
 use crate::supervisor::new_pipeline_status;
 use crate::supervisor::unpublished;
 
@@ -112,9 +112,10 @@ impl CleanupArguments {
         for (table, rows) in &counts {
             self.print_unless_json(format!("{table}: {rows} old rows have no note of their delivery\n"));
         }
-        let unsent = self.spare_rows_not_replayed(&mut manual_cleanup, pipeline)?;
-        let rows = counts.iter().map(|(_, rows)| rows).sum::<u64>() - unsent;
-        let mut code = match self.yes && unsent > 0 {
+        let unsent = self.check_for_unsent_rows(&mut manual_cleanup, pipeline)?;
+        let spared = if self.also_unsent { 0 } else { unsent };
+        let rows = counts.iter().map(|(_, rows)| rows).sum::<u64>() - spared;
+        let mut code = match self.yes && spared > 0 {
             true => ExitCode::from(super::FAILURE),
             false => super::SUCCESS,
         };
@@ -153,20 +154,20 @@ impl CleanupArguments {
         Ok(code)
     }
 
-    fn spare_rows_not_replayed(&self, cleanup: &mut ManualCleanup, pipeline: &Pipeline) -> Result<u64, CleanupError> {
+    fn check_for_unsent_rows(&self, cleanup: &mut ManualCleanup, pipeline: &Pipeline) -> Result<u64, CleanupError> {
         let file = ReplayedRowsFile::new(self.pipeline.state_dir(), &pipeline.name);
-        let (mut spared, replay) = (0, self.pipeline.format_tailpost_command("replay"));
-        for sink in pipeline.sinks().map(|sink| sink.id()).filter(|_| !self.also_unsent) {
-            if let count @ 1.. = cleanup.spare_rows_not_replayed(&file, sink)? {
-                spared += count;
-                complain!(
-                    "warning: {count} rows stay, because no complete replay has sent them to sink `{sink}`. Remedy: run \
-                     `{replay} --kept --sink {sink}`, which repeats those that it has. With --also-unsent, they are lost \
-                     for each sink that lacks them"
-                );
-            }
+        let (sinks, replay) = (
+            ReplayedSink::all_of_pipeline(pipeline),
+            self.pipeline.format_tailpost_command("replay"),
+        );
+        let unsent = cleanup.count_rows_not_replayed(&file, &sinks, !self.also_unsent)?;
+        for (ReplayedSink { id, .. }, count) in sinks.iter().zip(unsent.by_sink).filter(|(_, count)| *count > 0) {
+            complain!(
+                "warning: no complete replay has sent {count} rows to sink `{id}`. Remedy: run `{replay} --kept --sink \
+                 {id}`, which repeats those that it has. Only --also-unsent deletes them, and loses those that it lacks"
+            );
         }
-        Ok(spared)
+        Ok(unsent.for_any_sink)
     }
 
     fn print_unless_json(&self, text: String) {

@@ -28,7 +28,7 @@ use crate::model::position::{Position, ReaderIdentity};
 use crate::model::report::diagnosis::Diagnosis;
 use crate::model::report::error_text::error_chain;
 use crate::model::report::leftover::{Leftover, LeftoverKind, ReasonToKeep};
-use crate::sources::cleanup::{CleanupContext, KeptRowSet, ReplayedRowsFile};
+use crate::sources::cleanup::{CleanupContext, KeptRowSet, ReplayedRowsFile, ReplayedSink};
 use crate::sources::database::leftovers::{
     DatabaseRemovalStep, NeighbourPipeline, OwnershipEvidence, find_database_objects_to_remove,
 };
@@ -302,16 +302,13 @@ impl<'a> RemovalPlan<'a> {
             Err(error) => return Some(unknown(error_chain(&error))),
         };
         let replayed = ReplayedRowsFile::new(chosen.state_dir(), &pipeline.name);
-        pipeline
-            .sinks()
-            .find_map(|sink| match rows.exclude_rows_not_replayed(&replayed, sink.id()) {
-                Ok(0) => None,
-                Ok(count) => Some(RemovalObstacle::KeptRows {
-                    count,
-                    replay: format!("{} --sink {}", chosen.format_tailpost_command("replay"), sink.id()),
-                }),
-                Err(error) => Some(unknown(error_chain(&error))),
-            })
+        let sinks = ReplayedSink::all_of_pipeline(pipeline);
+        let (sink, count) = match rows.count_rows_not_replayed(&replayed, &sinks) {
+            Ok(unsent) => sinks.iter().zip(unsent.by_sink).find(|(_, count)| *count > 0)?,
+            Err(error) => return Some(unknown(error_chain(&error))),
+        };
+        let replay = format!("{} --sink {}", chosen.format_tailpost_command("replay"), sink.id);
+        Some(RemovalObstacle::KeptRows { count, replay })
     }
 
     /// The checkpoint knows that events may have been missed, but not whether an operator has sent them since.

@@ -26,7 +26,7 @@ use crate::model::skip::SkipReason;
 use crate::observe::logs::{self, LogFormat};
 use crate::processors::DeadLetteredEvents;
 use crate::sinks::read_back::NewerIf;
-use crate::sources::cleanup::{CleanupContext, KeptRowSet, ReplayedRowsError, ReplayedRowsFile};
+use crate::sources::cleanup::{CleanupContext, KeptRowSet, ReplayedRowsError, ReplayedRowsFile, ReplayedSink};
 use crate::sources::replay::PublishHistory;
 use crate::sources::{LogEnd, SourceError};
 use crate::status::Totals;
@@ -129,13 +129,14 @@ impl ReplayArguments {
             .resolve_range_and_await_its_end()
             .await
             .map_err(ReplayError::Usage)?;
+        let sink = ReplayedSink::new(&pipeline);
         let replayed_rows = ReplayedRowsFile::new(self.pipeline.state_dir(), &whole.name);
         // --where and --id drop events after their rows are marked.
         let lists_rows =
             self.kept && !self.dry_run && self.to.is_none() && ids.is_none() && selection.conditions.is_empty();
         if lists_rows && selection.since.is_none() {
             // The operator may repeat the replay because the sink has lost the first one.
-            replayed_rows.forget_rows_of_sink(pipeline.sink.id())?;
+            replayed_rows.forget_rows_of_sink(&sink)?;
         }
         let published = self.wait_for_checkpoint_to_catch_up(&whole).await?;
         let refused = match self.kept {
@@ -171,16 +172,15 @@ impl ReplayArguments {
             guard: request.guard.clone(),
             is_dry_run: self.dry_run,
         };
-        let sink = pipeline.sink.id().to_owned();
         let totals = self.send_events(pipeline, request).await?;
-        let code = summary.print(&sink, &totals, self.json);
+        let code = summary.print(&sink.id, &totals, self.json);
         if let Some(kept) = kept.filter(|_| lists_rows && code == super::SUCCESS) {
-            match totals.skipped.count_for(SkipReason::Filtered) {
-                0 => kept.save_replayed_rows(&replayed_rows, &sink)?,
-                count => complain!(
-                    "warning: a filter dropped {count} events, so `tailpost cleanup` spares all rows of this replay. \
-                     Remedy: correct the filter and replay again. If it is right, give `cleanup` --also-unsent"
-                ),
+            kept.save_replayed_rows(&replayed_rows, &sink)?;
+            if let count @ 1.. = totals.skipped.count_for(SkipReason::Filtered) {
+                complain!(
+                    "warning: a filter dropped {count} events, and `tailpost cleanup` deletes their rows too. Remedy: if \
+                     the filter is wrong, correct it and replay again first"
+                );
             }
         }
         Ok(code)

@@ -5,9 +5,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio_util::sync::CancellationToken;
 
+use super::replayed_rows::{ReplayedRowsError, ReplayedRowsFile, ReplayedSink, UnsentRowCounts};
 use super::table::TableToClean;
 use super::unmarked_rows::RowsNotMarkedDelivered;
-use super::{CleanupContext, OutboxCleaner, ReplayedRowsError, ReplayedRowsFile, table_index, timestamp_ago};
+use super::{CleanupContext, OutboxCleaner, table_index, timestamp_ago};
 use crate::model::batch::LogBatch;
 use crate::model::position::{Position, ReaderIdentity};
 use crate::model::receipt::DeliveryReceipt;
@@ -164,13 +165,14 @@ impl ManualCleanup {
         ))
     }
 
-    /// Spares the counted rows that `replay --kept` has not sent to this sink, and returns their number.
-    pub(crate) fn spare_rows_not_replayed(
+    /// With `spare`, those rows are not deleted.
+    pub(crate) fn count_rows_not_replayed(
         &mut self,
         file: &ReplayedRowsFile,
-        sink: &str,
-    ) -> Result<u64, ReplayedRowsError> {
-        file.exclude_rows_not_sent_to(&mut self.rows, sink)
+        sinks: &[ReplayedSink],
+        spare: bool,
+    ) -> Result<UnsentRowCounts, ReplayedRowsError> {
+        file.find_unsent_rows(&mut self.rows, sinks, spare)
     }
 
     /// Deletes the counted rows, except those that were locked or changed since. Returns their number, and reports it as it grows.
@@ -220,17 +222,20 @@ impl KeptRowSet {
         Ok(Self(Mutex::new(manual_cleanup.rows)))
     }
 
-    /// Takes out the rows that `replay --kept` has not sent to this sink, and returns their number.
-    pub(crate) fn exclude_rows_not_replayed(
+    pub(crate) fn count_rows_not_replayed(
         &self,
         file: &ReplayedRowsFile,
-        sink: &str,
-    ) -> Result<u64, ReplayedRowsError> {
-        file.exclude_rows_not_sent_to(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner), sink)
+        sinks: &[ReplayedSink],
+    ) -> Result<UnsentRowCounts, ReplayedRowsError> {
+        file.find_unsent_rows(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner), sinks, false)
     }
 
     /// Call this only if the sink has acknowledged every marked row.
-    pub(crate) fn save_replayed_rows(&self, file: &ReplayedRowsFile, sink: &str) -> Result<(), ReplayedRowsError> {
+    pub(crate) fn save_replayed_rows(
+        &self,
+        file: &ReplayedRowsFile,
+        sink: &ReplayedSink,
+    ) -> Result<(), ReplayedRowsError> {
         file.add_rows(&self.0.lock().unwrap_or_else(PoisonError::into_inner), sink)
     }
 

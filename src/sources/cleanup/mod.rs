@@ -38,7 +38,7 @@ pub(crate) use delete_unpublished::DeleteUnpublishedTrigger;
 pub(crate) use kept::{KeptRowSet, ManualCleanup};
 pub(crate) use preflight::check_cleanup;
 pub(super) use receipts::RowFingerprinter;
-pub(crate) use replayed_rows::{ReplayedRowsError, ReplayedRowsFile};
+pub(crate) use replayed_rows::{ReplayedRowsError, ReplayedRowsFile, ReplayedSink};
 
 const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use rusqlite::{Connection, params};
 
 use super::unmarked_rows::RowsNotMarkedDelivered;
+use crate::config::{Pipeline, ProcessorConfig};
 
 #[derive(Debug, thiserror::Error)]
 #[error(
@@ -19,6 +20,58 @@ use super::unmarked_rows::RowsNotMarkedDelivered;
 pub(crate) struct ReplayedRowsError {
     path: PathBuf,
     source: io::Error,
+}
+
+/// A sink with its destinations and filters. A replay with other settings has sent other events, or sent them elsewhere.
+pub(crate) struct ReplayedSink {
+    pub(crate) id: String,
+    settings_checksum: u32,
+}
+
+impl ReplayedSink {
+    /// `pipeline` has only this sink.
+    pub(crate) fn new(pipeline: &Pipeline) -> Self {
+        let filters = pipeline.processors.iter().filter_map(|processor| {
+            let ProcessorConfig::Filter(filter) = processor else {
+                return None;
+            };
+            let tables = Vec::from_iter(filter.tables.iter().map(ToString::to_string));
+            let kept_tables = [&filter.kept_tables.include, &filter.kept_tables.exclude]
+                .map(|patterns| Vec::from_iter(patterns.iter().map(|pattern| pattern.as_str())));
+            Some((
+                tables,
+                kept_tables,
+                filter.outboxes,
+                &filter.operations,
+                &filter.conditions,
+                &filter.demand,
+            ))
+        });
+        let id = pipeline.sink.id().to_owned();
+        let settings = (
+            &id,
+            pipeline.describe_destinations(&pipeline.sink),
+            pipeline.destination_hashes(),
+            pipeline.broker_address_hashes(),
+            Vec::from_iter(filters),
+        );
+        // Another version of tailpost may print this differently, and then only asks for a further replay.
+        let settings_checksum = crc32fast::hash(format!("{settings:?}").as_bytes());
+        Self { id, settings_checksum }
+    }
+
+    pub(crate) fn all_of_pipeline(pipeline: &Pipeline) -> Vec<Self> {
+        pipeline
+            .single_sink_pipelines()
+            .map(|single| Self::new(&single))
+            .collect()
+    }
+}
+
+/// The numbers of rows that no replay has sent.
+pub(crate) struct UnsentRowCounts {
+    pub(crate) for_any_sink: u64,
+    pub(crate) by_sink: Vec<u64>,
 }
 
 pub(crate) struct ReplayedRowsFile {
@@ -32,44 +85,62 @@ impl ReplayedRowsFile {
         }
     }
 
-    pub(crate) fn forget_rows_of_sink(&self, sink: &str) -> Result<(), ReplayedRowsError> {
-        self.in_transaction(|file| file.execute("DELETE FROM replayed WHERE sink = ?1", [sink]).map(drop))
+    pub(crate) fn forget_rows_of_sink(&self, sink: &ReplayedSink) -> Result<(), ReplayedRowsError> {
+        self.in_transaction(|file| {
+            file.execute("DELETE FROM replayed WHERE sink = ?1", [sink.settings_checksum])
+                .map(drop)
+        })
     }
 
     /// Adds the rows that are marked as replayed.
-    pub(super) fn add_rows(&self, rows: &RowsNotMarkedDelivered, sink: &str) -> Result<(), ReplayedRowsError> {
+    pub(super) fn add_rows(&self, rows: &RowsNotMarkedDelivered, sink: &ReplayedSink) -> Result<(), ReplayedRowsError> {
         self.in_transaction(|file| {
             let mut insert = file.prepare("INSERT OR IGNORE INTO replayed VALUES (?1, ?2, ?3, ?4)")?;
             rows.for_each_replayed_row(|table, print| {
                 let (checksum, key) = print.checksum_and_key();
-                insert.execute(params![sink, table, key, checksum]).map(drop)
+                insert
+                    .execute(params![sink.settings_checksum, table, key, checksum])
+                    .map(drop)
             })
         })
     }
 
-    /// Takes out the rows that this sink lacks, and returns their number.
-    pub(super) fn exclude_rows_not_sent_to(
+    /// With `take_out`, the rows that a sink lacks leave `rows`.
+    pub(super) fn find_unsent_rows(
         &self,
         rows: &mut RowsNotMarkedDelivered,
-        sink: &str,
-    ) -> Result<u64, ReplayedRowsError> {
-        if matches!(self.path.try_exists(), Ok(false)) {
-            return rows
-                .retain(|_, _| Ok(false))
-                .map_err(|error| self.to_error(io::Error::other(error)));
-        }
-        self.in_transaction(|file| {
-            let mut find =
-                file.prepare("SELECT 1 FROM replayed WHERE (sink, outbox, key, checksum) = (?1, ?2, ?3, ?4)")?;
+        sinks: &[ReplayedSink],
+        take_out: bool,
+    ) -> Result<UnsentRowCounts, ReplayedRowsError> {
+        let mut unsent = UnsentRowCounts {
+            for_any_sink: 0,
+            by_sink: vec![0; sinks.len()],
+        };
+        let mut compare = |file: Option<&Connection>| {
+            let query = "SELECT 1 FROM replayed WHERE (sink, outbox, key, checksum) = (?1, ?2, ?3, ?4)";
+            let mut find = file.map(|file| file.prepare(query)).transpose()?;
             rows.retain(|table, print| {
-                let (checksum, key) = print.checksum_and_key();
-                find.exists(params![sink, table, key, checksum])
+                let ((checksum, key), mut is_unsent) = (print.checksum_and_key(), false);
+                for (sink, count) in sinks.iter().zip(&mut unsent.by_sink) {
+                    let row = params![sink.settings_checksum, table, key, checksum];
+                    if !find.as_mut().map_or(Ok(false), |find| find.exists(row))? {
+                        *count += 1;
+                        is_unsent = true;
+                    }
+                }
+                unsent.for_any_sink += u64::from(is_unsent);
+                Ok(!(is_unsent && take_out))
             })
-        })
+        };
+        match self.path.exists() {
+            true => self.in_transaction(|file| compare(Some(file)))?,
+            false => compare(None).map_err(|error| self.to_error(io::Error::other(error)))?,
+        }
+        Ok(unsent)
     }
 
     fn in_transaction<T>(&self, work: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> Result<T, ReplayedRowsError> {
-        const BEGIN: &str = "BEGIN IMMEDIATE; CREATE TABLE IF NOT EXISTS replayed (sink TEXT, outbox TEXT, key BLOB, \
+        const BEGIN: &str = "BEGIN IMMEDIATE; CREATE TABLE IF NOT EXISTS replayed (sink INT, outbox TEXT, key BLOB, \
                              checksum BLOB, PRIMARY KEY (sink, outbox, key, checksum)) WITHOUT ROWID";
         let transact = || {
             let file = Connection::open(&self.path)?;

@@ -95,12 +95,11 @@ impl RowsNotMarkedDelivered {
         Ok(())
     }
 
-    /// `keeps` gets each row with the name of its table. Returns the number of rows that were taken out.
+    /// `keeps` gets each row with the name of its table.
     pub(super) fn retain(
         &mut self,
         mut keeps: impl FnMut(&str, &RowFingerprint) -> rusqlite::Result<bool>,
-    ) -> rusqlite::Result<u64> {
-        let before: u64 = self.counts.iter().sum();
+    ) -> rusqlite::Result<()> {
         let mut select = self
             .database
             .prepare("SELECT checksum, key FROM rows WHERE outbox = ?1")?;
@@ -113,7 +112,7 @@ impl RowsNotMarkedDelivered {
                 }
             }
         }
-        Ok(before - self.counts.iter().sum::<u64>())
+        Ok(())
     }
 
     /// Returns true if the row was there.

@@ -266,15 +266,24 @@ fn after_a_replay_cleanup_spares_newly_kept_rows_and_rows_that_a_sink_has_not_go
 
 #[test]
 #[ignore = "make test-all"]
-fn cleanup_spares_a_kept_row_that_a_filter_dropped_from_the_replay() {
+fn cleanup_trusts_a_replay_only_if_it_had_the_same_filters_and_topics() {
     let bed = kept_rows::bed(Db::Postgres);
     kept_rows::insert(&mut bed.app(), 0..1);
     let filter = "processors: [{type: filter, outboxes: true, where: {id: {ne: e0}}}, ";
-    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "latest", AT_ONCE).replace("processors: [", filter));
+    let pipeline = kept_rows::pipeline(&bed, "latest", AT_ONCE).replace("processors: [", filter);
+    let mut relay = bed.relay(&pipeline);
     relay.start_ready();
     bed.wait_done_to_the_end(&relay);
     let ended = relay.command(&["replay"], &["--kept"]);
     assert!(ended.stderr.contains("a filter dropped 1 events"), "{ended:?}");
-    assert_eq!(relay.command(&["cleanup"], &["--yes"]).code, 1);
-    assert_eq!(kept_rows::count(&mut bed.app(), "events"), 1);
+    relay.stop();
+    for (file, code, rows) in [
+        (pipeline.replace("e0", "e9"), 1, 1),
+        (pipeline.replace("<topic>", "other"), 1, 1),
+        (pipeline, 0, 0),
+    ] {
+        relay.rewrite(&bed.fill(&file));
+        assert_eq!(relay.command(&["cleanup"], &["--yes"]).code, code);
+        assert_eq!(kept_rows::count(&mut bed.app(), "events"), rows);
+    }
 }
