@@ -11,7 +11,7 @@ use super::output::{print_json, print_or_report_error};
 use super::pipeline_choice::OnePipelineArguments;
 use super::position::{PositionError, peek_checkpoint};
 use super::progress::ProgressBar;
-use crate::config::Pipeline;
+use crate::config::{LoadedPipeline, Pipeline};
 use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
 use crate::observe::logs::{self, LogFormat};
@@ -74,8 +74,8 @@ enum CleanupError {
 
 pub(super) fn run(arguments: &CleanupArguments) -> ExitCode {
     logs::start(LogFormat::Text);
-    arguments.pipeline.run_with_pipeline(async |pipeline| {
-        let ended = Box::pin(arguments.run_cleanup(&pipeline)).await;
+    arguments.pipeline.run_with_pipeline_file(async |file| {
+        let ended = Box::pin(arguments.run_cleanup(&file)).await;
         ended.unwrap_or_else(|error| {
             complain!("error: {}", error_chain(&error));
             ExitCode::from(match error {
@@ -87,7 +87,8 @@ pub(super) fn run(arguments: &CleanupArguments) -> ExitCode {
 }
 
 impl CleanupArguments {
-    async fn run_cleanup(&self, pipeline: &Pipeline) -> Result<ExitCode, CleanupError> {
+    async fn run_cleanup(&self, file: &LoadedPipeline) -> Result<ExitCode, CleanupError> {
+        let pipeline = &file.pipeline;
         let (context, keeping) =
             CleanupContext::new(pipeline, self.pipeline.state_dir(), &new_pipeline_status(pipeline))
                 .ok_or(CleanupError::NoCleanup)?;
@@ -112,7 +113,7 @@ impl CleanupArguments {
         for (table, rows) in &counts {
             self.print_unless_json(format!("{table}: {rows} old rows have no note of their delivery\n"));
         }
-        let unsent = self.check_for_unsent_rows(&mut manual_cleanup, pipeline)?;
+        let unsent = self.check_for_unsent_rows(&mut manual_cleanup, file)?;
         let spared = if self.also_unsent { 0 } else { unsent };
         let rows = counts.iter().map(|(_, rows)| rows).sum::<u64>() - spared;
         let mut code = match self.yes && spared > 0 {
@@ -154,16 +155,16 @@ impl CleanupArguments {
         Ok(code)
     }
 
-    fn check_for_unsent_rows(&self, cleanup: &mut ManualCleanup, pipeline: &Pipeline) -> Result<u64, CleanupError> {
-        let file = ReplayedRowsFile::new(self.pipeline.state_dir(), &pipeline.name);
+    fn check_for_unsent_rows(&self, cleanup: &mut ManualCleanup, file: &LoadedPipeline) -> Result<u64, CleanupError> {
+        let replayed = ReplayedRowsFile::new(self.pipeline.state_dir(), &file.pipeline.name);
         let (sinks, replay) = (
-            ReplayedSink::all_of_pipeline(pipeline),
+            ReplayedSink::all_of_file(file),
             self.pipeline.format_tailpost_command("replay"),
         );
-        let unsent = cleanup.count_rows_not_replayed(&file, &sinks, !self.also_unsent)?;
+        let unsent = cleanup.count_rows_not_replayed(&replayed, &sinks, !self.also_unsent)?;
         for (ReplayedSink { id, .. }, count) in sinks.iter().zip(unsent.by_sink).filter(|(_, count)| *count > 0) {
             complain!(
-                "warning: no complete replay has sent {count} rows to sink `{id}`. Remedy: run `{replay} --kept --sink \
+                "warning: no complete replay with this file has sent {count} rows to sink `{id}`. Remedy: run `{replay} --kept --sink \
                  {id}`, which repeats those that it has. Only --also-unsent deletes them, and loses those that it lacks"
             );
         }

@@ -302,7 +302,7 @@ impl<'a> RemovalPlan<'a> {
             Err(error) => return Some(unknown(error_chain(&error))),
         };
         let replayed = ReplayedRowsFile::new(chosen.state_dir(), &pipeline.name);
-        let sinks = ReplayedSink::all_of_pipeline(pipeline);
+        let sinks = ReplayedSink::all_of_file(self.file);
         let (sink, count) = match rows.count_rows_not_replayed(&replayed, &sinks) {
             Ok(unsent) => sinks.iter().zip(unsent.by_sink).find(|(_, count)| *count > 0)?,
             Err(error) => return Some(unknown(error_chain(&error))),

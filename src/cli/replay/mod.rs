@@ -101,8 +101,8 @@ enum ReplayError {
 
 pub(super) fn run(arguments: &ReplayArguments) -> ExitCode {
     logs::start(LogFormat::Text);
-    arguments.pipeline.run_with_pipeline(async |pipeline| {
-        let ended = Box::pin(arguments.run_replay(pipeline)).await;
+    arguments.pipeline.run_with_pipeline_file(async |file| {
+        let ended = Box::pin(arguments.run_replay(file.pipeline, file.digest)).await;
         ended.unwrap_or_else(|error| {
             complain!("error: {}", error_chain(&error));
             match error {
@@ -114,7 +114,7 @@ pub(super) fn run(arguments: &ReplayArguments) -> ExitCode {
 }
 
 impl ReplayArguments {
-    async fn run_replay(&self, whole: Pipeline) -> Result<ExitCode, ReplayError> {
+    async fn run_replay(&self, whole: Pipeline, file_digest: u32) -> Result<ExitCode, ReplayError> {
         let selection = &self.selection;
         let pipeline = super::tail::narrow_pipeline_to_sink(whole.clone(), selection.sink.as_deref())
             .map_err(ReplayError::Usage)?;
@@ -129,7 +129,7 @@ impl ReplayArguments {
             .resolve_range_and_await_its_end()
             .await
             .map_err(ReplayError::Usage)?;
-        let sink = ReplayedSink::new(&pipeline);
+        let sink = ReplayedSink::new(file_digest, &pipeline);
         let replayed_rows = ReplayedRowsFile::new(self.pipeline.state_dir(), &whole.name);
         // --where and --id drop events after their rows are marked.
         let lists_rows =
@@ -178,8 +178,8 @@ impl ReplayArguments {
             kept.save_replayed_rows(&replayed_rows, &sink)?;
             if let count @ 1.. = totals.skipped.count_for(SkipReason::Filtered) {
                 complain!(
-                    "warning: a filter dropped {count} events, and `tailpost cleanup` deletes their rows too. Remedy: if \
-                     the filter is wrong, correct it and replay again first"
+                    "warning: a filter dropped {count} events, so their rows stay. Remedy: if the target needs them, \
+                     replay with a copy of the file that lacks the filter"
                 );
             }
         }

@@ -239,10 +239,18 @@ impl KeptRowSet {
         file.add_rows(&self.0.lock().unwrap_or_else(PoisonError::into_inner), sink)
     }
 
+    pub(crate) fn mark_as_not_replayed(&self, receipt: &DeliveryReceipt) {
+        let mut rows = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let at = table_index(&rows.tables, &receipt.table.name);
+        if at.is_some_and(|at| rows.set_replayed(at, &receipt.print, false).is_err()) {
+            rows.has_wrong_replay_mark = true;
+        }
+    }
+
     /// In doubt, a row is sent once more.
     pub(in crate::sources) fn mark_as_replayed_if_kept(&self, receipt: &DeliveryReceipt) -> bool {
         let rows = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         table_index(&rows.tables, &receipt.table.name)
-            .is_some_and(|at| rows.mark_as_replayed(at, &receipt.print).unwrap_or(true))
+            .is_some_and(|at| rows.set_replayed(at, &receipt.print, true).unwrap_or(true))
     }
 }

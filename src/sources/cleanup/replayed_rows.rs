@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use rusqlite::{Connection, params};
 
 use super::unmarked_rows::RowsNotMarkedDelivered;
-use crate::config::{Pipeline, ProcessorConfig};
+use crate::config::{LoadedPipeline, Pipeline};
 
 #[derive(Debug, thiserror::Error)]
 #[error(
@@ -22,48 +22,30 @@ pub(crate) struct ReplayedRowsError {
     source: io::Error,
 }
 
-/// A sink with its destinations and filters. A replay with other settings has sent other events, or sent them elsewhere.
+/// A sink with the settings of its file. A replay with other settings may have sent other records, or sent them elsewhere.
 pub(crate) struct ReplayedSink {
     pub(crate) id: String,
     settings_checksum: u32,
 }
 
 impl ReplayedSink {
-    /// `pipeline` has only this sink.
-    pub(crate) fn new(pipeline: &Pipeline) -> Self {
-        let filters = pipeline.processors.iter().filter_map(|processor| {
-            let ProcessorConfig::Filter(filter) = processor else {
-                return None;
-            };
-            let tables = Vec::from_iter(filter.tables.iter().map(ToString::to_string));
-            let kept_tables = [&filter.kept_tables.include, &filter.kept_tables.exclude]
-                .map(|patterns| Vec::from_iter(patterns.iter().map(|pattern| pattern.as_str())));
-            Some((
-                tables,
-                kept_tables,
-                filter.outboxes,
-                &filter.operations,
-                &filter.conditions,
-                &filter.demand,
-            ))
-        });
+    /// `pipeline` has only this sink. Variables can change its destinations without a change of the file.
+    pub(crate) fn new(file_digest: u32, pipeline: &Pipeline) -> Self {
         let id = pipeline.sink.id().to_owned();
-        let settings = (
-            &id,
-            pipeline.describe_destinations(&pipeline.sink),
-            pipeline.destination_hashes(),
-            pipeline.broker_address_hashes(),
-            Vec::from_iter(filters),
-        );
-        // Another version of tailpost may print this differently, and then only asks for a further replay.
-        let settings_checksum = crc32fast::hash(format!("{settings:?}").as_bytes());
-        Self { id, settings_checksum }
+        let mut settings = vec![id.clone(), file_digest.to_string()];
+        settings.extend(pipeline.describe_destinations(&pipeline.sink));
+        settings.extend(pipeline.destination_hashes());
+        settings.extend(pipeline.broker_address_hashes());
+        Self {
+            id,
+            settings_checksum: crc32fast::hash(settings.join("\n").as_bytes()),
+        }
     }
 
-    pub(crate) fn all_of_pipeline(pipeline: &Pipeline) -> Vec<Self> {
-        pipeline
+    pub(crate) fn all_of_file(file: &LoadedPipeline) -> Vec<Self> {
+        file.pipeline
             .single_sink_pipelines()
-            .map(|single| Self::new(&single))
+            .map(|single| Self::new(file.digest, &single))
             .collect()
     }
 }

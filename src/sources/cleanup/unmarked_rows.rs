@@ -23,6 +23,8 @@ pub(super) struct RowsNotMarkedDelivered {
     pub(super) latest_us: i64,
     /// The last commit among the notes that had one of the rows.
     pub(super) last_commit_us: i64,
+    /// Whether the mark of an unsent row could not be removed. No row then counts as replayed.
+    pub(super) has_wrong_replay_mark: bool,
 }
 
 impl RowsNotMarkedDelivered {
@@ -37,6 +39,7 @@ impl RowsNotMarkedDelivered {
             tables,
             latest_us: 0,
             last_commit_us: 0,
+            has_wrong_replay_mark: false,
         })
     }
 
@@ -72,11 +75,16 @@ impl RowsNotMarkedDelivered {
     }
 
     /// Returns false if no row has this key.
-    pub(super) fn mark_as_replayed(&self, at: usize, print: &RowFingerprint) -> Result<bool, TableError> {
+    pub(super) fn set_replayed(
+        &self,
+        at: usize,
+        print: &RowFingerprint,
+        is_replayed: bool,
+    ) -> Result<bool, TableError> {
         let mut mark = self
             .database
-            .prepare_cached("UPDATE rows SET is_replayed = 1 WHERE outbox = ?1 AND key = ?2")?;
-        Ok(mark.execute(params![at as i64, print.checksum_and_key().1])? > 0)
+            .prepare_cached("UPDATE rows SET is_replayed = ?3 WHERE outbox = ?1 AND key = ?2")?;
+        Ok(mark.execute(params![at as i64, print.checksum_and_key().1, is_replayed])? > 0)
     }
 
     /// `visit` gets each row with the name of its table.
@@ -87,7 +95,7 @@ impl RowsNotMarkedDelivered {
         let mut select = self
             .database
             .prepare("SELECT checksum, key FROM rows WHERE outbox = ?1 AND is_replayed")?;
-        for (at, cleaned) in (0_i64..).zip(&self.tables) {
+        for (at, cleaned) in (0_i64..).zip(&self.tables).filter(|_| !self.has_wrong_replay_mark) {
             for print in select.query_map([at], read_fingerprint)? {
                 visit(&cleaned.table.name, &print?)?;
             }

@@ -22,7 +22,8 @@ use crate::config::pipeline::BrokenRuleAction;
 use crate::config::{ErrorPolicy, Pipeline, ProcessorConfig, SchemaRegistration};
 use crate::model::acks::Acks;
 use crate::model::position::{BackfillPosition, Position};
-use crate::processors::{DeadLetteredEvents, ProcessorChain, WantedEventIds};
+use crate::model::receipt::DeliveryReceipt;
+use crate::processors::{DeadLetteredEvents, DroppedRowListener, ProcessorChain, WantedEventIds};
 use crate::sinks::{SinkError, SinkFactory};
 use crate::sources::backfill::{BackfillPurpose, RowReplay};
 use crate::sources::cleanup::KeptRowSet;
@@ -160,6 +161,12 @@ fn backfill_fraction_done(position: &Position) -> Option<f64> {
     Some(backfill.rows as f64 / backfill.total?.max(1) as f64)
 }
 
+impl DroppedRowListener for KeptRowSet {
+    fn on_row_dropped(&self, receipt: &DeliveryReceipt) {
+        self.mark_as_not_replayed(receipt);
+    }
+}
+
 impl PastEventSelection {
     fn plan_source(&self, pipeline: &Pipeline) -> SourcePlan {
         let (times, past, tally) = (self.times, self.past.clone(), self.tally.clone());
@@ -204,7 +211,11 @@ impl PastEventSelection {
             .reader_identity()
             .map(|read_by| OnceLock::from(read_by.bare_ids.clone()));
         let chain = ProcessorChain::with_event_metadata(pipeline, Arc::new(bare_ids.unwrap_or_default()));
-        chain.with_replay_filter(pipeline, &self.conditions, self.ids.clone(), refused)
+        let dropped_rows = match &self.origin {
+            ReplayOrigin::Rows { kept, .. } => kept.clone().map(|kept| kept as Arc<dyn DroppedRowListener>),
+            ReplayOrigin::Log(_) => None,
+        };
+        chain.with_replay_filter(pipeline, &self.conditions, self.ids.clone(), refused, dropped_rows)
     }
 }
 

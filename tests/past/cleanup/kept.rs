@@ -266,9 +266,9 @@ fn after_a_replay_cleanup_spares_newly_kept_rows_and_rows_that_a_sink_has_not_go
 
 #[test]
 #[ignore = "make test-all"]
-fn cleanup_trusts_a_replay_only_if_it_had_the_same_filters_and_topics() {
+fn cleanup_trusts_a_replay_only_for_the_same_file_and_not_for_a_filtered_row() {
     let bed = kept_rows::bed(Db::Postgres);
-    kept_rows::insert(&mut bed.app(), 0..1);
+    kept_rows::insert(&mut bed.app(), 0..2);
     let filter = "processors: [{type: filter, outboxes: true, where: {id: {ne: e0}}}, ";
     let pipeline = kept_rows::pipeline(&bed, "latest", AT_ONCE).replace("processors: [", filter);
     let mut relay = bed.relay(&pipeline);
@@ -278,9 +278,9 @@ fn cleanup_trusts_a_replay_only_if_it_had_the_same_filters_and_topics() {
     assert!(ended.stderr.contains("a filter dropped 1 events"), "{ended:?}");
     relay.stop();
     for (file, code, rows) in [
-        (pipeline.replace("e0", "e9"), 1, 1),
-        (pipeline.replace("<topic>", "other"), 1, 1),
-        (pipeline, 0, 0),
+        (pipeline.replace("e0", "e9"), 1, 2),
+        (pipeline.replace("<topic>", "other"), 1, 2),
+        (pipeline, 1, 1),
     ] {
         relay.rewrite(&bed.fill(&file));
         assert_eq!(relay.command(&["cleanup"], &["--yes"]).code, code);
