@@ -59,6 +59,11 @@ enum CleanupError {
     )]
     NewTable(String),
     #[error(
+        "the pipeline last ran with other sinks or topics than this file has, so they may lack the rows. Remedy: give the \
+         pipeline's own file, or let it run with this file first"
+    )]
+    OtherDestinations,
+    #[error(
         "cannot find the rows that the pipeline has still to publish, so nothing is deleted; start the pipeline first"
     )]
     Log(#[source] SourceError),
@@ -103,6 +108,10 @@ impl CleanupArguments {
         }
         if let Some(table) = manual_cleanup.find_table_backfill_may_publish(&checkpoint) {
             return Err(CleanupError::NewTable(table.to_owned()));
+        }
+        let last_destinations = checkpoint.reader_identity().map(|read_by| &read_by.destinations);
+        if !self.also_unsent && last_destinations.is_some_and(|last| *last != pipeline.destination_hashes()) {
+            return Err(CleanupError::OtherDestinations);
         }
         unpublished::read_batches_to_log_end(pipeline, checkpoint, |batch| {
             manual_cleanup.exclude_batch_rows_from_deletion(&batch)

@@ -58,6 +58,27 @@ pub(super) fn truncated_sha256(text: &str) -> u32 {
     u32::from_be_bytes([a, b, c, d])
 }
 
+/// Like [`truncated_sha256`], but it also changes with each variable and file that a placeholder in the text may name.
+pub(super) fn digest_with_placeholder_values(text: &str, environment: &dyn Environment) -> u32 {
+    let mut hash = Sha256::new_with_prefix(text);
+    for (placeholder, _) in text.split("${").skip(1).filter_map(|rest| rest.split_once('}')) {
+        let name = placeholder
+            .split_once(":-")
+            .map_or(placeholder, |(name, _default)| name);
+        match name.strip_prefix("file:") {
+            Some(path) => hash_file_or_folder(&mut hash, Path::new(path), 0),
+            None => hash.update(
+                environment
+                    .variable(name.trim_start_matches("env:"))
+                    .unwrap_or_default(),
+            ),
+        }
+        hash.update([0]);
+    }
+    let [a, b, c, d, ..]: [u8; 32] = hash.finalize().into();
+    u32::from_be_bytes([a, b, c, d])
+}
+
 /// Adds nothing for a path that cannot be read. A pipe is not read, because that would consume it.
 fn hash_file_or_folder(hash: &mut Sha256, path: &Path, levels: u8) {
     let mut content = Vec::new();

@@ -94,6 +94,10 @@ pub struct LoadedPipeline {
 }
 
 impl LoadedPipeline {
+    pub(crate) fn digest_with_placeholder_values(&self) -> u32 {
+        inputs::digest_with_placeholder_values(secrecy::ExposeSecret::expose_secret(&self.text), &ProcessEnvironment)
+    }
+
     /// Builds an error for a file that is valid on its own but conflicts with another pipeline file.
     fn file_conflict_error(&self, place: Option<LineAndColumn>, key: &str, problem: FileProblem) -> ConfigError {
         let violation = Violation {

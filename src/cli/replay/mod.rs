@@ -19,7 +19,7 @@ use super::pipeline_choice::OnePipelineArguments;
 use super::position::PositionError;
 use super::progress::ProgressBar;
 use crate::config::syntax::url::{PORT_AS_HOST, host_is_port_number};
-use crate::config::{Pipeline, SinkConfig};
+use crate::config::{LoadedPipeline, Pipeline, SinkConfig};
 use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
 use crate::model::skip::SkipReason;
@@ -102,7 +102,7 @@ enum ReplayError {
 pub(super) fn run(arguments: &ReplayArguments) -> ExitCode {
     logs::start(LogFormat::Text);
     arguments.pipeline.run_with_pipeline_file(async |file| {
-        let ended = Box::pin(arguments.run_replay(file.pipeline, file.digest)).await;
+        let ended = Box::pin(arguments.run_replay(&file)).await;
         ended.unwrap_or_else(|error| {
             complain!("error: {}", error_chain(&error));
             match error {
@@ -114,7 +114,8 @@ pub(super) fn run(arguments: &ReplayArguments) -> ExitCode {
 }
 
 impl ReplayArguments {
-    async fn run_replay(&self, whole: Pipeline, file_digest: u32) -> Result<ExitCode, ReplayError> {
+    async fn run_replay(&self, file: &LoadedPipeline) -> Result<ExitCode, ReplayError> {
+        let whole = &file.pipeline;
         let selection = &self.selection;
         let pipeline = super::tail::narrow_pipeline_to_sink(whole.clone(), selection.sink.as_deref())
             .map_err(ReplayError::Usage)?;
@@ -129,7 +130,7 @@ impl ReplayArguments {
             .resolve_range_and_await_its_end()
             .await
             .map_err(ReplayError::Usage)?;
-        let sink = ReplayedSink::new(file_digest, &pipeline);
+        let sink = ReplayedSink::new(file, pipeline.sink.id());
         let replayed_rows = ReplayedRowsFile::new(self.pipeline.state_dir(), &whole.name);
         // --where and --id drop events after their rows are marked.
         let lists_rows =
@@ -138,11 +139,11 @@ impl ReplayArguments {
             // The operator may repeat the replay because the sink has lost the first one.
             replayed_rows.forget_rows_of_sink(&sink)?;
         }
-        let published = self.wait_for_checkpoint_to_catch_up(&whole).await?;
+        let published = self.wait_for_checkpoint_to_catch_up(whole).await?;
         let refused = match self.kept {
             // No dead letter is known to restore a kept row, and `tailpost cleanup` is about to delete it.
             true => DeadLetteredEvents::default(),
-            false => read_dead_lettered_events(&whole, pipeline.sink.id(), self.pipeline.state_dir(), ids.is_some())
+            false => read_dead_lettered_events(whole, pipeline.sink.id(), self.pipeline.state_dir(), ids.is_some())
                 .await
                 .map_err(Box::new)?,
         };
@@ -150,12 +151,12 @@ impl ReplayArguments {
         let is_guarded = (ids.is_some() || self.kept) && !self.overwrite;
         let mut gaps = RangeCoverageGaps::new(WORDS, times, ids);
         let past = PublishHistory::from_checkpoint(&published, selection.before_start || self.kept);
-        let kept = self.read_rows_kept_by_cleanup(&whole).await?;
+        let kept = self.read_rows_kept_by_cleanup(whole).await?;
         let origin = match place {
-            ReplayFrom::Rows => selection.prepare_replay_from_rows(&whole, &published, &past, kept.clone(), &mut gaps),
+            ReplayFrom::Rows => selection.prepare_replay_from_rows(whole, &published, &past, kept.clone(), &mut gaps),
             ReplayFrom::Log => {
                 selection
-                    .prepare_replay_from_log(&whole, &published, &past, &mut gaps)
+                    .prepare_replay_from_log(whole, &published, &past, &mut gaps)
                     .await?
             }
         };
@@ -179,7 +180,7 @@ impl ReplayArguments {
             if let count @ 1.. = totals.skipped.count_for(SkipReason::Filtered) {
                 complain!(
                     "warning: a filter dropped {count} events, so their rows stay. Remedy: if the target needs them, \
-                     replay with a copy of the file that lacks the filter"
+                     run this replay and `tailpost cleanup` with a copy of the file whose filter lets just those through"
                 );
             }
         }

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use rusqlite::{Connection, params};
 
 use super::unmarked_rows::RowsNotMarkedDelivered;
-use crate::config::{LoadedPipeline, Pipeline};
+use crate::config::LoadedPipeline;
 
 #[derive(Debug, thiserror::Error)]
 #[error(
@@ -29,24 +29,16 @@ pub(crate) struct ReplayedSink {
 }
 
 impl ReplayedSink {
-    /// `pipeline` has only this sink. Variables can change its destinations without a change of the file.
-    pub(crate) fn new(file_digest: u32, pipeline: &Pipeline) -> Self {
-        let id = pipeline.sink.id().to_owned();
-        let mut settings = vec![id.clone(), file_digest.to_string()];
-        settings.extend(pipeline.describe_destinations(&pipeline.sink));
-        settings.extend(pipeline.destination_hashes());
-        settings.extend(pipeline.broker_address_hashes());
+    pub(crate) fn new(file: &LoadedPipeline, id: &str) -> Self {
+        let settings = format!("{} {id}", file.digest_with_placeholder_values());
         Self {
-            id,
-            settings_checksum: crc32fast::hash(settings.join("\n").as_bytes()),
+            id: id.to_owned(),
+            settings_checksum: crc32fast::hash(settings.as_bytes()),
         }
     }
 
     pub(crate) fn all_of_file(file: &LoadedPipeline) -> Vec<Self> {
-        file.pipeline
-            .single_sink_pipelines()
-            .map(|single| Self::new(file.digest, &single))
-            .collect()
+        file.pipeline.sinks().map(|sink| Self::new(file, sink.id())).collect()
     }
 }
 

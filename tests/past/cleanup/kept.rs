@@ -287,3 +287,25 @@ fn cleanup_trusts_a_replay_only_for_the_same_file_and_not_for_a_filtered_row() {
         assert_eq!(kept_rows::count(&mut bed.app(), "events"), rows);
     }
 }
+
+#[test]
+#[ignore = "make test-all"]
+fn cleanup_trusts_no_replay_to_a_trial_topic_or_with_another_value_of_a_placeholder() {
+    let (bed, sink_option) = (kept_rows::bed(Db::Postgres), tempfile::NamedTempFile::new().unwrap());
+    kept_rows::insert(&mut bed.app(), 0..1);
+    std::fs::write(&sink_option, "before").unwrap();
+    let keys = format!(
+        "id: k1, client_conf: {{client.id: '${{file:{}}}'}}",
+        sink_option.path().display()
+    );
+    let pipeline = kept_rows::pipeline(&bed, "latest", AT_ONCE).replace("id: k1", &keys);
+    let mut relay = bed.relay(&pipeline);
+    relay.run_once();
+    assert_eq!(relay.command(&["replay"], &["--kept"]).code, 0);
+    std::fs::write(&sink_option, "after").unwrap();
+    assert_eq!(relay.command(&["cleanup"], &["--yes"]).code, 1);
+    relay.rewrite(&bed.fill(&pipeline.replace("<topic>", "<name>.trial")));
+    assert_eq!(relay.command(&["replay"], &["--kept"]).code, 0);
+    assert_eq!(relay.command(&["cleanup"], &["--yes"]).code, 1);
+    assert_eq!(kept_rows::count(&mut bed.app(), "events"), 1);
+}
