@@ -60,6 +60,9 @@ pub(super) struct ReplayArguments {
     /// --before-start. Without --since, all of them are sent.
     #[arg(long)]
     kept: bool,
+    /// With --kept: let `tailpost cleanup` also delete the rows that a filter drops. Their events are never sent.
+    #[arg(long, requires = "kept")]
+    accept_filtered: bool,
     /// With --id, --ids or --kept: send an event even if it erases a newer record of its key in a compacted topic.
     #[arg(long)]
     overwrite: bool,
@@ -178,13 +181,21 @@ impl ReplayArguments {
         if let Some(kept) = kept.filter(|_| lists_rows && code == super::SUCCESS) {
             kept.save_replayed_rows(&replayed_rows, &sink)?;
             if let count @ 1.. = totals.skipped.count_for(SkipReason::Filtered) {
-                complain!(
-                    "warning: a filter dropped {count} events, so their rows stay. Remedy: if the target needs them, \
-                     run this replay and `tailpost cleanup` with a copy of the file whose filter lets just those through"
-                );
+                self.report_filtered_events(count);
             }
         }
         Ok(code)
+    }
+
+    fn report_filtered_events(&self, count: u64) {
+        match self.accept_filtered {
+            true => complain!("note: a filter dropped {count} events, and `tailpost cleanup` may delete their rows"),
+            false => complain!(
+                "warning: a filter dropped {count} events, so their rows stay. Remedy: first delete the sent rows with \
+                 `tailpost cleanup --yes`. If the target needs the others, run both commands with a copy of the file whose \
+                 filter lets them through. To give them up, repeat this replay with --accept-filtered"
+            ),
+        }
     }
 
     async fn send_events(&self, pipeline: Pipeline, request: ReplayRequest) -> Result<Totals, ReplayError> {
@@ -272,7 +283,9 @@ impl ReplayArguments {
         if self.selection.since.is_some() {
             complain!("note: kept rows from before --since are not sent");
         }
-        Ok(Some(Arc::new(KeptRowSet::read(context).await?)))
+        let mut rows = KeptRowSet::read(context).await?;
+        rows.accepts_filtered = self.accept_filtered;
+        Ok(Some(Arc::new(rows)))
     }
 }
 

@@ -208,7 +208,11 @@ impl ManualCleanup {
 
 /// The rows without a note, whatever their age.
 #[derive(Debug)]
-pub(crate) struct KeptRowSet(Mutex<RowsNotMarkedDelivered>);
+pub(crate) struct KeptRowSet {
+    rows: Mutex<RowsNotMarkedDelivered>,
+    /// Whether a row that a filter drops counts as replayed.
+    pub(crate) accepts_filtered: bool,
+}
 
 impl KeptRowSet {
     /// The set also has the rows that the pipeline has still to publish.
@@ -219,7 +223,10 @@ impl KeptRowSet {
         let mut manual_cleanup = ManualCleanup::scan_old_rows(context, |_| true, drop).await?;
         manual_cleanup.count_rows_not_marked_delivered().await?;
         manual_cleanup.connection.close().await;
-        Ok(Self(Mutex::new(manual_cleanup.rows)))
+        Ok(Self {
+            rows: Mutex::new(manual_cleanup.rows),
+            accepts_filtered: false,
+        })
     }
 
     pub(crate) fn count_rows_not_replayed(
@@ -227,7 +234,11 @@ impl KeptRowSet {
         file: &ReplayedRowsFile,
         sinks: &[ReplayedSink],
     ) -> Result<UnsentRowCounts, ReplayedRowsError> {
-        file.find_unsent_rows(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner), sinks, false)
+        file.find_unsent_rows(
+            &mut self.rows.lock().unwrap_or_else(PoisonError::into_inner),
+            sinks,
+            false,
+        )
     }
 
     /// Call this only if the sink has acknowledged every marked row.
@@ -236,11 +247,11 @@ impl KeptRowSet {
         file: &ReplayedRowsFile,
         sink: &ReplayedSink,
     ) -> Result<(), ReplayedRowsError> {
-        file.add_rows(&self.0.lock().unwrap_or_else(PoisonError::into_inner), sink)
+        file.add_rows(&self.rows.lock().unwrap_or_else(PoisonError::into_inner), sink)
     }
 
     pub(crate) fn mark_as_not_replayed(&self, receipt: &DeliveryReceipt) {
-        let mut rows = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rows = self.rows.lock().unwrap_or_else(PoisonError::into_inner);
         let at = table_index(&rows.tables, &receipt.table.name);
         if at.is_some_and(|at| rows.set_replayed(at, &receipt.print, false).is_err()) {
             rows.has_wrong_replay_mark = true;
@@ -249,7 +260,7 @@ impl KeptRowSet {
 
     /// In doubt, a row is sent once more.
     pub(in crate::sources) fn mark_as_replayed_if_kept(&self, receipt: &DeliveryReceipt) -> bool {
-        let rows = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let rows = self.rows.lock().unwrap_or_else(PoisonError::into_inner);
         table_index(&rows.tables, &receipt.table.name)
             .is_some_and(|at| rows.set_replayed(at, &receipt.print, true).unwrap_or(true))
     }

@@ -163,7 +163,9 @@ fn backfill_fraction_done(position: &Position) -> Option<f64> {
 
 impl DroppedRowListener for KeptRowSet {
     fn on_row_dropped(&self, receipt: &DeliveryReceipt) {
-        self.mark_as_not_replayed(receipt);
+        if !self.accepts_filtered {
+            self.mark_as_not_replayed(receipt);
+        }
     }
 }
 

@@ -286,6 +286,10 @@ fn cleanup_trusts_a_replay_only_for_the_same_file_and_not_for_a_filtered_row() {
         assert_eq!(relay.command(&["cleanup"], &["--yes"]).code, code);
         assert_eq!(kept_rows::count(&mut bed.app(), "events"), rows);
     }
+    assert_eq!(relay.command(&["replay"], &["--kept", "--accept-filtered"]).code, 0);
+    assert_eq!(relay.command(&["cleanup"], &["--yes"]).code, 0);
+    assert_eq!(kept_rows::count(&mut bed.app(), "events"), 0);
+    assert_eq!(bed.values(1).len(), 1);
 }
 
 #[test]

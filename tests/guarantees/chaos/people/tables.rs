@@ -206,7 +206,11 @@ impl TableStage {
     fn follow_the_alert(&mut self) {
         self.story.push("replay and delete the kept rows".to_owned());
         self.rescued += self.last as usize - self.delivered().len();
-        let replayed = self.relay.command(&["replay"], &["--kept"]);
+        let mut replayed = self.relay.command(&["replay"], &["--kept"]);
+        if replayed.code == 0 && replayed.stderr.contains("--accept-filtered") {
+            self.relay.command(&["cleanup"], &["--yes"]);
+            replayed = self.relay.command(&["replay"], &["--kept", "--accept-filtered"]);
+        }
         assert_eq!(replayed.code, 0, "{replayed:?}");
         eventually(DEADLINE, "empty tables", || {
             let deleted = self.relay.command(&["cleanup"], &["--yes"]);
