@@ -59,7 +59,7 @@ enum CleanupError {
     )]
     NewTable(String),
     #[error(
-        "the pipeline last ran with other sinks or topics than this file has, so they may lack the rows. Remedy: give the \
+        "the pipeline last ran with other brokers or topics than this file has, so they may lack the rows. Remedy: give the \
          pipeline's own file, or let it run with this file first"
     )]
     OtherDestinations,
@@ -109,8 +109,7 @@ impl CleanupArguments {
         if let Some(table) = manual_cleanup.find_table_backfill_may_publish(&checkpoint) {
             return Err(CleanupError::NewTable(table.to_owned()));
         }
-        let last_destinations = checkpoint.reader_identity().map(|read_by| &read_by.destinations);
-        if !self.also_unsent && last_destinations.is_some_and(|last| *last != pipeline.destination_hashes()) {
+        if !self.also_unsent && !pipeline.has_same_targets_as_last_run(&checkpoint) {
             return Err(CleanupError::OtherDestinations);
         }
         unpublished::read_batches_to_log_end(pipeline, checkpoint, |batch| {

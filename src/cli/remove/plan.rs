@@ -152,7 +152,7 @@ impl<'a> RemovalPlan<'a> {
             && plan.obstacles.is_empty()
             && !(arguments.force || arguments.accept_gap)
         {
-            let kept = Box::pin(plan.find_rows_kept_by_cleanup()).await;
+            let kept = Box::pin(plan.find_rows_kept_by_cleanup(saved)).await;
             plan.obstacles.extend(kept.or_else(|| plan.find_earlier_gap(saved)));
         }
         plan.obstacles
@@ -292,7 +292,7 @@ impl<'a> RemovalPlan<'a> {
     }
 
     /// Only the notes tell these rows from the delivered ones, and the removal deletes the notes.
-    async fn find_rows_kept_by_cleanup(&self) -> Option<RemovalObstacle> {
+    async fn find_rows_kept_by_cleanup(&self, saved: &Position) -> Option<RemovalObstacle> {
         let (pipeline, chosen) = (&self.file.pipeline, &self.arguments.pipeline);
         let (context, keeping) = CleanupContext::new(pipeline, chosen.state_dir(), &new_pipeline_status(pipeline))?;
         let _keeping = AbortOnDropHandle::new(tokio::spawn(keeping));
@@ -301,6 +301,11 @@ impl<'a> RemovalPlan<'a> {
             Ok(rows) => rows,
             Err(error) => return Some(unknown(error_chain(&error))),
         };
+        if !rows.is_empty() && !pipeline.has_same_targets_as_last_run(saved) {
+            return Some(unknown(
+                "the pipeline last ran with other brokers or topics than this file has".to_owned(),
+            ));
+        }
         let replayed = ReplayedRowsFile::new(chosen.state_dir(), &pipeline.name);
         let sinks = ReplayedSink::all_of_file(self.file);
         let (sink, count) = match rows.count_rows_not_replayed(&replayed, &sinks) {

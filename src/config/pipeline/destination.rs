@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{Pipeline, ProcessorConfig, QueueServers, QueueTarget, SchemaChoice, SinkConfig, TopicRule};
+use crate::model::position::Position;
 
 impl Pipeline {
     /// The topics that the file names for a sink, or else the sink's server or file.
@@ -63,6 +64,13 @@ impl Pipeline {
             .flat_map(SinkConfig::broker_addresses)
             .map(crc32_hex)
             .collect()
+    }
+
+    /// Whether the run that saved the checkpoint had the same topics and servers. True if the checkpoint does not say.
+    pub(crate) fn has_same_targets_as_last_run(&self, checkpoint: &Position) -> bool {
+        checkpoint.reader_identity().is_none_or(|last| {
+            last.destinations == self.destination_hashes() && last.servers == self.broker_address_hashes()
+        })
     }
 
     /// A hash for each `key_encoding` of a Kafka sink. The key's bytes choose the partition there.

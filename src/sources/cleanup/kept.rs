@@ -241,6 +241,11 @@ impl KeptRowSet {
         )
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        let rows = self.rows.lock().unwrap_or_else(PoisonError::into_inner);
+        rows.counts.iter().all(|count| *count == 0)
+    }
+
     /// Call this only if the sink has acknowledged every marked row.
     pub(crate) fn save_replayed_rows(
         &self,

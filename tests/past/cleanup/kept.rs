@@ -294,7 +294,7 @@ fn cleanup_trusts_a_replay_only_for_the_same_file_and_not_for_a_filtered_row() {
 
 #[test]
 #[ignore = "make test-all"]
-fn cleanup_trusts_no_replay_to_a_trial_topic_or_with_another_value_of_a_placeholder() {
+fn cleanup_trusts_no_replay_with_another_topic_broker_or_placeholder_value() {
     let (bed, sink_option) = (kept_rows::bed(Db::Postgres), tempfile::NamedTempFile::new().unwrap());
     kept_rows::insert(&mut bed.app(), 0..1);
     std::fs::write(&sink_option, "before").unwrap();
@@ -308,8 +308,20 @@ fn cleanup_trusts_no_replay_to_a_trial_topic_or_with_another_value_of_a_placehol
     assert_eq!(relay.command(&["replay"], &["--kept"]).code, 0);
     std::fs::write(&sink_option, "after").unwrap();
     assert_eq!(relay.command(&["cleanup"], &["--yes"]).code, 1);
-    relay.rewrite(&bed.fill(&pipeline.replace("<topic>", "<name>.trial")));
-    assert_eq!(relay.command(&["replay"], &["--kept"]).code, 0);
-    assert_eq!(relay.command(&["cleanup"], &["--yes"]).code, 1);
+    let other_cluster = rdkafka::mocking::MockCluster::new(1).unwrap();
+    for (own, other) in [
+        ("<topic>", "<name>.trial"),
+        ("<brokers>", &other_cluster.bootstrap_servers()),
+    ] {
+        relay.rewrite(&bed.fill(&pipeline.replace(own, other)));
+        assert_eq!(relay.command(&["replay"], &["--kept", "--overwrite"]).code, 0);
+        for command in ["cleanup", "remove"] {
+            let ended = relay.command(&[command], &["--yes"]);
+            assert!(
+                ended.code == 1 && ended.stderr.contains("other brokers or topics"),
+                "{ended:?}"
+            );
+        }
+    }
     assert_eq!(kept_rows::count(&mut bed.app(), "events"), 1);
 }
