@@ -131,7 +131,7 @@ fn verify_audit_logs(arguments: &VerifyArguments, paths: &[PathBuf]) -> Result<E
         ),
         false => verifications.iter().map(AuditVerification::to_text).collect(),
     };
-    output::print_or_report_error(text);
+    output::print_and_report_write_error(text);
     verifications
         .iter()
         .filter_map(AuditVerification::describe_problem)

@@ -7,7 +7,7 @@ use serde_json::json;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::output::{print_json, print_or_report_error};
+use super::output::{print_and_report_write_error, print_json};
 use super::pipeline_choice::OnePipelineArguments;
 use super::position::{PositionError, peek_checkpoint};
 use super::progress::ProgressBar;
@@ -79,7 +79,7 @@ enum CleanupError {
 
 pub(super) fn run(arguments: &CleanupArguments) -> ExitCode {
     logs::start(LogFormat::Text);
-    arguments.pipeline.run_with_pipeline_file(async |file| {
+    arguments.pipeline.load_file_and_run_command(async |file| {
         let ended = Box::pin(arguments.run_cleanup(&file)).await;
         ended.unwrap_or_else(|error| {
             complain!("error: {}", error_chain(&error));
@@ -106,7 +106,7 @@ impl CleanupArguments {
         if let Some(unknown) = self.tables.iter().find(|table| !manual_cleanup.has_table(table)) {
             return Err(CleanupError::NoTable(unknown.clone()));
         }
-        if let Some(table) = manual_cleanup.find_table_backfill_may_publish(&checkpoint) {
+        if let Some(table) = manual_cleanup.find_table_that_may_need_backfill(&checkpoint) {
             return Err(CleanupError::NewTable(table.to_owned()));
         }
         if !self.also_unsent && !pipeline.has_same_targets_as_last_run(&checkpoint) {
@@ -121,7 +121,7 @@ impl CleanupArguments {
         for (table, rows) in &counts {
             self.print_unless_json(format!("{table}: {rows} old rows have no note of their delivery\n"));
         }
-        let unsent = self.check_for_unsent_rows(&mut manual_cleanup, file)?;
+        let unsent = self.count_and_warn_of_unsent_rows(&mut manual_cleanup, file)?;
         let spared = if self.also_unsent { 0 } else { unsent };
         let rows = counts.iter().map(|(_, rows)| rows).sum::<u64>() - spared;
         let mut code = match self.yes && spared > 0 {
@@ -163,10 +163,14 @@ impl CleanupArguments {
         Ok(code)
     }
 
-    fn check_for_unsent_rows(&self, cleanup: &mut ManualCleanup, file: &LoadedPipeline) -> Result<u64, CleanupError> {
+    fn count_and_warn_of_unsent_rows(
+        &self,
+        cleanup: &mut ManualCleanup,
+        file: &LoadedPipeline,
+    ) -> Result<u64, CleanupError> {
         let replayed = ReplayedRowsFile::new(self.pipeline.state_dir(), &file.pipeline.name);
         let (sinks, replay) = (
-            ReplayedSink::all_of_file(file),
+            ReplayedSink::all_in_pipeline_file(file),
             self.pipeline.format_tailpost_command("replay"),
         );
         let unsent = cleanup.count_rows_not_replayed(&replayed, &sinks, !self.also_unsent)?;
@@ -181,7 +185,7 @@ impl CleanupArguments {
 
     fn print_unless_json(&self, text: String) {
         if !self.json {
-            print_or_report_error(text);
+            print_and_report_write_error(text);
         }
     }
 

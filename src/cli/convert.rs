@@ -154,10 +154,10 @@ fn differences_from_file(pipeline: &str, path: &Path) -> Result<Vec<String>, Con
 
 fn print_differences(file: &str, differences: &[String]) {
     if differences.is_empty() {
-        output::print_or_report_error(format!("{file}: matches the connector's configuration\n"));
+        output::print_and_report_write_error(format!("{file}: matches the connector's configuration\n"));
     }
     for line in differences {
-        output::print_or_report_error(format!("{file}: {line}\n"));
+        output::print_and_report_write_error(format!("{file}: {line}\n"));
     }
 }
 

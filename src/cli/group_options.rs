@@ -30,7 +30,7 @@ impl GroupArguments {
     ///
     /// # Errors
     /// The files name no cluster, or several. The failure is already reported, and the error is the exit code.
-    pub(super) fn find_cluster(&self, files: &[LoadedPipeline]) -> Result<Option<GroupCluster>, ExitCode> {
+    pub(super) fn find_kafka_cluster(&self, files: &[LoadedPipeline]) -> Result<Option<GroupCluster>, ExitCode> {
         let Some(name) = self.group.clone() else {
             return Ok(None);
         };
@@ -87,7 +87,7 @@ pub(super) fn update_kafka_login_if_changed(known: &mut Arc<KafkaConfig>, files:
     differs
 }
 
-pub(super) fn file_digests_and_selections(files: &[LoadedPipeline]) -> FileSummaries {
+pub(super) fn file_summaries_by_pipeline(files: &[LoadedPipeline]) -> FileSummaries {
     let summary = |file: &LoadedPipeline| FileSummary {
         digest: file.digest,
         scope: file.pipeline.source.selection_patterns(),
@@ -99,7 +99,7 @@ pub(super) fn file_digests_and_selections(files: &[LoadedPipeline]) -> FileSumma
 }
 
 /// Why this pipeline must not move to another machine; `None` if it can move.
-pub(super) fn reason_pipeline_cannot_move(pipeline: &Pipeline) -> Option<&'static str> {
+pub(super) fn reason_pipeline_cannot_run_in_group(pipeline: &Pipeline) -> Option<&'static str> {
     (pipeline.checkpoint == CheckpointConfig::File).then_some(
         "the checkpoint is a file, which the next machine of the group could not read. Remedy: set spec.checkpoint to \
          Kafka or to a shared store, and move the position there with `tailpost position export` and `import`",
@@ -136,7 +136,7 @@ pub(super) fn warnings_about_local_state(pipeline: &Pipeline) -> impl Iterator<I
         ),
     ];
     let warnings = left_behind.into_iter().filter(|(applies, _)| *applies);
-    let fault = reason_pipeline_cannot_move(pipeline).map(|text| Finding::bad("group", text));
+    let fault = reason_pipeline_cannot_run_in_group(pipeline).map(|text| Finding::bad("group", text));
     fault
         .into_iter()
         .chain(warnings.map(|(_, text)| Finding::warning("group", text)))

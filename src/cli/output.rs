@@ -35,15 +35,15 @@ pub(super) fn print_and_return_exit_code(text: impl AsRef<[u8]>) -> ExitCode {
 
 /// Writes text to standard output, and only reports a failure on standard error. For commands whose exit code carries
 /// the result.
-pub(super) fn print_or_report_error(text: impl AsRef<[u8]>) {
+pub(super) fn print_and_report_write_error(text: impl AsRef<[u8]>) {
     if let Err(error) = print(text) {
         complain!("error: cannot write to stdout: {error}");
     }
 }
 
-/// Writes the document of `--json`, like [`print_or_report_error`].
+/// Writes the document of `--json`, like [`print_and_report_write_error`].
 pub(super) fn print_json(document: &serde_json::Value) {
-    print_or_report_error(format!("{document:#}\n"));
+    print_and_report_write_error(format!("{document:#}\n"));
 }
 
 /// Writes text to standard error, and ignores failures: a closed or full standard error must not change the command's

@@ -52,11 +52,11 @@ impl OnePipelineArguments {
     }
 
     /// Loads the pipeline, and runs a command for it.
-    pub(super) fn run_with_pipeline(&self, command: impl AsyncFnOnce(Pipeline) -> ExitCode) -> ExitCode {
-        self.run_with_pipeline_file(async |file| command(file.pipeline).await)
+    pub(super) fn load_pipeline_and_run_command(&self, command: impl AsyncFnOnce(Pipeline) -> ExitCode) -> ExitCode {
+        self.load_file_and_run_command(async |file| command(file.pipeline).await)
     }
 
-    pub(super) fn run_with_pipeline_file(&self, command: impl AsyncFnOnce(LoadedPipeline) -> ExitCode) -> ExitCode {
+    pub(super) fn load_file_and_run_command(&self, command: impl AsyncFnOnce(LoadedPipeline) -> ExitCode) -> ExitCode {
         let (file, runtime) = match self.load().and_then(|file| Ok((file, super::create_runtime()?))) {
             Ok(loaded) => loaded,
             Err(code) => return code,

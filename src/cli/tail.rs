@@ -63,7 +63,7 @@ pub(super) fn run(arguments: &TailArguments) -> ExitCode {
                 ))
                 .await
             }
-            None => Box::pin(tail::tail(pipeline, stop.clone(), closed.clone())).await,
+            None => Box::pin(tail::print_new_events(pipeline, stop.clone(), closed.clone())).await,
         };
         if arguments.pending && tailed.is_ok() {
             if stop.is_cancelled() {

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::output::{print_json, print_or_report_error};
+use super::output::{print_and_report_write_error, print_json};
 use super::pipeline_choice::PipelineListArguments;
 use crate::config::environment::OptionalSecrets;
 use crate::config::{self, ConfigErrors, LineAndColumn, LoadedPipeline, ProcessEnvironment};
@@ -46,7 +46,7 @@ pub(super) fn run(arguments: &ValidateArguments) -> ExitCode {
         Ok(loaded) => {
             for file in loaded {
                 let (path, name) = (file.path.display(), file.pipeline.name);
-                print_or_report_error(format!("{path}: pipeline `{name}` is valid\n"));
+                print_and_report_write_error(format!("{path}: pipeline `{name}` is valid\n"));
             }
             super::SUCCESS
         }

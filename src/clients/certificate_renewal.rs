@@ -15,7 +15,7 @@ type FileChangeStamp = Option<(u64, i64, i64)>;
 pub(crate) struct CertificateFileStamps(Vec<(PathBuf, FileChangeStamp)>);
 
 impl CertificateFileStamps {
-    pub(crate) fn from_ssl(ssl: &TlsSettings) -> Self {
+    pub(crate) fn from_tls_settings(ssl: &TlsSettings) -> Self {
         Self::read_change_stamps(
             [&ssl.root_cert, &ssl.client_cert, &ssl.client_key]
                 .into_iter()

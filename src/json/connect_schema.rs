@@ -37,7 +37,7 @@ impl ConnectSchema {
         array
     }
 
-    pub(crate) fn structure<N: AsRef<str>>(fields: impl IntoIterator<Item = (N, Self)>) -> Self {
+    pub(crate) fn struct_with_fields<N: AsRef<str>>(fields: impl IntoIterator<Item = (N, Self)>) -> Self {
         let mut structure = Self::of_type("struct");
         structure.head.extend_from_slice(br#","fields":["#);
         for (index, (name, schema)) in fields.into_iter().enumerate() {
@@ -54,7 +54,7 @@ impl ConnectSchema {
         Self { name, ..self }
     }
 
-    pub(crate) fn required(self) -> Self {
+    pub(crate) fn into_required(self) -> Self {
         Self {
             is_optional: false,
             ..self

@@ -141,7 +141,7 @@ impl<'a> JsonReader<'a> {
     /// Moves to the name of the open object's next member, or past the object's end.
     #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn advance_to_next_member(&mut self) -> Result<bool, JsonReadError> {
-        self.advance_to_next_entry(b'}')
+        self.advance_to_next_member_or_item(b'}')
     }
 
     /// Moves from a member's name to its value.
@@ -165,12 +165,12 @@ impl<'a> JsonReader<'a> {
     }
 
     /// Moves to the open array's next item, or past the array's end.
-    pub(crate) fn advance_to_next_item(&mut self) -> Result<bool, JsonReadError> {
-        self.advance_to_next_entry(b']')
+    pub(crate) fn advance_to_next_array_item(&mut self) -> Result<bool, JsonReadError> {
+        self.advance_to_next_member_or_item(b']')
     }
 
     #[cfg_attr(not(debug_assertions), inline(always))]
-    fn advance_to_next_entry(&mut self, closing_bracket: u8) -> Result<bool, JsonReadError> {
+    fn advance_to_next_member_or_item(&mut self, closing_bracket: u8) -> Result<bool, JsonReadError> {
         let is_first = std::mem::take(&mut self.is_before_first_entry);
         // The usual spellings need no loop over white space.
         let separator_length = match (is_first, self.scanner.remaining_bytes()) {
@@ -197,7 +197,7 @@ impl<'a> JsonReader<'a> {
     }
 
     /// Checks that only white space is left.
-    pub(crate) fn finish(mut self) -> Result<(), JsonReadError> {
+    pub(crate) fn expect_end_of_input(mut self) -> Result<(), JsonReadError> {
         self.scanner.skip_space();
         self.scanner.is_at_end().then_some(()).ok_or(JsonReadError::Syntax)
     }

@@ -95,7 +95,7 @@ impl SharedAckState {
         std::mem::take(&mut self.failures.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn wake_relay_unless_pending(&self) {
+    fn wake_relay_unless_already_notified(&self) {
         if !self.wake_pending.swap(true, Ordering::AcqRel) {
             self.changed.notify_one();
         }
@@ -107,7 +107,7 @@ impl Acks {
     pub fn report_acked(&self, seq: Seq) {
         let (word, bit) = self.0.bitmap_word_and_mask(seq);
         word.fetch_or(bit, Ordering::Release);
-        self.0.wake_relay_unless_pending();
+        self.0.wake_relay_unless_already_notified();
     }
 
     /// Like [`Self::report_acked`], for records that may be far ahead of earlier ones. The figures count them at once.
@@ -125,7 +125,7 @@ impl Acks {
     pub fn report_committed_through(&self, last: Seq) {
         if let Some(committed) = &self.0.committed {
             committed.fetch_max(last.0 + 1, Ordering::Release);
-            self.0.wake_relay_unless_pending();
+            self.0.wake_relay_unless_already_notified();
         }
     }
 
@@ -139,7 +139,7 @@ impl Acks {
         let mut all = self.0.refused.lock().unwrap_or_else(PoisonError::into_inner);
         all.push(refused);
         drop(all);
-        self.0.wake_relay_unless_pending();
+        self.0.wake_relay_unless_already_notified();
     }
 
     /// Reports a failed attempt that the sink will retry. Must be called before the record is acknowledged.
@@ -154,7 +154,7 @@ impl Acks {
             error: error.to_owned(),
         });
         drop(all);
-        self.0.wake_relay_unless_pending();
+        self.0.wake_relay_unless_already_notified();
     }
 
     /// Reports that the target took the record for a repeat of another event. Must be called before the record is
@@ -188,6 +188,6 @@ impl Acks {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .push(failure);
-        self.0.wake_relay_unless_pending();
+        self.0.wake_relay_unless_already_notified();
     }
 }

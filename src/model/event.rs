@@ -206,7 +206,7 @@ impl OversizedChange {
     const CELL_BYTES: usize = 4096;
 
     /// Makes the outline of an inserted row from its first cells.
-    pub(crate) fn insert_from_leading_cells(table: &Arc<Table>, mut values: Vec<CellValue>) -> Box<RowChange> {
+    pub(crate) fn partial_insert_from_first_cells(table: &Arc<Table>, mut values: Vec<CellValue>) -> Box<RowChange> {
         values.resize(table.columns.len(), CellValue::Absent);
         for value in &mut values {
             if value.bytes().is_some_and(|bytes| bytes.len() > Self::CELL_BYTES) {

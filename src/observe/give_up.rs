@@ -44,7 +44,7 @@ pub(super) async fn ask_relays_to_give_up_event(
     let is_meant = |status: &&PipelineStatus| request.sink.as_ref().is_none_or(|id| *id == status.sink);
     let sinks = pipeline.sink_statuses().filter(is_meant);
     let asked: Vec<_> = sinks
-        .map(|status| (&status.sink, status.request_give_up(&request.event)))
+        .map(|status| (&status.sink, status.request_giving_up_event(&request.event)))
         .collect();
     if let (true, Some(id)) = (asked.is_empty(), &request.sink) {
         let ids: Vec<&str> = pipeline.sink_statuses().map(|status| status.sink.as_str()).collect();

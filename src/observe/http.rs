@@ -70,7 +70,7 @@ impl EndpointState {
         Report {
             invalid_files: pipeline_registry.invalid_files.clone(),
             abandoned_slots: pipeline_registry.abandoned_slots.clone(),
-            group: pipeline_registry.group_view(),
+            group: pipeline_registry.machine_group_view(),
             ..Report::from_pipelines(pipeline_registry.pipelines.iter().map(Arc::as_ref), &self.bounds)
         }
     }

@@ -18,7 +18,7 @@ pub struct PipelineRegistry {
 }
 
 impl PipelineRegistry {
-    pub fn group_view(&self) -> Option<GroupView> {
+    pub fn machine_group_view(&self) -> Option<GroupView> {
         self.group.as_ref().map(|view| view.borrow().clone())
     }
 }

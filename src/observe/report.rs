@@ -222,7 +222,7 @@ fn choose_retry_to_report(retry: Option<RestartWait>, sinks: &[SinkSnapshot]) ->
 }
 
 /// The event that has waited longest. Events of required sinks take priority over those of other sinks.
-fn oldest_event(sinks: &[SinkSnapshot]) -> Option<OldestEvent> {
+fn oldest_pending_event(sinks: &[SinkSnapshot]) -> Option<OldestEvent> {
     let waiting = sinks.iter().filter(|sink| sink.oldest_event.is_some());
     let oldest = waiting.max_by(|one, other| {
         let by_age = one
@@ -410,12 +410,15 @@ impl PipelineReport {
             lag_bytes: s.lag_bytes,
             lag_seconds: s.lag_seconds,
             oldest_unpublished_seconds: s.oldest_unpublished_seconds,
-            oldest_event: oldest_event(&s.sinks),
+            oldest_event: oldest_pending_event(&s.sinks),
             stalled_seconds: s.stalled.as_secs_f64(),
             positions: PositionsReport {
                 read: s.read.map(|place| place.to_string()),
                 acked: s.acked.map(|place| place.to_string()),
-                saved: s.saved.as_ref().map(|position| position.display_position().to_string()),
+                saved: s
+                    .saved
+                    .as_ref()
+                    .map(|position| position.to_display_position().to_string()),
                 confirmed: s.confirmed.map(|place| place.to_string()),
             },
             backfill: s
@@ -522,7 +525,7 @@ pub(super) mod tests {
         });
         status.record_acked(&position(0x2000));
         status.record_checkpoint_saved(&position(0x1800));
-        view.record_confirmed(position(0x1800).display_position());
+        view.record_confirmed(position(0x1800).to_display_position());
         status.set_in_flight(2, 900, Some(0));
         status.record_failed_delivery(Some((retry(4, true), "answers 500")), "answers 500");
         status.set_dead_letter_counts(Some(DeadLetterCounts { open: 2, replayed: 1 }));

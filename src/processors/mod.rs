@@ -348,7 +348,7 @@ impl ProcessorChain {
     }
 
     /// The store of the sequence numbers; `None` if no processor keeps any.
-    pub(crate) fn sequences(&self) -> Option<Arc<PipelineSequenceNumbers>> {
+    pub(crate) fn sequence_number_store(&self) -> Option<Arc<PipelineSequenceNumbers>> {
         self.sequences.clone()
     }
 
@@ -433,17 +433,17 @@ impl ProcessorChain {
 
     /// The topic that an event will probably get. It ignores filters and masks, and counts nothing.
     pub(crate) fn predict_topic(&mut self, event: &ChangeEvent) -> Option<Arc<str>> {
-        self.predict_record(event).topic
+        self.predict_partial_record(event).topic
     }
 
     /// The parts of an event's record that can be known without filters and masks.
-    pub(crate) fn predict_record(&mut self, event: &ChangeEvent) -> PartialRecord {
+    pub(crate) fn predict_partial_record(&mut self, event: &ChangeEvent) -> PartialRecord {
         let of_outbox = self.links.iter_mut().find_map(|link| link.partial_record(event));
-        of_outbox.unwrap_or_else(|| self.default_partial_record(event))
+        of_outbox.unwrap_or_else(|| self.non_outbox_partial_record(event))
     }
 
     /// The id of the filter that has dropped an event since the last call.
-    pub(crate) fn take_dropping_filter_id(&mut self) -> Option<Arc<str>> {
+    pub(crate) fn take_id_of_filter_that_dropped_event(&mut self) -> Option<Arc<str>> {
         let filters = self
             .links
             .iter_mut()
@@ -508,7 +508,7 @@ impl ProcessorChain {
 
     /// Resumes processing of the event that waited for a schema, like [`ProcessorChain::process`]. Returns `None` if no event is
     /// waiting.
-    pub(crate) fn resume_waiting_event(&mut self) -> Option<Result<ProcessOutcome, ProcessError>> {
+    pub(crate) fn resume_event_awaiting_schema(&mut self) -> Option<Result<ProcessOutcome, ProcessError>> {
         let result = match self.waiting.take()? {
             (index, WaitingForSchema::Validation(event)) => self.run_processors_from_index(index, *event),
             (index, WaitingForSchema::Encoding(unencoded)) => self.encode_record(index, *unencoded),
@@ -517,7 +517,7 @@ impl ProcessorChain {
     }
 
     /// Discards the event that is waiting for a schema.
-    pub(crate) fn discard_waiting_event(&mut self) {
+    pub(crate) fn discard_event_awaiting_schema(&mut self) {
         self.waiting = None;
     }
 
@@ -550,23 +550,23 @@ impl ProcessorChain {
                     return Ok(ProcessOutcome::Wait);
                 }
                 Ok(StepOutcome::Encode(unencoded)) => return self.encode_record(index, unencoded),
-                Err(error) => return Err(self.attach_partial_record(error, index)),
+                Err(error) => return Err(self.attach_partial_record_to_error(error, index)),
             }
         }
         // No processor takes an unreadable change.
         if let Change::Unreadable(unreadable) = event.change {
             event.change = unreadable.change;
             self.mark_replay_conditions_met(&event);
-            return self.process_unreadable(event, &unreadable.flaws);
+            return self.process_partly_unreadable_event(event, &unreadable.flaws);
         }
-        self.process_unclaimed_event(&event).map_err(|problem| {
-            let outline = self.default_partial_record(&event);
+        self.process_without_outbox_processor(&event).map_err(|problem| {
+            let outline = self.non_outbox_partial_record(&event);
             ProcessError::new(event, problem, outline)
         })
     }
 
     /// Whether a filter has dropped the last event without a column that it needs. The row itself may meet the filter.
-    pub(crate) fn take_missing_column_drop_flag(&mut self) -> bool {
+    pub(crate) fn take_was_dropped_for_missing_column(&mut self) -> bool {
         self.links.iter_mut().any(|link| match link {
             AnyProcessor::Filter(filter) => std::mem::take(&mut filter.has_dropped_unseen),
             _ => false,
@@ -582,14 +582,14 @@ impl ProcessorChain {
     /// Adds the known parts of the record to the error of a mask or validate processor. These processors reject an
     /// event before its record is built.
     #[cold]
-    fn attach_partial_record(&mut self, mut error: ProcessError, index: usize) -> ProcessError {
+    fn attach_partial_record_to_error(&mut self, mut error: ProcessError, index: usize) -> ProcessError {
         self.note_refusing_processor(&mut error, index);
         if let Some(AnyProcessor::Mask(_) | AnyProcessor::Validate(_)) = self.links.get(index) {
             let event = &error.change;
             let outline = self.links[index..]
                 .iter_mut()
                 .find_map(|link| link.partial_record(event));
-            *error.outline = outline.unwrap_or_else(|| self.default_partial_record(&error.change));
+            *error.outline = outline.unwrap_or_else(|| self.non_outbox_partial_record(&error.change));
         }
         error
     }
@@ -604,7 +604,7 @@ impl ProcessorChain {
         }
     }
 
-    fn default_partial_record(&mut self, event: &ChangeEvent) -> PartialRecord {
+    fn non_outbox_partial_record(&mut self, event: &ChangeEvent) -> PartialRecord {
         match (&event.change, event.selection) {
             (Change::Row(row), SelectedAs::Table) => self.tables.partial_record(event, row),
             // Only an outbox processor knows which fields an outbox event has.
@@ -612,7 +612,7 @@ impl ProcessorChain {
         }
     }
 
-    fn process_unclaimed_event(&mut self, event: &ChangeEvent) -> Result<ProcessOutcome, EventProblem> {
+    fn process_without_outbox_processor(&mut self, event: &ChangeEvent) -> Result<ProcessOutcome, EventProblem> {
         match (&event.change, event.selection) {
             (Change::Oversized(oversized), _) => Err(EventProblem::Oversized {
                 name: oversized.origin.name().to_owned(),

@@ -65,7 +65,7 @@ impl WantedEventIds {
         Self(ids.map(|id| (id.as_bytes().into(), AtomicBool::new(false))).collect())
     }
 
-    fn mark_if_listed(&self, id: &[u8]) -> bool {
+    fn mark_found_if_wanted(&self, id: &[u8]) -> bool {
         self.0
             .get(id)
             .inspect(|is_met| is_met.store(true, Ordering::Relaxed))
@@ -211,8 +211,9 @@ impl ProcessorChain {
         };
         // An oversized event has no fields, so it may be a wanted one.
         let is_oversized = error.is_some_and(|error| matches!(*error.problem, EventProblem::Oversized { .. }));
-        let is_listed =
-            |ids: &WantedEventIds| ids.mark_if_listed(id) | ids.mark_if_listed(replay_filter.position.as_bytes());
+        let is_listed = |ids: &WantedEventIds| {
+            ids.mark_found_if_wanted(id) | ids.mark_found_if_wanted(replay_filter.position.as_bytes())
+        };
         (is_oversized || replay_filter.conditions.iter().all(is_met))
             && replay_filter.ids.as_deref().is_none_or(is_listed)
     }

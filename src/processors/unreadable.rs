@@ -19,7 +19,7 @@ impl ProcessorChain {
     /// Processes a partly readable event as usual if no flaw matters. Otherwise the event is invalid, unless a filter
     /// drops it for another reason.
     #[cold]
-    pub(super) fn process_unreadable(
+    pub(super) fn process_partly_unreadable_event(
         &mut self,
         mut event: ChangeEvent,
         flaws: &[UnreadableReason],
@@ -49,7 +49,7 @@ impl ProcessorChain {
                 };
             }
         }
-        let outline = outline.unwrap_or_else(|| self.default_partial_record(&event));
+        let outline = outline.unwrap_or_else(|| self.non_outbox_partial_record(&event));
         let reason = harmful.reason.clone();
         Err(ProcessError::new(event, EventProblem::Unreadable { reason }, outline))
     }

@@ -139,7 +139,7 @@ impl<S: Sink> Relay<S> {
     /// Whether everything that was sent is settled, and nothing more will be sent.
     fn is_drained(&self, around: &RelayChannels<'_>, paused: bool) -> bool {
         let is_committed = self.transaction.as_ref().is_none_or(SinkTransaction::is_empty);
-        let is_settled = self.window.is_empty() && is_committed && self.gates.holds_no_progress();
+        let is_settled = self.window.is_empty() && is_committed && self.gates.has_released_all_progress();
         // A paused pipeline may stop with unsent events: the next start reads them again.
         let stops_in_pause = paused && around.stop.is_cancelled();
         let has_no_more = !self.intake.has_batch() && (around.source_ended || self.policy.halted.is_some());

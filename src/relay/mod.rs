@@ -167,7 +167,7 @@ impl<S: Sink> Relay<S> {
         let longest_open = sink.as_exactly_once().map(|sink| sink.max_commit_delay());
         Self {
             intake: BatchCursor::default(),
-            gates: Gates::new(parts.port, parts.chain.sequences(), parts.notes, &window),
+            gates: Gates::new(parts.port, parts.chain.sequence_number_store(), parts.notes, &window),
             processing: ProcessorRunner::new(parts.chain, &status),
             unsent: None,
             sink,

@@ -323,7 +323,7 @@ impl<S: Sink> Relay<S> {
     /// The relay must take no further batch afterwards.
     pub(super) fn end_batch_before_current_event(&mut self) {
         self.processing.report_processor_faults();
-        self.processing.chain.discard_waiting_event();
+        self.processing.chain.discard_event_awaiting_schema();
         self.unsent = None;
         if let Some(point) = self.intake.take_resume_point_before_current() {
             self.add_resume_point(point);

@@ -41,7 +41,7 @@ impl RefusalSearchState {
     /// Adapts the state to a session that starts at `position`, by dropping the events that will not be delivered
     /// again.
     pub(crate) fn without_events_up_to(mut self, position: Option<&Position>) -> Self {
-        let comes = |at: &EventPosition| position.is_none_or(|position| !position.covers(at));
+        let comes = |at: &EventPosition| position.is_none_or(|position| !position.is_at_or_past_event(at));
         self.after = self.after.filter(|at| comes(at));
         self.culprits.retain(|culprit| comes(&culprit.at));
         self
@@ -155,7 +155,7 @@ impl RefusalSearch {
 
     /// Notes a new batch that ends at `end`, and forgets the stored positions if the batch comes from a different log.
     pub(super) fn begin_batch(&mut self, end: &Position) {
-        let history = end.log_history();
+        let history = end.log_identity();
         if self.history.as_ref().is_some_and(|known| *known != history) {
             // In a different log, the same positions can hold different events.
             self.after = None;
@@ -181,7 +181,7 @@ impl RefusalSearch {
     }
 
     /// Notes that a suspect record, or the first record after the suspects, was sent.
-    pub(super) fn note_record_sent(
+    pub(super) fn note_suspect_record_sent(
         &mut self,
         grouping: InFlightLimit,
         at: Option<EventPosition>,

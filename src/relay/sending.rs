@@ -62,7 +62,7 @@ impl<S: Sink> Relay<S> {
                 return false;
             }
             let waited_us = chain.event_awaiting_schema().map(|event| event.commit_time_us);
-            let (processed, commit_time_us) = match (chain.resume_waiting_event(), waited_us) {
+            let (processed, commit_time_us) = match (chain.resume_event_awaiting_schema(), waited_us) {
                 (Some(processed), Some(commit_time_us)) => (processed, commit_time_us),
                 _ => {
                     let Some(mut event) = self.intake.next_event() else {
@@ -88,7 +88,7 @@ impl<S: Sink> Relay<S> {
                         self.listeners
                             .notify_listeners(&RelayUpdate::Filtered { at, commit_time_us });
                     }
-                    if !self.processing.chain.take_missing_column_drop_flag() {
+                    if !self.processing.chain.take_was_dropped_for_missing_column() {
                         self.gates.confirm_filtered_event_receipt();
                     }
                 }
@@ -210,7 +210,7 @@ impl<S: Sink> Relay<S> {
         refusals: Vec<RecordRefusal>,
     ) {
         self.search
-            .note_record_sent(grouping, self.intake.current_position().cloned(), fate, refusals);
+            .note_suspect_record_sent(grouping, self.intake.current_position().cloned(), fate, refusals);
         // Mark a boundary after each record, so that records before the refused one are not sent again. A transactional
         // sink commits once per group instead.
         if self.transaction.is_none() || self.window.event_count() as u64 >= grouping.max_in_flight() {

@@ -78,7 +78,7 @@ pub trait ExactlyOnce: Send {
     ///
     /// # Errors
     /// This sink is unusable, but a new sink may work.
-    fn fence(&mut self) -> FenceFuture<'_>;
+    fn fence_older_instances(&mut self) -> FenceFuture<'_>;
 
     /// The longest time that a record may wait for its commit.
     fn max_commit_delay(&self) -> Duration;

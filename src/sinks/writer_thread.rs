@@ -121,7 +121,7 @@ impl WriterThread {
             // Files and stdout have no login, so a refusal comes from the shared store for dead letters.
             DeliveryErrorKind::Refused => self
                 .status
-                .record_denial_if_waiting(RequiredAccess::DeadLetters, &error.text),
+                .record_denial_if_allowed_to_wait(RequiredAccess::DeadLetters, &error.text),
             kind => kind == DeliveryErrorKind::Unavailable,
         }
     }

@@ -74,7 +74,7 @@ impl BatchSender {
 
     /// Unpacks the rows of the tables that have a layout, and gives receipts to the rows that are cleaned up.
     pub(crate) fn set_outbox_fields(&mut self, fields: &OutboxFields) {
-        self.receipts = fields.has_cleanup().then(|| RowFingerprinter::new(fields));
+        self.receipts = fields.is_row_cleanup_enabled().then(|| RowFingerprinter::new(fields));
         self.chronicle = RunHistoryRecorder::new(fields);
         self.unpacker = LayoutUnpacker::new(fields);
     }
@@ -93,7 +93,7 @@ impl BatchSender {
     }
 
     /// Called at the start of each connection, with whether the pipeline may write to the source's own database.
-    pub(super) fn reset_own_write_filter(&mut self, writes_to_source: bool) {
+    pub(super) fn reset_checkpoint_echo_filter(&mut self, writes_to_source: bool) {
         if writes_to_source {
             self.echo = CheckpointEchoFilter::AfterFirstBatch;
         }
@@ -114,7 +114,7 @@ impl BatchSender {
             return;
         }
         if let (Ok(room), Some(mut batch)) = (room, batch.take()) {
-            self.prepare_batch(&mut batch);
+            self.annotate_filter_and_unpack_batch(&mut batch);
             let held_back = self
                 .echo
                 .hold_back_small_position_advance(&mut batch, self.last.as_ref());
@@ -130,7 +130,7 @@ impl BatchSender {
         }
     }
 
-    fn prepare_batch(&mut self, batch: &mut LogBatch) {
+    fn annotate_filter_and_unpack_batch(&mut self, batch: &mut LogBatch) {
         self.share.mark_busy_if_batch_is_large(batch);
         self.chronicle.observe_batch(batch);
         self.chronicle.add_run_history_to_position(
@@ -146,7 +146,7 @@ impl BatchSender {
             batch.events.retain(|event| filter.should_replay(event));
         }
         if let Some(unpacker) = &mut self.unpacker {
-            unpacker.unpack(batch);
+            unpacker.unpack_batch_rows_into_events(batch);
         }
         flag_excluded_events_in_position(&mut self.has_left_out, batch);
     }

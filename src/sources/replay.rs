@@ -167,7 +167,10 @@ impl PublishedRange {
         if !self.times.contains(event.commit_time_us) {
             return false;
         }
-        match (self.published.covers(&event.position), self.is_before_start) {
+        match (
+            self.published.is_at_or_past_event(&event.position),
+            self.is_before_start,
+        ) {
             (true, false) => return self.past.wants_earlier || self.was_table_or_prefix_selected(event),
             (true, true) => self.tally.lock_findings().before_start += 1,
             (false, _) if self.past.wants_unpublished => return true,

@@ -42,7 +42,7 @@ impl ChangeSelector {
 
     /// Whether the rows of an outbox must come with their keys, for the clean-up.
     pub(super) fn needs_outbox_keys(&self) -> bool {
-        self.outbox_fields.has_cleanup()
+        self.outbox_fields.is_row_cleanup_enabled()
     }
 
     pub(super) fn for_mysql(config: &config::MysqlSourceConfig) -> Self {

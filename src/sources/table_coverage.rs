@@ -140,7 +140,7 @@ impl TableCoverageReport {
     }
 }
 
-pub(super) fn log_given_up_outbox(table: &str) {
+pub(super) fn warn_former_outbox_is_not_published(table: &str) {
     tracing::warn!(
         table,
         "a gap was accepted by the operator; the rows of a former outbox are not published"

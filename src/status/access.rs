@@ -98,7 +98,7 @@ impl PipelineStatus {
     }
 
     /// Returns true if the pipeline waits for this refusal to end. The status then shows it until the access works.
-    pub(crate) fn record_denial_if_waiting(&self, access: RequiredAccess, reason: &str) -> bool {
+    pub(crate) fn record_denial_if_allowed_to_wait(&self, access: RequiredAccess, reason: &str) -> bool {
         let waits = self.would_wait_for_access(access);
         if waits {
             self.lock_fields().access.denied.insert(access, reason.to_owned());

@@ -36,7 +36,7 @@ impl LogProgress {
     pub(crate) fn begin_session(&mut self, from: Option<&Position>) {
         self.waiting.clear();
         if let Some(from) = from {
-            let place = from.display_position();
+            let place = from.to_display_position();
             self.read = Some(place.clone());
             self.taken = Some(place.clone());
             self.acked = Some(place);
@@ -54,7 +54,7 @@ impl LogProgress {
         if !self.has_pending_work() {
             self.moved = Some(now);
         }
-        self.read = Some(batch.end.display_position());
+        self.read = Some(batch.end.to_display_position());
         self.waiting.push_back(QueuedBatch {
             events: batch.events.len() as u64,
             oldest_us: batch.events.first().map(|event| event.commit_time_us),
@@ -63,11 +63,11 @@ impl LogProgress {
 
     pub(crate) fn record_batch_dequeued(&mut self, end: &Position) {
         self.waiting.pop_front();
-        self.taken = Some(end.display_position());
+        self.taken = Some(end.to_display_position());
     }
 
     pub(crate) fn record_acked(&mut self, position: &Position, now: Instant) {
-        self.acked = Some(position.display_position());
+        self.acked = Some(position.to_display_position());
         self.moved = Some(now);
     }
 
@@ -86,12 +86,12 @@ impl LogProgress {
 
     /// Bytes from the acknowledged position to the end of the log.
     pub(crate) fn lag_bytes(&self) -> Option<u64> {
-        self.bytes_behind(self.acked.as_ref()?)
+        self.bytes_to_log_end(self.acked.as_ref()?)
     }
 
     /// Bytes from the last batch that the relay took to the end of the log.
     pub(crate) fn pending_bytes(&self) -> Option<u64> {
-        self.bytes_behind(self.taken.as_ref()?)
+        self.bytes_to_log_end(self.taken.as_ref()?)
     }
 
     /// Number of events that the source has read and the relay has not taken. Unread events in the log cannot be
@@ -105,7 +105,7 @@ impl LogProgress {
         self.waiting.iter().find_map(|batch| batch.oldest_us)
     }
 
-    fn bytes_behind(&self, place: &DisplayPosition) -> Option<u64> {
+    fn bytes_to_log_end(&self, place: &DisplayPosition) -> Option<u64> {
         let place = place.log_coordinates();
         self.files.first()?;
         let bytes = self.files.iter().filter(|file| file.file >= place.file).map(|end| {

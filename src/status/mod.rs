@@ -385,7 +385,7 @@ impl PipelineStatus {
         self.streams.fetch_add(1, Ordering::Relaxed);
         self.record_access_success(RequiredAccess::Source);
         self.sink_statuses()
-            .for_each(|status| status.lock_fields().overlap.end_now_if_open());
+            .for_each(|status| status.lock_fields().overlap.set_end_to_now_if_unbounded());
         let mut inner = self.lock_fields();
         if inner
             .retry

@@ -37,7 +37,7 @@ impl ResendOverlap {
     }
 
     /// Notes that the source streams, so that no other instance reads further events.
-    pub(super) fn end_now_if_open(&mut self) {
+    pub(super) fn set_end_to_now_if_unbounded(&mut self) {
         if *self == Self::Open {
             *self = Self::Until(Timestamp::now().as_millisecond());
         }

@@ -54,7 +54,7 @@ impl PipelineStatus {
     }
 
     /// Sets the number of dead letters that are open after `give-up --stopped`.
-    pub(crate) fn set_open_given_up_event_count(&self, count: u64) {
+    pub(crate) fn set_open_dead_letters_after_give_up(&self, count: u64) {
         self.lock_fields().open_after_give_up = count;
     }
 

@@ -173,7 +173,7 @@ impl PipelineStatus {
     }
 
     /// Asks the relay of this sink to give an event up. Dropping the receiver withdraws the request.
-    pub fn request_give_up(&self, event: &str) -> oneshot::Receiver<Result<WaitingEvent, GiveUpRefusal>> {
+    pub fn request_giving_up_event(&self, event: &str) -> oneshot::Receiver<Result<WaitingEvent, GiveUpRefusal>> {
         let (answer, answered) = oneshot::channel();
         let mut requests = self.give_ups.lock();
         requests.retain(|request| !request.answer.is_closed());

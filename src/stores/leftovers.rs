@@ -179,7 +179,7 @@ pub(crate) fn read_checkpoint_copies(state_dir: &Path) -> impl Iterator<Item = D
 }
 
 /// Whether the pipeline has run with this state folder. A checkpoint on a server is found from any folder.
-pub(crate) fn is_own_state_folder(pipeline: &str, state_dir: &Path) -> bool {
+pub(crate) fn has_pipeline_used_state_folder(pipeline: &str, state_dir: &Path) -> bool {
     OneLineStateFile::new(state_dir, pipeline, StateFileKind::PipelineFile)
         .path
         .is_file()

@@ -53,7 +53,7 @@ impl<P: PartsFactory> Supervisor<P> {
         }
         let claiming = async {
             if let Some(sink) = leading.and_then(Sink::as_exactly_once) {
-                sink.fence().await.map_err(|error| {
+                sink.fence_older_instances().await.map_err(|error| {
                     self.sinks[0].make_denial_retryable_if_allowed(error, RequiredAccess::SinkTransactions)
                 })?;
                 self.status.record_access_success(RequiredAccess::SinkTransactions);

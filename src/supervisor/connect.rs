@@ -43,7 +43,7 @@ impl<P: PartsFactory> SourceConnector<P> {
         let waits_for_access = error.is_access_denied()
             && self
                 .status
-                .record_denial_if_waiting(RequiredAccess::Source, &error_chain(error));
+                .record_denial_if_allowed_to_wait(RequiredAccess::Source, &error_chain(error));
         waits_for_access || error.recovery_action() != RecoveryAction::Halt
     }
 

@@ -40,7 +40,9 @@ pub(super) fn start_metric_tasks(pipeline: &Pipeline, state_dir: &Path, status: 
             .into_iter()
             .chain(given_up())
             .collect();
-        tasks.spawn(count_until_no_dead_letter_is_open(stores, note, MetricTaskState::new(status)).in_current_span());
+        tasks.spawn(
+            update_open_dead_letter_count_until_zero(stores, note, MetricTaskState::new(status)).in_current_span(),
+        );
     }
     if pipeline.source.selects_outbox_tables() {
         tasks.spawn(measure_outbox_tables(pipeline.source.clone(), MetricTaskState::new(status)).in_current_span());
@@ -60,7 +62,7 @@ async fn warn_of_given_up_events(mut census: DeadLetterCounter) {
 }
 
 /// The counters of this process lack an event that another process has given up. Deletes the `note` at the end.
-async fn count_until_no_dead_letter_is_open(
+async fn update_open_dead_letter_count_until_zero(
     mut stores: Vec<DeadLetterCounter>,
     note: OneLineStateFile,
     mut counter: MetricTaskState,
@@ -81,7 +83,7 @@ async fn count_until_no_dead_letter_is_open(
         let Ok((counted, same)) = counting.await else { return };
         stores = same;
         if let Some(open) = counter.ok_or_log_once("dead letters", counted) {
-            counter.status.set_open_given_up_event_count(open);
+            counter.status.set_open_dead_letters_after_give_up(open);
             if open == 0 {
                 // If the note stays, the next start only counts once more.
                 let _ = std::fs::remove_file(&note.path);

@@ -229,7 +229,7 @@ impl<P: PartsFactory> Supervisor<P> {
         match error {
             SessionError::Checkpoint(error) if error.is_auth_or_certificate_error() => self
                 .status
-                .record_denial_if_waiting(RequiredAccess::Checkpoint, &error_chain(error)),
+                .record_denial_if_allowed_to_wait(RequiredAccess::Checkpoint, &error_chain(error)),
             error => error.is_transient(),
         }
     }

@@ -67,7 +67,7 @@ impl<P: PartsFactory> OptionalSink<P> {
             }
             // Count the events in flight as lost. They may have arrived, but there is no way to find out.
             let lost = status.count_in_flight_as_lost();
-            self.mark_batches_lost(batches.len(), &acked);
+            self.mark_in_flight_batches_lost(batches.len(), &acked);
             if stop.is_cancelled() || abandon.is_cancelled() {
                 break None;
             }
@@ -91,7 +91,7 @@ impl<P: PartsFactory> OptionalSink<P> {
             queued += batch.events.len() as u64;
         }
         let lost = queued + status.count_in_flight_as_lost();
-        self.mark_batches_lost(0, &acked);
+        self.mark_in_flight_batches_lost(0, &acked);
         match &error {
             Some(error) => {
                 let remedy = format!(
@@ -131,13 +131,13 @@ impl<P: PartsFactory> OptionalSink<P> {
     }
 
     /// Marks this sink's unacknowledged batches as lost, except for the last `waiting` batches, which are still queued.
-    fn mark_batches_lost(&self, waiting: usize, acked: &watch::Sender<Option<Position>>) {
+    fn mark_in_flight_batches_lost(&self, waiting: usize, acked: &watch::Sender<Option<Position>>) {
         let last = acked.borrow().clone();
         self.combiner.update_and_publish_progress(|progress| {
             if let Some(last) = last {
                 progress.mark_acked_up_to(self.sink_index, &last);
             }
-            progress.mark_lost_except_queued(self.sink_index, waiting);
+            progress.mark_in_flight_batches_lost(self.sink_index, waiting);
         });
     }
 

@@ -70,7 +70,7 @@ pub(super) async fn save_acked_positions<S: CheckpointStore>(
                     let text = error_chain(&error);
                     let is_denied = error.is_auth_or_certificate_error()
                         && !error.needs_new_client()
-                        && status.record_denial_if_waiting(RequiredAccess::Checkpoint, &text);
+                        && status.record_denial_if_allowed_to_wait(RequiredAccess::Checkpoint, &text);
                     if !(error.is_transient() || is_denied) || last_tries >= LAST_TRIES {
                         return (store, Err(error));
                     }

@@ -81,7 +81,7 @@ impl SinkProgress {
 
     /// Marks all batches that the sink has not acknowledged as lost, except for the last `waiting` batches, which are
     /// still queued for it.
-    pub(super) fn mark_lost_except_queued(&mut self, sink_index: SinkIndex, waiting: usize) {
+    pub(super) fn mark_in_flight_batches_lost(&mut self, sink_index: SinkIndex, waiting: usize) {
         let bit = 1 << sink_index;
         let not_lost = self.batches.iter_mut().rev().filter(|batch| batch.lost & bit == 0);
         for batch in not_lost.skip(waiting) {
@@ -189,14 +189,14 @@ mod tests {
             progress.register_batch(position(end));
         }
         progress.mark_acked_up_to(0, &position(1));
-        progress.mark_lost_except_queued(0, 1);
+        progress.mark_in_flight_batches_lost(0, 1);
         assert!(!progress.is_quorum_lost());
-        progress.mark_lost_except_queued(1, 2);
+        progress.mark_in_flight_batches_lost(1, 2);
         assert!(
             !progress.is_quorum_lost(),
             "the first is with 0 and 2, the second and third with 1 and 2"
         );
-        progress.mark_lost_except_queued(2, 0);
+        progress.mark_in_flight_batches_lost(2, 0);
         assert!(progress.is_quorum_lost());
     }
 

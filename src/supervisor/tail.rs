@@ -29,7 +29,7 @@ use crate::stores::checkpoints::{CheckpointError, CheckpointStore};
 ///
 /// # Errors
 /// Any error that would also end the pipeline. A lost connection is an error too, because events would be missed.
-pub(crate) async fn tail(
+pub(crate) async fn print_new_events(
     pipeline: Pipeline,
     stop: CancellationToken,
     closed: CancellationToken,

@@ -45,7 +45,7 @@ const REPORTING_CALLS: &[&str] = &[
     "add_warning(",
     "refuse_key(",
     "refuse_value(",
-    "reject_if_set_unless(",
+    "reject_if_set_but_not_allowed(",
     "Usage(",
 ];
 /// The texts inside these calls are help, good news, or meant for programmers.

@@ -58,7 +58,7 @@ pub(super) fn run(arguments: &CheckArguments) -> ExitCode {
         Ok(runtime) => runtime,
         Err(code) => return code,
     };
-    let place = match arguments.group.find_cluster(&loaded) {
+    let place = match arguments.group.find_kafka_cluster(&loaded) {
         Ok(place) => place,
         Err(code) => return code,
     };
@@ -82,7 +82,7 @@ pub(super) fn run(arguments: &CheckArguments) -> ExitCode {
     }
     if let Some(place) = &place {
         report.print_line(&format!("group {}", place.name.as_str()));
-        let findings = kafka::group::check_group_setup(place, &group_options::file_digests_and_selections(&loaded));
+        let findings = kafka::group::check_group_setup(place, &group_options::file_summaries_by_pipeline(&loaded));
         report.add_group_findings(place.name.as_str(), &findings);
     }
     // Do not wait for threads that are still blocked on a Kafka broker.
@@ -106,7 +106,7 @@ async fn read_checkpoint_or_earlier_run_signs(
     let finding = match timeout(CHECKPOINT_PATIENCE, checkpoints::peek_checkpoint(pipeline, state_dir)).await {
         Ok(Ok(document)) => {
             let beginning = identity
-                .position_or_earlier_run_signs(document.map(|document| document.position))
+                .position_or_earlier_run_marks(document.map(|document| document.position))
                 .await;
             let unread = beginning.marks.unread.iter();
             let unread = unread

@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::row_dry_run::ExampleRecord;
-use crate::cli::output::{colour_by_level, escape_control_chars, print_or_report_error, stdout_shows_colours};
+use crate::cli::output::{colour_by_level, escape_control_chars, print_and_report_write_error, stdout_shows_colours};
 use crate::config::LoadedPipeline;
 use crate::model::encoded::RecordPart;
 use crate::model::record::Record;
@@ -76,7 +76,7 @@ impl CheckReport {
 
     pub(super) fn print_line(&self, line: &str) {
         if !self.is_json {
-            print_or_report_error(format!("{line}\n"));
+            print_and_report_write_error(format!("{line}\n"));
         }
     }
 
@@ -110,7 +110,7 @@ impl CheckReport {
     pub(super) fn print_summary_or_json(&self) {
         if self.is_json {
             let text = serde_json::to_string_pretty(&self.document).expect("all keys of the document are strings");
-            return print_or_report_error(text + "\n");
+            return print_and_report_write_error(text + "\n");
         }
         let verdict = if self.has_failures() {
             FindingLevel::Bad

@@ -85,8 +85,11 @@ impl SampleRowDryRun {
         let table = format!("{}.{}", sample.table.schema, sample.table.name);
         let subject = format!("{SUBJECT} of {table}");
         if sample.selection == SelectedAs::Table {
-            self.findings
-                .extend(check_ordinary_table_config(pipeline, sample, &format!("table {table}")));
+            self.findings.extend(check_non_outbox_table_config(
+                pipeline,
+                sample,
+                &format!("table {table}"),
+            ));
         }
         let rows = match &sample.rows {
             Ok(rows) if rows.count > 0 => rows,
@@ -154,7 +157,7 @@ async fn dry_run_processors(
             let answer = schemas.fetch_or_simulate_registration(request).await?;
             chain.accept_registry_answer(answer);
             outcome = chain
-                .resume_waiting_event()
+                .resume_event_awaiting_schema()
                 .expect("the chain keeps an event that waits");
         }
         match outcome {
@@ -253,7 +256,7 @@ fn looks_like_large_object_oid(value: &[u8]) -> bool {
 }
 
 /// Compares the file with the columns of a table that is no outbox. The sources do that for the outboxes.
-fn check_ordinary_table_config(pipeline: &Pipeline, sample: &TableSample, subject: &str) -> Vec<Finding> {
+fn check_non_outbox_table_config(pipeline: &Pipeline, sample: &TableSample, subject: &str) -> Vec<Finding> {
     let (table, mut findings) = (&sample.table, Vec::new());
     let mut taken = pipeline
         .processors

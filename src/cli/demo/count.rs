@@ -83,7 +83,7 @@ impl DeliveryCounter {
         self.distinct
     }
 
-    pub(super) fn is_complete(&self) -> bool {
+    pub(super) fn has_received_all_messages(&self) -> bool {
         self.distinct == self.deliveries.len() as u64
     }
 
@@ -193,6 +193,6 @@ mod tests {
         assert_eq!(count.record_delivery("a", 0, "0"), Err(UnknownMessageError));
         assert_eq!(count.record_delivery("a", 3, "3"), Err(UnknownMessageError));
         assert_eq!(count.record_delivery("a", u64::MAX, "x"), Err(UnknownMessageError));
-        assert!(!count.is_complete());
+        assert!(!count.has_received_all_messages());
     }
 }

@@ -94,7 +94,7 @@ impl DemoResources {
         let mut application = self.server.create_application_database().await?;
         self.set_up_pipeline(printer, &mut application).await?;
         self.commit_and_roll_back_orders(printer, &mut application).await?;
-        self.run_crash_step(printer, &mut application).await
+        self.run_relay_crash_step(printer, &mut application).await
     }
 
     /// Stops all of the demo's processes, removes its folder, and prints that nothing is left.
@@ -180,7 +180,7 @@ impl DemoResources {
         let confirmed = wait::poll_until_some(
             "the relay to confirm its position to the database",
             CONFIRMED,
-            async || application.poll_log_confirmation(end).await,
+            async || application.message_if_log_confirmed_up_to(end).await,
         )
         .await;
         confirmed.map_err(|error| self.add_relay_state_to_error(error))
@@ -211,7 +211,7 @@ impl DemoResources {
         }
     }
 
-    async fn run_crash_step(
+    async fn run_relay_crash_step(
         &mut self,
         printer: &DemoPrinter,
         application: &mut DemoConnection,
@@ -268,7 +268,7 @@ impl DemoResources {
         printer.print_text(&format!("$ tailpost run pipeline.yaml     (pid {})", running.pid()))?;
         printer.print_text(&format!("The relay continues from its checkpoint: {saved}."))?;
         self.running = Some(running);
-        while !count.is_complete() {
+        while !count.has_received_all_messages() {
             let arrival = self
                 .wait_for_record("the rest of the 20,000 messages to arrive")
                 .await?;

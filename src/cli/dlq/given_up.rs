@@ -17,7 +17,7 @@ use crate::observe::give_up::{GiveUp, GivenUp};
 use crate::sources::{ReadAhead, RecoveryOverride};
 use crate::status::{PipelineStatus, PlannedGiveUp, State};
 use crate::stores::dead_letters::given_up_events_file_name;
-use crate::stores::leftovers::is_own_state_folder;
+use crate::stores::leftovers::has_pipeline_used_state_folder;
 use crate::stores::marks::{OneLineStateFile, StateFileKind};
 use crate::supervisor::{self, RunOptions};
 
@@ -95,7 +95,7 @@ pub(in crate::cli) async fn run_pipeline_to_give_up_event(
         .dead_letter
         .as_ref()
         .is_some_and(|config| matches!(config.place, DeadLetterStorage::File(_)));
-    if is_local && !is_own_state_folder(&pipeline.name, state_dir) {
+    if is_local && !has_pipeline_used_state_folder(&pipeline.name, state_dir) {
         return Err(StoppedGiveUpError::OtherStateFolder);
     }
     // A pipeline with its checkpoint on a server goes on without this folder, and would then delete the last copy.

@@ -211,7 +211,7 @@ pub(in crate::cli) async fn read_dead_lettered_events(
         // The same holds after a wrong mask, but only the operator knows whether the mask was wrong.
         let cannot_be_restored = || {
             letter
-                .stored_event()
+                .unprocessed_event()
                 .is_some_and(|stored| stored.restore_for_replay(pipeline, None).is_err())
         };
         let needs_original = letter.is_payload_omitted()

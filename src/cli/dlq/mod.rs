@@ -139,7 +139,7 @@ struct DlqShowArguments {
 }
 
 impl DlqCommand {
-    fn target(&self) -> &DlqStoreArguments {
+    fn store_arguments(&self) -> &DlqStoreArguments {
         match self {
             Self::List(arguments) | Self::Stats(arguments) => &arguments.target,
             Self::Show(arguments) => &arguments.target,
@@ -152,8 +152,8 @@ impl DlqCommand {
 
 pub(super) fn run(arguments: DlqArguments) -> ExitCode {
     logs::start(LogFormat::Text);
-    let target = arguments.command.target();
-    target.chosen.run_with_pipeline(async |pipeline| {
+    let target = arguments.command.store_arguments();
+    target.chosen.load_pipeline_and_run_command(async |pipeline| {
         match Box::pin(run_subcommand(
             &target.with_chosen_dead_letter_store(pipeline),
             &arguments.command,
@@ -176,7 +176,7 @@ pub(super) fn run(arguments: DlqArguments) -> ExitCode {
 }
 
 async fn run_subcommand(pipeline: &Pipeline, command: &DlqCommand) -> Result<ExitCode, DlqError> {
-    let mut stored = OpenedDeadLetters::open(pipeline, command.target())?;
+    let mut stored = OpenedDeadLetters::open(pipeline, command.store_arguments())?;
     match command {
         DlqCommand::List(arguments) => {
             let letters = stored.read_matching(&arguments.filter).await?;

@@ -43,7 +43,7 @@ pub(super) async fn rebuild_record(
     pipeline: &Pipeline,
     options: RebuildOptions<'_>,
 ) -> Result<RebuildOutcome, String> {
-    let Some(stored) = letter.stored_event().filter(|_| !options.as_is) else {
+    let Some(stored) = letter.unprocessed_event().filter(|_| !options.as_is) else {
         let mut outcome = reuse_stored_record(letter, options.to);
         if let (RebuildOutcome::Record(record), false) = (&mut outcome, options.as_is) {
             record.encoded_from = schema_fields_of_dead_letter(letter, pipeline);
@@ -62,7 +62,7 @@ pub(super) async fn rebuild_record(
     let Some(event) = layouts::prepare_event_for_replay(
         pipeline.source.outbox_fields(),
         event,
-        stored.failed_to_unpack_library_row(),
+        stored.is_malformed_outbox_library_row(),
     ) else {
         return Ok(RebuildOutcome::LeftOut(
             "its row does not hold exactly one message for tailpost".to_owned(),
@@ -135,7 +135,7 @@ pub(in crate::cli) async fn fetch_schema_and_resume_event(
     let committed_us = chain.event_awaiting_schema().map_or(0, |event| event.commit_time_us);
     let answer = fetch_schema(chain.pending_schema_request(), committed_us, lookups, status, patience).await?;
     chain.accept_registry_answer(answer);
-    chain.resume_waiting_event().ok_or_else(|| {
+    chain.resume_event_awaiting_schema().ok_or_else(|| {
         "the schema registry answered, but no event is waiting for a schema; this is a bug in tailpost".to_owned()
     })
 }

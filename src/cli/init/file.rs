@@ -66,11 +66,14 @@ impl PipelineFileDraft {
         if matches!(self.target.kind, SinkType::Nats | SinkType::Sqs | SinkType::Sns) {
             sink.set(
                 "id_prefix",
-                escaped_text_node(&self.id_prefix),
+                text_node_with_dollars_escaped(&self.id_prefix),
                 "the target drops repeated ids: change this for each further database, and after a TRUNCATE",
             );
         }
-        let store = single_key_mapping("path", escaped_text_node(&format!("{}.dead.sqlite", self.name)));
+        let store = single_key_mapping(
+            "path",
+            text_node_with_dollars_escaped(&format!("{}.dead.sqlite", self.name)),
+        );
         let mut spec = single_key_mapping(
             "source",
             YamlNode::Mapping(type_and_config_mapping(self.source_type, self.source_config_yaml())),
@@ -90,7 +93,7 @@ impl PipelineFileDraft {
         document.set("kind", YamlNode::text("Pipeline"), "");
         document.set(
             "metadata",
-            YamlNode::Mapping(single_key_mapping("name", escaped_text_node(&self.name))),
+            YamlNode::Mapping(single_key_mapping("name", text_node_with_dollars_escaped(&self.name))),
             "",
         );
         document.set("spec", YamlNode::Mapping(spec), "");
@@ -102,14 +105,14 @@ impl PipelineFileDraft {
         if let Some(node) = &self.source.galera_node {
             config.set(
                 "galera_node",
-                escaped_text_node(node),
+                text_node_with_dollars_escaped(node),
                 "the only node of the cluster that is read",
             );
         }
         if let Some(condition) = &self.backfill {
             let backfill = single_key_mapping(
                 "backfill",
-                YamlNode::Mapping(single_key_mapping("where", escaped_text_node(condition))),
+                YamlNode::Mapping(single_key_mapping("where", text_node_with_dollars_escaped(condition))),
             );
             config.set("start", YamlNode::Mapping(backfill), "");
         } else if let Some(position) = start_position_yaml(&self.source.start) {
@@ -132,9 +135,9 @@ impl PipelineFileDraft {
 fn start_position_yaml(start: &FirstStart) -> Option<YamlMapping> {
     match start {
         FirstStart::NewSlot | FirstStart::WholeLog => None,
-        FirstStart::AfterGtids(gtids) => Some(single_key_mapping("gtid", escaped_text_node(gtids))),
+        FirstStart::AfterGtids(gtids) => Some(single_key_mapping("gtid", text_node_with_dollars_escaped(gtids))),
         FirstStart::InFile(place) => {
-            let mut position = single_key_mapping("file", escaped_text_node(&place.file));
+            let mut position = single_key_mapping("file", text_node_with_dollars_escaped(&place.file));
             position.set("pos", YamlNode::number(place.pos), "");
             Some(position)
         }
@@ -158,7 +161,7 @@ fn type_and_config_mapping(kind: &str, config: YamlMapping) -> YamlMapping {
 }
 
 /// A text in which the reader of the file finds no placeholder.
-pub(super) fn escaped_text_node(text: &str) -> YamlNode {
+pub(super) fn text_node_with_dollars_escaped(text: &str) -> YamlNode {
     YamlNode::text(text.replace('$', "$$"))
 }
 

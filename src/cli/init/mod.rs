@@ -184,7 +184,7 @@ async fn find_outbox_table(
             TableChoice::NothingFound => None,
         };
     let name = table.map(FoundTable::full_name).or(wanted);
-    if let Some(setup) = database.plan_grants_for_hidden_tables(name.as_deref()).await? {
+    if let Some(setup) = database.plan_setup_if_read_access_denied(name.as_deref()).await? {
         report::save_setup_sql(&setup, arguments.sql.as_deref())?;
         report::print_database_setup_steps(&setup);
         return Err(InitError::Hidden);

@@ -3,7 +3,7 @@
 use super::dialogue::{UserDialogue, quoted_list};
 use super::error::InitError;
 use super::field::{ColumnChoice, EventField, matches_any_ignoring_affixes};
-use super::file::{escaped_text_node, format_placeholder};
+use super::file::{format_placeholder, text_node_with_dollars_escaped};
 use super::mapping::ColumnMapping;
 use super::table_choice::{has_columns, recognize_library_layout};
 use super::target::{SinkTarget, SinkType};
@@ -176,11 +176,11 @@ impl ProcessorPlan {
                 (EventField::AggregateId, Some(path)) if mapping.column_path(EventField::Key).is_none() => {
                     columns.set(
                         field.name(),
-                        escaped_text_node(path),
+                        text_node_with_dollars_escaped(path),
                         "the key: records with one key keep their order",
                     );
                 }
-                (_, Some(path)) => columns.set(field.name(), escaped_text_node(path), ""),
+                (_, Some(path)) => columns.set(field.name(), text_node_with_dollars_escaped(path), ""),
             }
         }
         self.keys.set("columns", YamlNode::Mapping(columns), "");
@@ -199,13 +199,13 @@ impl ProcessorPlan {
                 column.stored_as != StoredType::Binary
                     && matches_any_ignoring_affixes(&column.name, &header.replace('-', ""))
             }) {
-                headers.set(header, escaped_text_node(&unsent.remove(at).name), "");
+                headers.set(header, text_node_with_dollars_escaped(&unsent.remove(at).name), "");
             }
         }
         if let Some(path) = mapping.column_path(EventField::Topic).filter(|_| !target.needs_topic()) {
             headers.set(
                 "topic",
-                escaped_text_node(path),
+                text_node_with_dollars_escaped(path),
                 "the row's own topic does not decide where it goes",
             );
         }

@@ -6,7 +6,7 @@ use super::dialogue::{UserDialogue, quoted_list};
 use super::error::InitError;
 use super::field::{EventField, name_contains_any_part};
 use crate::config::TableLayout;
-use crate::config::pipeline::is_same_column;
+use crate::config::pipeline::column_names_match_loosely;
 use crate::sources::discovery::{FoundTable, StoredType};
 
 /// Parts of the names of tables that resemble an outbox, and have another purpose.
@@ -201,7 +201,10 @@ pub(super) fn recognize_library_layout(table: &FoundTable) -> Option<TableLayout
 }
 
 pub(super) fn has_columns(table: &FoundTable, names: &[&str]) -> bool {
-    names
-        .iter()
-        .all(|name| table.columns.iter().any(|column| is_same_column(&column.name, name)))
+    names.iter().all(|name| {
+        table
+            .columns
+            .iter()
+            .any(|column| column_names_match_loosely(&column.name, name))
+    })
 }

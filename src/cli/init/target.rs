@@ -1,7 +1,7 @@
 //! Reads `--to`, and gives the keys of the sink.
 
 use super::error::InitError;
-use super::file::escaped_text_node;
+use super::file::text_node_with_dollars_escaped;
 use super::variable::SecretVariable;
 use crate::convert::yaml::{YamlMapping, YamlNode};
 
@@ -80,7 +80,7 @@ impl SinkTarget {
     }
 
     fn with_config_entry(mut self, key: &str, value: &str) -> Self {
-        self.config.set(key, escaped_text_node(value), "");
+        self.config.set(key, text_node_with_dollars_escaped(value), "");
         self
     }
 

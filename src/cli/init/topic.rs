@@ -6,7 +6,7 @@ use std::collections::HashSet;
 
 use super::dialogue::UserDialogue;
 use super::field::EventField;
-use super::file::{escaped_text_node, format_placeholder};
+use super::file::{format_placeholder, text_node_with_dollars_escaped};
 use super::mapping::ColumnMapping;
 use super::target::SinkType;
 use crate::config::syntax::route::compile_anchored;
@@ -45,7 +45,7 @@ pub(super) fn add_topic_rule(
         }
     };
     let Some(path) = mapping.column_path(field) else {
-        keys.set("topic", escaped_text_node(fallback), "");
+        keys.set("topic", text_node_with_dollars_escaped(fallback), "");
         return None;
     };
     let column = mapping.column(field);
@@ -66,7 +66,7 @@ pub(super) fn add_topic_rule(
         if column.is_none_or(|column| column.is_nullable || column.non_null_samples().any(<[u8]>::is_empty)) {
             keys.set(
                 "default_topic",
-                escaped_text_node(fallback),
+                text_node_with_dollars_escaped(fallback),
                 format!("if {path} is null or empty"),
             );
         }
@@ -89,7 +89,7 @@ pub(super) fn add_topic_rule(
         .find(|renaming| renaming.gives_distinct_topics(&names))
     else {
         dialogue.add_warning(format!("{problem}, so all events go to `{fallback}`. See --topic."));
-        keys.set("topic", escaped_text_node(fallback), "");
+        keys.set("topic", text_node_with_dollars_escaped(fallback), "");
         return None;
     };
     dialogue.add_warning(format!(
@@ -98,7 +98,7 @@ pub(super) fn add_topic_rule(
     ));
     // A `default_topic` would hide the names that miss the expression.
     let mut route = YamlMapping::default();
-    route.set("by", escaped_text_node(path), "");
+    route.set("by", text_node_with_dollars_escaped(path), "");
     route.set("regex", YamlNode::text(renaming.regex), "");
     route.set(
         "replacement",

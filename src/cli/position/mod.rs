@@ -128,7 +128,7 @@ pub(super) fn run(arguments: PositionArguments) -> ExitCode {
         PositionCommand::Import(arguments) => &arguments.target,
         PositionCommand::Set(arguments) => &arguments.target,
     };
-    target.pipeline.run_with_pipeline(async |pipeline| {
+    target.pipeline.load_pipeline_and_run_command(async |pipeline| {
         match run_subcommand(&pipeline, target, &arguments.command).await {
             Ok(()) => super::SUCCESS,
             Err(error) => {

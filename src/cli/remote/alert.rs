@@ -167,7 +167,7 @@ pub(crate) fn run(arguments: AlertArguments) -> ExitCode {
         } else {
             alerts
                 .iter()
-                .for_each(|alert| output::print_or_report_error(alert.to_line() + "\n"));
+                .for_each(|alert| output::print_and_report_write_error(alert.to_line() + "\n"));
         }
         let told = match webhook {
             Some(url) if !alerts.is_empty() => post_alerts(url, &alerts).await,

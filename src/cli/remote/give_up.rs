@@ -44,7 +44,7 @@ pub(crate) fn run(arguments: GiveUpArguments) -> ExitCode {
         sink: arguments.sink.clone(),
     };
     match arguments.stopped {
-        true => arguments.run_pipeline_up_to_event(request),
+        true => arguments.give_up_event_in_this_process(request),
         false => arguments.send_to_running_process(&request).unwrap_or_else(|code| code),
     }
 }
@@ -67,9 +67,9 @@ impl GiveUpArguments {
         Ok(code)
     }
 
-    fn run_pipeline_up_to_event(&self, request: GiveUp) -> ExitCode {
+    fn give_up_event_in_this_process(&self, request: GiveUp) -> ExitCode {
         logs::start(LogFormat::Text);
-        self.pipeline.run_with_pipeline_file(async |file| {
+        self.pipeline.load_file_and_run_command(async |file| {
             if let Err(text) = narrow_pipeline_to_sink(file.pipeline.clone(), self.sink.as_deref()) {
                 complain!("error: {text}");
                 return ExitCode::from(crate::cli::BAD_CONFIG);
@@ -94,7 +94,7 @@ impl GiveUpArguments {
             Ok(given_up) if self.json => output::print_json(&json!({"pipeline": pipeline, "given_up": given_up})),
             Ok(given_up) => {
                 for event in given_up {
-                    output::print_or_report_error(format!(
+                    output::print_and_report_write_error(format!(
                         "{pipeline}: gave up the event at {} for sink {}; the event becomes a dead letter\n",
                         event.position, event.sink
                     ));

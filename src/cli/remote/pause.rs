@@ -49,7 +49,7 @@ pub(crate) fn run(arguments: &PauseArguments, hold: PauseAction) -> ExitCode {
             Ok(Ok(done)) if arguments.json => changed.extend(done.pipelines),
             Ok(Ok(done)) => {
                 let state = if done.paused { "paused" } else { "resumed" };
-                let say = |name: &String| output::print_or_report_error(format!("{name}: {state}\n"));
+                let say = |name: &String| output::print_and_report_write_error(format!("{name}: {state}\n"));
                 done.pipelines.iter().for_each(say);
             }
             // Report the error, and continue with the remaining pipelines.

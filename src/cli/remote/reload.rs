@@ -34,7 +34,7 @@ pub(crate) fn run(arguments: ReloadArguments) -> ExitCode {
     if arguments.json {
         output::print_json(&json!(report));
     } else {
-        output::print_or_report_error(format!(
+        output::print_and_report_write_error(format!(
             "the files were read again; pipelines: {pipelines}, invalid files: {invalid}\n"
         ));
     }

@@ -44,7 +44,7 @@ pub(super) struct RemoveArguments {
 
 pub(super) fn run(arguments: &RemoveArguments) -> ExitCode {
     logs::start(LogFormat::Text);
-    arguments.pipeline.run_with_pipeline_file(async |file| {
+    arguments.pipeline.load_file_and_run_command(async |file| {
         let mut plan = match Box::pin(RemovalPlan::inspect_and_plan(&file, arguments)).await {
             Ok(plan) => plan,
             Err(error) => {

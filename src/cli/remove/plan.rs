@@ -153,7 +153,8 @@ impl<'a> RemovalPlan<'a> {
             && !(arguments.force || arguments.accept_gap)
         {
             let kept = Box::pin(plan.find_rows_kept_by_cleanup(saved)).await;
-            plan.obstacles.extend(kept.or_else(|| plan.find_earlier_gap(saved)));
+            plan.obstacles
+                .extend(kept.or_else(|| plan.find_earlier_delivery_gap(saved)));
         }
         plan.obstacles
             .retain(|obstacle| !(arguments.force && obstacle.can_be_forced()));
@@ -179,7 +180,8 @@ impl<'a> RemovalPlan<'a> {
             return Some(RemovalObstacle::OtherFile(last.display().to_string()));
         }
         if has_position {
-            return (!leftovers::is_own_state_folder(name, state_dir)).then_some(RemovalObstacle::OtherStateFolder);
+            return (!leftovers::has_pipeline_used_state_folder(name, state_dir))
+                .then_some(RemovalObstacle::OtherStateFolder);
         }
         let is_at_stake = |found: &Leftover<RemovalStep>| {
             found.kind != LeftoverKind::ControlTopic
@@ -199,7 +201,7 @@ impl<'a> RemovalPlan<'a> {
             state_dir: state_dir.to_owned(),
             neighbours: [].into(),
         };
-        let marks = Box::pin(search.find_marks()).await;
+        let marks = Box::pin(search.find_earlier_runs()).await;
         let evidence = OwnershipEvidence {
             identity: &PipelineIdentity::for_check(search, self.file.path.clone()),
             saved,
@@ -283,7 +285,7 @@ impl<'a> RemovalPlan<'a> {
         })
     }
 
-    fn find_earlier_gap(&self, saved: &Position) -> Option<RemovalObstacle> {
+    fn find_earlier_delivery_gap(&self, saved: &Position) -> Option<RemovalObstacle> {
         let read_by = saved.reader_identity()?;
         let has_gap =
             read_by.flags.count > 0 || read_by.publication_changed_us.is_some() || !read_by.skipped_until_us.is_empty();
@@ -307,7 +309,7 @@ impl<'a> RemovalPlan<'a> {
             ));
         }
         let replayed = ReplayedRowsFile::new(chosen.state_dir(), &pipeline.name);
-        let sinks = ReplayedSink::all_of_file(self.file);
+        let sinks = ReplayedSink::all_in_pipeline_file(self.file);
         let (sink, count) = match rows.count_rows_not_replayed(&replayed, &sinks) {
             Ok(unsent) => sinks.iter().zip(unsent.by_sink).find(|(_, count)| *count > 0)?,
             Err(error) => return Some(unknown(error_chain(&error))),

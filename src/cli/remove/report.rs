@@ -4,7 +4,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::plan::RemovalPlan;
-use crate::cli::output::{escape_control_chars, print_json, print_or_report_error};
+use crate::cli::output::{escape_control_chars, print_and_report_write_error, print_json};
 use crate::model::report::diagnosis::Diagnosis;
 use crate::model::report::leftover::LeftoverKind;
 
@@ -39,7 +39,7 @@ pub(super) fn print(plan: &RemovalPlan<'_>) {
             "pipeline": name, "dry_run": is_dry_run, "items": items, "obstacles": obstacles, "not_checked": plan.unchecked,
         }));
     }
-    let print_line = |line: &str| print_or_report_error(escape_control_chars(line) + "\n");
+    let print_line = |line: &str| print_and_report_write_error(escape_control_chars(line) + "\n");
     print_line(&format!("{name} ({})", plan.file.path.display()));
     for item in &items {
         let reason = item.reason.map(|reason| format!(": {reason}")).unwrap_or_default();

@@ -104,7 +104,7 @@ enum ReplayError {
 
 pub(super) fn run(arguments: &ReplayArguments) -> ExitCode {
     logs::start(LogFormat::Text);
-    arguments.pipeline.run_with_pipeline_file(async |file| {
+    arguments.pipeline.load_file_and_run_command(async |file| {
         let ended = Box::pin(arguments.run_replay(&file)).await;
         ended.unwrap_or_else(|error| {
             complain!("error: {}", error_chain(&error));
@@ -122,9 +122,10 @@ impl ReplayArguments {
         let selection = &self.selection;
         let pipeline = super::tail::narrow_pipeline_to_sink(whole.clone(), selection.sink.as_deref())
             .map_err(ReplayError::Usage)?;
-        self.report_other_sinks(&pipeline).map_err(ReplayError::Usage)?;
+        self.warn_or_fail_if_sinks_left_out(&pipeline)
+            .map_err(ReplayError::Usage)?;
         let place = selection
-            .choose_log_or_rows(&pipeline, self.kept)
+            .choose_replay_from_log_or_rows(&pipeline, self.kept)
             .map_err(ReplayError::Usage)?;
         self.validate_destination_option(&pipeline)
             .map_err(ReplayError::Usage)?;
@@ -245,7 +246,7 @@ impl ReplayArguments {
     }
 
     /// A pipeline that `--sink` has narrowed has no other sinks.
-    fn report_other_sinks(&self, pipeline: &Pipeline) -> Result<(), String> {
+    fn warn_or_fail_if_sinks_left_out(&self, pipeline: &Pipeline) -> Result<(), String> {
         if self.kept && !pipeline.further_sinks.is_empty() {
             let options = Vec::from_iter(pipeline.sinks().map(|sink| format!("--sink {}", sink.id())));
             return Err(format!(

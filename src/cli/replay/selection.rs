@@ -166,7 +166,7 @@ impl EventSelection {
     }
 
     /// Chooses where to find the events, and refuses options that do not fit the pipeline.
-    pub(in crate::cli) fn choose_log_or_rows(
+    pub(in crate::cli) fn choose_replay_from_log_or_rows(
         &self,
         pipeline: &Pipeline,
         wants_kept_rows: bool,
@@ -209,8 +209,8 @@ impl EventSelection {
                 Timestamp::now().as_microsecond(),
                 published.reader_identity().and_then(|read_by| read_by.uncleaned),
             );
-            let begins_us =
-                RetentionWindow::continue_with_keep_time(earlier, cleanup.after, now_us).retention_start_us(now_us);
+            let begins_us = RetentionWindow::from_previous_and_retention_time(earlier, cleanup.after, now_us)
+                .retention_start_us(now_us);
             let cause = format!(
                 "the clean-up deletes older rows (`cleanup.after` is {}). `replay --kept` sends the undelivered rows that it \
                  has kept; it deletes those that the file skips",
@@ -221,7 +221,7 @@ impl EventSelection {
                 past.first_run_as_lower_bound().map(FirstRun::row_time_lower_bound_us),
                 &cause,
             );
-        } else if kept.is_none() && (past.run.started_us == 0 || past.run.is_outbox_history_full()) {
+        } else if kept.is_none() && (past.run.started_us == 0 || past.run.has_reached_tracked_outbox_limit()) {
             complain!("note: only the rows that the tables still have are {done}");
         }
         if database::selects_log_messages(source) || source.selects_non_outbox_tables() {

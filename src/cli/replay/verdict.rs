@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use serde_json::json;
 
 use super::gaps::RangeCoverageGaps;
-use crate::cli::output::print_or_report_error;
+use crate::cli::output::print_and_report_write_error;
 use crate::cli::{FAILURE, SUCCESS};
 use crate::processors::DeadLetteredEvents;
 use crate::sources::TimeRange;
@@ -45,11 +45,11 @@ impl ReplaySummary {
                 "dead_letters": self.refused.left_out.load(Ordering::Relaxed),
                 "errors": failures,
             });
-            print_or_report_error(format!("{report:#}\n"));
+            print_and_report_write_error(format!("{report:#}\n"));
         } else {
             let verb = if self.is_dry_run { "would replay" } else { "replayed" };
             let times = since.map(|since| format!(": --since {since} --until {until}"));
-            print_or_report_error(format!("{verb} {stored} events{}\n", times.unwrap_or_default()));
+            print_and_report_write_error(format!("{verb} {stored} events{}\n", times.unwrap_or_default()));
         }
         for failure in &failures {
             complain!("error: {failure}");

@@ -95,10 +95,10 @@ pub(super) struct RunArguments {
 impl RunArguments {
     /// Returns `None` without `--group`. The error is the exit code; the failure is already reported.
     fn find_group_cluster(&self, files: &[LoadedPipeline]) -> Result<Option<GroupCluster>, ExitCode> {
-        let mut place = self.group.find_cluster(files);
+        let mut place = self.group.find_kafka_cluster(files);
         if let Ok(Some(_)) = place {
             for file in files {
-                if let Some(obstacle) = group_options::reason_pipeline_cannot_move(&file.pipeline) {
+                if let Some(obstacle) = group_options::reason_pipeline_cannot_run_in_group(&file.pipeline) {
                     complain!("{}: {obstacle}", file.path.display());
                     place = Err(ExitCode::from(super::BAD_CONFIG));
                 }

@@ -182,7 +182,7 @@ impl RunningPipelines {
             tokio::select! {
                 Some(ended) = self.tasks.join_next_with_id() => self.record_exit_and_plan_restart(ended),
                 () = sleep_until_or_forever(restart) => self.mark_due_pipelines_for_restart(),
-                Some(reloaded) = reloads.recv(), if !self.options.once => self.stop_outdated_pipelines(reloaded),
+                Some(reloaded) = reloads.recv(), if !self.options.once => self.apply_reload_and_stop_outdated(reloaded),
                 Some(()) = wait_for_group_reassignment(&mut self.group) => self.stop_reassigned_pipelines(),
                 () = self.stop.cancelled(), if self.tasks.is_empty() => {}
             }
@@ -263,7 +263,7 @@ impl RunningPipelines {
         }
     }
 
-    fn stop_outdated_pipelines(&mut self, reloaded: ReloadedFiles) {
+    fn apply_reload_and_stop_outdated(&mut self, reloaded: ReloadedFiles) {
         let ReloadedFiles {
             mut wanted,
             mut invalid,
@@ -320,7 +320,7 @@ impl RunningPipelines {
         file: LoadedPipeline,
         invalid: &mut Vec<InvalidFile>,
     ) -> Option<LoadedPipeline> {
-        let Some(obstacle) = group_options::reason_pipeline_cannot_move(&file.pipeline) else {
+        let Some(obstacle) = group_options::reason_pipeline_cannot_run_in_group(&file.pipeline) else {
             return Some(file);
         };
         invalid.push(InvalidFile {
@@ -334,7 +334,7 @@ impl RunningPipelines {
         if let Some(group) = &self.group {
             group
                 .offered
-                .send_replace(group_options::file_digests_and_selections(&files));
+                .send_replace(group_options::file_summaries_by_pipeline(&files));
             group
                 .kafka
                 .send_if_modified(|kafka| group_options::update_kafka_login_if_changed(kafka, &files));

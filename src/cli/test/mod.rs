@@ -12,7 +12,7 @@ use clap::Args;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::output::{print_json, print_or_report_error};
+use super::output::{print_and_report_write_error, print_json};
 use super::pipeline_choice::{StateFolderArgument, resolve_pipeline_path};
 use crate::clients::schema_registry::{RegistryFolder, RegistryFolderError};
 use crate::config::ConfigError;
@@ -78,7 +78,7 @@ pub(super) fn run(arguments: &TestArguments) -> ExitCode {
     }
     match arguments.json {
         true => print_json(&json!(counts)),
-        false => print_or_report_error(summary + "\n"),
+        false => print_and_report_write_error(summary + "\n"),
     }
     match (counts.unusable_files, counts.failed) {
         (0, 0) => super::SUCCESS,
@@ -159,7 +159,7 @@ fn run_test_file(path: &Path, arguments: &TestArguments, counts: &mut TestSummar
     }
     counts.passed += file.suite.tests.len() - updates.len();
     if !arguments.json {
-        print_or_report_error(report);
+        print_and_report_write_error(report);
     }
     Ok(())
 }

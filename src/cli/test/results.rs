@@ -122,7 +122,7 @@ fn process_event(
                 let answer = schemas.answer_query(&request.query);
                 chain.accept_registry_answer(answer);
                 outcome = chain
-                    .resume_waiting_event()
+                    .resume_event_awaiting_schema()
                     .expect("the chain keeps an event that waits")?;
             }
         }

@@ -81,11 +81,11 @@ impl Fingerprinter {
     /// `None` if values are not compared.
     pub(super) fn value_checksum(&self, value: Option<&[u8]>) -> Option<u64> {
         self.compares_values
-            .then(|| checksum(value.map(|value| self.split_around_debezium_sequences(value))))
+            .then(|| checksum(value.map(|value| self.parts_without_debezium_sequences(value))))
     }
 
     /// Leaves out `source.sequence` of Debezium's envelopes, which depends on where the reader of the log began.
-    fn split_around_debezium_sequences<'v>(&self, value: &'v [u8]) -> [&'v [u8]; 3] {
+    fn parts_without_debezium_sequences<'v>(&self, value: &'v [u8]) -> [&'v [u8]; 3] {
         let cut_list = |bytes: &'v [u8], start: Option<usize>| {
             let (before, rest) = bytes.split_at(start.unwrap_or(bytes.len()));
             (before, rest.split_at(memchr(b']', rest).unwrap_or(0)).1)

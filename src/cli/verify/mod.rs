@@ -103,7 +103,7 @@ pub(super) fn run(arguments: &VerifyArguments) -> ExitCode {
     logs::start(LogFormat::Text);
     arguments
         .pipeline
-        .run_with_pipeline_file(async |file| match verify(arguments, &file).await {
+        .load_file_and_run_command(async |file| match verify(arguments, &file).await {
             Ok(verdict) => ExitCode::from(verdict as u8),
             Err(error) => {
                 complain!("error: {}", error_chain(&error));
@@ -119,7 +119,7 @@ async fn verify(arguments: &VerifyArguments, file: &LoadedPipeline) -> Result<Ve
     let sink = arguments.selection.sink.as_deref();
     let pipeline = super::tail::narrow_pipeline_to_sink(file.pipeline.clone(), sink).map_err(VerifyError::Usage)?;
     match arguments.rehearsal.follow {
-        true => Box::pin(rehearsal::compare_with_running_relay(arguments, &pipeline)).await,
+        true => Box::pin(rehearsal::compare_live_with_other_relay(arguments, &pipeline)).await,
         false => Box::pin(past::verify_past_time_range(arguments, file, &pipeline)).await,
     }
 }

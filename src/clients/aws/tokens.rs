@@ -27,14 +27,14 @@ pub(crate) async fn create_rds_token(
     user: &str,
 ) -> Result<String, DeliveryError> {
     let signer = UrlSigner::new(identity).await?;
-    Ok(signer.sign("rds-db", address, &[("Action", "connect"), ("DBUser", user)]))
+    Ok(signer.build_signed_url("rds-db", address, &[("Action", "connect"), ("DBUser", user)]))
 }
 
 /// A token for MSK, and how long it is valid.
 pub(crate) async fn create_msk_token(identity: &AwsIdentity) -> Result<(String, Duration), DeliveryError> {
     let signer = UrlSigner::new(identity).await?;
     let host = format!("kafka.{}.amazonaws.com", signer.region);
-    let url = signer.sign("kafka-cluster", &host, &[("Action", "kafka-cluster:Connect")]);
+    let url = signer.build_signed_url("kafka-cluster", &host, &[("Action", "kafka-cluster:Connect")]);
     let token = URL_SAFE_NO_PAD.encode(format!("https://{url}&User-Agent=tailpost"));
     Ok((token, Duration::from_secs(signer.lifetime_seconds().unsigned_abs())))
 }
@@ -62,7 +62,7 @@ impl UrlSigner {
     }
 
     /// Returns the URL without its scheme, signed by AWS Signature Version 4.
-    fn sign(&self, service: &str, host: &str, parameters: &[(&str, &str)]) -> String {
+    fn build_signed_url(&self, service: &str, host: &str, parameters: &[(&str, &str)]) -> String {
         let (date, time, life) = (
             self.now.format_date(),
             self.now.format_iso8601(),
@@ -117,7 +117,7 @@ mod tests {
             region: "eu-west-1".to_owned(),
             now: "2026-01-02T03:04:05Z".parse().unwrap(),
         };
-        let token = signer.sign(
+        let token = signer.build_signed_url(
             "rds-db",
             "db.example.com:5432",
             &[("Action", "connect"), ("DBUser", "tail post")],

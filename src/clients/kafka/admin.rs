@@ -121,7 +121,7 @@ impl LazyKafkaAdmin {
                 .iter()
                 .filter_map(|(config, kept)| config.upgrade().zip(kept.upgrade()));
             let (config, kept) = alive
-                .find(|(other, _)| other.has_same_connection(config))
+                .find(|(other, _)| other.has_same_connection_settings(config))
                 .unwrap_or_else(|| {
                     let kept = Arc::default();
                     shared.push((Arc::downgrade(config), Arc::downgrade(&kept)));

@@ -93,7 +93,7 @@ impl ConnectionProblem {
 }
 
 /// The error text that is shown while no broker answers.
-pub(crate) fn no_answer_message(brokers: &BootstrapBrokers) -> String {
+pub(crate) fn server_timeout_message(brokers: &BootstrapBrokers) -> String {
     // A client without a token does not connect.
     if let Some(error) = login::token_fetch_error(brokers) {
         return error.text;

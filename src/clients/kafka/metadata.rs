@@ -35,7 +35,7 @@ impl From<&MetadataTopic> for TopicPartitions {
 ///
 /// librdkafka closes the connection to the configured address as soon as it knows the brokers. A call that meets that
 /// moment waits 0.5 to 0.7 s before it tries again, which would delay a take-over. A failure shows in the next call.
-pub(crate) fn switch_to_advertised_broker(mut ask: impl FnMut(Duration) -> KafkaResult<Metadata>) {
+pub(crate) fn repeat_until_advertised_broker_answers(mut ask: impl FnMut(Duration) -> KafkaResult<Metadata>) {
     const MOST_REQUESTS: usize = 3;
     const ANSWER: Duration = Duration::from_secs(2);
     for _ in 0..MOST_REQUESTS {

@@ -5,7 +5,7 @@ use std::time::Instant;
 use crate::clients::kafka::brokers::BootstrapBrokers;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 
-use super::connection::no_answer_message;
+use super::connection::server_timeout_message;
 use super::metadata::unavailable_error;
 
 /// A reason to wait that the sink sees itself, without a diagnosis.
@@ -36,7 +36,7 @@ impl KafkaWaitReason {
             SinkWaitReason::NoAnswer | SinkWaitReason::SlowCall(_) if self.throttled_until.is_some() => {
                 Some(throttled_message(brokers))
             }
-            SinkWaitReason::NoAnswer => Some(no_answer_message(brokers)),
+            SinkWaitReason::NoAnswer => Some(server_timeout_message(brokers)),
             SinkWaitReason::SlowCall(text) | SinkWaitReason::Topic(text) => Some(text.clone()),
         })
     }
@@ -52,7 +52,7 @@ pub(crate) fn throttled_message(brokers: &BootstrapBrokers) -> String {
 /// Why a request for information about the cluster or a topic failed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum KafkaLookupError {
-    #[error("{}", no_answer_message(brokers))]
+    #[error("{}", server_timeout_message(brokers))]
     NoAnswer { brokers: BootstrapBrokers },
     #[error(transparent)]
     Answered(#[from] DeliveryError),
@@ -83,7 +83,7 @@ impl KafkaLookupError {
 impl From<KafkaLookupError> for DeliveryError {
     fn from(error: KafkaLookupError) -> Self {
         match error {
-            KafkaLookupError::NoAnswer { brokers } => unavailable_error(no_answer_message(&brokers)),
+            KafkaLookupError::NoAnswer { brokers } => unavailable_error(server_timeout_message(&brokers)),
             KafkaLookupError::Answered(error) => error,
         }
     }

@@ -51,7 +51,7 @@ impl DispatchLogExporter {
     fn start(collector: &CollectorEndpoint) -> Result<Self, OtlpError> {
         let (queue, records) = mpsc::channel(QUEUE);
         let stop = CancellationToken::new();
-        let task = start(collector, records, stop.clone())?;
+        let task = spawn_log_export_task(collector, records, stop.clone())?;
         Ok(Self {
             queue,
             origins: Vec::new(),
@@ -143,10 +143,10 @@ fn choose_collector(
 }
 
 #[cfg(feature = "otlp")]
-use super::log_export::start;
+use super::log_export::spawn_log_export_task;
 
 #[cfg(not(feature = "otlp"))]
-fn start(
+fn spawn_log_export_task(
     _collector: &CollectorEndpoint,
     _records: mpsc::Receiver<DispatchRecord>,
     _stop: CancellationToken,

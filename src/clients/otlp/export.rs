@@ -24,7 +24,7 @@ use crate::status::trace::span::{Span, SpanContext, SpanKind};
 /// Maximum number of spans per request.
 const MAX_SPANS: usize = 512;
 
-pub(super) fn start(
+pub(super) fn spawn_span_export_task(
     collector: &super::CollectorEndpoint,
     spans: mpsc::Receiver<Span>,
     stop: CancellationToken,

@@ -52,7 +52,7 @@ fn logs_endpoint(url: &str) -> Option<Url> {
     Some(url)
 }
 
-pub(super) fn start(
+pub(super) fn spawn_log_export_task(
     collector: &super::CollectorEndpoint,
     records: mpsc::Receiver<DispatchRecord>,
     stop: CancellationToken,
@@ -177,7 +177,7 @@ impl LogExportTask {
         while let Ok(record) = self.records.try_recv() {
             self.batch.push(record);
         }
-        add_to_dropped_counters(&self.batch, "the process ended before the export");
+        report_dropped_records(&self.batch, "the process ended before the export");
     }
 
     async fn export_all(&mut self, stop: &CancellationToken) {
@@ -205,11 +205,11 @@ impl LogExportTask {
                         tracing::info!("dispatch records are exported again");
                     }
                     // The collector does not say which records it rejected, so count the first ones as dropped.
-                    add_to_dropped_counters(self.batch.get(..rejected).unwrap_or(&self.batch), &why);
+                    report_dropped_records(self.batch.get(..rejected).unwrap_or(&self.batch), &why);
                     return;
                 }
                 ExportVerdict::Never { why } => {
-                    add_to_dropped_counters(&self.batch, &why);
+                    report_dropped_records(&self.batch, &why);
                     return;
                 }
                 ExportVerdict::Later { why, after } => {
@@ -217,7 +217,7 @@ impl LogExportTask {
                     let asked = after.unwrap_or_default().min(LONGEST_WAIT);
                     let next = Instant::now() + backoff.next_delay().max(asked);
                     if next > give_up {
-                        add_to_dropped_counters(&self.batch, &why);
+                        report_dropped_records(&self.batch, &why);
                         return;
                     }
                     sleep_until(next).await;
@@ -242,7 +242,7 @@ impl LogExportTask {
 }
 
 /// Counts the records as dropped, each for the pipeline that it came from.
-fn add_to_dropped_counters(records: &[DispatchRecord], why: &str) {
+fn report_dropped_records(records: &[DispatchRecord], why: &str) {
     for of_one in records.chunk_by(|one, next| Arc::ptr_eq(&one.origin, &next.origin)) {
         if let Some(first) = of_one.first() {
             first.origin.report_dropped(of_one.len() as u64, why);

@@ -133,7 +133,7 @@ impl TraceExporter {
         let sampling = Sampling::from_env_values(sampler.as_deref(), argument.as_deref());
         let (queue, spans) = mpsc::channel(QUEUE);
         let stop = CancellationToken::new();
-        let task = start(collector, spans, stop.clone())?;
+        let task = spawn_span_export_task(collector, spans, stop.clone())?;
         Ok(Self {
             queue,
             sampling,
@@ -177,10 +177,10 @@ impl TraceExporter {
 }
 
 #[cfg(feature = "otlp")]
-use export::start;
+use export::spawn_span_export_task;
 
 #[cfg(not(feature = "otlp"))]
-fn start(
+fn spawn_span_export_task(
     _collector: &CollectorEndpoint,
     _spans: mpsc::Receiver<Span>,
     _stop: CancellationToken,

@@ -4,12 +4,12 @@ use super::PostgresServerError;
 
 /// The message, if the error comes from PgBouncer itself. Such errors share one SQLSTATE, name no routine and are never
 /// translated.
-fn pgbouncer_message(error: &PostgresServerError) -> Option<&str> {
+fn message_if_from_pgbouncer(error: &PostgresServerError) -> Option<&str> {
     (error.code == "08P01" && error.routine.is_empty()).then_some(&error.message)
 }
 
 pub(super) fn is_replication_refusal(error: &PostgresServerError) -> bool {
-    pgbouncer_message(error) == Some("unsupported startup parameter: replication")
+    message_if_from_pgbouncer(error) == Some("unsupported startup parameter: replication")
 }
 
 /// Advice for a permanent refusal by a pooler; `None` for any other error.
@@ -39,7 +39,7 @@ pub(super) fn remedy_for_refusal(error: &PostgresServerError) -> Option<&'static
         );
     }
     // If the server refused the pooler's own log-in, the error may be temporary, as when the server is starting.
-    let message = pgbouncer_message(error).filter(|message| !message.starts_with("server login"))?;
+    let message = message_if_from_pgbouncer(error).filter(|message| !message.starts_with("server login"))?;
     let found = REMEDIES
         .iter()
         .find(|(signs, _)| signs.iter().any(|sign| message.contains(sign)));

@@ -251,7 +251,7 @@ impl RegistryClient {
         let path = ["subjects", subject, "versions", &version.to_string()];
         let mut found = self.request_json::<RegisteredVersion>(&path, call).await?;
         if let Some(found) = &mut found {
-            found.schema.qualify_reference_subjects(subject);
+            found.schema.add_subject_context_to_references(subject);
         }
         Ok(found)
     }

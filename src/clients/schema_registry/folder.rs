@@ -132,7 +132,7 @@ impl SchemaFile {
                     format!("is not a list of objects with `name`, `subject` and `version`: {error}"),
                 )
             })?;
-            schema.qualify_reference_subjects(&self.name.subject);
+            schema.add_subject_context_to_references(&self.name.subject);
         }
         Ok(schema)
     }

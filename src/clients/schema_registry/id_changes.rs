@@ -146,7 +146,7 @@ impl RegistryClient {
         let Some(mut stored) = self.fetch_stored_schema_by_id(id, kind).await? else {
             return Ok(None);
         };
-        stored.qualify_reference_subjects(subject);
+        stored.add_subject_context_to_references(subject);
         self.fetch_checksum_with_references(&stored).await.map(Some)
     }
 }

@@ -68,7 +68,7 @@ impl SchemaFetcher {
     }
 
     pub(crate) fn has_last_request_failed(&self) -> bool {
-        self.outages.is_event_blocked()
+        self.outages.is_event_blocked_by_outage()
     }
 
     pub(crate) fn has_refresher(&self) -> bool {
@@ -105,7 +105,7 @@ impl SchemaFetcher {
             if request.query.purpose == SchemaPurpose::Encoding {
                 report_id_changes(&request.registry, request.query.format, status);
             }
-            self.outages.set_event_blocked(result.is_err());
+            self.outages.set_event_blocked_by_outage(result.is_err());
             match result {
                 Ok(answer) => {
                     self.backoff.reset();

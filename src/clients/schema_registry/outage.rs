@@ -25,13 +25,13 @@ pub(super) struct OutageReporter {
 }
 
 impl OutageReporter {
-    pub(super) fn set_event_blocked(&self, is_blocked: bool) {
+    pub(super) fn set_event_blocked_by_outage(&self, is_blocked: bool) {
         if self.is_event_blocked.swap(is_blocked, Ordering::Relaxed) && !is_blocked {
             self.event_unblocked.notify_one();
         }
     }
 
-    pub(super) fn is_event_blocked(&self) -> bool {
+    pub(super) fn is_event_blocked_by_outage(&self) -> bool {
         self.is_event_blocked.load(Ordering::Relaxed)
     }
 
@@ -41,7 +41,7 @@ impl OutageReporter {
     }
 
     pub(super) fn report_success(&self, status: &PipelineStatus) {
-        if self.is_event_blocked() {
+        if self.is_event_blocked_by_outage() {
             return;
         }
         status.record_access_success(RequiredAccess::Registry);
@@ -54,7 +54,7 @@ impl OutageReporter {
     pub(super) fn report_if_retryable(error: RegistryError, status: &PipelineStatus) -> Result<(), RegistryError> {
         let is_denial = matches!(error, RegistryError::Refused { .. } | RegistryError::NoToken { .. });
         let is_retried = error.is_transient()
-            || (is_denial && status.record_denial_if_waiting(RequiredAccess::Registry, &error.to_string()));
+            || (is_denial && status.record_denial_if_allowed_to_wait(RequiredAccess::Registry, &error.to_string()));
         if !is_retried {
             return Err(error);
         }

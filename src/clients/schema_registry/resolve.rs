@@ -109,7 +109,7 @@ impl StoredSchema {
 
     /// Puts references that have no context into the context of `subject`, which is this schema's subject. A subject in
     /// a context is written `:.context:name`.
-    pub(super) fn qualify_reference_subjects(&mut self, subject: &str) {
+    pub(super) fn add_subject_context_to_references(&mut self, subject: &str) {
         let Some((context, _)) = subject.strip_prefix(":.").and_then(|rest| rest.split_once(':')) else {
             return;
         };
@@ -132,7 +132,7 @@ impl StoredSchema {
             available: others,
             linked: BTreeMap::new(),
         };
-        let compiled = linker.link_schema(self).and_then(|definition| {
+        let compiled = linker.resolve_schema_with_references(self).and_then(|definition| {
             let validator = (format == SchemaFormat::JsonSchema)
                 .then(|| compile_json_schema(&definition))
                 .transpose()?;
@@ -161,7 +161,7 @@ struct ReferenceLinker<'a> {
 }
 
 impl<'a> ReferenceLinker<'a> {
-    fn link_schema(&mut self, schema: &'a StoredSchema) -> Result<SchemaDefinition, UnusableSchema> {
+    fn resolve_schema_with_references(&mut self, schema: &'a StoredSchema) -> Result<SchemaDefinition, UnusableSchema> {
         let found = schema
             .schema_type
             .as_deref()
@@ -172,7 +172,7 @@ impl<'a> ReferenceLinker<'a> {
         }
         let mut references = Vec::new();
         for NamedReference { name, target } in schema.references.iter().flatten() {
-            references.extend(self.link_reference(target)?.map(|schema| SchemaReference {
+            references.extend(self.resolve_reference(target)?.map(|schema| SchemaReference {
                 name: name.clone(),
                 schema,
             }));
@@ -184,7 +184,10 @@ impl<'a> ReferenceLinker<'a> {
     }
 
     /// `None` for a reference that closes a cycle.
-    fn link_reference(&mut self, target: &'a SubjectVersion) -> Result<Option<Arc<SchemaDefinition>>, UnusableSchema> {
+    fn resolve_reference(
+        &mut self,
+        target: &'a SubjectVersion,
+    ) -> Result<Option<Arc<SchemaDefinition>>, UnusableSchema> {
         if let Some(linked) = self.linked.get(target) {
             return Ok(linked.clone());
         }
@@ -196,12 +199,14 @@ impl<'a> ReferenceLinker<'a> {
             .available
             .get(target)
             .ok_or_else(|| UnusableSchema("does not exist".to_owned()));
-        let definition = stored.and_then(|stored| self.link_schema(stored)).map_err(|fault| {
-            UnusableSchema(format!(
-                "refers to `{}/{}`, which {fault}",
-                target.subject, target.version
-            ))
-        })?;
+        let definition = stored
+            .and_then(|stored| self.resolve_schema_with_references(stored))
+            .map_err(|fault| {
+                UnusableSchema(format!(
+                    "refers to `{}/{}`, which {fault}",
+                    target.subject, target.version
+                ))
+            })?;
         let definition = Some(Arc::new(definition));
         self.linked.insert(target, definition.clone());
         Ok(definition)

@@ -19,7 +19,7 @@ impl DatabaseDsn {
             Ok(Self::Mysql(Box::new(MysqlDsn::parse(text)?)))
         } else if frameworks::POSTGRES.strip_scheme(text).is_some() || (has_pairs && !is_of_dotnet) {
             Ok(Self::Postgres(Box::new(
-                PostgresDsn::parse(text)?.or_password_from(environment),
+                PostgresDsn::parse(text)?.with_pgpassword_fallback(environment),
             )))
         } else {
             let expected =

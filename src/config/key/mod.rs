@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 
 pub(super) use description::ValueDescription;
 pub(super) use section::{
-    BuildSettings, KeyValue, Section, SectionPart, constant_section, keys, mapping, mapping_of_alternatives,
+    BuildSettings, KeyValue, Section, SectionPart, constant_section, keys, mapping, mapping_with_alternative_key_groups,
 };
 pub(super) use stand_in::DummyValuePattern;
 pub(super) use tagged::{TypeTagKey, TypeTagVariant};

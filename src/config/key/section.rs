@@ -114,7 +114,7 @@ impl<T> KeyValue<T> {
     }
 
     /// Rejects the key if the file sets it although it is not allowed. An invalid value is not reported twice.
-    pub(in crate::config) fn reject_if_set_unless(
+    pub(in crate::config) fn reject_if_set_but_not_allowed(
         &mut self,
         is_allowed: bool,
         reader: &mut ConfigReader<'_>,
@@ -268,7 +268,7 @@ pub(in crate::config) fn mapping<T: 'static>(section: Section<T>) -> ConfigValue
 
 /// Like [`mapping`], for a section whose keys are alternatives. An alternative begins at each key in `first_keys`, and
 /// is documented as requiring that key. The section's own rule must enforce this.
-pub(in crate::config) fn mapping_of_alternatives<T: 'static>(
+pub(in crate::config) fn mapping_with_alternative_key_groups<T: 'static>(
     first_keys: &[&str],
     section: Section<T>,
 ) -> ConfigValueParser<T> {

@@ -2,7 +2,7 @@
 
 use super::referenced::{FieldPurpose, ReferencedField};
 use super::{OutboxFields, ProcessorFields};
-use crate::config::pipeline::{TableLayout, is_same_column};
+use crate::config::pipeline::{TableLayout, column_names_match_loosely};
 use crate::config::suggest::closest_match;
 use crate::config::syntax::pattern::OutboxPattern;
 use crate::model::row::NameCase;
@@ -72,7 +72,12 @@ impl OutboxFields {
             return problems;
         };
         let required = layout.required_columns().iter();
-        for name in required.filter(|name| !table.columns.iter().any(|column| is_same_column(column, name))) {
+        for name in required.filter(|name| {
+            !table
+                .columns
+                .iter()
+                .any(|column| column_names_match_loosely(column, name))
+        }) {
             let text = format!(
                 "has no column `{name}`, expected the table of `layout: {}`: correct the layout or the table's name",
                 layout.name()
@@ -113,7 +118,7 @@ impl ProcessorFields {
                 Some(layout) => {
                     let mut required = layout.required_columns().iter();
                     required
-                        .any(|name| is_same_column(name, &column.name))
+                        .any(|name| column_names_match_loosely(name, &column.name))
                         .then_some(column.severity)?
                 }
                 None => {

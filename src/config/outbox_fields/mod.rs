@@ -7,7 +7,8 @@ pub use comparison::{ColumnProblem, OutboxTable, Severity, UnsuitableColumn};
 
 use self::referenced::{InspectedFields, ReferencedField};
 use super::pipeline::{
-    AuditConfig, CleanupConfig, EventIdField, ProcessorConfig, SinkConfig, SourceConfig, TableLayout, is_same_column,
+    AuditConfig, CleanupConfig, EventIdField, ProcessorConfig, SinkConfig, SourceConfig, TableLayout,
+    column_names_match_loosely,
 };
 use super::syntax::pattern::OutboxPattern;
 use crate::model::row::{NameCase, Table};
@@ -163,7 +164,7 @@ impl OutboxFields {
     }
 
     /// Whether the pipeline deletes delivered rows, and so needs their keys.
-    pub fn has_cleanup(&self) -> bool {
+    pub fn is_row_cleanup_enabled(&self) -> bool {
         self.cleanup.is_some()
     }
 
@@ -200,7 +201,7 @@ impl OutboxFields {
             Some((Some(layout), _)) => layout
                 .required_columns()
                 .iter()
-                .any(|name| is_same_column(name, column)),
+                .any(|name| column_names_match_loosely(name, column)),
             Some((None, fields)) if fields.iter().any(|field| field.setting == "columns.payload") => {
                 fields.iter().filter(is_part).any(|field| field.reads_column(column))
             }

@@ -88,7 +88,7 @@ pub(super) fn backfill_parser() -> ConfigValueParser<()> {
     })
 }
 
-pub(super) fn existing_rows_parser() -> ConfigValueParser<ExistingRows> {
+pub(super) fn existing_rows_policy_parser() -> ConfigValueParser<ExistingRows> {
     keyword_enum([("publish", ExistingRows::Publish), ("skip", ExistingRows::Skip)])
 }
 

@@ -234,7 +234,7 @@ pub(super) fn fill_in_default_error_policies(
     };
     let [invalid, unroutable, rejected] = [keys.invalid, keys.unroutable, keys.rejected].map(|mut key| {
         let is_possible = dead_letter.is_set() || !matches!(key.value, Ok(Some(ErrorPolicy::DeadLetter)));
-        key.reject_if_set_unless(is_possible, reader, &format!("{NO_PLACE}, or write `halt` or `skip`"));
+        key.reject_if_set_but_not_allowed(is_possible, reader, &format!("{NO_PLACE}, or write `halt` or `skip`"));
         key.value.map(|policy| policy.unwrap_or(default))
     });
     let policies = ErrorPolicies {

@@ -146,10 +146,10 @@ pub(super) fn postgres_dsn_and_auth_section(dsn: ConfigKey<PostgresDsn>) -> Sect
     PostgresLoginKeys::section(dsn).and_then(|reader, _, mut keys| {
         let dsn = keys.dsn.value?;
         keys.auth
-            .reject_if_set_unless(dsn.config.get_password().is_none(), reader, TWO_PASSWORDS);
+            .reject_if_set_but_not_allowed(dsn.config.get_password().is_none(), reader, TWO_PASSWORDS);
         let auth = keys.auth.value?;
         let memory = reader.environment.new_client_cache();
-        Ok(PostgresDsn { auth, memory, ..dsn }.or_password_from(reader.environment))
+        Ok(PostgresDsn { auth, memory, ..dsn }.with_pgpassword_fallback(reader.environment))
     })
 }
 
@@ -158,7 +158,7 @@ pub(super) fn mysql_dsn_and_auth_section(dsn: ConfigKey<MysqlDsn>) -> Section<My
     MysqlLoginKeys::section(dsn).and_then(|reader, _, mut keys| {
         let dsn = keys.dsn.value?;
         keys.auth
-            .reject_if_set_unless(dsn.password.is_none(), reader, TWO_PASSWORDS);
+            .reject_if_set_but_not_allowed(dsn.password.is_none(), reader, TWO_PASSWORDS);
         let auth = keys.auth.value?;
         Ok(MysqlDsn { auth, ..dsn })
     })

@@ -51,7 +51,7 @@ pub use processors::{
     MaskConfig, MaskRule, MaskValue, MatchMode, OmittedMembers, OnMismatch, OnMissing, OnMissingSchema, OnNull,
     OnUpdate, OutboxColumns, OutboxConfig, PayloadEncoding, PayloadRequirement, ProcessorConfig, RegistrySubjects,
     RetryColumns, SchemaStorage, SchemasConfig, SequenceConfig, TableLayout, TimeMode, TimestampColumn, TopicRule,
-    UniqueConfig, ValidateConfig, find_column, is_same_column,
+    UniqueConfig, ValidateConfig, column_names_match_loosely, find_column,
 };
 pub use schema_registry::{RegistryKeyNames, RegistryLogin, RegistryTiming, SchemaRegistry};
 pub use shared_stores::{NatsBucket, SharedStorage, StateTable};

@@ -49,7 +49,7 @@ keys! {
         /// [How long to wait](#specrestart) before a source or sink is restarted after a temporary failure.
         restart: BackoffConfig = mapping(delivery::restart_section()).or_empty_mapping(),
         /// Whether the rows are sent that a table already has, at the first start or when you add it to the file later.
-        existing_rows: Option<ExistingRows> = backfill_replay_cleanup::existing_rows_parser()
+        existing_rows: Option<ExistingRows> = backfill_replay_cleanup::existing_rows_policy_parser()
             .optional()
             .only_in_tailpost_files()
             .with_documented_default("[see Backfill](../operate/backfill.md#the-rows-that-a-table-already-has)"),

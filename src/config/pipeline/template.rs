@@ -86,7 +86,7 @@ pub(super) fn template_with_metadata_parser() -> ConfigValueParser<Template> {
 }
 
 /// A topic template that can also use the metadata of a change.
-pub(super) fn topic_with_metadata_parser() -> ConfigValueParser<Template> {
+pub(super) fn topic_template_with_metadata_parser() -> ConfigValueParser<Template> {
     topic_template_parser().and_then(warn_of_unknown_source_fields)
 }
 

@@ -68,7 +68,7 @@ pub(crate) fn resolve_placeholder(placeholder: &str, environment: &dyn Environme
             return Ok(text);
         }
         environment.track_input_path(path.as_ref());
-        return read_secret(path).map_err(|err| FileProblem::SecretFile {
+        return read_secret_file(path).map_err(|err| FileProblem::SecretFile {
             path: shorten_to_one_line(path),
             kind: err.kind(),
         });
@@ -104,7 +104,7 @@ pub(crate) fn is_in_capitals(name: &str) -> bool {
             .all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_')
 }
 
-fn read_secret(path: &str) -> io::Result<String> {
+fn read_secret_file(path: &str) -> io::Result<String> {
     let mut text = String::new();
     std::fs::File::open(path)?
         .take(MAX_FILE_BYTES + 1)

@@ -23,7 +23,7 @@ impl ConversionState {
     }
 
     /// Consumes an option of the connector, or falls back to the worker's option of the same name.
-    pub(super) fn take_with_worker_fallback(&mut self, name: &str) -> Option<ConnectorOption> {
+    pub(super) fn take_connector_or_worker_option(&mut self, name: &str) -> Option<ConnectorOption> {
         self.settings
             .take(name)
             .or_else(|| self.worker.as_ref()?.get(name).cloned())

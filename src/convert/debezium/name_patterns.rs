@@ -21,7 +21,7 @@ const RUN: char = '\u{2}';
 pub(super) fn regex_to_table_patterns(expression: &str) -> Option<Vec<String>> {
     let patterns: Option<Vec<_>> = regex_to_wildcard_alternatives(expression)?
         .iter()
-        .map(|text| alternative_to_patterns(text))
+        .map(|text| regex_alternative_to_table_patterns(text))
         .collect();
     Some(patterns?.concat())
 }
@@ -46,8 +46,8 @@ pub(super) fn topic_regex_to_tables(expression: &str, prefix: &str) -> Option<Ve
         match (is_prefix, topic.strip_prefix(RUN)) {
             // A topic without a schema part, such as the topic for log messages, belongs to no table.
             (true, _) if !topic[head.len()..].contains(['.', ANY, RUN]) => Some(Vec::new()),
-            (true, _) => alternative_to_patterns(&topic[head.len()..]),
-            (false, Some(_)) => alternative_to_patterns(topic),
+            (true, _) => regex_alternative_to_table_patterns(&topic[head.len()..]),
+            (false, Some(_)) => regex_alternative_to_table_patterns(topic),
             (false, None) => None,
         }
     };
@@ -223,7 +223,7 @@ fn matches_any_character(hir: &Hir) -> bool {
 }
 
 /// Converts one expanded alternative of a regular expression into table patterns, each with exactly one dot.
-fn alternative_to_patterns(text: &str) -> Option<Vec<String>> {
+fn regex_alternative_to_table_patterns(text: &str) -> Option<Vec<String>> {
     // Without an escaped dot, take the first unescaped `.` as the separator, as in `public.outbox`.
     let text = match text.contains('.') {
         true => text.to_owned(),

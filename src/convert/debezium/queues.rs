@@ -75,7 +75,7 @@ impl QueueSinkConversion<'_> {
         self.conversion.take_option(&format!("{}{name}", self.prefix))
     }
 
-    fn full_name(&self, name: &str) -> String {
+    fn full_option_name(&self, name: &str) -> String {
         format!("debezium.{}{name}", self.prefix)
     }
 
@@ -107,7 +107,7 @@ impl QueueSinkConversion<'_> {
         Some(self.conversion.value_in_pipeline_syntax(&given))
     }
 
-    fn convert_option_flag(&mut self, name: &str, key: &str) -> bool {
+    fn convert_boolean_option(&mut self, name: &str, key: &str) -> bool {
         self.convert_option_value(name, key)
             .is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
@@ -175,7 +175,7 @@ fn convert_nats_options(options: &mut QueueSinkConversion<'_>) {
         }
         None => {
             let url = options.conversion.placeholder_for_missing_value(
-                &options.full_name("url"),
+                &options.full_option_name("url"),
                 "NATS_URL",
                 "the configuration names no server",
             );
@@ -218,7 +218,7 @@ fn convert_rabbitmq_options(options: &mut QueueSinkConversion<'_>) {
     let host = options
         .convert_option_value("connection.host", "url")
         .unwrap_or_else(|| "localhost".to_owned());
-    let is_secure = options.convert_option_flag("connection.ssl.enabled", "url");
+    let is_secure = options.convert_boolean_option("connection.ssl.enabled", "url");
     let port = options
         .convert_option_value("connection.port", "url")
         .map(|port| format!(":{port}"))
@@ -231,14 +231,16 @@ fn convert_rabbitmq_options(options: &mut QueueSinkConversion<'_>) {
     let url = format!("{}://{host}{port}{vhost}", if is_secure { "amqps" } else { "amqp" });
     options
         .config
-        .set("url", YamlNode::text(url), options.full_name("connection.host"));
+        .set("url", YamlNode::text(url), options.full_option_name("connection.host"));
     options.copy_option_to_sink_config("connection.username", "username");
     options.set_secret_placeholder("connection.password", "password");
     convert_rabbitmq_routing(options);
     if options.convert_option_value("deliveryMode", "persistent").as_deref() == Some("1") {
-        options
-            .config
-            .set("persistent", YamlNode::flag(false), options.full_name("deliveryMode"));
+        options.config.set(
+            "persistent",
+            YamlNode::flag(false),
+            options.full_option_name("deliveryMode"),
+        );
     }
     options.take_and_report_options(&["autoCreateRoutingKey", "routingKeyDurable"], |conversion, option| {
         conversion.report_behavior_difference(
@@ -262,7 +264,7 @@ fn convert_rabbitmq_routing(options: &mut QueueSinkConversion<'_>) {
         .convert_option_value("routingKey.source", "routing_key")
         .map(|source| source.to_lowercase());
     let is_topic =
-        options.convert_option_flag("routingKeyFromTopicName", "routing_key") || source.as_deref() == Some("topic");
+        options.convert_boolean_option("routingKeyFromTopicName", "routing_key") || source.as_deref() == Some("topic");
     let (exchange, fixed_key) = (options.take_option("exchange"), options.take_option("routingKey"));
     let template = |conversion: &mut ConversionState, given: &ConnectorOption| {
         conversion.convert_to_template(given, |text| text.replace('$', "$$"))
@@ -282,10 +284,10 @@ fn convert_rabbitmq_routing(options: &mut QueueSinkConversion<'_>) {
             "exchange",
             "",
             topics.clone(),
-            &format!("{}, by default", options.full_name("exchange")),
+            &format!("{}, by default", options.full_option_name("exchange")),
         ),
     }
-    let by_source = options.full_name("routingKey.source");
+    let by_source = options.full_option_name("routingKey.source");
     match (is_topic, source.as_deref(), fixed_key) {
         (true, _, unused) => {
             if let Some(given) = unused {
@@ -310,7 +312,7 @@ fn convert_rabbitmq_routing(options: &mut QueueSinkConversion<'_>) {
         (false, _, None) => options.config.set(
             "routing_key",
             YamlNode::text(""),
-            format!("{}, by default", options.full_name("routingKey")),
+            format!("{}, by default", options.full_option_name("routingKey")),
         ),
     }
 }
@@ -348,7 +350,7 @@ fn set_account_and_extract_target_name(
 fn convert_sqs_options(options: &mut QueueSinkConversion<'_>) {
     convert_aws_options(options);
     options.take_routes_as_topic_template();
-    let option = options.full_name("queue.url");
+    let option = options.full_option_name("queue.url");
     let queue = match options
         .take_option("queue.url")
         .and_then(|given| set_account_and_extract_target_name(options, &given, '/'))
@@ -380,7 +382,7 @@ fn convert_sns_options(options: &mut QueueSinkConversion<'_>) {
     let name = given
         .as_ref()
         .and_then(|given| set_account_and_extract_target_name(options, given, ':'));
-    let option = given.map_or_else(|| options.full_name("topic.arn"), |given| given.option);
+    let option = given.map_or_else(|| options.full_option_name("topic.arn"), |given| given.option);
     match name {
         Some(name) if is_prefix && name.is_empty() => {
             options.conversion.report_converted(&option, &format!("{PATH}.account"))
@@ -407,12 +409,12 @@ fn convert_sns_options(options: &mut QueueSinkConversion<'_>) {
 fn convert_redis_options(options: &mut QueueSinkConversion<'_>) {
     let address = options.convert_option_value("address", "url").unwrap_or_else(|| {
         options.conversion.placeholder_for_missing_value(
-            &options.full_name("address"),
+            &options.full_option_name("address"),
             "REDIS_ADDRESS",
             "the configuration names no server",
         )
     });
-    let scheme = if options.convert_option_flag("ssl.enabled", "url") {
+    let scheme = if options.convert_boolean_option("ssl.enabled", "url") {
         "rediss"
     } else {
         "redis"
@@ -425,21 +427,25 @@ fn convert_redis_options(options: &mut QueueSinkConversion<'_>) {
         .split(',')
         .map(|address| format!("{scheme}://{}{database}", address.trim()))
         .collect();
-    options
-        .config
-        .set("url", YamlNode::text(urls.join(",")), options.full_name("address"));
+    options.config.set(
+        "url",
+        YamlNode::text(urls.join(",")),
+        options.full_option_name("address"),
+    );
     options.copy_option_to_sink_config("user", "username");
     options.set_secret_placeholder("password", "password");
-    if options.convert_option_flag("cluster.enabled", "cluster") {
-        options
-            .config
-            .set("cluster", YamlNode::flag(true), options.full_name("cluster.enabled"));
+    if options.convert_boolean_option("cluster.enabled", "cluster") {
+        options.config.set(
+            "cluster",
+            YamlNode::flag(true),
+            options.full_option_name("cluster.enabled"),
+        );
     }
-    if options.convert_option_flag("wait.enabled", "wait_for_replicas") {
+    if options.convert_boolean_option("wait.enabled", "wait_for_replicas") {
         options.config.set(
             "wait_for_replicas",
             YamlNode::number(1),
-            options.full_name("wait.enabled"),
+            options.full_option_name("wait.enabled"),
         );
     }
     match options.take_option("message.format") {
@@ -451,7 +457,7 @@ fn convert_redis_options(options: &mut QueueSinkConversion<'_>) {
         None => options.config.set(
             "entry",
             YamlNode::text("compact"),
-            format!("{}, by default", options.full_name("message.format")),
+            format!("{}, by default", options.full_option_name("message.format")),
         ),
     }
     options.take_and_report_options(&["null.key", "null.value"], |conversion, option| {

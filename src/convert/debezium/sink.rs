@@ -96,7 +96,7 @@ fn set_brokers(conversion: &mut ConversionState, config: &mut YamlMapping) {
         "schema.history.internal.kafka.bootstrap.servers",
         "database.history.kafka.bootstrap.servers",
     ];
-    let own = conversion.take_with_worker_fallback("producer.bootstrap.servers");
+    let own = conversion.take_connector_or_worker_option("producer.bootstrap.servers");
     let worker = conversion
         .worker
         .as_ref()

@@ -37,7 +37,7 @@ pub(super) fn read_json_document<'a>(
         };
         let mut reader = JsonReader::new(text);
         read_value(&mut reader)?;
-        Ok(reader.finish()?)
+        Ok(reader.expect_end_of_input()?)
     };
     read_all().map_err(|misfit| match find_syntax_error(document) {
         Some(error) => ValueMismatch::new(format!("invalid JSON ({error})"), "a JSON document").into(),

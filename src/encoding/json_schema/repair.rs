@@ -54,12 +54,12 @@ fn repair_subschemas(schema: &mut Value, base: &Url) {
     }
     if let Some(Value::Object(by_pattern)) = keywords.get_mut("patternProperties") {
         let entries = std::mem::take(by_pattern).into_iter();
-        by_pattern.extend(entries.map(|(pattern, schema)| (repair_pattern(&pattern), schema)));
+        by_pattern.extend(entries.map(|(pattern, schema)| (escape_hyphens_beside_regex_classes(&pattern), schema)));
     }
     for (keyword, value) in keywords {
         match (keyword.as_str(), value) {
             ("$ref", Value::String(uri)) => *uri = repair_uri(uri, &base),
-            ("pattern", Value::String(pattern)) => *pattern = repair_pattern(pattern),
+            ("pattern", Value::String(pattern)) => *pattern = escape_hyphens_beside_regex_classes(pattern),
             // These hold data, which may look like a schema.
             ("const" | "enum" | "default" | "examples", _) => {}
             (
@@ -86,7 +86,7 @@ fn repair_uri(text: &str, base: &Url) -> String {
 }
 
 /// Escapes each hyphen beside a class such as `\w`. In `[\w-.]`, it is a plain character and forms no range.
-fn repair_pattern(pattern: &str) -> String {
+fn escape_hyphens_beside_regex_classes(pattern: &str) -> String {
     let starts_with_class = |text: &str| matches!(text.as_bytes(), [b'\\', letter, ..] if b"dDsSwW".contains(letter));
     let (mut repaired, mut follows_class) = (String::new(), false);
     let mut characters = pattern.chars();

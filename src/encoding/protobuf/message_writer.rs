@@ -159,7 +159,7 @@ impl<'a, 'json> MessageWriter<'a, 'json> {
                 self.write_packed_field(field.number, scalar)
             }
             (Repeated, _, JsonToken::ArrayStart) => {
-                self.write_items(|writer, item| writer.write_tagged_value(field, item))
+                self.write_array_items(|writer, item| writer.write_tagged_value(field, item))
             }
             (Packed | Repeated, ..) => Err(ValueMismatch::new(token.describe_kind(), "an array")),
             _ => self.write_tagged_value(field, token),
@@ -200,12 +200,12 @@ impl<'a, 'json> MessageWriter<'a, 'json> {
         Ok(())
     }
 
-    fn write_items(
+    fn write_array_items(
         &mut self,
         write_item: impl Fn(&mut Self, &JsonToken<'_>) -> Result<(), ValueMismatch>,
     ) -> Result<(), ValueMismatch> {
         let mut index = 0;
-        while self.json.advance_to_next_item()? {
+        while self.json.advance_to_next_array_item()? {
             let item = self.json.next_token()?;
             write_item(self, &item).map_err(|misfit| misfit.prepend_index_to_path(index))?;
             index += 1;
@@ -218,7 +218,7 @@ impl<'a, 'json> MessageWriter<'a, 'json> {
         write_tag(self.out, field_number, WireType::LengthDelimited);
         let length = LengthPlaceholder::reserve(self.out);
         let items_start = self.out.len();
-        self.write_items(|writer, item| scalar.write_token(item, writer.out))?;
+        self.write_array_items(|writer, item| scalar.write_token(item, writer.out))?;
         if self.out.len() == items_start {
             self.out.truncate(start);
         } else {

@@ -43,7 +43,7 @@ fn schema_of_shape(shape: &JsonShape, path: Option<&str>) -> Option<ConnectSchem
                 }
                 fields.push((name, schema_of_shape(shape, Some(&path))?));
             }
-            ConnectSchema::structure(fields).with_name(path.map(str::to_owned))
+            ConnectSchema::struct_with_fields(fields).with_name(path.map(str::to_owned))
         }
     })
 }

@@ -8,14 +8,14 @@ use super::{PostgresEventPosition, PostgresPosition, TransactionId};
 impl Position {
     /// Whether the event comes before this position in the same server's log. Returns false if the two cannot be
     /// compared.
-    pub fn covers(&self, event: &EventPosition) -> bool {
+    pub fn is_at_or_past_event(&self, event: &EventPosition) -> bool {
         match (self, event) {
-            (Self::Postgres(position), EventPosition::Postgres(event)) => position.covers(event),
-            (Self::Mysql(position), EventPosition::Mysql(event)) => position.covers(event),
-            (Self::InRow(inside), event) => inside.covers(event),
-            (_, EventPosition::Part(part)) => self.covers(&part.row),
+            (Self::Postgres(position), EventPosition::Postgres(event)) => position.is_at_or_past_event(event),
+            (Self::Mysql(position), EventPosition::Mysql(event)) => position.is_at_or_past_event(event),
+            (Self::InRow(inside), event) => inside.is_at_or_past_event(event),
+            (_, EventPosition::Part(part)) => self.is_at_or_past_event(&part.row),
             (Self::Backfill(backfill), EventPosition::Backfill(row)) => row.number <= backfill.rows,
-            (Self::Backfill(backfill), event) => backfill.log.covers(event),
+            (Self::Backfill(backfill), event) => backfill.log.is_at_or_past_event(event),
             // The log follows a complete backfill.
             (_, EventPosition::Backfill(_)) => true,
             _ => false,
@@ -30,7 +30,7 @@ impl Position {
             (Self::Mysql(position), Self::Mysql(other)) => position.advance_to(other),
             (Self::Backfill(backfill), Self::Backfill(other)) if backfill.rows > other.rows => {}
             (position @ (Self::Postgres(_) | Self::Mysql(_)), Self::Backfill(_))
-                if position.log_history() == other.log_history() => {}
+                if position.log_identity() == other.log_identity() => {}
             // Only whole rows count as reached.
             (position, Self::InRow(inside)) => position.advance_to(&inside.before),
             (position, other) => *position = other.clone(),
@@ -39,7 +39,7 @@ impl Position {
 }
 
 impl PostgresPosition {
-    pub(super) fn covers(&self, event: &PostgresEventPosition) -> bool {
+    pub(super) fn is_at_or_past_event(&self, event: &PostgresEventPosition) -> bool {
         let Some(event_at) = event.partial else {
             return event.base <= self.base;
         };
@@ -64,7 +64,7 @@ impl PostgresPosition {
 }
 
 impl MysqlPosition {
-    pub(super) fn covers(&self, event: &MysqlEventPosition) -> bool {
+    pub(super) fn is_at_or_past_event(&self, event: &MysqlEventPosition) -> bool {
         if self.was_binlog_reset_before(&event.transaction.before) {
             return false;
         }
@@ -78,7 +78,7 @@ impl MysqlPosition {
             !matches!(self.base, MysqlBase::File(_)) || self.server.is_same(&event.transaction.before.server);
         let is_done = match self.compare_mariadb_binlog_offsets(&event.transaction.before) {
             Some(order) => order.is_gt(),
-            None => is_comparable && self.covers_transaction(transaction),
+            None => is_comparable && self.is_past_transaction(transaction),
         };
         is_done || rows().is_some_and(|rows| event.row <= *rows)
     }
@@ -108,7 +108,7 @@ impl MysqlPosition {
     }
 
     /// Whether the whole transaction is before this position.
-    fn covers_transaction(&self, transaction: &TransactionId) -> bool {
+    fn is_past_transaction(&self, transaction: &TransactionId) -> bool {
         match (&self.base, transaction) {
             (MysqlBase::Gtids(set), TransactionId::Gtid(gtid)) => set.contains(gtid),
             (MysqlBase::Mariadb(gtids), TransactionId::Mariadb(gtid)) => gtids
@@ -189,7 +189,7 @@ impl MysqlPosition {
         let partial = std::mem::take(&mut self.partial);
         self.partial = partial
             .into_iter()
-            .filter(|partial| !self.covers_transaction(&partial.transaction))
+            .filter(|partial| !self.is_past_transaction(&partial.transaction))
             .collect();
     }
 }
@@ -345,7 +345,7 @@ mod tests {
                     // A non-transactional event appears here as three identical events.
                     let same = events.iter().rposition(|(other, _)| other == event).unwrap();
                     let first = events.iter().position(|(other, _)| other == event).unwrap();
-                    prop_assert_eq!(furthest.covers(event), first <= reached, "{} of {}, {}", index, reached, same);
+                    prop_assert_eq!(furthest.is_at_or_past_event(event), first <= reached, "{} of {}, {}", index, reached, same);
                 }
             }
         }
@@ -354,11 +354,11 @@ mod tests {
     #[test]
     fn a_position_does_not_count_events_of_another_database_or_timeline_as_processed() {
         let mut furthest = postgres(1).after_event(&postgres_event(5, 2));
-        assert!(furthest.covers(&postgres_event(3, 0)));
-        assert!(!furthest.covers(&mysql_event(Kind::File, 1, 0)));
+        assert!(furthest.is_at_or_past_event(&postgres_event(3, 0)));
+        assert!(!furthest.is_at_or_past_event(&mysql_event(Kind::File, 1, 0)));
         // A promoted standby has different transactions after the switch point.
         furthest.advance_to(&postgres(2).after_event(&postgres_event(2, 0)));
-        assert!(!furthest.covers(&postgres_event(3, 0)));
-        assert!(furthest.covers(&postgres_event(2, 0)));
+        assert!(!furthest.is_at_or_past_event(&postgres_event(3, 0)));
+        assert!(furthest.is_at_or_past_event(&postgres_event(2, 0)));
     }
 }

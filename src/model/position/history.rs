@@ -58,14 +58,14 @@ impl FirstRun {
     const IDLE_US: i64 = 30 * 24 * 3600 * 1_000_000;
 
     /// Whether an outbox without a history may have had rows.
-    pub(crate) fn is_outbox_history_full(&self) -> bool {
+    pub(crate) fn has_reached_tracked_outbox_limit(&self) -> bool {
         self.outboxes.len() >= Self::MOST_OUTBOXES
     }
 
     /// The history of an outbox that has a row at `now_us`; `None` if there is no room for it.
     pub(crate) fn find_or_add_outbox_history(&mut self, name: &str, now_us: i64) -> Option<&mut OutboxHistory> {
         if !self.outboxes.contains_key(name) {
-            if self.is_outbox_history_full() {
+            if self.has_reached_tracked_outbox_limit() {
                 let is_idle = |outbox: &OutboxHistory| outbox.until_us < now_us.saturating_sub(Self::IDLE_US);
                 self.outboxes.extract_if(.., |_, outbox| is_idle(outbox)).next()?;
             }
@@ -98,7 +98,7 @@ pub struct RetentionWindow {
 
 impl RetentionWindow {
     /// The span of a pipeline that now runs with `keep`. A longer time brings no events back.
-    pub(crate) fn continue_with_keep_time(earlier: Option<Self>, keep: Duration, now_us: i64) -> Self {
+    pub(crate) fn from_previous_and_retention_time(earlier: Option<Self>, keep: Duration, now_us: i64) -> Self {
         let keep_seconds = keep.as_secs();
         let since_us = earlier.map_or(0, |earlier| match earlier.keep_seconds < keep_seconds {
             true => earlier.retention_start_us(now_us),

@@ -148,7 +148,7 @@ impl Position {
         }
     }
 
-    pub fn log_history(&self) -> LogHistory {
+    pub fn log_identity(&self) -> LogHistory {
         match self.log_position() {
             LogPosition::Postgres(position) => LogHistory::Postgres {
                 system_identifier: position.system_identifier,
@@ -162,7 +162,7 @@ impl Position {
     }
 
     /// The LSN, or the binlog file and offset, of this position.
-    pub fn display_position(&self) -> DisplayPosition {
+    pub fn to_display_position(&self) -> DisplayPosition {
         match self.log_position() {
             LogPosition::Postgres(position) => DisplayPosition::Lsn(position.base),
             LogPosition::Mysql(position) => DisplayPosition::Binlog(position.place.clone()),

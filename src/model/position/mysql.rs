@@ -428,7 +428,7 @@ mod tests {
                 (6, 300, None, false),
             ] {
                 let rows = rows.map(|rows| (&id, rows));
-                let found = position(base(last), pos, rows).covers(&event);
+                let found = position(base(last), pos, rows).is_at_or_past_event(&event);
                 assert_eq!(found, expected, "{id}: {last} {pos} {rows:?}");
             }
         }

@@ -51,8 +51,8 @@ impl RowMessagePosition {
 }
 
 impl InRowPosition {
-    pub(super) fn covers(&self, event: &EventPosition) -> bool {
+    pub(super) fn is_at_or_past_event(&self, event: &EventPosition) -> bool {
         let is_done_part = |part: &RowMessagePosition| part.number <= self.parts && part.row.to_string() == self.row;
-        self.before.covers(event) || matches!(event, EventPosition::Part(part) if is_done_part(part))
+        self.before.is_at_or_past_event(event) || matches!(event, EventPosition::Part(part) if is_done_part(part))
     }
 }

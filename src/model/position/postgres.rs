@@ -226,10 +226,16 @@ mod tests {
             (0x40, None, false),
             (0x90, None, false),
         ] {
-            assert_eq!(position(base, inside).covers(&row), expected, "{base:X} {inside:?}");
+            assert_eq!(
+                position(base, inside).is_at_or_past_event(&row),
+                expected,
+                "{base:X} {inside:?}"
+            );
         }
         let message = event(0x60, None);
-        assert!(position(0x60, None).covers(&message) && !position(0x58, None).covers(&message));
+        assert!(
+            position(0x60, None).is_at_or_past_event(&message) && !position(0x58, None).is_at_or_past_event(&message)
+        );
     }
 
     #[test]

@@ -136,8 +136,8 @@ impl Collector for PipelineCollector {
             let family = encoder.encode_descriptor(metric.name, metric.help, None, metric.metric_type())?;
             write_metric(metric, family, &readings)
         })?;
-        if let Some(group) = self.0.group_view() {
-            write_group_metrics(&mut encoder, &group)?;
+        if let Some(group) = self.0.machine_group_view() {
+            write_machine_group_metrics(&mut encoder, &group)?;
         }
         let files = self.0.invalid_files.iter().map(|file| file.path.as_str());
         let help = "1 for each pipeline file whose change was refused";
@@ -165,7 +165,7 @@ fn write_gauge_per_label_value(
         .try_for_each(|value| ConstGauge::new(1_u64).encode(family.encode_family(&[(label, value)])?))
 }
 
-fn write_group_metrics(encoder: &mut DescriptorEncoder<'_>, group: &GroupView) -> fmt::Result {
+fn write_machine_group_metrics(encoder: &mut DescriptorEncoder<'_>, group: &GroupView) -> fmt::Result {
     let (is_ready, members) = (group.not_ready_because.is_none(), group.members.len() as u64);
     for (name, help, value) in [
         (

@@ -166,7 +166,7 @@ impl DeadLetterBuilder {
                 && context.as_ref().is_some_and(|context| context.damage.is_none()),
             context: context.map(|context| context.to_json().into()),
             stub,
-            ..self.record_to_dead_letter(record, why, &error.position, now)
+            ..self.build_with_common_fields(record, why, &error.position, now)
         })
     }
 
@@ -209,7 +209,7 @@ impl DeadLetterBuilder {
         };
         DeadLetter {
             schema_fields,
-            ..self.record_to_dead_letter(record, why, at, now)
+            ..self.build_with_common_fields(record, why, at, now)
         }
     }
 
@@ -270,7 +270,7 @@ impl DeadLetterBuilder {
     }
 
     /// Builds a dead letter around a record, with the fields that every dead letter has.
-    fn record_to_dead_letter(
+    fn build_with_common_fields(
         &self,
         record: Record,
         why: DeadLetterCause,

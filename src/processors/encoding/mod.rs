@@ -203,7 +203,7 @@ impl ProcessorChain {
                 Ok(ProcessOutcome::Wait)
             }
             Err(EncodingFailure::Refused(problem)) => {
-                let outline = self.predict_record(&unencoded.event);
+                let outline = self.predict_partial_record(&unencoded.event);
                 let mut error = ProcessError::new(unencoded.event, problem, outline);
                 error.progress.unencoded = Some(unencoded.record);
                 self.note_refusing_processor(&mut error, index);

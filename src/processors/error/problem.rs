@@ -151,7 +151,7 @@ pub enum EventProblem {
 
     #[error(
         "the outbox row was updated, but only an INSERT is an event, so the update is not published. Remedy: insert a \
-         new row for each event, and set `on_update: {}` in the outbox processor to {}", laxer_on_update_and_effect(*on_update).0, laxer_on_update_and_effect(*on_update).1
+         new row for each event, and set `on_update: {}` in the outbox processor to {}", suggest_more_lenient_on_update(*on_update).0, suggest_more_lenient_on_update(*on_update).1
     )]
     Updated { on_update: OnUpdate },
 
@@ -417,7 +417,7 @@ pub(super) fn sequence_policy_config_key(fault: SequenceFault) -> &'static str {
 }
 
 /// The next more lenient value of `on_update`, and a description of its effect, for the error message.
-fn laxer_on_update_and_effect(on_update: OnUpdate) -> (&'static str, &'static str) {
+fn suggest_more_lenient_on_update(on_update: OnUpdate) -> (&'static str, &'static str) {
     match on_update {
         OnUpdate::Halt => ("warn", "continue past this update"),
         OnUpdate::Skip | OnUpdate::Warn => ("skip", "stop these warnings"),

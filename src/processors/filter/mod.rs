@@ -94,7 +94,7 @@ impl FilterProcessor {
     }
 
     /// The change that the filter must test; `None` if the filter does not apply to this event.
-    fn applicable_change<'a>(&self, event: &'a ChangeEvent) -> Option<InspectedChange<'a>> {
+    fn change_if_filter_applies<'a>(&self, event: &'a ChangeEvent) -> Option<InspectedChange<'a>> {
         let subject = InspectedChange::from_event(event)?;
         if event.selection == SelectedAs::Outbox && !self.outboxes {
             return None;
@@ -103,11 +103,11 @@ impl FilterProcessor {
     }
 
     pub(super) fn applies_to(&self, event: &ChangeEvent) -> bool {
-        self.applicable_change(event).is_some()
+        self.change_if_filter_applies(event).is_some()
     }
 
     pub(super) fn keeps_event(&mut self, event: &ChangeEvent) -> bool {
-        let Some(subject) = self.applicable_change(event) else {
+        let Some(subject) = self.change_if_filter_applies(event) else {
             return true;
         };
         let KeptTables { include, exclude } = &self.kept_tables;

@@ -15,7 +15,7 @@ pub(super) fn encode_json_string(text: &str) -> Bytes {
 }
 
 /// Encodes a field's text as JSON. A number or a boolean stays unquoted.
-pub(super) fn encode_json_value(field: FieldValue<'_>, text: FieldText<'_>) -> Bytes {
+pub(super) fn encode_json_scalar(field: FieldValue<'_>, text: FieldText<'_>) -> Bytes {
     match field.is_number_or_boolean() {
         true => text.into_bytes(),
         false => encode_json_string(text.as_str()),
@@ -26,7 +26,7 @@ pub(super) fn encode_json_value(field: FieldValue<'_>, text: FieldText<'_>) -> B
 pub(super) fn encode_header(form: HeaderEncoding, field: FieldValue<'_>, text: Option<FieldText<'_>>) -> Option<Bytes> {
     match (form, text) {
         (HeaderEncoding::Text, text) => text.map(FieldText::into_bytes),
-        (HeaderEncoding::Json, Some(text)) => Some(encode_json_value(field, text)),
+        (HeaderEncoding::Json, Some(text)) => Some(encode_json_scalar(field, text)),
         (HeaderEncoding::Json, None) => Some(Bytes::from_static(b"null")),
     }
 }

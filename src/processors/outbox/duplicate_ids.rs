@@ -59,7 +59,7 @@ impl DuplicateIdDetector {
     }
 
     /// Ends a batch. Returns the outboxes that were found since the last call.
-    pub(super) fn take_unreported(&mut self) -> Vec<String> {
+    pub(super) fn take_outboxes_with_duplicate_ids(&mut self) -> Vec<String> {
         self.sampled = 0;
         mem::take(&mut self.unreported)
     }

@@ -25,7 +25,7 @@ pub(in crate::processors) struct EventIdNamespaces {
 impl EventIdNamespaces {
     pub(in crate::processors) fn new(source: &SourceConfig, of_checkpoint: Arc<OnceLock<UnprefixedIdOutbox>>) -> Self {
         Self {
-            of_file: source.default_unprefixed_id_outbox(),
+            of_file: source.default_outbox_with_unprefixed_ids(),
             of_checkpoint,
             last: None,
         }

@@ -14,7 +14,7 @@ use crate::processors::EventProblem;
 ///
 /// # Errors
 /// The message is scheduled for later, or its payload is no text.
-pub(super) fn wrap_in_library_envelope(
+pub(super) fn wrap_in_outbox_library_envelope(
     layout: TableLayout,
     event: &ChangeEvent,
 ) -> Result<Option<ChangeEvent>, EventProblem> {

@@ -49,7 +49,7 @@ impl KeylessEventTracker {
         });
     }
 
-    pub(super) fn take_unreported_key_fields(&mut self) -> Vec<UnknownColumn> {
+    pub(super) fn take_unreported_missing_key_fields(&mut self) -> Vec<UnknownColumn> {
         std::mem::take(&mut self.unreported)
     }
 }

@@ -353,7 +353,10 @@ impl OutboxProcessor {
 
     /// The processor's id, and the outboxes whose events lacked the key's field since the last call.
     pub(super) fn take_id_and_missing_key_fields(&mut self) -> (Arc<str>, Vec<UnknownColumn>) {
-        (Arc::clone(&self.id), self.missing_keys.take_unreported_key_fields())
+        (
+            Arc::clone(&self.id),
+            self.missing_keys.take_unreported_missing_key_fields(),
+        )
     }
 
     /// The processor's id, and the outboxes that gave one id to two events since the last call.
@@ -362,7 +365,7 @@ impl OutboxProcessor {
             &self.id,
             self.shared_ids
                 .as_mut()
-                .map(DuplicateIdDetector::take_unreported)
+                .map(DuplicateIdDetector::take_outboxes_with_duplicate_ids)
                 .unwrap_or_default(),
         )
     }
@@ -460,7 +463,7 @@ impl OutboxProcessor {
                     &mut self.value_wrapper,
                 ) {
                     (Some(value), Some(wrapper)) => {
-                        wrapper.wrap(event, outbox(), &fields, &self.layout.names, &value)?
+                        wrapper.wrap_with_schema_or_cloudevent(event, outbox(), &fields, &self.layout.names, &value)?
                     }
                     (value, _) => value,
                 };
@@ -566,7 +569,7 @@ impl ProcessEvent for OutboxProcessor {
         self.taken += 1;
         let record = match self.library {
             None => self.build_record(&event, change),
-            Some(library) => library_envelope::wrap_in_library_envelope(library, &event).and_then(|wrapped| {
+            Some(library) => library_envelope::wrap_in_outbox_library_envelope(library, &event).and_then(|wrapped| {
                 let event = wrapped.as_ref().unwrap_or(&event);
                 let change = self.matching_outbox_change(event).unwrap_or(change);
                 self.build_record(event, change)

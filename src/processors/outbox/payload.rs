@@ -71,7 +71,7 @@ impl PayloadEncoder {
                 None => self.encode_payload_only(payload, name)?,
                 encoded => encoded,
             },
-            false => Some(self.encode_with_extra_members(payload, name, fields)?),
+            false => Some(self.encode_payload_with_extra_fields(payload, name, fields)?),
         };
         Ok(match (&self.schema, value) {
             (Some(schema), Some(value)) => Some(schema.wrap_value(&value)),
@@ -127,7 +127,7 @@ impl PayloadEncoder {
     }
 
     /// Builds a JSON object with the payload and the extra members.
-    fn encode_with_extra_members(
+    fn encode_payload_with_extra_fields(
         &self,
         payload: FieldValue<'_>,
         name: &str,

@@ -211,7 +211,7 @@ impl AuditGate {
     }
 
     /// Whether all progress has been released, so that none is waiting for the writer.
-    pub(super) fn holds_no_progress(&self) -> bool {
+    pub(super) fn has_released_all_progress(&self) -> bool {
         self.waiting.is_empty()
     }
 

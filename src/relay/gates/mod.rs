@@ -138,7 +138,7 @@ impl Gates {
     }
 
     /// Whether the gates hold no progress back.
-    pub(super) fn holds_no_progress(&self) -> bool {
-        self.audit.as_ref().is_none_or(AuditGate::holds_no_progress)
+    pub(super) fn has_released_all_progress(&self) -> bool {
+        self.audit.as_ref().is_none_or(AuditGate::has_released_all_progress)
     }
 }

@@ -59,7 +59,7 @@ impl RecentEventsListener {
             OutgoingRecord::Record(record) => {
                 copy_truncated_text(&mut slot.id, sent.event_id);
                 slot.position = sent.at.filter(|_| sent.event_id.is_empty()).cloned();
-                slot.copy_record(record);
+                slot.copy_topic_and_key_from(record);
             }
             OutgoingRecord::DeadLetter(letter) => {
                 slot.copy_dead_letter(letter);
@@ -73,12 +73,12 @@ impl RecentEventsListener {
         let slot = self
             .dead_letters
             .overwrite_oldest(Some(seq), RecordOutcome::DeadLettered(letter.reason), time_ms);
-        slot.copy_metadata(letter.record.about.as_deref());
+        slot.copy_event_id_and_type_from(letter.record.about.as_deref());
         slot.copy_dead_letter(letter);
         slot
     }
 
-    fn add_unsent_event(
+    fn add_slot_for_skipped_event(
         &mut self,
         reason: SkipReason,
         at: Option<&EventPosition>,
@@ -92,10 +92,10 @@ impl RecentEventsListener {
     }
 
     fn add_skipped_event(&mut self, skipped: &SkippedEvent<'_>) {
-        let slot = self.add_unsent_event(skipped.reason, Some(skipped.at), skipped.commit_time_us);
-        slot.copy_metadata(skipped.about);
+        let slot = self.add_slot_for_skipped_event(skipped.reason, Some(skipped.at), skipped.commit_time_us);
+        slot.copy_event_id_and_type_from(skipped.about);
         if let Some(record) = skipped.record {
-            slot.copy_record(record);
+            slot.copy_topic_and_key_from(record);
         }
     }
 
@@ -144,7 +144,7 @@ impl RelayListener for RecentEventsListener {
             RelayUpdate::Sent(sent) => self.add_sent_event(sent),
             RelayUpdate::Skipped(skipped) => self.add_skipped_event(skipped),
             RelayUpdate::Filtered { at, commit_time_us } => {
-                self.add_unsent_event(SkipReason::Filtered, *at, *commit_time_us);
+                self.add_slot_for_skipped_event(SkipReason::Filtered, *at, *commit_time_us);
             }
             RelayUpdate::Refused(refused) => self.mark_event_rejected(refused),
             RelayUpdate::GivenBack(seq) => {
@@ -220,12 +220,12 @@ struct RecentEventSlot {
 }
 
 impl RecentEventSlot {
-    fn copy_record(&mut self, record: &Record) {
+    fn copy_topic_and_key_from(&mut self, record: &Record) {
         copy_truncated_text(&mut self.target, record.topic.as_bytes());
         copy_truncated_text(&mut self.key, record.unencoded_key().map_or(&[][..], |key| key));
     }
 
-    fn copy_metadata(&mut self, about: Option<&EventMetadata>) {
+    fn copy_event_id_and_type_from(&mut self, about: Option<&EventMetadata>) {
         let Some(about) = about else { return };
         copy_truncated_text(&mut self.id, about.event_id.as_bytes());
         copy_truncated_text(

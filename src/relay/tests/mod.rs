@@ -53,7 +53,7 @@ struct Script {
 struct ScriptedSink(Arc<Mutex<Script>>);
 
 impl ExactlyOnce for ScriptedSink {
-    fn fence(&mut self) -> FenceFuture<'_> {
+    fn fence_older_instances(&mut self) -> FenceFuture<'_> {
         Box::pin(std::future::ready(Ok(())))
     }
 

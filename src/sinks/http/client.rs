@@ -22,7 +22,10 @@ pub(super) struct TlsReloadingHttpClient {
 impl TlsReloadingHttpClient {
     pub(super) fn new(config: &config::HttpSinkConfig) -> Result<Self, HttpClientError> {
         Ok(Self {
-            current: Mutex::new((CertificateFileStamps::from_ssl(&config.tls), build_client(config)?)),
+            current: Mutex::new((
+                CertificateFileStamps::from_tls_settings(&config.tls),
+                build_client(config)?,
+            )),
             config: config.clone(),
         })
     }
@@ -31,7 +34,7 @@ impl TlsReloadingHttpClient {
     pub(super) fn client_with_current_tls_files(&self) -> Client {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         if current.0.have_changed() {
-            current.0 = CertificateFileStamps::from_ssl(&self.config.tls);
+            current.0 = CertificateFileStamps::from_tls_settings(&self.config.tls);
             match build_client(&self.config) {
                 Ok(client) => current.1 = client,
                 Err(error) => tracing::warn!(error = error_chain(&error), "the sink keeps its earlier certificates"),

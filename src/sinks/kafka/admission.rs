@@ -74,7 +74,7 @@ impl KafkaSink {
                 if error.kind.is_record_fault()
                     && self
                         .topics
-                        .may_reject_from_cached_topic(&record.topic, self.waiting_since) =>
+                        .is_cache_fresh_enough_to_reject(&record.topic, self.waiting_since) =>
             {
                 Err(ReturnReason::Rejected(error))
             }

@@ -242,11 +242,11 @@ impl SinkProducerContext {
 
     /// Ends the sink, so that a new one reads the cluster's limits and the certificate files again.
     pub(super) fn request_sink_restart(&self, reason: String) {
-        self.fail_sink(unavailable_error(reason));
+        self.report_sink_broken(unavailable_error(reason));
     }
 
     /// Ends the sink, also while it waits in a transaction call.
-    fn fail_sink(&self, error: DeliveryError) {
+    fn report_sink_broken(&self, error: DeliveryError) {
         *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) = Some(error.clone());
         self.acks.report_sink_broken(error);
     }
@@ -369,8 +369,9 @@ impl ClientContext for SinkProducerContext {
                 self.set_wait_reason(Some(SinkWaitReason::NoAnswer));
             }
             Some(ConnectionProblem::Refused(text)) => {
-                self.status.record_denial_if_waiting(RequiredAccess::SinkLogin, &text);
-                self.fail_sink(DeliveryError::refused(text));
+                self.status
+                    .record_denial_if_allowed_to_wait(RequiredAccess::SinkLogin, &text);
+                self.report_sink_broken(DeliveryError::refused(text));
             }
             // With TLS 1.3, a refused client certificate looks like a broken connection.
             None if reason.contains("alert")
@@ -388,8 +389,9 @@ impl ClientContext for SinkProducerContext {
                     "Kafka at {brokers} refuses the client's certificate ({reason}). Remedy: renew the files that \
                      client_conf names"
                 );
-                self.status.record_denial_if_waiting(RequiredAccess::SinkLogin, &text);
-                self.fail_sink(DeliveryError::refused(text));
+                self.status
+                    .record_denial_if_allowed_to_wait(RequiredAccess::SinkLogin, &text);
+                self.report_sink_broken(DeliveryError::refused(text));
             }
             None => tracing::debug!(error = %error, reason, "librdkafka reported an error"),
         }

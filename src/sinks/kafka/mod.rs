@@ -183,7 +183,7 @@ impl KafkaSink {
     /// Waits until fewer than `count` records are in flight. Cancel safe.
     async fn wait_for_in_flight_count_below(&self, count: usize) {
         loop {
-            self.reports.drain_reports_and_send_ready();
+            self.reports.drain_reports_and_send_queued_records();
             if self.producer.context().activity.outstanding_record_count() < count {
                 return;
             }
@@ -265,7 +265,7 @@ impl Sink for KafkaSink {
         self.trial_producer
             .iter()
             .for_each(SuspectRecordProducer::handle_reports_while_idle);
-        self.reports.drain_reports_and_send_ready();
+        self.reports.drain_reports_and_send_queued_records();
         self.reports.wait_for_reports_or_send_time().await;
     }
 
@@ -332,7 +332,7 @@ impl Sink for KafkaSink {
         let second = self
             .trial_producer
             .take()
-            .map(SuspectRecordProducer::purge_and_into_producer);
+            .map(SuspectRecordProducer::discard_record_and_return_producer);
         let clients = (Arc::clone(&self.producer), self.admin.clone(), second);
         drop(self);
         let dropped = tokio::task::spawn_blocking(move || drop(clients)).await;

@@ -97,7 +97,7 @@ async fn probe_brokers(producer: Weak<Producer>, activity: Arc<ProducerActivity>
     loop {
         sleep(RETRY).await;
         let doubted = activity.doubted.swap(false, Ordering::Relaxed);
-        let is_silent = silence.poll_report_timeout(&activity, Instant::now());
+        let is_silent = silence.take_timeout_if_elapsed(&activity, Instant::now());
         // Clear the flag before the request, so that a failure during the request is not lost.
         let unreachable = activity.unreachable.swap(false, Ordering::Relaxed);
         if !unreachable && !doubted && !is_silent {
@@ -131,7 +131,7 @@ struct DeliveryReportTimer {
 
 impl DeliveryReportTimer {
     /// Returns true once for each period of [`SILENCE`] without a delivery report.
-    fn poll_report_timeout(&mut self, activity: &ProducerActivity, now: Instant) -> bool {
+    fn take_timeout_if_elapsed(&mut self, activity: &ProducerActivity, now: Instant) -> bool {
         let reports = activity.reports.load(Ordering::Relaxed);
         if reports != self.reports || activity.outstanding_record_count() == 0 {
             *self = Self { reports, since: None };

@@ -40,12 +40,12 @@ impl DeliveryReportQueue {
             queues: Mutex::default(),
         };
         // librdkafka signals only a report that enters an empty queue, so empty the queue now.
-        reports.drain_reports_and_send_ready();
+        reports.drain_reports_and_send_queued_records();
         Ok(reports)
     }
 
     /// Handles all waiting reports. librdkafka signals no new report until the queue has been emptied.
-    pub(super) fn drain_reports_and_send_ready(&self) {
+    pub(super) fn drain_reports_and_send_queued_records(&self) {
         // Each poll handles one report, which covers a batch of records.
         while !self.signalling.queue.is_empty() {
             self.producer.poll(Duration::ZERO);
@@ -80,7 +80,7 @@ impl DeliveryReportQueue {
     pub(super) async fn await_while_handling_reports<T>(&self, other: impl Future<Output = T>) -> T {
         tokio::pin!(other);
         loop {
-            self.drain_reports_and_send_ready();
+            self.drain_reports_and_send_queued_records();
             tokio::select! {
                 done = &mut other => return done,
                 () = self.wait_for_reports_or_send_time() => {}
@@ -155,7 +155,7 @@ mod tests {
                     break failed;
                 }
                 reports.wait_for_reports_or_send_time().await;
-                reports.drain_reports_and_send_ready();
+                reports.drain_reports_and_send_queued_records();
             };
             assert_eq!(failed.len(), 1);
         }

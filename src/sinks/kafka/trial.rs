@@ -74,7 +74,7 @@ impl SuspectRecordProducer {
     /// Cancel safe.
     async fn wait_for_answer(&self) -> Result<(), DeliveryError> {
         loop {
-            self.reports.drain_reports_and_send_ready();
+            self.reports.drain_reports_and_send_queued_records();
             if let Some(failure) = self.acks.0.take_failures().pop() {
                 return Err(failure.error);
             }
@@ -87,13 +87,13 @@ impl SuspectRecordProducer {
     }
 
     /// Drops the record in flight, and returns the producer. Dropping that blocks.
-    pub(super) fn purge_and_into_producer(self) -> SharedProducer {
+    pub(super) fn discard_record_and_return_producer(self) -> SharedProducer {
         self.producer.purge(PurgeConfig::default().queue().inflight());
         self.producer
     }
 
     pub(super) fn handle_reports_while_idle(&self) {
-        self.reports.drain_reports_and_send_ready();
+        self.reports.drain_reports_and_send_queued_records();
     }
 }
 

@@ -46,7 +46,7 @@ pub(super) fn find_partitions_with_removed_records(
 ) -> Vec<TopicAndPartition> {
     let mut compacted = Vec::new();
     if !uncounted.is_empty()
-        && let Err(error) = count_records(kafka, &mut uncounted, &mut compacted)
+        && let Err(error) = detect_compaction_by_counting_records(kafka, &mut uncounted, &mut compacted)
     {
         tracing::debug!(error, "the records of some partitions were not counted");
     }
@@ -54,7 +54,7 @@ pub(super) fn find_partitions_with_removed_records(
     compacted
 }
 
-fn count_records(
+fn detect_compaction_by_counting_records(
     kafka: &KafkaConfig,
     uncounted: &mut BTreeMap<TopicAndPartition, Range<i64>>,
     compacted: &mut Vec<TopicAndPartition>,

@@ -282,7 +282,9 @@ impl KafkaReader {
             !dates.contains_key(&partition)
         })?;
         // The oldest record may be a late one of another relay, so that younger records before it have expired.
-        let expired_until_ms = (!dates.is_empty()).then(|| self.fetch_expiry_time_ms(topic)).flatten();
+        let expired_until_ms = (!dates.is_empty())
+            .then(|| self.fetch_retention_cutoff_ms(topic))
+            .flatten();
         let oldest = |partition| expired_until_ms.max(Some(*dates.get(&partition)?));
         Ok(starts
             .into_keys()
@@ -291,7 +293,7 @@ impl KafkaReader {
     }
 
     /// The timestamp up to which `retention.ms` lets the broker delete records now.
-    fn fetch_expiry_time_ms(&self, topic: &str) -> Option<i64> {
+    fn fetch_retention_cutoff_ms(&self, topic: &str) -> Option<i64> {
         let settings = fetch_settings(&self.admin, SettingsResource::Topic(topic), self.cluster.broker).ok()?;
         jiff::Timestamp::now()
             .as_millisecond()

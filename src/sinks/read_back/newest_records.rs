@@ -49,12 +49,12 @@ struct RecordChecksums {
 }
 
 impl RecordChecksums {
-    fn of_topic_and_key(&self, record: &Record) -> u64 {
+    fn topic_and_key_checksum(&self, record: &Record) -> u64 {
         self.hasher.hash_one((&record.topic, &record.key))
     }
 
     /// The value stands in for a missing id.
-    fn of_event(&self, record: &Record) -> u64 {
+    fn event_id_or_value_checksum(&self, record: &Record) -> u64 {
         let id = record
             .headers
             .iter()
@@ -90,20 +90,23 @@ impl NewestRecordsByKey {
             NewerIf::LaterTimestamp => record.timestamp_ms.saturating_add(1).max(0),
         };
         match self.known_since_ms.get(&record.topic) {
-            None => block_in_place(|| self.read_if_compacted(&record.topic, earliest_ms - READ_MARGIN_MS)),
+            None => {
+                block_in_place(|| self.load_newest_records_if_compacted(&record.topic, earliest_ms - READ_MARGIN_MS))
+            }
             Some(since_ms) if earliest_ms < *since_ms => {
-                block_in_place(|| self.read_if_compacted(&record.topic, i64::MIN))
+                block_in_place(|| self.load_newest_records_if_compacted(&record.topic, i64::MIN))
             }
             Some(_) => {}
         }
         self.newest
-            .get(&self.checksums.of_topic_and_key(record))
+            .get(&self.checksums.topic_and_key_checksum(record))
             .is_some_and(|newest| {
-                newest.timestamp_ms >= earliest_ms && newest.event_checksum != self.checksums.of_event(record)
+                newest.timestamp_ms >= earliest_ms
+                    && newest.event_checksum != self.checksums.event_id_or_value_checksum(record)
             })
     }
 
-    fn read_if_compacted(&mut self, topic: &Arc<str>, since_ms: i64) {
+    fn load_newest_records_if_compacted(&mut self, topic: &Arc<str>, since_ms: i64) {
         if !std::mem::replace(&mut self.has_tried_to_connect, true) {
             // The sink itself reports a failed connection.
             let connect = |kafka| KafkaReader::connect(kafka, &self.pipeline, ReadPurpose::Following).ok();
@@ -118,9 +121,10 @@ impl NewestRecordsByKey {
         let Some(reader) = reader else { return };
         reader.rewind_for_skipped_records();
         reader.read_to_end(&[(Arc::clone(topic), since_ms)].into(), &mut |record, _| {
-            let key = self.checksums.of_topic_and_key(&record);
+            let key = self.checksums.topic_and_key_checksum(&record);
             if self.newest.len() < MOST_KEYS || self.newest.contains_key(&key) {
-                let (timestamp_ms, event_checksum) = (record.timestamp_ms, self.checksums.of_event(&record));
+                let (timestamp_ms, event_checksum) =
+                    (record.timestamp_ms, self.checksums.event_id_or_value_checksum(&record));
                 self.newest.insert(
                     key,
                     NewestRecord {

@@ -115,7 +115,10 @@ pub(super) fn row_to_change(table: &TableDescription, mut row: Row, max_row_byte
             origin: ChangeOrigin::Table(table.name.to_string()),
             bytes,
             limit: max_row_bytes,
-            outline: Some(OversizedChange::insert_from_leading_cells(&table.table, row.values)),
+            outline: Some(OversizedChange::partial_insert_from_first_cells(
+                &table.table,
+                row.values,
+            )),
         });
     }
     let mut flaws = Vec::new();

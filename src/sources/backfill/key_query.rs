@@ -106,7 +106,7 @@ impl<'a> KeyQuery<'a> {
         let sorting = connection.for_each_row_unless_blocking_others(table, all_keys, &mut append);
         let sorted = match Box::pin(sorting).await {
             Ok(()) => file.and_then(RowKeySpillFile::flush).map_err(SourceError::from),
-            Err(error) if connection.try_recover_snapshot(&error).await => Err(error),
+            Err(error) if connection.try_roll_back_to_snapshot_savepoint(&error).await => Err(error),
             Err(error) => return Err(error),
         };
         connection.release_table_locks(table).await?;

@@ -240,7 +240,7 @@ impl RowReplay {
             return "FALSE".to_owned();
         }
         // A table that was there from the start may have been renamed since, so the oldest row of all tables counts.
-        let (oldest_us, first_us) = match added_us.is_some() && !run.is_outbox_history_full() {
+        let (oldest_us, first_us) = match added_us.is_some() && !run.has_reached_tracked_outbox_limit() {
             true => (history.oldest_row_us, history.first_us),
             false => (run.oldest_row_us, Some(run.commit_time_lower_bound_us())),
         };
@@ -259,7 +259,7 @@ impl RowReplay {
         );
         if let Some((lowest, at)) = history
             .lowest_key
-            .filter(|_| !run.is_outbox_history_full())
+            .filter(|_| !run.has_reached_tracked_outbox_limit())
             .zip(integer_key_column(&table.table))
         {
             signs.push(format!("{} < {lowest}", table.columns[at].quoted));

@@ -22,7 +22,7 @@ const MOST_COMPARED: u64 = 100_000;
 const MOST_NAMED_TABLES: usize = 5;
 
 impl OutboxCleaner {
-    pub(super) async fn count_old_undelivered_rows(
+    pub(super) async fn count_and_report_old_undelivered_rows(
         &mut self,
         connection: &mut TableConnection,
         tables: &[TableToClean],
@@ -132,7 +132,7 @@ impl ManualCleanup {
     }
 
     /// A table whose old rows the pipeline may still publish, although the log does not have them.
-    pub(crate) fn find_table_backfill_may_publish(&self, checkpoint: &Position) -> Option<&str> {
+    pub(crate) fn find_table_that_may_need_backfill(&self, checkpoint: &Position) -> Option<&str> {
         let is_new = |TableDescription { table, name, .. }: &&TableDescription| {
             let is_unknown = |read_by: &ReaderIdentity| {
                 !read_by
@@ -172,7 +172,7 @@ impl ManualCleanup {
         sinks: &[ReplayedSink],
         spare: bool,
     ) -> Result<UnsentRowCounts, ReplayedRowsError> {
-        file.find_unsent_rows(&mut self.rows, sinks, spare)
+        file.count_and_optionally_exclude_unsent_rows(&mut self.rows, sinks, spare)
     }
 
     /// Deletes the counted rows, except those that were locked or changed since. Returns their number, and reports it as it grows.
@@ -234,7 +234,7 @@ impl KeptRowSet {
         file: &ReplayedRowsFile,
         sinks: &[ReplayedSink],
     ) -> Result<UnsentRowCounts, ReplayedRowsError> {
-        file.find_unsent_rows(
+        file.count_and_optionally_exclude_unsent_rows(
             &mut self.rows.lock().unwrap_or_else(PoisonError::into_inner),
             sinks,
             false,

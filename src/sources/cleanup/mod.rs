@@ -90,7 +90,7 @@ impl CleanupContext {
     }
 
     /// Reads a note. A row whose record has a lost schema id does not count as delivered, so it is left out.
-    async fn read_note_with_confirmed_schemas(&mut self, id: NoteId) -> Result<DeliveryNote, TableError> {
+    async fn read_delivered_rows_with_valid_schemas(&mut self, id: NoteId) -> Result<DeliveryNote, TableError> {
         let note = self.notes.read(id).await.map_err(TableError::Notes)?;
         let mut lost = HashSet::new();
         for bytes in note.distinct_schema_stamps() {
@@ -235,7 +235,7 @@ impl OutboxCleaner {
             .flush_and_list_ids()
             .await
             .map_err(TableError::Notes)?;
-        due.retain(|id| id.earliest_us() <= old_us && !self.postponed.contains_key(id));
+        due.retain(|id| id.earliest_row_time_us() <= old_us && !self.postponed.contains_key(id));
         if due.is_empty() && now < self.next_count && !cleanup.drop_partitions {
             return Ok(false);
         }
@@ -263,7 +263,7 @@ impl OutboxCleaner {
         let has_more = self.delete_due_rows(connection, &tables, due).await?;
         if self.next_count <= Instant::now() {
             let begun = self.start_scan_timer();
-            let counted = self.count_old_undelivered_rows(connection, &tables).await;
+            let counted = self.count_and_report_old_undelivered_rows(connection, &tables).await;
             self.next_count = self.next_scan_at(begun).max(Instant::now() + 5 * self.pause);
             counted?;
         }

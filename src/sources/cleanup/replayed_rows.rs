@@ -37,7 +37,7 @@ impl ReplayedSink {
         }
     }
 
-    pub(crate) fn all_of_file(file: &LoadedPipeline) -> Vec<Self> {
+    pub(crate) fn all_in_pipeline_file(file: &LoadedPipeline) -> Vec<Self> {
         file.pipeline.sinks().map(|sink| Self::new(file, sink.id())).collect()
     }
 }
@@ -80,7 +80,7 @@ impl ReplayedRowsFile {
     }
 
     /// With `take_out`, the rows that a sink lacks leave `rows`.
-    pub(super) fn find_unsent_rows(
+    pub(super) fn count_and_optionally_exclude_unsent_rows(
         &self,
         rows: &mut RowsNotMarkedDelivered,
         sinks: &[ReplayedSink],

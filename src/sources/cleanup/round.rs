@@ -108,7 +108,7 @@ impl OutboxCleaner {
             } else {
                 self.postponed.insert(visit.id, Instant::now() + self.pause);
                 let rest = visit.rest.with_schema_stamps_from(&visit.note);
-                if let Err(error) = self.context.notes.replace(visit.id, rest).await {
+                if let Err(error) = self.context.notes.replace_with_remaining_rows(visit.id, rest).await {
                     self.postpone_failed_delivered_row_list(visit.id, &TableError::Notes(error));
                 }
             }
@@ -128,7 +128,7 @@ impl OutboxCleaner {
         tables: &'a [TableToClean],
         id: NoteId,
     ) -> Result<ClassifiedDeliveredRows<'a>, TableError> {
-        let note = self.context.read_note_with_confirmed_schemas(id).await?;
+        let note = self.context.read_delivered_rows_with_valid_schemas(id).await?;
         let mut visit = ClassifiedDeliveredRows {
             id,
             note: DeliveryNote::default(),
@@ -228,7 +228,7 @@ impl OutboxCleaner {
     }
 
     /// Reports the result of a batch. Returns the time after which its remaining rows are tried again.
-    fn report_delete_and_choose_delay(&mut self, cleaned: &TableToClean, deleted: &DeletedBatch) -> Duration {
+    fn report_deletion_and_choose_retry_delay(&mut self, cleaned: &TableToClean, deleted: &DeletedBatch) -> Duration {
         self.context
             .status
             .update_totals(|totals| totals.cleaned_rows += deleted.rows);
@@ -271,7 +271,7 @@ impl OutboxCleaner {
                 let deleted = deleted
                     .inspect_err(|error| self.remember_failure(error))
                     .unwrap_or_default();
-                let wait = self.report_delete_and_choose_delay(table, &deleted);
+                let wait = self.report_deletion_and_choose_retry_delay(table, &deleted);
                 if deleted.rows < batch.len() as u64 {
                     batch
                         .iter()

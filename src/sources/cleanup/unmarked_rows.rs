@@ -145,8 +145,8 @@ impl RowsNotMarkedDelivered {
             context.notes.flush_and_list_ids().await.map_err(TableError::Notes)?,
             self.latest_us,
         );
-        for id in ids.into_iter().take_while(|id| id.earliest_us() <= latest_us) {
-            for section in context.read_note_with_confirmed_schemas(id).await?.sections {
+        for id in ids.into_iter().take_while(|id| id.earliest_row_time_us() <= latest_us) {
+            for section in context.read_delivered_rows_with_valid_schemas(id).await?.sections {
                 let Some(at) = table_index(&self.tables, &section.table.name) else {
                     continue;
                 };

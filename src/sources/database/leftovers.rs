@@ -20,7 +20,7 @@ pub(crate) struct OwnershipEvidence<'a> {
 
 impl OwnershipEvidence<'_> {
     /// A search with a narrower file would miss the waiting events of the other tables and prefixes.
-    pub(crate) fn describe_narrowed_selection(&self) -> Option<String> {
+    pub(crate) fn describe_deselected_patterns(&self) -> Option<String> {
         let left_out = self
             .saved?
             .reader_identity()?
@@ -75,13 +75,16 @@ pub(crate) async fn is_slot_idle(source: &SourceConfig, saved: &Position) -> Opt
 }
 
 /// The tables that the checkpoint knows as outboxes, and whose rows are no longer in the log.
-pub(crate) async fn list_unpublished_former_outboxes(
+pub(crate) async fn list_former_outboxes_not_in_publication(
     source: &SourceConfig,
     saved: &Position,
 ) -> Result<Vec<String>, SourceError> {
     Ok(match (source, saved.reader_identity()) {
         (SourceConfig::Postgres(config), Some(saved)) => {
-            Box::pin(postgres::leftovers::list_unpublished_former_outboxes(config, saved)).await?
+            Box::pin(postgres::leftovers::list_former_outboxes_not_in_publication(
+                config, saved,
+            ))
+            .await?
         }
         (SourceConfig::Postgres(_), None) | (SourceConfig::Mysql(_), _) => Vec::new(),
     })

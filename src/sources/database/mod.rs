@@ -99,7 +99,7 @@ pub(crate) async fn find_replayable_log(
                 config.replay_keep.unwrap_or_default(),
                 Timestamp::now().as_microsecond(),
             );
-            let span = RetentionWindow::continue_with_keep_time(
+            let span = RetentionWindow::from_previous_and_retention_time(
                 checkpoint.reader_identity().and_then(|read_by| read_by.kept_log),
                 keep,
                 now_us,

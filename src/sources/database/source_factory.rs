@@ -59,7 +59,7 @@ impl SourceFactory {
         };
         result.map_err(|error| {
             self.identity
-                .explain_ignored_flag(self.identity.add_backfill_and_replay_hints(error))
+                .add_ignored_recovery_flag_hint(self.identity.add_backfill_and_replay_hints(error))
         })
     }
 
@@ -99,7 +99,7 @@ impl SourceFactory {
         match &self.database {
             SourceDatabase::Postgres(config) => {
                 let source = PostgresSource::new(Arc::clone(config), identity, options, report);
-                source.with_earlier_refusal(refused).run(log).await
+                source.with_earlier_log_rejection_reason(refused).run(log).await
             }
             SourceDatabase::Mysql(config, accepted) => {
                 let source = MysqlSource::new(Arc::clone(config), identity, options, accepted.clone(), report);

@@ -101,14 +101,14 @@ impl DatabaseDiscovery {
     }
 
     /// The setup that lets the user see all of `table`, or without it all tables. `None` if nothing is hidden.
-    pub(crate) async fn plan_grants_for_hidden_tables(
+    pub(crate) async fn plan_setup_if_read_access_denied(
         &mut self,
         table: Option<&str>,
     ) -> Result<Option<ServerSetup>, SourceError> {
         match self {
             // Every role can read the whole catalog.
             Self::Postgres(_) => Ok(None),
-            Self::Mysql(server) => Ok(Box::pin(server.plan_grants_for_hidden_tables(table)).await?),
+            Self::Mysql(server) => Ok(Box::pin(server.plan_setup_if_read_access_denied(table)).await?),
         }
     }
 

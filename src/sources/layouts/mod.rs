@@ -62,7 +62,7 @@ impl LayoutUnpacker {
         };
     }
 
-    pub(super) fn unpack(&mut self, batch: &mut LogBatch) {
+    pub(super) fn unpack_batch_rows_into_events(&mut self, batch: &mut LogBatch) {
         let begin = self.begin.replace(batch.end.clone());
         let mut previous: Option<EventPosition> = None;
         let mut skipped_from = None;

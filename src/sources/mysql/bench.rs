@@ -56,7 +56,7 @@ pub fn decode_binlog_events(
         assembler.process_raw_event(event)?;
         // There is no server to ask, and the benchmark's application writes its own ids.
         if let Some(PendingTableLookup::Counter { name }) = assembler.table_awaiting_lookup() {
-            assembler.resume_with_id_restart_answer(name.clone(), false)?;
+            assembler.resume_with_whether_id_counter_restarts(name.clone(), false)?;
         }
         while assembler.try_advance_unfinished_event()? {}
         while let Some(batch) = assembler.is_batch_full().then(|| assembler.take_batch(false)).flatten() {

@@ -26,7 +26,7 @@ pub(crate) async fn find_objects_to_remove(
     }
     let holder = PipelineLock::for_pipeline(identity).query_holder(&mut client).await?;
     client.close().await;
-    let successor = find_pipeline_with_imported_checkpoint(evidence);
+    let successor = find_new_name_of_renamed_pipeline(evidence);
     let unchecked = match successor {
         Some(name) => {
             format!("whether pipeline `{name}`, which has taken this checkpoint over, has sent the later events")
@@ -37,13 +37,13 @@ pub(crate) async fn find_objects_to_remove(
         found: Vec::new(),
         reader: holder.map(|(connection, _)| format!("connection {connection} holds its lock")),
         may_hold_events: successor.is_none(),
-        doubt: evidence.describe_narrowed_selection(),
+        doubt: evidence.describe_deselected_patterns(),
         unchecked: Vec::from_iter(saved.map(|_| unchecked)),
     })
 }
 
 /// The new name of a renamed pipeline that has read further since. An import keeps the time of the first run.
-fn find_pipeline_with_imported_checkpoint(evidence: OwnershipEvidence<'_>) -> Option<&str> {
+fn find_new_name_of_renamed_pipeline(evidence: OwnershipEvidence<'_>) -> Option<&str> {
     let saved = evidence.saved?;
     let own = saved.reader_identity()?;
     let started_us = own

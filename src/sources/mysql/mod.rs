@@ -181,7 +181,7 @@ impl MysqlSource {
         };
         match result {
             Ok(_) => Ok(()),
-            Err(error) => Err(Box::pin(start::binlog_mismatch::explain_binlog_reset(
+            Err(error) => Err(Box::pin(start::binlog_mismatch::replace_error_if_binlog_was_reset(
                 error,
                 &options.endpoint,
                 saved,
@@ -311,7 +311,8 @@ impl MysqlSource {
 
 impl Source for MysqlSource {
     async fn run(self, log: &mut LogChannel) -> Result<(), SourceError> {
-        log.batches.reset_own_write_filter(!self.config.state_tables.is_empty());
+        log.batches
+            .reset_checkpoint_echo_filter(!self.config.state_tables.is_empty());
         let result = match self.stream_binlog(None, log).await {
             // Some gaps in the binlog show only when the server refuses to stream. With `--accept-gap`, try once more.
             Err(SourceError::Mysql(refused @ (MysqlError::Purged { .. } | MysqlError::Ahead { .. })))

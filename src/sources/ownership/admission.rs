@@ -104,7 +104,7 @@ impl PipelineIdentity {
             in_checkpoint: saved.or(before_rename).map(|saved| saved.flags).unwrap_or_default(),
             ..home.flags
         };
-        home.record_flag_removal(history);
+        home.record_recovery_flag_removal(history);
         let (applies, flags) = history.evaluate_recovery_flag(home.flag);
         let recovery = self.ignore_override_if_already_used(recovery, applies, history);
         let to_confirm = format!(
@@ -179,9 +179,10 @@ impl PipelineIdentity {
             selections: continued
                 .selections
                 .with_current_patterns(self.selected_patterns(), started_us),
-            kept_log: keep.map(|keep| RetentionWindow::continue_with_keep_time(continued.kept_log, keep, started_us)),
+            kept_log: keep
+                .map(|keep| RetentionWindow::from_previous_and_retention_time(continued.kept_log, keep, started_us)),
             uncleaned: cleanup.map(|cleanup| {
-                RetentionWindow::continue_with_keep_time(continued.uncleaned, cleanup.after, started_us)
+                RetentionWindow::from_previous_and_retention_time(continued.uncleaned, cleanup.after, started_us)
             }),
             is_past_backfill,
             has_left_out: continued.has_left_out,
@@ -340,7 +341,7 @@ impl ApprovedStart {
     }
 
     /// `--accept-gap` has one effect at a start. A gap in the log and a narrower file come before the former outboxes.
-    pub(in crate::sources) fn may_give_up_former_outboxes(&self, has_gap: bool) -> bool {
+    pub(in crate::sources) fn accept_gap_applies_to_former_outboxes(&self, has_gap: bool) -> bool {
         self.recovery == RecoveryOverride::AcceptGap && !has_gap && !self.has_removed_patterns()
     }
 

@@ -78,7 +78,7 @@ impl PipelineIdentity {
     }
 
     /// The error for a slot that an earlier start has seen another pipeline read; `None` if no start has.
-    pub(in crate::sources) fn slot_seen_in_use_error(&self, slot: &str) -> Option<Box<OwnershipError>> {
+    pub(in crate::sources) fn error_if_other_pipeline_used_slot(&self, slot: &str) -> Option<Box<OwnershipError>> {
         let note = self.home.as_ref()?.marks.state_file(StateFileKind::ForeignSlot);
         let slot = note.read().filter(|seen| seen == slot)?;
         let place = MarkOrigin::File(note.path).to_string();
@@ -133,7 +133,7 @@ impl PipelineIdentity {
     }
 
     /// The line of `tailpost check` for a pipeline that would skip events if it lost its checkpoint and its state folder.
-    pub(in crate::sources) fn checkpoint_loss_finding(&self, has_checkpoint: bool) -> Option<Finding> {
+    pub(in crate::sources) fn checkpoint_loss_risk_warning(&self, has_checkpoint: bool) -> Option<Finding> {
         let marks = &self.home.as_ref()?.marks;
         let has_no_copy = marks.pipeline.checkpoint != CheckpointConfig::File && !marks.has_checkpoint_copy();
         let why = marks

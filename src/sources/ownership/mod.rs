@@ -93,7 +93,7 @@ impl PipelineIdentity {
             flags,
             only_checks: false,
         };
-        home.record_flag_removal(flags);
+        home.record_recovery_flag_removal(flags);
         Self {
             home: Some(home),
             ..identity
@@ -126,7 +126,7 @@ impl PipelineIdentity {
                 destinations: pipeline.destination_hashes(),
                 key_encodings: pipeline.key_encoding_hashes(),
                 servers: pipeline.broker_address_hashes(),
-                bare_ids: pipeline.source.default_unprefixed_id_outbox(),
+                bare_ids: pipeline.source.default_outbox_with_unprefixed_ids(),
                 has_given_up_rows: pipeline
                     .cleanup
                     .as_ref()
@@ -207,19 +207,19 @@ impl PipelineIdentity {
     }
 
     /// Whether the pipeline has a checkpoint on a server, and has found it to be its own.
-    pub(super) fn owns_shared_checkpoint(&self) -> bool {
+    pub(super) fn is_remote_checkpoint_verified_as_own(&self) -> bool {
         self.glanced.get() == Some(&true)
     }
 
     /// Whether the pipeline is known to have a checkpoint.
     pub(super) fn has_checkpoint(&self, log: &LogChannel) -> bool {
-        log.batches.last_sent_position().is_some() || self.owns_shared_checkpoint()
+        log.batches.last_sent_position().is_some() || self.is_remote_checkpoint_verified_as_own()
     }
 
     /// Gets the start position as [`LogChannel::resolve_start_position`] does. Without one, searches for marks of earlier runs.
     pub(super) async fn load_start_position(&self, log: &mut LogChannel) -> Result<PositionOrMarks, SourceError> {
         let beginning = self
-            .position_or_earlier_run_signs(log.resolve_start_position().await?)
+            .position_or_earlier_run_marks(log.resolve_start_position().await?)
             .await;
         for place in &beginning.marks.unread {
             tracing::warn!(
@@ -230,9 +230,9 @@ impl PipelineIdentity {
         Ok(beginning)
     }
 
-    pub(crate) async fn position_or_earlier_run_signs(&self, from: Option<Position>) -> PositionOrMarks {
+    pub(crate) async fn position_or_earlier_run_marks(&self, from: Option<Position>) -> PositionOrMarks {
         let marks = match (&from, &self.home) {
-            (None, Some(home)) => Box::pin(home.marks.find_marks()).await,
+            (None, Some(home)) => Box::pin(home.marks.find_earlier_runs()).await,
             _ => FoundMarks::default(),
         };
         PositionOrMarks { from, marks }
@@ -272,7 +272,7 @@ impl PipelineIdentity {
     }
 
     /// Adds to an error that names the command line's flag as a remedy why that flag did not help.
-    pub(crate) fn explain_ignored_flag(&self, error: SourceError) -> SourceError {
+    pub(crate) fn add_ignored_recovery_flag_hint(&self, error: SourceError) -> SourceError {
         let next_use = *self.next_use.lock().unwrap_or_else(PoisonError::into_inner);
         let given = self.home.as_ref().and_then(|home| home.flag);
         match given.zip(next_use) {
@@ -286,7 +286,7 @@ impl PipelineIdentity {
 }
 
 impl StartContext {
-    fn record_flag_removal(&self, history: RecoveryFlagHistory) {
+    fn record_recovery_flag_removal(&self, history: RecoveryFlagHistory) {
         if self.flag.is_none() && !self.only_checks && history.is_any_flag_still_set() {
             for kind in [StateFileKind::FlagsRemoved, flag_removal_file_kind()] {
                 self.marks

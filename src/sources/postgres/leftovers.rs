@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::PostgresError;
 use super::connection::control::{CREATION_LINE, SlotFacts, column_value, first_cell, quote_identifier};
 use super::connection::server_choice::{ConnectedServer, UsableServerSearch};
-use super::open_writers::{find_long_running_writer_xids, query_uncommitted_tables};
+use super::open_writers::{find_long_running_writer_xids, query_uncommitted_new_table_oids};
 use super::publication::PublicationCoverage;
 use super::publication::readers::{SlotReader, forget_slot_reader, query_slot_readers};
 use super::publication::remembered::{RememberedOutbox, WatchedOutboxes};
@@ -75,7 +75,7 @@ pub(crate) async fn is_slot_idle(config: &PostgresSourceConfig, saved: &Position
     Some(slot.is_some_and(|slot| slot.active_pid.is_none()))
 }
 
-pub(crate) async fn list_unpublished_former_outboxes(
+pub(crate) async fn list_former_outboxes_not_in_publication(
     config: &PostgresSourceConfig,
     saved: &ReaderIdentity,
 ) -> Result<Vec<String>, PostgresError> {
@@ -134,7 +134,7 @@ pub(crate) async fn find_objects_to_remove(
         leftovers.doubt = Box::pin(planner.reason_events_may_be_unpublished(other_user.as_deref())).await?;
         leftovers
             .unchecked
-            .extend(planner.describe_unpublished_outboxes().await?);
+            .extend(planner.describe_outboxes_not_in_publication().await?);
     }
     let slot_stays = leftovers
         .found
@@ -287,11 +287,11 @@ impl LeftoverRemovalPlanner<'_> {
         if !tables.is_empty() {
             return Ok(Some(format!("only the pipeline's next run reads the rows of {tables}")));
         }
-        let mut table_ids = [coverage.selected_table_ids(), self.remembered_outbox_ids()].concat();
+        let mut table_ids = [coverage.selected_table_ids(), self.outbox_oids_from_checkpoint()].concat();
         let has_wildcard = selector
             .table_patterns()
             .any(|pattern| !pattern.is_literal() || !pattern.as_str().contains('.'));
-        table_ids.extend(query_uncommitted_tables(&self.server.control, &table_ids, has_wildcard).await?);
+        table_ids.extend(query_uncommitted_new_table_oids(&self.server.control, &table_ids, has_wildcard).await?);
         let writers =
             find_long_running_writer_xids(&self.server.control, &table_ids, selector.selects_any_message_prefix())
                 .await?;
@@ -304,11 +304,11 @@ impl LeftoverRemovalPlanner<'_> {
             return Ok(None);
         };
         let revision = read_by.slot.as_ref().and_then(|slot| slot.revision);
-        let narrowed = self.evidence.describe_narrowed_selection();
+        let narrowed = self.evidence.describe_deselected_patterns();
         Ok(narrowed.or_else(|| coverage.missed_rows_warning(revision, Some(&read_by.selected))))
     }
 
-    fn remembered_outbox_ids(&self) -> Vec<u32> {
+    fn outbox_oids_from_checkpoint(&self) -> Vec<u32> {
         let read_by = self.evidence.saved.and_then(Position::reader_identity);
         read_by
             .iter()
@@ -318,8 +318,8 @@ impl LeftoverRemovalPlanner<'_> {
     }
 
     /// The log has no rows of a former outbox that has left the publication.
-    async fn describe_unpublished_outboxes(&self) -> Result<Option<String>, PostgresError> {
-        let ids = self.remembered_outbox_ids();
+    async fn describe_outboxes_not_in_publication(&self) -> Result<Option<String>, PostgresError> {
+        let ids = self.outbox_oids_from_checkpoint();
         let tables = RememberedOutbox::query_by_ids(&self.server.control, &ids, &self.config.publication).await?;
         let unpublished = tables.into_iter().filter(|table| !table.is_published);
         let mut names = Vec::from_iter(unpublished.map(|table| table.name));

@@ -81,7 +81,7 @@ impl PostgresSource {
     }
 
     /// Lets `--accept-gap` accept the log that an earlier stream has refused for this reason.
-    pub(crate) fn with_earlier_refusal(self, refused: Option<String>) -> Self {
+    pub(crate) fn with_earlier_log_rejection_reason(self, refused: Option<String>) -> Self {
         Self { refused, ..self }
     }
 
@@ -176,7 +176,8 @@ impl PostgresSource {
 
 impl Source for PostgresSource {
     async fn run(self, log: &mut LogChannel) -> Result<(), SourceError> {
-        log.batches.reset_own_write_filter(!self.config.state_tables.is_empty());
+        log.batches
+            .reset_checkpoint_echo_filter(!self.config.state_tables.is_empty());
         self.stream_wal(log).await
     }
 }

@@ -30,7 +30,7 @@ pub(super) async fn find_long_running_writer_xids(
 
 /// The OIDs of the tables that open transactions have created, and that may be selected. Their names are still hidden.
 /// Without a wildcard, such a table counts only if its transaction may have renamed or dropped a `selected` table.
-pub(super) async fn query_uncommitted_tables(
+pub(super) async fn query_uncommitted_new_table_oids(
     control: &ControlConnection,
     selected: &[u32],
     has_wildcard: bool,

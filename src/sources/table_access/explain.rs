@@ -30,7 +30,7 @@ impl TableConnection {
         let mut take = |cells: QueryRow| plan.extend(cells.iter().flatten().map(|cell| String::from_utf8_lossy(cell)));
         match self.for_each_row(&format!("EXPLAIN {format} {query}"), &mut take).await {
             // MySQL explains a condition that reads a view only with further rights.
-            Err(error) if self.try_recover_snapshot(&error).await => return Ok(PlannedSort::AllRows),
+            Err(error) if self.try_roll_back_to_snapshot_savepoint(&error).await => return Ok(PlannedSort::AllRows),
             explained => explained?,
         }
         let found = signs.iter().filter(|(sign, _)| plan.contains(sign));

@@ -108,7 +108,7 @@ impl<'f> TestLog<'f> {
         }
         if let Some(mut unpacker) = LayoutUnpacker::new(source.outbox_fields()) {
             unpacker.set_start_position(&before, None);
-            unpacker.unpack(&mut batch);
+            unpacker.unpack_batch_rows_into_events(&mut batch);
         }
         Ok(batch)
     }

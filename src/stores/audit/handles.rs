@@ -260,7 +260,7 @@ pub struct AuditSender {
 impl AuditSender {
     /// Whether the event is known to have been settled before this session, which makes it a duplicate.
     pub(crate) fn was_finished_in_earlier_session(&self, at: &EventPosition) -> bool {
-        self.known.as_ref().is_some_and(|known| known.covers(at))
+        self.known.as_ref().is_some_and(|known| known.is_at_or_past_event(at))
     }
 
     /// Whether the relay should also submit entries for failed attempts. Only dispatch records show them.

@@ -249,7 +249,7 @@ impl CheckpointStore for FileStore {
     }
 
     fn take_gap_accepted_flag(&mut self) -> bool {
-        self.gap.take_unreported_flag()
+        self.gap.take_has_unreported_gap()
     }
 }
 

@@ -117,7 +117,7 @@ impl AcceptedGapTracker {
         Some(document.position)
     }
 
-    fn take_unreported_flag(&mut self) -> bool {
+    fn take_has_unreported_gap(&mut self) -> bool {
         let Some(position) = self.loaded.take() else {
             return false;
         };
@@ -233,7 +233,7 @@ impl AnyCheckpointStore {
                 ))
             }
             (CheckpointConfig::Shared(place), _) if by_sink => {
-                Self::Shared(SharedCheckpointStore::new(place, checkpoint_owner).with_sink_as_writer())
+                Self::Shared(SharedCheckpointStore::new(place, checkpoint_owner).into_read_only())
             }
             (CheckpointConfig::Shared(place), _) => Self::Shared(SharedCheckpointStore::new(place, checkpoint_owner)),
             (CheckpointConfig::File | CheckpointConfig::Kafka(_), _) => {

@@ -70,7 +70,7 @@ impl SharedCheckpointStore {
     }
 
     /// Makes the store only read, because the sink saves the checkpoint together with its records.
-    pub fn with_sink_as_writer(self) -> Self {
+    pub fn into_read_only(self) -> Self {
         Self { owner: None, ..self }
     }
 
@@ -161,6 +161,6 @@ impl CheckpointStore for SharedCheckpointStore {
     }
 
     fn take_gap_accepted_flag(&mut self) -> bool {
-        self.gap.take_unreported_flag()
+        self.gap.take_has_unreported_gap()
     }
 }

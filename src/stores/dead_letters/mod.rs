@@ -269,7 +269,7 @@ impl StoredDeadLetter {
     }
 
     /// The event, if no record could be made of it and its bytes were kept.
-    pub(crate) fn stored_event(&self) -> Option<StoredEvent<'_>> {
+    pub(crate) fn unprocessed_event(&self) -> Option<StoredEvent<'_>> {
         let value = self
             .value
             .as_ref()

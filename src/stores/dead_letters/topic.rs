@@ -17,7 +17,7 @@ use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 
 use super::{DeadLetterId, LastReplay, ListedDeadLetter, StoredDeadLetter};
 use crate::clients::kafka::brokers::BootstrapBrokers;
-use crate::clients::kafka::connection::no_answer_message;
+use crate::clients::kafka::connection::server_timeout_message;
 use crate::clients::kafka::consumer::{create_consumer, is_transient, record_from_message};
 use crate::clients::kafka::metadata::fetch_start_and_end_offsets;
 use crate::config::pipeline::{HeaderEncoding, HeaderNames, ProcessorConfig};
@@ -284,7 +284,7 @@ fn to_topic_error(kafka: &config::KafkaConfig, topic: &str, error: &KafkaError) 
     match error.rdkafka_error_code().unwrap_or(Code::Unknown) {
         Code::BrokerTransportFailure | Code::AllBrokersDown | Code::OperationTimedOut => {
             DeadLetterTopicError::Unavailable {
-                reason: no_answer_message(&BootstrapBrokers::from_config(kafka)),
+                reason: server_timeout_message(&BootstrapBrokers::from_config(kafka)),
             }
         }
         code => DeadLetterTopicError::Refused {

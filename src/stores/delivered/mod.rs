@@ -69,7 +69,7 @@ impl UnwrittenNotes {
         self.count() == 0 && self.new_session.is_none() && !self.is_beginning
     }
 
-    fn take_new_session_position(&mut self) -> Option<Option<String>> {
+    fn take_new_session_start_position(&mut self) -> Option<Option<String>> {
         self.is_beginning = self.new_session.is_some();
         self.new_session.take()
     }
@@ -205,7 +205,11 @@ impl DeliveryNotes {
     }
 
     /// Replaces a note that was read by those of its rows that still need it.
-    pub(crate) async fn replace(&self, id: NoteId, rest: DeliveryNote) -> Result<(), DeliveryError> {
+    pub(crate) async fn replace_with_remaining_rows(
+        &self,
+        id: NoteId,
+        rest: DeliveryNote,
+    ) -> Result<(), DeliveryError> {
         self.request_from_store_task(|answer| NoteRequest::Replace(id, rest, answer))
             .await?
     }
@@ -269,7 +273,7 @@ mod tests {
         assert!(!must_wait());
         notes.begin_session(None);
         assert!(must_wait());
-        notes.lock_unwritten_notes().take_new_session_position();
+        notes.lock_unwritten_notes().take_new_session_start_position();
         assert!(must_wait());
     }
 }

@@ -33,7 +33,7 @@ impl NoteId {
         Self(seconds << 29 | blocks << 22 | rand::random_range(0..1 << 22))
     }
 
-    pub(crate) fn earliest_us(self) -> i64 {
+    pub(crate) fn earliest_row_time_us(self) -> i64 {
         (self.0 >> 29) * 1_000_000
     }
 
@@ -54,13 +54,13 @@ pub(crate) struct NoteSection {
 }
 
 impl NoteSection {
-    fn prints_with_schema_stamps(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+    fn fingerprints_with_schema_stamps(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         let mut parts = length_prefixed_parts(&self.stamped_prints);
         std::iter::from_fn(move || parts.next().zip(parts.next()))
     }
 
     pub(crate) fn row_fingerprints(&self) -> impl Iterator<Item = RowFingerprint> {
-        let stamped = self.prints_with_schema_stamps().map(|(print, _)| print);
+        let stamped = self.fingerprints_with_schema_stamps().map(|(print, _)| print);
         length_prefixed_parts(&self.prints)
             .chain(stamped)
             .map(|bytes| RowFingerprint(bytes.into()))
@@ -126,7 +126,10 @@ impl DeliveryNote {
 
     /// The stored schema stamps of all rows, without repeats.
     pub(crate) fn distinct_schema_stamps(&self) -> HashSet<&[u8]> {
-        let rows = self.sections.iter().flat_map(NoteSection::prints_with_schema_stamps);
+        let rows = self
+            .sections
+            .iter()
+            .flat_map(NoteSection::fingerprints_with_schema_stamps);
         rows.map(|(_, stamps)| stamps).collect()
     }
 
@@ -135,7 +138,7 @@ impl DeliveryNote {
         for section in &self.sections {
             let unstamped = length_prefixed_parts(&section.prints).map(|print| (print, &[][..]));
             let stamped = section
-                .prints_with_schema_stamps()
+                .fingerprints_with_schema_stamps()
                 .filter(|(_, stamps)| !unwanted.contains(stamps));
             for (print, stamps) in unstamped.chain(stamped) {
                 note.add_row_with_schema_stamps(&section.table, section.times, &RowFingerprint(print.into()), stamps);
@@ -152,7 +155,9 @@ impl DeliveryNote {
                 .sections
                 .iter()
                 .filter(|other| other.table.name == section.table.name);
-            let stamps: HashMap<_, _> = of_table.flat_map(NoteSection::prints_with_schema_stamps).collect();
+            let stamps: HashMap<_, _> = of_table
+                .flat_map(NoteSection::fingerprints_with_schema_stamps)
+                .collect();
             for print in section.row_fingerprints() {
                 let stamps = stamps.get(&*print.0).copied().unwrap_or_default();
                 note.add_row_with_schema_stamps(&section.table, section.times, &print, stamps);
@@ -196,7 +201,7 @@ impl DeliveryNote {
         section
     }
 
-    pub(crate) fn earliest_us(&self) -> i64 {
+    pub(crate) fn earliest_row_time_us(&self) -> i64 {
         self.sections
             .iter()
             .map(|section| section.times.earliest_us)
@@ -323,7 +328,7 @@ mod tests {
         #[test]
         fn the_id_of_a_delivered_row_list_rounds_its_time_down_and_its_size_up(time in 0..i64::MAX, bytes in 1..1_000_000_usize) {
             let id = NoteId::new(time, bytes);
-            prop_assert!(id.0 > 0 && id.earliest_us() <= time && id.size_bytes() >= bytes as u64);
+            prop_assert!(id.0 > 0 && id.earliest_row_time_us() <= time && id.size_bytes() >= bytes as u64);
         }
     }
 }

@@ -112,7 +112,7 @@ impl DeliveryNoteStore {
             if let Some(mut note) = note.filter(|note| note.awaits.is_some() && note.awaits == self.began_at) {
                 note.awaits = None;
                 let text = note.to_text();
-                let delivered = NoteId::new(note.earliest_us(), text.len());
+                let delivered = NoteId::new(note.earliest_row_time_us(), text.len());
                 place.put(delivered, text).await?;
                 ids.push(delivered);
             }
@@ -140,7 +140,7 @@ impl DeliveryNoteStore {
     pub(super) async fn try_store_delivered_rows(&mut self, note: &DeliveryNote) -> bool {
         if let Some(mut open) = self.open.take()
             && open.since.elapsed() < self.open_for
-            && open.id.earliest_us() <= note.earliest_us()
+            && open.id.earliest_row_time_us() <= note.earliest_row_time_us()
             && note.bytes < BLOCK_BYTES
             && let Some(&at) = self.notes.get(&open.id)
         {
@@ -177,7 +177,7 @@ impl DeliveryNoteStore {
 
     async fn store_new_note(&mut self, note: &DeliveryNote) -> Option<NoteId> {
         let text = note.to_text();
-        let mut ids = std::iter::repeat_with(|| NoteId::new(note.earliest_us(), text.len()));
+        let mut ids = std::iter::repeat_with(|| NoteId::new(note.earliest_row_time_us(), text.len()));
         let id = ids.find(|id| !self.notes.contains_key(id))?;
         let at = self.put_in_any_storage(id, &text).await?;
         self.notes.insert(id, at);
@@ -233,7 +233,11 @@ impl DeliveryNoteStore {
     }
 
     /// Replaces a note by some of its rows. If those cannot be stored, the whole note stays.
-    pub(super) async fn replace(&mut self, id: NoteId, rest: &DeliveryNote) -> Result<(), DeliveryError> {
+    pub(super) async fn replace_with_remaining_rows(
+        &mut self,
+        id: NoteId,
+        rest: &DeliveryNote,
+    ) -> Result<(), DeliveryError> {
         if let Some(&at) = self.notes.get(&id)
             && (rest.sections.is_empty() || self.store_new_note(rest).await.is_some())
         {

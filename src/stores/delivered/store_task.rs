@@ -46,7 +46,7 @@ impl DeliveryNoteStoreTask {
     pub(super) async fn run(mut self, mut requests: mpsc::Receiver<NoteRequest>) {
         while let Some(request) = requests.recv().await {
             let begun = Instant::now();
-            let session = self.shared.lock_unwritten_notes().take_new_session_position();
+            let session = self.shared.lock_unwritten_notes().take_new_session_start_position();
             if let Some(at) = session {
                 self.note_store.begin_session(at);
             }
@@ -86,7 +86,9 @@ impl DeliveryNoteStoreTask {
                 let _ = answer.send(self.note_store.ids());
             }
             NoteRequest::Read(id, answer) => drop(answer.send(self.note_store.read(id).await)),
-            NoteRequest::Replace(id, rest, answer) => drop(answer.send(self.note_store.replace(id, &rest).await)),
+            NoteRequest::Replace(id, rest, answer) => {
+                drop(answer.send(self.note_store.replace_with_remaining_rows(id, &rest).await))
+            }
         }
     }
 

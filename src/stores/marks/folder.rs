@@ -12,7 +12,7 @@ pub(in crate::stores) const CHECKPOINT_ENDINGS: [&str; 3] = ["json", "json.copy"
 /// A larger file is something else than a checkpoint.
 const MOST_BYTES: u64 = 16 << 20;
 
-pub(super) fn find_marks_in_state_folder(search: &EarlierRunSearch, marks: &mut FoundMarks) {
+pub(super) fn find_earlier_runs_in_state_folder(search: &EarlierRunSearch, marks: &mut FoundMarks) {
     let (pipeline, folder) = (&search.pipeline, &search.state_dir);
     let entries = match fs::read_dir(folder) {
         Ok(entries) => entries,

@@ -107,9 +107,9 @@ pub(crate) struct EarlierRunSearch {
 impl EarlierRunSearch {
     /// Finds the marks of all pipelines in the state folder, and in the stores that the pipeline file can reach. Changes
     /// nothing.
-    pub(crate) async fn find_marks(&self) -> FoundMarks {
-        let mut marks = servers::find_marks_in_stores(&self.pipeline, &self.state_dir).await;
-        folder::find_marks_in_state_folder(self, &mut marks);
+    pub(crate) async fn find_earlier_runs(&self) -> FoundMarks {
+        let mut marks = servers::find_earlier_runs_in_stores(&self.pipeline, &self.state_dir).await;
+        folder::find_earlier_runs_in_state_folder(self, &mut marks);
         marks
     }
 

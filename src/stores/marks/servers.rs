@@ -30,7 +30,7 @@ enum SearchedStore {
     DeadLetters,
 }
 
-pub(super) async fn find_marks_in_stores(pipeline: &Pipeline, state_dir: &Path) -> FoundMarks {
+pub(super) async fn find_earlier_runs_in_stores(pipeline: &Pipeline, state_dir: &Path) -> FoundMarks {
     let stores = stores_to_search(pipeline);
     let searches = stores.iter().map(|store| {
         let search = Box::pin(store.read_earlier_run_marks(pipeline, state_dir));

@@ -167,10 +167,11 @@ impl PipelineSequenceNumbers {
         let before = saved.as_ref().map(position_to_json);
         let taken = kept.rules.iter().map(|(rule, numbers)| {
             let mut numbers = lock_sequence_numbers(numbers);
-            let mut changes = numbers.take_changes(|at| saved.as_ref().is_some_and(|saved| saved.covers(at)));
+            let mut changes =
+                numbers.take_changes(|at| saved.as_ref().is_some_and(|saved| saved.is_at_or_past_event(at)));
             let (last, is_done) = match (numbers.reread_end_position(), &changes.through) {
                 (Some(last), _) => (Some(last.to_owned()), false),
-                (None, Some(at)) => (Some(at.to_string()), position.covers(at)),
+                (None, Some(at)) => (Some(at.to_string()), position.is_at_or_past_event(at)),
                 (None, None) => (None, true),
             };
             let mark = RulePosition {

@@ -83,7 +83,7 @@ trait SharedStoreBackend {
     }
 
     /// Fails if the first write would be refused. Changes nothing.
-    async fn check_rights(&mut self) -> Result<(), DeliveryError> {
+    async fn check_write_permission(&mut self) -> Result<(), DeliveryError> {
         Ok(())
     }
 
@@ -195,7 +195,7 @@ impl SharedStoreClient {
         &self.place
     }
 
-    operation!(check_rights() -> ());
+    operation!(check_write_permission() -> ());
     operation!(check_retention_settings(content: StoreContent) -> Vec<Finding>);
     operation!(claim_checkpoint(owner: &str) -> Option<String>);
     operation!(read_checkpoint() -> Option<String>);
@@ -264,7 +264,7 @@ pub(crate) async fn check_shared_stores(pipeline: &Pipeline) -> Vec<Finding> {
         let checking = async {
             // Nobody is the owner under this name, so the save changes nothing.
             state.save_checkpoint_if_owner("check", "").await?;
-            state.check_rights().await?;
+            state.check_write_permission().await?;
             state.check_retention_settings(content).await
         };
         let first = findings.len();

@@ -129,7 +129,7 @@ impl SharedStoreBackend for MysqlStoreBackend {
         }
     }
 
-    async fn check_rights(&mut self) -> Result<(), DeliveryError> {
+    async fn check_write_permission(&mut self) -> Result<(), DeliveryError> {
         if self
             .query(dry_run_sql(self.upsert_sql(CHECKPOINT, 0, "owner", "")))
             .await?

@@ -87,7 +87,7 @@ impl PostgresStoreBackend {
     }
 
     /// Like [`Self::query`], but creates a missing table.
-    async fn query_creating_table(
+    async fn query_and_create_table_if_missing(
         &self,
         sql: &str,
         kind: &str,
@@ -125,7 +125,7 @@ impl SharedStoreBackend for PostgresStoreBackend {
             .collect())
     }
 
-    async fn check_rights(&mut self) -> Result<(), DeliveryError> {
+    async fn check_write_permission(&mut self) -> Result<(), DeliveryError> {
         let sql = "SELECT coalesce(has_table_privilege(to_regclass($1), 'INSERT'), \
                    has_schema_privilege(coalesce($2, current_schema()), 'CREATE'), false)";
         let rows = self
@@ -144,7 +144,7 @@ impl SharedStoreBackend for PostgresStoreBackend {
         let sql = "INSERT INTO <table> (pipeline, kind, id, owner) VALUES ($1, $2, 0, $3) \
                    ON CONFLICT (pipeline, kind, id) DO UPDATE SET owner = $3 RETURNING document, <durable>";
         Ok(first_column_values(
-            self.query_creating_table(sql, "checkpoint", &[(&owner, Type::TEXT)])
+            self.query_and_create_table_if_missing(sql, "checkpoint", &[(&owner, Type::TEXT)])
                 .await?,
         )?
         .pop()
@@ -197,7 +197,7 @@ impl SharedStoreBackend for PostgresStoreBackend {
             .iter()
             .map(|(id, text)| (*id, self.escape_json_for_database_encoding(text)))
             .unzip();
-        self.query_creating_table(
+        self.query_and_create_table_if_missing(
             sql,
             collection.name(),
             &[(&ids, Type::INT8_ARRAY), (&texts, Type::TEXT_ARRAY)],

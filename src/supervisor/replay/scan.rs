@@ -171,7 +171,7 @@ impl EventScan {
                 .await
                 .map_err(|_| ScanError::SilentRegistry)??;
             self.chain.accept_registry_answer(answer);
-            result = self.chain.resume_waiting_event();
+            result = self.chain.resume_event_awaiting_schema();
         }
         let (id, outcome) = match result {
             Some(Ok(ProcessOutcome::Publish(record))) => (
@@ -179,8 +179,8 @@ impl EventScan {
                 ScanOutcome::Record(record),
             ),
             Some(Ok(ProcessOutcome::Skip(SkipReason::Filtered))) => {
-                let about = unfiltered.and_then(|event| self.chain.predict_record(&event).about);
-                let filter = self.chain.take_dropping_filter_id().unwrap_or_default();
+                let about = unfiltered.and_then(|event| self.chain.predict_partial_record(&event).about);
+                let filter = self.chain.take_id_of_filter_that_dropped_event().unwrap_or_default();
                 (about.map(|about| about.event_id), ScanOutcome::Filtered(filter))
             }
             Some(Err(mut error)) => {
@@ -215,7 +215,7 @@ impl EventScan {
     fn is_before_checkpoint(&mut self, position: &EventPosition) -> bool {
         let Some(past) = &self.past else { return false };
         let EventPosition::Backfill(row) = position.whole_change_position() else {
-            return past.published.covers(position);
+            return past.published.is_at_or_past_event(position);
         };
         if past.tally.lock_findings().unpublished_rows.remove(&row.identity) {
             self.last_unpublished_row = Some(row.identity);

@@ -170,9 +170,12 @@ impl DemoConnection {
     }
 
     /// Returns a sentence for the demo's output once the log is confirmed up to `place`, and `None` until then.
-    pub(super) async fn poll_log_confirmation(&mut self, place: LogCoordinates) -> Result<Option<String>, DemoError> {
+    pub(super) async fn message_if_log_confirmed_up_to(
+        &mut self,
+        place: LogCoordinates,
+    ) -> Result<Option<String>, DemoError> {
         match self {
-            Self::Postgres(client) => postgres::poll_log_confirmation(client, place).await,
+            Self::Postgres(client) => postgres::message_if_log_confirmed_up_to(client, place).await,
             Self::Mysql(_) => Ok(Some(mysql::CONFIRMED.to_owned())),
         }
     }

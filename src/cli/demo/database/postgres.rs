@@ -143,7 +143,10 @@ pub(super) async fn fetch_log_end(client: &Client) -> Result<LogCoordinates, Dem
 }
 
 /// Returns a sentence about the slot's confirmed position once that has reached `place`, and `None` until then.
-pub(super) async fn poll_log_confirmation(client: &Client, place: LogCoordinates) -> Result<Option<String>, DemoError> {
+pub(super) async fn message_if_log_confirmed_up_to(
+    client: &Client,
+    place: LogCoordinates,
+) -> Result<Option<String>, DemoError> {
     let confirmed = "SELECT confirmed_flush_lsn::text FROM pg_replication_slots WHERE slot_name = $1";
     let row = client.query_one(confirmed, &[&SLOT]).await;
     let lsn = parse_lsn(&row.map_err(sql_error_mapper(LOOK))?)?;

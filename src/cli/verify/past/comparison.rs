@@ -223,7 +223,7 @@ impl PastEventsComparison {
             let mut is_plain_after_encoded = false;
             if let Some(encodings) = &mut self.encodings {
                 encodings.record_target_schema_ids(&record, &fingerprint);
-                is_plain_after_encoded = encodings.detect_dropped_encoding(&record, fingerprint.topic, place);
+                is_plain_after_encoded = encodings.track_and_detect_missing_encoding(&record, fingerprint.topic, place);
             }
             if written.is_ok() {
                 written = stored.push(TargetRecord {
@@ -250,7 +250,7 @@ impl PastEventsComparison {
         written?;
         if let Some(encodings) = &mut self.encodings {
             stored = encodings
-                .fingerprint_as_current_encoding(stored, &self.fingerprinter)
+                .convert_fingerprints_to_current_encoding(stored, &self.fingerprinter)
                 .await?;
         }
         let matches = match_records(self.expected.read_sorted()?, stored.read_sorted()?, &renamed)?;
@@ -298,7 +298,7 @@ impl PastEventsComparison {
     }
 
     /// Turns "missing" and "different" into "cannot know" if something else than a fault can explain them.
-    fn downgrade_fault_if_uncertain(&self, label: u64, fate: ExplainedFate) -> ExplainedFate {
+    fn mark_unknown_if_fault_uncertain(&self, label: u64, fate: ExplainedFate) -> ExplainedFate {
         let has_unknown_schema = || {
             self.encodings
                 .as_ref()
@@ -333,7 +333,7 @@ impl PastEventsComparison {
                 self.tally.with_earlier_encoding += u64::from(copies.has_earlier_encoding);
                 self.tally.add(
                     event.label,
-                    self.downgrade_fault_if_uncertain(event.label, history.classify_found_event(copies, spots)),
+                    self.mark_unknown_if_fault_uncertain(event.label, history.classify_found_event(copies, spots)),
                 );
                 continue;
             }
@@ -351,7 +351,7 @@ impl PastEventsComparison {
                 match self.is_from_rows && label.id == label.position {
                     true => EventFate::CannotKnow.with_reason(UNRECOGNISABLE_ROW),
                     false if event.is_ambiguous => EventFate::CannotKnow.with_reason(AMBIGUOUS),
-                    false => self.downgrade_fault_if_uncertain(
+                    false => self.mark_unknown_if_fault_uncertain(
                         event.label,
                         history.classify_missing_event(&label, spots, clues),
                     ),

@@ -123,7 +123,12 @@ impl EarlierEncodings {
 
     /// Whether the record lacks an encoding that today's file and an earlier record of its partition have. Call this
     /// for all records of a partition, in their order.
-    pub(super) fn detect_dropped_encoding(&mut self, record: &Record, topic: u64, place: RecordPlace) -> bool {
+    pub(super) fn track_and_detect_missing_encoding(
+        &mut self,
+        record: &Record,
+        topic: u64,
+        place: RecordPlace,
+    ) -> bool {
         let parts = [(RecordPart::Key, &record.key), (RecordPart::Value, &record.value)];
         let first_encoded = self.first_encoded.entry((topic, place.partition)).or_default();
         let mut is_dropped = false;
@@ -146,7 +151,7 @@ impl EarlierEncodings {
     }
 
     /// Gives each record that is an earlier form of an event the checksums of today's form.
-    pub(super) async fn fingerprint_as_current_encoding(
+    pub(super) async fn convert_fingerprints_to_current_encoding(
         &mut self,
         mut stored: DiskSort<TargetRecord>,
         fingerprinter: &Fingerprinter,

@@ -136,7 +136,7 @@ async fn select_events_to_verify(
         .map_or(!source.selects_outbox_tables(), |from| from == ReplayFrom::Log);
     let has_past = !needs_log || database::keeps_log_before_checkpoint(source);
     let place = has_past
-        .then(|| selection.choose_log_or_rows(pipeline, false))
+        .then(|| selection.choose_replay_from_log_or_rows(pipeline, false))
         .transpose()
         .map_err(VerifyError::Usage)?;
     let ids = selection.read_ids().map_err(VerifyError::Usage)?;
@@ -171,8 +171,8 @@ async fn select_events_to_verify(
             ReplayOrigin::Log(TemporaryReaderStart::Checkpoint)
         }
     };
-    report_skipped_outboxes(&checkpoint, times, &mut gaps);
-    for table in database::leftovers::list_unpublished_former_outboxes(source, &checkpoint).await? {
+    report_skipped_renamed_outboxes(&checkpoint, times, &mut gaps);
+    for table in database::leftovers::list_former_outboxes_not_in_publication(source, &checkpoint).await? {
         gaps.add_failure(format!(
             "the former outbox `{table}` has left the publication, so its rows were not verified: select it again, or \
              give it up by one start with --accept-gap"
@@ -203,7 +203,7 @@ async fn select_events_to_verify(
 }
 
 /// Reports the renamed outboxes whose rows the pipeline has skipped, and that it still does not select.
-fn report_skipped_outboxes(checkpoint: &Position, times: TimeRange, gaps: &mut RangeCoverageGaps) {
+fn report_skipped_renamed_outboxes(checkpoint: &Position, times: TimeRange, gaps: &mut RangeCoverageGaps) {
     let Some(read_by) = checkpoint.reader_identity() else {
         return;
     };
@@ -280,7 +280,7 @@ async fn describe_first_unpublished_event(pipeline: &Pipeline, checkpoint: Posit
     loop {
         for event in scan.next_events().await.ok()?? {
             let cause = match event.outcome {
-                _ if checkpoint.covers(&event.position) => continue,
+                _ if checkpoint.is_at_or_past_event(&event.position) => continue,
                 ScanOutcome::Record(_) => {
                     "`tailpost status` shows whether the pipeline runs, and what the target answers".to_owned()
                 }

@@ -73,7 +73,7 @@ struct LiveComparison<'a> {
     bar: ProgressBar,
 }
 
-pub(super) async fn compare_with_running_relay(
+pub(super) async fn compare_live_with_other_relay(
     arguments: &VerifyArguments,
     pipeline: &Pipeline,
 ) -> Result<VerifyVerdict, VerifyError> {

@@ -61,7 +61,7 @@ impl MachineAssignment {
 
     /// Takes a comparison among the members that the group had at `asked_at`. A pipeline whose standing is `None` keeps
     /// its last standing.
-    pub(super) fn update_selection_comparisons(
+    pub(super) fn update_table_selection_comparisons(
         &mut self,
         standings: BTreeMap<String, Option<ScopeComparison>>,
         asked_at: Instant,
@@ -152,9 +152,9 @@ mod tests {
             .into()
         };
         share.assign(names("ab"), now);
-        share.update_selection_comparisons(standings(), before);
+        share.update_table_selection_comparisons(standings(), before);
         assert_eq!(proposed(&mut share, now), "");
-        share.update_selection_comparisons(standings(), now);
+        share.update_table_selection_comparisons(standings(), now);
         assert_eq!(proposed(&mut share, now), "a");
         assert_eq!(proposed(&mut share, now + LONGEST_COMPARISON), "ab");
     }
@@ -168,7 +168,7 @@ mod tests {
         };
         share.assign(names("a"), now);
         share.stop_awaiting_file_comparison(now);
-        share.update_selection_comparisons([("b".to_owned(), Some(substitute))].into(), now);
+        share.update_table_selection_comparisons([("b".to_owned(), Some(substitute))].into(), now);
         share.mark_assignment_lost(names("a"));
         assert_eq!(proposed(&mut share, now), "ab");
         share.assign(names("abc"), now);

@@ -11,7 +11,7 @@ use rdkafka::groups::GroupMemberInfo;
 use super::announcement::MachineId;
 use super::{GroupCluster, GroupName};
 use crate::clients::kafka::admin::KafkaAdmin;
-use crate::clients::kafka::connection::no_answer_message;
+use crate::clients::kafka::connection::server_timeout_message;
 use crate::clients::kafka::metadata::REQUEST;
 use crate::status::group_view::{GroupMember, PipelineNames};
 
@@ -54,7 +54,7 @@ pub(super) fn fetch_group_description(admin: &KafkaAdmin, place: &GroupCluster) 
     // A failed request for metadata also makes the client learn its brokers again.
     let list = list.map_err(|error| match admin.fetch_metadata(None) {
         Ok(_) => format!("a broker does not list its groups ({error}). Remedy: check the brokers"),
-        Err(_) => no_answer_message(admin.brokers()),
+        Err(_) => server_timeout_message(admin.brokers()),
     })?;
     let Some(group) = list.groups().first() else {
         return Ok(GroupDescription::default());

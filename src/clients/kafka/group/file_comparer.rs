@@ -116,7 +116,7 @@ impl GroupFileComparer {
         if offered.is_empty() {
             self.files.clear();
             self.link.context.update_and_publish_assignment(|share| {
-                share.update_selection_comparisons(BTreeMap::new(), Instant::now())
+                share.update_table_selection_comparisons(BTreeMap::new(), Instant::now())
             });
             return self.report_file_differences(&[]);
         }
@@ -136,7 +136,7 @@ impl GroupFileComparer {
             let standings: BTreeMap<String, Option<ScopeComparison>> = self.files.iter().map(standing).collect();
             self.link
                 .context
-                .update_and_publish_assignment(|share| share.update_selection_comparisons(standings, asked_at));
+                .update_and_publish_assignment(|share| share.update_table_selection_comparisons(standings, asked_at));
             self.report_file_differences(&members);
         }
         self.described = Some((members, asked_at));
@@ -237,13 +237,13 @@ impl GroupFileComparer {
         };
         let mut texts = BTreeMap::new();
         for (name, files) in self.files.iter_mut().filter(|(_, files)| is_due(files)) {
-            let was_shortened = files.announcement_omits_patterns();
+            let was_shortened = files.announcement_omits_table_patterns();
             let Some(text) = files.encode_announcements() else {
                 files.mark_announcement_refused();
                 *refusal = Some("the announcements of all machines are too long. Remedy: split the group".to_owned());
                 continue;
             };
-            if files.announcement_omits_patterns() && !was_shortened {
+            if files.announcement_omits_table_patterns() && !was_shortened {
                 tracing::warn!(
                     name,
                     "the pipeline file has too many patterns for the group to compare, so a file that selects less may \

@@ -117,7 +117,7 @@ impl AnnouncedPipelineFiles {
     }
 
     /// Whether this machine announces its file without the patterns.
-    pub(super) fn announcement_omits_patterns(&self) -> bool {
+    pub(super) fn announcement_omits_table_patterns(&self) -> bool {
         self.own.as_ref().is_some_and(|own| own.announcement.scope.is_none())
     }
 
@@ -149,7 +149,7 @@ impl AnnouncedPipelineFiles {
     /// `None` while an announcement that could change the standing is awaited.
     pub(super) fn compare_table_selections(&self, now: Instant) -> Option<ScopeComparison> {
         // The others cannot know that this machine's file is narrower. If it gave way, nobody would run the pipeline.
-        if self.is_announcement_refused() || self.announcement_omits_patterns() {
+        if self.is_announcement_refused() || self.announcement_omits_table_patterns() {
             return Some(ScopeComparison {
                 rivals: Vec::new(),
                 is_substitute: self.substitute == Some(self.machine),

@@ -121,7 +121,7 @@ impl GroupMonitor {
             Err(reason) => (GroupDescription::default(), Some(reason)),
         };
         let compared = self.compared.borrow_and_update().clone();
-        let members = members_with_running_pipelines(&description, &compared);
+        let members = members_and_pipelines_they_run(&description, &compared);
         let has_machine = |name: &String| members.iter().any(|member| member.pipelines.contains(name));
         let since = |name: &String| {
             (
@@ -164,7 +164,7 @@ impl GroupMonitor {
 }
 
 /// The members, each with the pipelines that it runs.
-fn members_with_running_pipelines(description: &GroupDescription, compared: &FileComparison) -> Vec<GroupMember> {
+fn members_and_pipelines_they_run(description: &GroupDescription, compared: &FileComparison) -> Vec<GroupMember> {
     let shown = |member: &DescribedMember| {
         let mut shown = member.shown.clone();
         for (pipeline, substitute) in &compared.substitutes {

@@ -200,15 +200,15 @@ impl TokenRenewer {
             Err(error) => known
                 .upgrade()
                 .into_iter()
-                .for_each(|feed| feed.record_start_failure(&error)),
+                .for_each(|feed| feed.record_thread_start_failure(&error)),
         });
         if let Err(error) = started {
-            feed.record_start_failure(&error);
+            feed.record_thread_start_failure(&error);
         }
         feed
     }
 
-    fn record_start_failure(&self, error: &std::io::Error) {
+    fn record_thread_start_failure(&self, error: &std::io::Error) {
         let text = format!("cannot start the thread that fetches tokens: {error}");
         self.lock_state().store_fetch_result(Err(DeliveryError::refused(text)));
     }

@@ -73,7 +73,10 @@ pub(crate) fn create_topic(
     wanted: WantedTopic<'_>,
     creation: TopicCreationMode,
 ) -> Result<(), TopicCreationError> {
-    let (topic, options) = (new_topic(wanted)?, create_admin_options(client, creation)?);
+    let (topic, options) = (
+        build_native_topic_spec(wanted)?,
+        create_admin_options(client, creation)?,
+    );
     let queue = NativeQueue::new(client);
     // SAFETY: all four objects outlive the calls, and librdkafka copies the topic and the options. We own the returned
     // event.
@@ -85,7 +88,7 @@ pub(crate) fn create_topic(
             options.as_ptr(),
             queue.as_ptr(),
         );
-        bindings::rd_kafka_queue_poll(queue.as_ptr(), request_timeout_multiple_ms(3))
+        bindings::rd_kafka_queue_poll(queue.as_ptr(), multiplied_request_timeout_ms(3))
     };
     let event = OwnedNativePtr::new(event, bindings::rd_kafka_event_destroy).ok_or(TopicCreationError {
         code: RDKafkaErrorCode::OperationTimedOut,
@@ -130,7 +133,9 @@ unsafe fn result_from_code(
     })
 }
 
-fn new_topic(wanted: WantedTopic<'_>) -> Result<OwnedNativePtr<bindings::rd_kafka_NewTopic_t>, TopicCreationError> {
+fn build_native_topic_spec(
+    wanted: WantedTopic<'_>,
+) -> Result<OwnedNativePtr<bindings::rd_kafka_NewTopic_t>, TopicCreationError> {
     let c_text = |text: &str| {
         CString::new(text).map_err(|_| {
             TopicCreationError::invalid_argument("the topic's name or one of its settings contains a zero byte")
@@ -181,8 +186,8 @@ fn create_admin_options(
         bindings::rd_kafka_AdminOptions_set_validate_only,
     ];
     let values = [
-        request_timeout_multiple_ms(1),
-        request_timeout_multiple_ms(2),
+        multiplied_request_timeout_ms(1),
+        multiplied_request_timeout_ms(2),
         c_int::from(creation == TopicCreationMode::Trial),
     ];
     for (set, value) in setters.into_iter().zip(values) {
@@ -200,6 +205,6 @@ fn create_admin_options(
 
 /// A timeout of `requests` times [`REQUEST`], in milliseconds. The client waits one [`REQUEST`] longer than the broker,
 /// and this module one longer than the client.
-pub(super) fn request_timeout_multiple_ms(requests: u32) -> c_int {
+pub(super) fn multiplied_request_timeout_ms(requests: u32) -> c_int {
     c_int::try_from((REQUEST * requests).as_millis()).unwrap_or(c_int::MAX)
 }

@@ -14,7 +14,7 @@ use rdkafka::error::RDKafkaErrorCode as Code;
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 
 use super::calls::timeout_ms;
-use super::creation::request_timeout_multiple_ms;
+use super::creation::multiplied_request_timeout_ms;
 use super::owned::OwnedNativePtr;
 use super::queue::NativeQueue;
 use crate::clients::kafka::metadata::TopicPartitions;
@@ -41,7 +41,7 @@ impl<T> PendingAdminRequest<'_, T> {
             return Ok(HashMap::new());
         };
         // SAFETY: the queue is valid, and we own the returned event.
-        let event = unsafe { bindings::rd_kafka_queue_poll(queue.as_ptr(), request_timeout_multiple_ms(2)) };
+        let event = unsafe { bindings::rd_kafka_queue_poll(queue.as_ptr(), multiplied_request_timeout_ms(2)) };
         let event = OwnedNativePtr::new(event, bindings::rd_kafka_event_destroy).ok_or(Code::OperationTimedOut)?;
         // SAFETY: nothing else uses this queue, so the event is the result that `read` was chosen for.
         unsafe {
@@ -177,7 +177,7 @@ fn admin_options_for_broker(
         // A value that is refused leaves the default, which works too.
         bindings::rd_kafka_AdminOptions_set_request_timeout(
             options.as_ptr(),
-            request_timeout_multiple_ms(1),
+            multiplied_request_timeout_ms(1),
             reason,
             room,
         );

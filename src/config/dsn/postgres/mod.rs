@@ -115,7 +115,7 @@ impl PostgresDsn {
     }
 
     /// Takes the password from `PGPASSWORD`, as libpq does, unless the DSN or `auth` gives one.
-    pub(crate) fn or_password_from(mut self, environment: &(impl Environment + ?Sized)) -> Self {
+    pub(crate) fn with_pgpassword_fallback(mut self, environment: &(impl Environment + ?Sized)) -> Self {
         if self.auth.is_none()
             && self.config.get_password().is_none()
             && let Some(password) = environment

@@ -150,7 +150,7 @@ fn refuse_shadowed_rules(
 fn build_mask_rule(reader: &mut ConfigReader<'_>, whole: &ConfigField<'_>, keys: MaskRuleKeys) -> ReadResult<MaskRule> {
     let kind = keys.action.value?;
     let mut parameter = |mut key: KeyValue<Option<MaskAction>>, needed_by: ActionKind, word: &str| {
-        key.reject_if_set_unless(
+        key.reject_if_set_but_not_allowed(
             kind == needed_by,
             reader,
             &format!("has no effect without `action: {word}`"),

@@ -22,7 +22,7 @@ pub use outbox::{
     OnMissing, OnNull, OnUpdate, OutboxColumns, OutboxConfig, PayloadEncoding, RetryColumns, TimeMode, TimestampColumn,
     TopicRule,
 };
-pub use table_layout::{TableLayout, find_column, is_same_column};
+pub use table_layout::{TableLayout, column_names_match_loosely, find_column};
 pub use validate::{
     BrokenRuleAction, OnMissingSchema, PayloadRequirement, RegistrySubjects, SchemaStorage, SchemasConfig,
     SequenceConfig, UniqueConfig, ValidateConfig,
@@ -72,7 +72,7 @@ pub(super) fn processors_parser() -> ConfigValueParser<Vec<ProcessorConfig>> {
         unsupported: &["javascript", "flatten"],
         guess: |_| Some("outbox"),
     };
-    list("list of mappings", types.into_mapping_parser()).and_then(check_reachability_and_record_order)
+    list("list of mappings", types.into_mapping_parser()).and_then(warn_of_unreachable_and_remember_order)
 }
 
 /// The key `id` of a processor.
@@ -86,7 +86,7 @@ pub(super) fn define_processor_id_key(default: &str) -> ConfigKey<String> {
 pub(super) fn check_processor_id_unique(reader: &mut ConfigReader<'_>, id: &mut KeyValue<String>) {
     if let (Ok(name), true) = (&id.value, id.is_set()) {
         let is_new = reader.facts.processor_ids.insert(name.clone());
-        id.reject_if_set_unless(
+        id.reject_if_set_but_not_allowed(
             is_new,
             reader,
             "another processor has this id: choose another id, or remove the key",
@@ -96,7 +96,7 @@ pub(super) fn check_processor_id_unique(reader: &mut ConfigReader<'_>, id: &mut 
 
 /// Notes outbox processors that no event can reach, and records which outbox processors precede each `mask` and
 /// `validate` processor.
-fn check_reachability_and_record_order(
+fn warn_of_unreachable_and_remember_order(
     reader: &mut ConfigReader<'_>,
     field: &ConfigField<'_>,
     processors: Vec<ProcessorConfig>,

@@ -77,19 +77,19 @@ impl TableLayout {
     }
 }
 
-/// The index of the column with this name, or else with a name that [means the same](is_same_column).
+/// The index of the column with this name, or else with a name that [means the same](column_names_match_loosely).
 pub fn find_column(table: &Table, name: &str) -> Option<usize> {
     let similar = || {
         table
             .columns
             .iter()
-            .position(|column| is_same_column(&column.name, name))
+            .position(|column| column_names_match_loosely(&column.name, name))
     };
     table.column_index(name).or_else(similar)
 }
 
 /// Whether two names mean the same column of a library's table. Naming conventions change the case and add underscores.
-pub fn is_same_column(one: &str, other: &str) -> bool {
+pub fn column_names_match_loosely(one: &str, other: &str) -> bool {
     fn lowercase_without_underscores(name: &str) -> impl Iterator<Item = u8> {
         let letters = name.bytes().filter(|byte| *byte != b'_');
         letters.map(|byte| byte.to_ascii_lowercase())

@@ -222,15 +222,15 @@ fn reject_keys_without_effect(reader: &mut ConfigReader<'_>, _: &ConfigField<'_>
     let uses_type = has_schemas || keys.require.is_set();
     let uses_payload = uses_type || keys.unique.is_set();
     keys.event_type
-        .reject_if_set_unless(uses_type, reader, &needs("`schemas` or `require`"));
+        .reject_if_set_but_not_allowed(uses_type, reader, &needs("`schemas` or `require`"));
     keys.payload
-        .reject_if_set_unless(uses_payload, reader, &needs("`schemas`, `require` or `unique`"));
+        .reject_if_set_but_not_allowed(uses_payload, reader, &needs("`schemas`, `require` or `unique`"));
     keys.version
-        .reject_if_set_unless(has_schemas, reader, &needs("`schemas`"));
+        .reject_if_set_but_not_allowed(has_schemas, reader, &needs("`schemas`"));
     keys.default_version
-        .reject_if_set_unless(has_schemas, reader, &needs("`schemas`"));
+        .reject_if_set_but_not_allowed(has_schemas, reader, &needs("`schemas`"));
     keys.on_missing_schema
-        .reject_if_set_unless(has_schemas, reader, &needs("`schemas`"));
+        .reject_if_set_but_not_allowed(has_schemas, reader, &needs("`schemas`"));
 }
 
 fn build_validator_config(

@@ -9,7 +9,7 @@ use crate::config::key::{
     text_parsed_with, validated_text,
 };
 use crate::config::pipeline::login::{client_cache_section, define_kafka_login_key};
-use crate::config::pipeline::template::{remember_topic_if_constant, topic_with_metadata_parser};
+use crate::config::pipeline::template::{remember_topic_if_constant, topic_template_with_metadata_parser};
 use crate::config::pipeline::{Envelope, KafkaLogin, SinkConfig, SinkPayloadSource, define_ignored_deltaforge_key};
 use crate::config::reader::{ConfigField, ConfigReader};
 use crate::config::syntax::template::Template;
@@ -23,7 +23,7 @@ keys! {
         /// The Kafka brokers, as a comma-separated list of `host:port`.
         brokers: String = brokers_parser().required(),
         // The topic template for events that have no topic of their own.
-        topic: Option<Template> = topic_with_metadata_parser().and_then(remember_topic_if_constant).optional().with_description(super::TOPIC),
+        topic: Option<Template> = topic_template_with_metadata_parser().and_then(remember_topic_if_constant).optional().with_description(super::TOPIC),
         key: Option<Template> = super::define_fallback_record_key(),
         envelope: Envelope = super::define_envelope_key(),
         payload: SinkPayloadSource = super::payload_section(),
@@ -54,7 +54,7 @@ keys! {
 
 impl KafkaConfig {
     /// Whether both sinks have the same brokers, login and client properties.
-    pub fn has_same_connection(&self, other: &Self) -> bool {
+    pub fn has_same_connection_settings(&self, other: &Self) -> bool {
         fn property_with_exposed_secret((name, value): &(String, SecretString)) -> (&str, &str) {
             (name, value.expose_secret())
         }
@@ -109,7 +109,7 @@ fn check_login_conflicts(reader: &mut ConfigReader<'_>, _: &ConfigField<'_>, key
     };
     if let Some((name, _)) = keys.client_conf.value.iter().flatten().find(clashes) {
         let message = format!("clashes with `{name}` in `client_conf`: remove that property");
-        keys.auth.reject_if_set_unless(false, reader, &message);
+        keys.auth.reject_if_set_but_not_allowed(false, reader, &message);
     }
 }
 

@@ -125,7 +125,7 @@ fn payload_section() -> Section<SinkPayloadSource> {
     PayloadKeys::section().and_then(|reader, _, mut keys| {
         let message = "clashes with `payload_field`: set only one of the two";
         keys.payload_template
-            .reject_if_set_unless(!keys.payload_field.is_set(), reader, message);
+            .reject_if_set_but_not_allowed(!keys.payload_field.is_set(), reader, message);
         let (field, template) = (keys.payload_field.value?, keys.payload_template.value?);
         let payload = field
             .map(SinkPayloadSource::Field)

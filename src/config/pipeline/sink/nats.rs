@@ -77,16 +77,20 @@ fn is_valid_stream_name(name: &str) -> bool {
 pub(super) fn nats_section() -> Section<SinkConfig> {
     let nats = NatsKeys::section().with_cross_key_check(|reader, _, keys| {
         let has_user = matches!(&keys.servers.value, Ok(servers) if servers.username.is_some());
-        keys.login.reject_if_set_unless(!has_user, reader, ONE_LOGIN);
+        keys.login.reject_if_set_but_not_allowed(!has_user, reader, ONE_LOGIN);
         let (jetstream, unused) = (
             keys.jetstream.value.unwrap_or(true),
             "has no effect with `jetstream: false`",
         );
-        keys.stream.reject_if_set_unless(jetstream, reader, unused);
-        keys.runs_on_old_server.reject_if_set_unless(jetstream, reader, unused);
-        let has_runs = !matches!(keys.max_in_flight_per_key.value, Ok(1));
+        keys.stream.reject_if_set_but_not_allowed(jetstream, reader, unused);
         keys.runs_on_old_server
-            .reject_if_set_unless(has_runs, reader, "has no effect with `max_in_flight_per_key: 1`");
+            .reject_if_set_but_not_allowed(jetstream, reader, unused);
+        let has_runs = !matches!(keys.max_in_flight_per_key.value, Ok(1));
+        keys.runs_on_old_server.reject_if_set_but_not_allowed(
+            has_runs,
+            reader,
+            "has no effect with `max_in_flight_per_key: 1`",
+        );
     });
     queue::queue_sink_section(
         nats.map_to_settings().map(QueueTarget::Nats),
@@ -103,8 +107,9 @@ fn choose_login(
 ) -> ReadResult<Option<NatsLogin>> {
     let is_first = !keys.token.is_set() && !keys.nkey_seed.is_set();
     keys.nkey_seed
-        .reject_if_set_unless(!keys.token.is_set(), reader, ONE_LOGIN);
-    keys.credentials_file.reject_if_set_unless(is_first, reader, ONE_LOGIN);
+        .reject_if_set_but_not_allowed(!keys.token.is_set(), reader, ONE_LOGIN);
+    keys.credentials_file
+        .reject_if_set_but_not_allowed(is_first, reader, ONE_LOGIN);
     let logins = [
         keys.token.value?.map(NatsLogin::Token),
         keys.nkey_seed.value?.map(NatsLogin::Nkey),

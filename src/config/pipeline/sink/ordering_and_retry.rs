@@ -78,7 +78,7 @@ fn resolve_ordering(
     mut keys: OrderingKeys,
 ) -> ReadResult<OrderingConfig> {
     let ordering = keys.ordering.value?;
-    keys.ordering_key.reject_if_set_unless(
+    keys.ordering_key.reject_if_set_but_not_allowed(
         ordering == OrderingConfig::Key,
         reader,
         "has no effect without `ordering: key`",

@@ -151,7 +151,7 @@ fn check_aws_queue_or_topic_name(reader: &mut ConfigReader<'_>, _: &ConfigField<
              `account`",
             AwsConfig::NAME
         );
-        keys.topic.reject_if_set_unless(is_name, reader, &message);
+        keys.topic.reject_if_set_but_not_allowed(is_name, reader, &message);
     }
 }
 
@@ -237,11 +237,11 @@ pub(super) fn servers_section(form: ServerUrlSyntax) -> Section<QueueServers> {
         let url = keys.url.value?;
         let twice = "is also given in `url`: remove one of the two";
         keys.username
-            .reject_if_set_unless(url.username.is_none(), reader, twice);
+            .reject_if_set_but_not_allowed(url.username.is_none(), reader, twice);
         keys.password
-            .reject_if_set_unless(url.password.is_none(), reader, twice);
+            .reject_if_set_but_not_allowed(url.password.is_none(), reader, twice);
         let unused = format!("has no effect without TLS: begin `url` with `{}://`", form.secure.0);
-        keys.tls.reject_if_set_unless(url.is_secure, reader, &unused);
+        keys.tls.reject_if_set_but_not_allowed(url.is_secure, reader, &unused);
         Ok(QueueServers {
             addresses: url.addresses,
             memory: reader.environment.new_client_cache(),

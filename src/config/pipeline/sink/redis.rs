@@ -136,7 +136,8 @@ fn topology_section() -> Section<RedisTopology> {
     TopologyKeys::section().and_then(|reader, _, mut keys| {
         let is_cluster = keys.cluster.value?;
         let message = "clashes with `cluster: true`: a cluster has no sentinels";
-        keys.sentinel.reject_if_set_unless(!is_cluster, reader, message);
+        keys.sentinel
+            .reject_if_set_but_not_allowed(!is_cluster, reader, message);
         Ok(match (keys.sentinel.value?, is_cluster) {
             (Some(sentinel), _) => RedisTopology::Sentinel(sentinel),
             (None, true) => RedisTopology::Cluster,
@@ -149,7 +150,7 @@ fn stream_trimming_section() -> Section<Option<RedisTrim>> {
     TrimKeys::section().and_then(|reader, _, mut keys| {
         let message = "clashes with `max_length`: Redis trims by only one of the two";
         keys.max_age
-            .reject_if_set_unless(!keys.max_length.is_set(), reader, message);
+            .reject_if_set_but_not_allowed(!keys.max_length.is_set(), reader, message);
         let (length, age) = (keys.max_length.value?, keys.max_age.value?);
         Ok(length.map(RedisTrim::MaxLength).or(age.map(RedisTrim::MaxAge)))
     })

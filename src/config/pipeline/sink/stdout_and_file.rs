@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use super::encoding::{EncodableParts, SinkEncoding, encoding_section};
 use crate::config::key::{Section, file_path, keys};
-use crate::config::pipeline::template::topic_with_metadata_parser;
+use crate::config::pipeline::template::topic_template_with_metadata_parser;
 use crate::config::pipeline::{Envelope, SinkConfig, SinkPayloadSource};
 use crate::config::syntax::template::Template;
 
@@ -14,7 +14,7 @@ keys! {
     pub struct StdoutSinkConfig from LinesKeys {
         id: String = super::define_sink_id_key(),
         // The topic template for events that have no topic of their own.
-        topic: Template = topic_with_metadata_parser().with_default("events").with_description(super::TOPIC),
+        topic: Template = topic_template_with_metadata_parser().with_default("events").with_description(super::TOPIC),
         key: Option<Template> = super::define_fallback_record_key(),
         envelope: Envelope = super::define_envelope_key(),
         payload: SinkPayloadSource = super::payload_section(),

@@ -106,7 +106,7 @@ impl SourceConfig {
     }
 
     /// The outbox whose ids a new pipeline sends bare: the first prefix, or else the first table, unless it has a wildcard.
-    pub fn default_unprefixed_id_outbox(&self) -> UnprefixedIdOutbox {
+    pub fn default_outbox_with_unprefixed_ids(&self) -> UnprefixedIdOutbox {
         let (prefix, default_schema) = match self {
             Self::Postgres(postgres) => (postgres.outbox.prefixes.first(), Some("public")),
             Self::Mysql(mysql) => (None, mysql.dsn.database.as_deref()),

@@ -12,7 +12,7 @@ use crate::config::OutboxFields;
 use crate::config::dsn::MysqlDsn;
 use crate::config::key::{
     ConfigValueParser, Section, constant_section, describe_text_format, integer, keys, keyword_enum, mapping,
-    mapping_of_alternatives, non_empty_text, text_parsed_with, validated_text,
+    mapping_with_alternative_key_groups, non_empty_text, text_parsed_with, validated_text,
 };
 use crate::config::pipeline::{OnUpdate, SourceConfig, StateTable};
 use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
@@ -177,7 +177,7 @@ fn start_position_parser() -> ConfigValueParser<MysqlStart> {
     let word = keyword_enum([("earliest", MysqlStart::Earliest), ("latest", MysqlStart::Latest)]);
     keyword_or_position_parser(
         word,
-        mapping_of_alternatives(&["gtid", "file", "backfill"], position),
+        mapping_with_alternative_key_groups(&["gtid", "file", "backfill"], position),
         START,
     )
 }

@@ -12,7 +12,7 @@ use crate::config::OutboxFields;
 use crate::config::dsn::PostgresDsn;
 use crate::config::key::{
     ConfigKey, ConfigValueParser, Section, boolean, constant_section, describe_text_format, keys, keyword_enum,
-    mapping, mapping_of_alternatives, name_pattern_list, text_parsed_with, validated_text,
+    mapping, mapping_with_alternative_key_groups, name_pattern_list, text_parsed_with, validated_text,
 };
 use crate::config::pipeline::{OnUpdate, SourceConfig, StateTable};
 use crate::config::syntax::pattern::{NamePattern, PrefixPattern};
@@ -201,7 +201,11 @@ fn start_position_parser() -> ConfigValueParser<PostgresStart> {
             (None, None) => Err(reader.report_missing_key(whole, "lsn", LSN)),
         });
     let word = keyword_enum([("earliest", PostgresStart::Earliest), ("latest", PostgresStart::Latest)]);
-    keyword_or_position_parser(word, mapping_of_alternatives(&["lsn", "backfill"], position), START)
+    keyword_or_position_parser(
+        word,
+        mapping_with_alternative_key_groups(&["lsn", "backfill"], position),
+        START,
+    )
 }
 
 const LSN: &str = "an LSN such as 16/B374D848, other than 0/0";

@@ -102,7 +102,7 @@ impl DatumWriter<'_, '_> {
     #[inline(never)]
     fn write_array(&mut self, item_type: AvroTypeId) -> Result<(), ValueMismatch> {
         let (start, mut count) = (self.out.len(), 0);
-        while self.reader.advance_to_next_item()? {
+        while self.reader.advance_to_next_array_item()? {
             self.write_next_value(item_type)
                 .map_err(|misfit| misfit.prepend_index_to_path(count))?;
             count += 1;
@@ -194,7 +194,7 @@ impl DatumWriter<'_, '_> {
     fn skip_if_null_or_empty_array(&mut self) -> Result<bool, ValueMismatch> {
         Ok(match self.reader.next_token()? {
             JsonToken::Null => true,
-            JsonToken::ArrayStart => !self.reader.advance_to_next_item()?,
+            JsonToken::ArrayStart => !self.reader.advance_to_next_array_item()?,
             _ => false,
         })
     }

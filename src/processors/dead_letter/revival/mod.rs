@@ -61,13 +61,13 @@ impl StoredEvent<'_> {
     }
 
     /// Whether the dead letter has a library's own row, which the source has read whole and could not unpack.
-    pub(crate) fn failed_to_unpack_library_row(&self) -> bool {
+    pub(crate) fn is_malformed_outbox_library_row(&self) -> bool {
         self.error.contains(TableLayout::MISFIT) && !self.error.contains("cannot be read")
     }
 
     /// The event, and the mask rules that it has been through.
     fn rebuild_event(&self, mut context: EventContext) -> Result<(ChangeEvent, Vec<String>), RestoreError> {
-        if self.failed_to_unpack_library_row() {
+        if self.is_malformed_outbox_library_row() {
             // No mask has reached into the row.
             (context.damage, context.masked) = (None, Vec::new());
         }

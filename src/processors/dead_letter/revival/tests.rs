@@ -53,7 +53,7 @@ fn without_context(mut letter: StoredDeadLetter) -> StoredDeadLetter {
 fn replay(letter: &StoredDeadLetter, processors: &[&str], is_masked: Option<bool>) -> Result<Record, RestoreError> {
     let pipeline = pipeline(processors);
     let RestoredEvent { event, processors } = letter
-        .stored_event()
+        .unprocessed_event()
         .unwrap()
         .restore_for_replay(&pipeline, is_masked)?;
     Ok(published(
@@ -97,7 +97,7 @@ fn an_event_with_a_mask_path_mismatch_fails_again_on_replay() {
     let processors = [&mask(&[&HASH.replace("email", "card.n")]), LENIENT];
     let (letter, pipeline) = (dead_letter(&processors, message(CONTENT)), pipeline(&processors));
     let RestoredEvent { event, processors } = letter
-        .stored_event()
+        .unprocessed_event()
         .unwrap()
         .restore_for_replay(&pipeline, None)
         .unwrap();

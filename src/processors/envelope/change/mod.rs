@@ -153,7 +153,7 @@ impl ChangeWriter {
         text.write_row(out, after, before, of_new, write_cell)?;
         out.extend_from_slice(b",\"source\":");
         out.extend_from_slice(&text.source);
-        write_position_op_and_times(out, shape, event, change.operation);
+        write_position_operation_and_timestamps(out, shape, event, change.operation);
         if !noted.is_empty() {
             out.extend_from_slice(b",\"unchanged\":[");
             for (at, column) in noted.iter().enumerate() {
@@ -187,7 +187,7 @@ impl ChangeWriter {
                 json::write_string(out, &message.prefix);
             }
         }
-        write_position_op_and_times(out, self.shape, event, Operation::Insert);
+        write_position_operation_and_timestamps(out, self.shape, event, Operation::Insert);
         out.push(b'}');
         Ok(())
     }
@@ -345,7 +345,12 @@ fn write_common_source_fields(out: &mut Vec<u8>, shape: ChangeFormat, name: &[u8
 const READ: &str = "r";
 
 /// Writes the rest of `source` after the table's name, and then the members that follow `source`.
-fn write_position_op_and_times(out: &mut Vec<u8>, shape: ChangeFormat, event: &ChangeEvent, operation: Operation) {
+fn write_position_operation_and_timestamps(
+    out: &mut Vec<u8>,
+    shape: ChangeFormat,
+    event: &ChangeEvent,
+    operation: Operation,
+) {
     match event.position.whole_change_position() {
         EventPosition::Postgres(position) => {
             write_lsn(out, shape, position);

@@ -84,7 +84,7 @@ impl<'s> DebeziumCellFormat<'s> {
                 "f" | "0" => Some(ConnectValue::from_literal(false)),
                 _ => None,
             },
-            SqlScalar::Bits { .. } => pack_bits(text).map(ConnectValue::Binary),
+            SqlScalar::Bits { .. } => bit_string_to_java_bitset_bytes(text).map(ConnectValue::Binary),
             SqlScalar::Binary => self.convert_bytes(&hex::decode(text.strip_prefix(r"\x")?.as_bytes())?.into()),
             SqlScalar::Int16 | SqlScalar::Int32 | SqlScalar::Int64 => {
                 json::is_number(text.as_bytes()).then_some(ConnectValue::Literal(cell))
@@ -146,7 +146,7 @@ impl<'s> DebeziumCellFormat<'s> {
 }
 
 /// Packs binary digits as Java's `BitSet` does: the lowest byte first, and no zero bytes at the end.
-fn pack_bits(digits: &str) -> Option<Bytes> {
+fn bit_string_to_java_bitset_bytes(digits: &str) -> Option<Bytes> {
     let chunks = digits.trim_start_matches('0').as_bytes().rchunks(8);
     chunks
         .map(|chunk| u8::from_str_radix(str::from_utf8(chunk).ok()?, 2).ok())

@@ -120,7 +120,7 @@ impl DebeziumCloudEventWriter {
         match schema {
             Some(schema) => {
                 let schema = schema
-                    .required()
+                    .into_required()
                     .with_name(Some(format!("io.debezium.connector.{connector}.Data")));
                 out.extend(json::wrap_with_connect_schema(Some(&schema), data));
             }

@@ -55,7 +55,7 @@ pub(super) fn decimal_schema(scalar: SqlScalar, mode: DecimalMode) -> ConnectSch
         ConnectSchema::logical_type("bytes", "org.apache.kafka.connect.data.Decimal")
             .with_member("parameters", &parameters)
     };
-    let required = |type_name| ConnectSchema::of_type(type_name).required();
+    let required = |type_name| ConnectSchema::of_type(type_name).into_required();
     match (mode, scalar) {
         (DecimalMode::String, _) => ConnectSchema::of_type("string"),
         (DecimalMode::Double, _) => ConnectSchema::of_type("double"),
@@ -63,7 +63,7 @@ pub(super) fn decimal_schema(scalar: SqlScalar, mode: DecimalMode) -> ConnectSch
             r#"{{"scale":"{scale}","connect.decimal.precision":"{precision}"}}"#
         )),
         (_, SqlScalar::Money) => fixed(format!(r#"{{"scale":"{MONEY_SCALE}"}}"#)),
-        _ => ConnectSchema::structure([("scale", required("int32")), ("value", required("bytes"))])
+        _ => ConnectSchema::struct_with_fields([("scale", required("int32")), ("value", required("bytes"))])
             .with_name(Some("io.debezium.data.VariableScaleDecimal".to_owned()))
             .with_member("version", "1")
             .with_member("doc", r#""Variable scaled decimal""#),

@@ -15,7 +15,7 @@ pub(in crate::processors::outbox) fn build_fixed_headers(config: &OutboxConfig) 
             _ => Bytes::from(text.clone()),
         };
         if config.has_header_schemas {
-            let schema = ConnectSchema::of_type(type_name.unwrap_or("string")).required();
+            let schema = ConnectSchema::of_type(type_name.unwrap_or("string")).into_required();
             value = json::wrap_with_connect_schema(Some(&schema), &value).into();
         }
         Header {

@@ -69,7 +69,7 @@ impl DebeziumColumnReader {
         let is_required = (table.keyed && column.key) || self.not_null.contains(&column.name);
         // A consumer refuses a null in a required field.
         Some(if is_required && json != b"null" {
-            schema.required()
+            schema.into_required()
         } else {
             schema
         })

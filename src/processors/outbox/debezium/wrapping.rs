@@ -35,7 +35,7 @@ impl DebeziumValueWrapper {
     }
 
     /// Returns `None` for a tombstone.
-    pub(in crate::processors::outbox) fn wrap(
+    pub(in crate::processors::outbox) fn wrap_with_schema_or_cloudevent(
         &mut self,
         event: &ChangeEvent,
         outbox: OutboxEvent<'_>,
@@ -128,8 +128,8 @@ impl ValueSchemaDeriver {
             OutboxChange::Message(_) => routed.to_owned(),
         };
         Some(
-            ConnectSchema::structure(schemas.into_iter().collect::<Option<Vec<_>>>()?)
-                .required()
+            ConnectSchema::struct_with_fields(schemas.into_iter().collect::<Option<Vec<_>>>()?)
+                .into_required()
                 .with_name(Some(name)),
         )
     }

@@ -12,7 +12,7 @@ use rdkafka::producer::{BaseProducer, DeliveryResult, Producer as _, ProducerCon
 use rdkafka::{ClientContext, Statistics};
 
 use crate::clients::kafka::brokers::BootstrapBrokers;
-use crate::clients::kafka::connection::{ConnectionProblem, client_config, no_answer_message};
+use crate::clients::kafka::connection::{ConnectionProblem, client_config, server_timeout_message};
 use crate::clients::kafka::login::TokenRenewingClient;
 use crate::clients::kafka::native::queue::NativeQueue;
 use crate::clients::kafka::provider::KafkaProvider;
@@ -104,7 +104,7 @@ pub(crate) fn fetch_cluster_metadata(
         check_advertised_addresses(learned, &kafka.brokers)?;
         limit = deadline.saturating_duration_since(Instant::now());
     }
-    Err(UnreachableReason::NoAnswer(no_answer_message(
+    Err(UnreachableReason::NoAnswer(server_timeout_message(
         &BootstrapBrokers::from_config(kafka),
     )))
 }

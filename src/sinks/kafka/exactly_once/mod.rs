@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use super::client::transaction_timeout;
 use super::{KafkaSink, RETRY};
 use crate::clients::kafka::checkpoint_topic::ensure_checkpoint_topic;
-use crate::clients::kafka::metadata::switch_to_advertised_broker;
+use crate::clients::kafka::metadata::repeat_until_advertised_broker_answers;
 use crate::config::CheckpointTopic;
 use crate::model::acks::Seq;
 use crate::model::delivery::DeliveryError;
@@ -20,7 +20,7 @@ use crate::model::position::Position;
 use crate::sinks::{ExactlyOnce, FenceFuture, SinkError};
 
 impl ExactlyOnce for KafkaSink {
-    fn fence(&mut self) -> FenceFuture<'_> {
+    fn fence_older_instances(&mut self) -> FenceFuture<'_> {
         Box::pin(self.init_transactions())
     }
 
@@ -49,7 +49,7 @@ impl KafkaSink {
         self.reports.await_while_handling_reports(ready).await?;
         let (producer, topic) = (Arc::clone(&self.producer), transactions.positions.topic.name.clone());
         let connected = tokio::task::spawn_blocking(move || {
-            switch_to_advertised_broker(|limit| {
+            repeat_until_advertised_broker_answers(|limit| {
                 producer
                     .context()
                     .asking

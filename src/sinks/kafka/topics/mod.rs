@@ -123,7 +123,7 @@ impl TopicCatalog {
     }
 
     /// Whether the topic's facts are current enough to reject a record. If so, the next look-up renews them.
-    pub(super) fn may_reject_from_cached_topic(&mut self, name: &Arc<str>, waiting_since: Option<Instant>) -> bool {
+    pub(super) fn is_cache_fresh_enough_to_reject(&mut self, name: &Arc<str>, waiting_since: Option<Instant>) -> bool {
         let read_at = self
             .known
             .get(name)

@@ -166,7 +166,7 @@ impl JetstreamClient {
         if !subjects.is_empty() {
             *lookups = timeout_at(
                 Instant::now() + self.attempt_timeout / 3,
-                self.look_up_streams_of_subjects(subjects),
+                self.check_which_subjects_have_streams(subjects),
             )
             .await
             .unwrap_or_default();
@@ -188,7 +188,7 @@ impl JetstreamClient {
                 .lock_stream_visibility()
                 .try_sample_subject_for_lookup(&record.topic)
         {
-            let found = self.look_up_streams_of_subjects([&*record.topic].into()).await;
+            let found = self.check_which_subjects_have_streams([&*record.topic].into()).await;
             self.lock_stream_visibility()
                 .note_lookup_result(found.into_values().flatten().next());
         }
@@ -241,7 +241,7 @@ impl JetstreamClient {
         }
     }
 
-    async fn look_up_streams_of_subjects<'a>(&self, subjects: HashSet<&'a str>) -> StreamLookups<'a> {
+    async fn check_which_subjects_have_streams<'a>(&self, subjects: HashSet<&'a str>) -> StreamLookups<'a> {
         if self.lock_stream_visibility().is_partial {
             return StreamLookups::new();
         }

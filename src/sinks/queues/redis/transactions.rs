@@ -114,7 +114,7 @@ impl RedisExactlyOnceSink {
     }
 
     /// Whether the open transaction can take this. If the answer needs Redis, a lookup is started.
-    fn try_admit_record(&mut self, outgoing: &OutgoingRecord) -> Result<(), ReturnReason> {
+    fn check_transaction_can_take_record(&mut self, outgoing: &OutgoingRecord) -> Result<(), ReturnReason> {
         if self.open.count >= self.parts.most_records || self.open.bytes >= MOST_BYTES {
             return Err(ReturnReason::CommitFirst);
         }
@@ -163,7 +163,7 @@ impl RedisExactlyOnceSink {
 
 impl Sink for RedisExactlyOnceSink {
     fn send(&mut self, seq: Seq, outgoing: OutgoingRecord) -> Result<(), ReturnedRecord> {
-        if let Err(reason) = self.try_admit_record(&outgoing) {
+        if let Err(reason) = self.check_transaction_can_take_record(&outgoing) {
             let outgoing = Box::new(outgoing);
             return Err(ReturnedRecord { outgoing, reason });
         }
@@ -211,7 +211,7 @@ impl Sink for RedisExactlyOnceSink {
 }
 
 impl ExactlyOnce for RedisExactlyOnceSink {
-    fn fence(&mut self) -> FenceFuture<'_> {
+    fn fence_older_instances(&mut self) -> FenceFuture<'_> {
         Box::pin(async move {
             let (parts, acks) = (Arc::clone(&self.parts), self.acks.clone());
             let (writer, size_limit) = RedisWriter::connect(parts, self.dead_letters.take(), acks).await?;

@@ -187,7 +187,7 @@ impl BinlogAssembler {
         let (name, plan) = (&table.name, &table.plan);
         let operation = rows_kind_to_operation(rows.head.kind);
         group.has_outbox_update |= operation == Operation::Update;
-        if operation == Operation::Update && plan.may_have_custom_period_columns() {
+        if operation == Operation::Update && plan.may_have_custom_versioning_columns() {
             // MariaDB logs each history row right after the update of its row.
             let updates = RowIterator::new(plan, rows.head.kind, rows.body.clone());
             group.last_update = updates.ok().and_then(|updates| updates.last()?.ok()).map(Box::new);
@@ -219,7 +219,7 @@ impl BinlogAssembler {
                 .unwrap_or_default(),
             place: self.place.clone(),
         };
-        if !self.is_gap_accepted() {
+        if !self.may_skip_unreadable_changes() {
             return Err(error);
         }
         tracing::warn!(error = %error, "skipped an incomplete outbox row because of --accept-gap");
@@ -239,7 +239,7 @@ impl BinlogAssembler {
         let Err(source @ RowError::Difference { .. }) = row else {
             return Ok(false);
         };
-        if self.is_gap_accepted() {
+        if self.may_skip_unreadable_changes() {
             return Ok(true);
         }
         Err(self.unreadable_row_error(group, name, source.clone()))
@@ -308,7 +308,7 @@ impl BinlogAssembler {
             if self.prepared.memory_bytes() + self.held.memory_bytes() <= limit {
                 return Ok(());
             }
-            if !self.is_gap_accepted() {
+            if !self.may_skip_unreadable_changes() {
                 return Err(MysqlError::XaTooLarge {
                     xid: xid.to_string(),
                     limit,
@@ -320,7 +320,7 @@ impl BinlogAssembler {
             tracing::warn!(xid = %xid, transaction = %group.id, "skipped the rows of an XA transaction because of --accept-gap: the transaction is too large to \
                  buffer");
         } else if self.held.memory_bytes() > self.options.max_held_bytes || self.held.has_emitted_events() {
-            self.add_held_bytes_to_batch_size();
+            self.add_buffered_bytes_to_batch_size();
             self.held.drain_into(&mut self.events, &mut self.skipped);
         }
         Ok(())
@@ -371,7 +371,8 @@ impl BinlogAssembler {
     fn oversized_change(&self, table: &TableWithPlan, bytes: u64, inserted: Option<Row>) -> Change {
         Change::Oversized(OversizedChange {
             origin: ChangeOrigin::Table(table.name.to_string()),
-            outline: inserted.map(|row| OversizedChange::insert_from_leading_cells(table.plan.table(), row.values)),
+            outline: inserted
+                .map(|row| OversizedChange::partial_insert_from_first_cells(table.plan.table(), row.values)),
             bytes,
             limit: self.options.max_message_bytes,
         })
@@ -400,7 +401,7 @@ impl BinlogAssembler {
                 self.held.count_skipped(SkipReason::OutboxDelete, 1)
             }
             (Some((table, _)), verb) => {
-                if !self.is_gap_accepted() {
+                if !self.may_skip_unreadable_changes() {
                     return Err(MysqlError::StatementForm {
                         verb: verb.to_string(),
                         table: table.to_string(),
@@ -493,7 +494,7 @@ impl BinlogAssembler {
         if group.done {
             return Ok(());
         }
-        if !self.is_gap_accepted() {
+        if !self.may_skip_unreadable_changes() {
             return Err(MysqlError::Fragments {
                 place: self.place.clone(),
                 transaction: group.id.to_string(),

@@ -33,7 +33,7 @@ pub(crate) enum PendingTableLookup {
     /// The table map has column names but lacks a type. Pass the lookup's result to [`BinlogAssembler::resume_with_table_description`].
     Types { id: u64, name: Arc<str> },
     /// The outbox's column `id` may be a counter that restarts. Pass the lookup's result to
-    /// [`BinlogAssembler::resume_with_id_restart_answer`].
+    /// [`BinlogAssembler::resume_with_whether_id_counter_restarts`].
     Counter { name: Arc<str> },
     /// The table map has no column names. Pass the lookup's result to [`BinlogAssembler::resume_with_column_names`].
     Names {
@@ -59,7 +59,7 @@ impl BinlogAssembler {
     }
 
     /// Stores whether a table's column `id` restarts, then processes the rows that waited for the answer.
-    pub(crate) fn resume_with_id_restart_answer(
+    pub(crate) fn resume_with_whether_id_counter_restarts(
         &mut self,
         table: Arc<str>,
         id_restarts: bool,
@@ -93,7 +93,7 @@ impl BinlogAssembler {
     /// Tells the assembler that the server does not log column names.
     pub(crate) fn start_inferring_column_names(&mut self, seeds: Vec<InitialTableDefinition>) {
         self.history.start_tracking_tables(seeds);
-        if self.history.adopt_due_table_definitions(&self.position.place) {
+        if self.history.apply_initial_definitions_if_reached(&self.position.place) {
             self.position.tables = self.history.tables_for_checkpoint();
         }
     }
@@ -301,7 +301,7 @@ impl BinlogAssembler {
         for column in columns {
             // An outbox needs no error: 16 bytes used as its id or key give the same text as a UUID.
             let is_key = column.key && selection == SelectedAs::Table;
-            if is_key && !self.is_gap_accepted() {
+            if is_key && !self.may_skip_unreadable_changes() {
                 return Err(MysqlError::KeyForm {
                     table: table.to_string(),
                     column: column.name.clone(),
@@ -347,7 +347,7 @@ impl BinlogAssembler {
     ) -> Result<(), MysqlError> {
         for column in columns {
             let is_key = column.key && selection == SelectedAs::Table;
-            if is_key && !self.is_gap_accepted() {
+            if is_key && !self.may_skip_unreadable_changes() {
                 return Err(MysqlError::KeyRetyped {
                     table: table.to_string(),
                     column: column.name.clone(),

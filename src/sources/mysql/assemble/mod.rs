@@ -475,7 +475,7 @@ impl BinlogAssembler {
             }
             BinlogEvent::Heartbeat(heartbeat) => self.advance_to_heartbeat(heartbeat),
             BinlogEvent::Incident(incident) => {
-                if self.is_gap_accepted() {
+                if self.may_skip_unreadable_changes() {
                     tracing::warn!(place = %self.place, message = incident.message, "skipped an incident event in the binlog because of --accept-gap; changes may be missing");
                     if let Some(group) = self.group.take() {
                         self.commit_transaction(group);
@@ -515,7 +515,7 @@ impl BinlogAssembler {
     }
 
     /// Whether `--accept-gap` allows unreadable changes to be skipped at the current read position.
-    fn is_gap_accepted(&self) -> bool {
+    fn may_skip_unreadable_changes(&self) -> bool {
         let until = self.options.accepted_until.as_ref();
         until.is_some_and(|until| self.place.log_coordinates() <= until.log_coordinates())
     }

@@ -82,7 +82,7 @@ impl BinlogAssembler {
             return Err(self.unexpected_event_error(&found, "the end of the previous transaction first"));
         }
         // The server silently skips already processed transactions, so the read position may have jumped ahead.
-        if self.history.adopt_due_table_definitions(&beginning.start) {
+        if self.history.apply_initial_definitions_if_reached(&beginning.start) {
             self.store_table_columns_in_position();
         }
         self.tables.clear_caches_if_full();
@@ -119,7 +119,7 @@ impl BinlogAssembler {
 
     /// Ends a committed transaction and emits its buffered events.
     pub(super) fn commit_transaction(&mut self, group: OpenTransaction) {
-        self.add_held_bytes_to_batch_size();
+        self.add_buffered_bytes_to_batch_size();
         self.held.commit(&mut self.events, &mut self.skipped);
         self.mark_transaction_processed(&group);
     }
@@ -150,7 +150,7 @@ impl BinlogAssembler {
             Err(LateRollbackError {
                 emitted,
                 processed_earlier,
-            }) if !self.is_gap_accepted() => Err(MysqlError::RolledBack {
+            }) if !self.may_skip_unreadable_changes() => Err(MysqlError::RolledBack {
                 transaction: group.id.to_string(),
                 place: self.place.clone(),
                 events: emitted + processed_earlier,
@@ -160,7 +160,7 @@ impl BinlogAssembler {
     }
 
     /// Adds the size of the open transaction's buffered events to the size of the next batch.
-    pub(super) fn add_held_bytes_to_batch_size(&mut self) {
+    pub(super) fn add_buffered_bytes_to_batch_size(&mut self) {
         self.kept_bytes += self.held.memory_bytes();
         self.moved = true;
     }
@@ -205,7 +205,7 @@ impl BinlogAssembler {
         if self.position.place != self.place {
             self.position.place = self.place.clone();
         }
-        if self.history.adopt_due_table_definitions(&self.place) {
+        if self.history.apply_initial_definitions_if_reached(&self.place) {
             self.store_table_columns_in_position();
         }
         if self.gtid_switch.is_some() {

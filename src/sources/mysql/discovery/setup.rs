@@ -14,7 +14,7 @@ use crate::sources::mysql::start::session::{is_full_row_image, register_as_repli
 const DENIED: [u16; 4] = [1044, 1142, 1143, 1227];
 
 impl MysqlDiscovery {
-    pub(in crate::sources) async fn plan_grants_for_hidden_tables(
+    pub(in crate::sources) async fn plan_setup_if_read_access_denied(
         &mut self,
         table: Option<&str>,
     ) -> Result<Option<ServerSetup>, MysqlError> {

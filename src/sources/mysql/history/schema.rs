@@ -109,7 +109,7 @@ impl SchemaConnection {
         let columns: Vec<_> = columns.collect();
         if columns.is_empty() {
             // A table that had no columns but can be opened now was only just created, so it counts as gone too.
-            return Ok(probe_table_access(&mut self.0, table)
+            return Ok(query_whether_table_is_gone_or_hidden(&mut self.0, table)
                 .await?
                 .unwrap_or(TablePresence::Gone));
         }
@@ -147,11 +147,11 @@ impl SchemaConnection {
         for name in names {
             // An ALTER TABLE reaches the binlog and information_schema at different moments. Opening the table waits
             // until both show it.
-            probe_table_access(&mut self.0, name).await?;
+            query_whether_table_is_gone_or_hidden(&mut self.0, name).await?;
             if let TablePresence::There(present) = self.query_table(name).await? {
                 tables.insert(name.clone(), present);
             }
-            probe_table_access(&mut self.0, name).await?;
+            query_whether_table_is_gone_or_hidden(&mut self.0, name).await?;
         }
         Ok(CatalogSnapshot {
             tables,
@@ -175,7 +175,7 @@ impl SchemaConnection {
 
 /// Opens a table without reading a row. Returns `None` on success, or else whether the table is missing or hidden from
 /// the user. information_schema alone cannot tell these two cases apart.
-pub(crate) async fn probe_table_access(
+pub(crate) async fn query_whether_table_is_gone_or_hidden(
     client: &mut MysqlClient,
     table: &str,
 ) -> Result<Option<TablePresence>, MysqlError> {

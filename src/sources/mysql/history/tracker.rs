@@ -56,7 +56,7 @@ impl SchemaTracker {
 
     /// Adopts the table definitions from information_schema once `place` has reached their position. Returns whether
     /// any were due.
-    pub(crate) fn adopt_due_table_definitions(&mut self, place: &BinlogCoordinates) -> bool {
+    pub(crate) fn apply_initial_definitions_if_reached(&mut self, place: &BinlogCoordinates) -> bool {
         let is_reached = self
             .seeds
             .first()

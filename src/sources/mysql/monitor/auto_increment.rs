@@ -61,7 +61,11 @@ pub(crate) async fn query_auto_increment_restart(
         .await?
         .pop();
     // MariaDB lists tables by their files, and ALTER TABLE briefly removes a table's file. Opening the table waits.
-    if engine.is_none() && schema::probe_table_access(client, table).await?.is_none() {
+    if engine.is_none()
+        && schema::query_whether_table_is_gone_or_hidden(client, table)
+            .await?
+            .is_none()
+    {
         engine = query_information_schema(client, "ENGINE", "TABLES", &of_table)
             .await?
             .pop();

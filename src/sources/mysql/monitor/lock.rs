@@ -98,9 +98,12 @@ impl PipelineLock {
         client
             .query(TAKING, &identity_locks)
             .await
-            .map_err(explain_lock_denial)?;
+            .map_err(add_remedy_if_lock_denied)?;
         let statement = format!("SELECT GET_LOCK({name}, 1)");
-        let rows = client.query(TAKING, &statement).await.map_err(explain_lock_denial)?;
+        let rows = client
+            .query(TAKING, &statement)
+            .await
+            .map_err(add_remedy_if_lock_denied)?;
         if rows.first().and_then(|row| row.first()).and_then(Option::as_deref) != Some("1") {
             let busy = self
                 .error_if_held_by_other(&mut client, identity, has_checkpoint)
@@ -127,7 +130,7 @@ impl PipelineLock {
             .query(TAKING, &statement)
             .await
             .map(drop)
-            .map_err(explain_lock_denial)
+            .map_err(add_remedy_if_lock_denied)
     }
 
     /// The error for a lock that another connection holds; `None` if the lock is free. Only behind the same pipeline is it
@@ -145,7 +148,9 @@ impl PipelineLock {
         }
         Ok(found.map(|(connection, holder)| match holder {
             LockHolder::Unknown if !has_checkpoint => MysqlError::LockBusy { connection },
-            LockHolder::Similar if !identity.owns_shared_checkpoint() => MysqlError::LockBusy { connection },
+            LockHolder::Similar if !identity.is_remote_checkpoint_verified_as_own() => {
+                MysqlError::LockBusy { connection }
+            }
             LockHolder::SamePipeline | LockHolder::Similar | LockHolder::Unknown => MysqlError::InUse { connection },
             LockHolder::OtherName | LockHolder::OtherScope => MysqlError::from(Box::new(OwnershipError::LockOfOther {
                 name: identity.name().to_owned(),
@@ -229,7 +234,7 @@ impl HeldLock {
                 "the server gave the lock to another connection".to_owned(),
             )),
             Ok(Err(error)) => Err(lock_lost_error(error_chain(&error))),
-            Err(_) => Err(lock_lost_error(no_answer_message())),
+            Err(_) => Err(lock_lost_error(server_timeout_message())),
         }
     }
 
@@ -257,7 +262,7 @@ fn identity_lock_name_sql(number: i64, connection: &str) -> String {
 
 /// Adds a remedy to the error if a cluster denies GET_LOCK. The message text is matched, because Percona uses only the
 /// generic code 1105.
-fn explain_lock_denial(error: impl Into<MysqlError>) -> MysqlError {
+fn add_remedy_if_lock_denied(error: impl Into<MysqlError>) -> MysqlError {
     match error.into() {
         MysqlError::Client(MysqlClientError::Server { source, .. }) if source.message.contains("GET_LOCK") => {
             MysqlError::LockDenied {
@@ -279,7 +284,7 @@ fn lock_lost_error(reason: String) -> MysqlError {
     MysqlError::LockLost { reason }
 }
 
-pub(crate) fn no_answer_message() -> String {
+pub(crate) fn server_timeout_message() -> String {
     format!("the server did not answer for {} s", ANSWER.as_secs())
 }
 
@@ -294,7 +299,7 @@ mod tests {
     fn a_lock_denied_by_a_cluster_halts_with_a_remedy() {
         let denied = |code, message: &str| {
             let (state, message) = ("HY000".to_owned(), message.to_owned());
-            explain_lock_denial(MysqlError::from_server_error(
+            add_remedy_if_lock_denied(MysqlError::from_server_error(
                 "take the lock",
                 MysqlServerError { code, state, message },
             ))

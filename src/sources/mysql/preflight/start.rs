@@ -47,7 +47,7 @@ pub(super) async fn check_start_position(
         }
     }
     if config.start == MysqlStart::Latest {
-        findings.extend(identity.checkpoint_loss_finding(from.is_some()));
+        findings.extend(identity.checkpoint_loss_risk_warning(from.is_some()));
     }
     if let EarlierRun::Continued { position, place } = &admission.earlier {
         let text = format!("none, but the pipeline has run before: it continues from its last one in {place}");

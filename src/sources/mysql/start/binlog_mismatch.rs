@@ -34,7 +34,7 @@ impl BinlogMismatch {
 
 /// Replaces a stream error with a clearer error if the binlog was reset. The server itself reports only that it cannot
 /// read its file.
-pub(crate) async fn explain_binlog_reset(
+pub(crate) async fn replace_error_if_binlog_was_reset(
     error: MysqlError,
     endpoint: &MysqlEndpoint,
     saved: &MysqlPosition,

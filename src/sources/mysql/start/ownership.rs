@@ -19,7 +19,7 @@ use crate::sources::mysql::history::log_reader::LogReader;
 use crate::sources::mysql::monitor::lock::PipelineLock;
 use crate::sources::mysql::sql::ddl::split_schema_and_table;
 use crate::sources::ownership::{ApprovedStart, EarlierRuns, IdentityLocks, PipelineIdentity};
-use crate::sources::table_coverage::log_given_up_outbox;
+use crate::sources::table_coverage::warn_former_outbox_is_not_published;
 use crate::stores::marks::EarlierRunMark;
 
 /// A pipeline that wants to read one server's binlog.
@@ -178,11 +178,11 @@ pub(crate) fn renamed_outboxes_to_watch(
     renamed.retain(|name, _| {
         let (schema, table) = split_schema_and_table(name);
         let is_selected_by = |patterns: &Scope| patterns.selects_table(NameCase::Insensitive, schema, table);
-        let is_given_up = approved_start.may_give_up_former_outboxes(has_gap)
+        let is_given_up = approved_start.accept_gap_applies_to_former_outboxes(has_gap)
             && last_run.skipped_until_us.contains_key(name)
             && !is_selected_by(identity.selected_patterns());
         if is_given_up {
-            log_given_up_outbox(name);
+            warn_former_outbox_is_not_published(name);
         }
         !is_given_up && !is_selected_by(&removed)
     });

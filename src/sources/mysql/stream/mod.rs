@@ -302,7 +302,8 @@ impl BinlogStream {
                 .resume_with_table_description(id, schema::describe_table(&options.endpoint, &name).await?),
             PendingTableLookup::Counter { name } => {
                 let id_restarts = auto_increment::query_whether_id_counter_restarts(&options.endpoint, &name).await?;
-                self.assembler.resume_with_id_restart_answer(name, id_restarts)
+                self.assembler
+                    .resume_with_whether_id_counter_restarts(name, id_restarts)
             }
             PendingTableLookup::Names { asked, kept } => self
                 .assembler

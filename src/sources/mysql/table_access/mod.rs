@@ -338,7 +338,7 @@ impl MysqlTableConnection {
         Ok(())
     }
 
-    pub(in crate::sources) async fn try_recover_snapshot(&mut self, error: &MysqlError) -> bool {
+    pub(in crate::sources) async fn try_roll_back_to_snapshot_savepoint(&mut self, error: &MysqlError) -> bool {
         matches!(error, MysqlError::Client(MysqlClientError::Server { .. }))
             && self.client.query(READ, "ROLLBACK TO SAVEPOINT unlocked").await.is_ok()
     }

@@ -83,7 +83,7 @@ impl TableAdoptionTracker {
         }
     }
 
-    pub(super) fn set_marker_is_genuine(&mut self, is_genuine: bool) {
+    pub(super) fn set_add_table_message_is_genuine(&mut self, is_genuine: bool) {
         self.is_genuine = Some(is_genuine);
         if !is_genuine {
             tracing::warn!(
@@ -118,7 +118,7 @@ impl CopyInProgress {
     }
 
     /// Whether this copied row duplicates a held-back change. Each held-back change matches only one copied row.
-    fn claim_duplicate_among_held_changes(&mut self, change: &Change) -> bool {
+    fn try_pair_copied_row_with_held_change(&mut self, change: &Change) -> bool {
         let count = self
             .identifying_cells(change)
             .and_then(|identity| self.also_held.get_mut(&identity));
@@ -269,7 +269,7 @@ impl PgoutputAssembler {
         let change = parts
             .decode_change(&copy.table)
             .map_err(|source| PostgresError::Row { lsn, source })?;
-        if let (false, Some(index)) = (copy.claim_duplicate_among_held_changes(&change), index) {
+        if let (false, Some(index)) = (copy.try_pair_copied_row_with_held_change(&change), index) {
             let selection = copy.selection;
             self.emit_or_skip_change(lsn, index, RowOutcome::Event(selection, change));
         }

@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, HashMap};
 use crate::model::position::Lsn;
 use crate::model::row::Table;
 use crate::sources::postgres::error::PostgresError;
-use crate::sources::table_coverage::log_given_up_outbox;
+use crate::sources::table_coverage::warn_former_outbox_is_not_published;
 
 /// The most tables that are remembered after they have left the selection. The oldest table is forgotten first.
 const MOST_FORMER_OUTBOXES: usize = 1000;
@@ -69,7 +69,7 @@ impl EarlierOutboxes {
         let table = format!("{}.{}", table.schema, table.name);
         if self.may_give_up_before.take_if(|end| lsn < *end).is_some() {
             self.given_up.insert(id);
-            log_given_up_outbox(&table);
+            warn_former_outbox_is_not_published(&table);
         }
         if !self.given_up.contains(&id) {
             return Err(PostgresError::RowInFormerOutbox { table });

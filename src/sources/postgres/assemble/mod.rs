@@ -99,7 +99,7 @@ struct CurrentTransaction {
 }
 
 impl CurrentTransaction {
-    fn log_identity_marker(&self) -> Landmark {
+    fn marker_for_same_log_check(&self) -> Landmark {
         Landmark::Transaction {
             commit: self.commit,
             xid: self.xid,
@@ -184,7 +184,7 @@ impl PgoutputAssembler {
     }
 
     /// Puts the OIDs of new outboxes into the position.
-    pub(super) fn record_outbox_ids(&mut self, selected: &BTreeSet<u32>) {
+    pub(super) fn store_outbox_oids_in_position(&mut self, selected: &BTreeSet<u32>) {
         if let Some(read_by) = &mut self.position.read_by
             && !selected.is_subset(&read_by.outbox_ids)
         {
@@ -215,7 +215,7 @@ impl PgoutputAssembler {
                 index,
             });
             if position.partial.is_some() {
-                position.landmark = Some(unit.log_identity_marker());
+                position.landmark = Some(unit.marker_for_same_log_check());
             }
         }
         position
@@ -438,7 +438,7 @@ impl PgoutputAssembler {
                     transcoder.cache_characters(characters);
                 }
             }
-            LookupAnswer::Adoption { is_genuine } => self.adoptions.set_marker_is_genuine(is_genuine),
+            LookupAnswer::Adoption { is_genuine } => self.adoptions.set_add_table_message_is_genuine(is_genuine),
         }
         match self.deferred.take() {
             Some((start, sent_us, payload)) => self.process_message(start, sent_us, &payload),
@@ -469,7 +469,7 @@ impl PgoutputAssembler {
                 let prefix = &match self
                     .transcoder
                     .as_mut()
-                    .map(|transcoder| transcoder.transcode_prefix(prefix))
+                    .map(|transcoder| transcoder.transcode_logical_message_prefix(prefix))
                 {
                     None => String::from_utf8_lossy(prefix).into_owned(),
                     Some(Ok(prefix)) => prefix,
@@ -514,7 +514,10 @@ impl PgoutputAssembler {
                         bytes,
                         limit,
                         outline: inserted.as_ref().map(|tuple| {
-                            OversizedChange::insert_from_leading_cells(table, tuple.leading_readable_values(table))
+                            OversizedChange::partial_insert_from_first_cells(
+                                table,
+                                tuple.leading_readable_values(table),
+                            )
                         }),
                     }))
                 })?;
@@ -578,11 +581,11 @@ impl PgoutputAssembler {
                 self.position.last_event_end = end;
             }
             if unit.seen.is_some() {
-                self.position.landmark = Some(unit.log_identity_marker());
+                self.position.landmark = Some(unit.marker_for_same_log_check());
             }
             self.moved = true;
         } else if unit.seen.is_some() {
-            self.verify_log_identity(|| unit.log_identity_marker())?;
+            self.verify_log_identity(|| unit.marker_for_same_log_check())?;
         }
         Ok(())
     }

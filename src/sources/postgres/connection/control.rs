@@ -196,7 +196,7 @@ impl ControlConnection {
     }
 
     /// Whether our role may create publications in this database.
-    pub(crate) async fn may_create_in_database(&self) -> Result<bool, PostgresError> {
+    pub(crate) async fn has_create_privilege_on_database(&self) -> Result<bool, PostgresError> {
         const ACTION: &str = "check whether the role may create publications";
         let sql = "SELECT has_database_privilege(current_database(), 'CREATE')";
         first_cell(&self.query_rows(ACTION, sql, &[]).await?, ACTION)

@@ -107,7 +107,7 @@ impl Transcoder {
     ///
     /// # Errors
     /// Returns the unknown characters, like [`Self::transcode_message`].
-    pub(crate) fn transcode_prefix(&mut self, prefix: &[u8]) -> Result<String, Vec<Character>> {
+    pub(crate) fn transcode_logical_message_prefix(&mut self, prefix: &[u8]) -> Result<String, Vec<Character>> {
         let prefix = self.transcode_name(prefix);
         self.fail_on_unknown_characters(prefix)
     }

@@ -76,7 +76,7 @@ pub(super) async fn add_slot_findings(
         }
     }
     if config.start == PostgresStart::Latest && !coverage.can_record_slot_reader() {
-        findings.extend(ownership_check.identity.checkpoint_loss_finding(from.is_some()));
+        findings.extend(ownership_check.identity.checkpoint_loss_risk_warning(from.is_some()));
     }
     // A running pipeline moves its slot past the checkpoint that was read a moment ago.
     let mut unread_from = Lsn::ZERO;

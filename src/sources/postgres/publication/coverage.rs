@@ -270,7 +270,7 @@ impl<'a> PublicationCoverage<'a> {
             return Some(PostgresError::PublicationLost { publication, remedy });
         };
         if self.selector.selects_any_table() && !found.inserts {
-            let remedy = self.set_publish_statement(found, &["insert"]);
+            let remedy = self.add_published_operations_statement(found, &["insert"]);
             return Some(PostgresError::PublicationLacksInserts { publication, remedy });
         }
         let mut missing = self.missing_tables();
@@ -397,7 +397,7 @@ impl<'a> PublicationCoverage<'a> {
             (true, false) => format!(
                 "the row is then published as a new event, or is invalid if it lacks its payload. Remedy: remove the \
                  row filter, or run {}",
-                self.inserts_only_statement()
+                self.publish_only_inserts_statement()
             ),
             (false, _) => {
                 "likewise, an UPDATE arrives as a DELETE if the row no longer matches. Remedy: remove the row filter \
@@ -421,13 +421,19 @@ impl<'a> PublicationCoverage<'a> {
             .filter_map(|(operation, is_there)| (!is_there).then_some(operation))
             .collect();
         if self.selector.selects_any_ordinary_table() && !left_out.is_empty() {
-            let (operations, statement) = (left_out.join(", "), self.set_publish_statement(found, &left_out));
+            let (operations, statement) = (
+                left_out.join(", "),
+                self.add_published_operations_statement(found, &left_out),
+            );
             comparison.warnings.push(self.omitted_data_message(&format!(
                 "the operations {operations} of ordinary tables never arrive. Remedy: {ONCE}, then run {statement}"
             )));
         }
         if self.selector.needs_outbox_updates() && !found.updates {
-            let (name, statement) = (&self.config.publication, self.set_publish_statement(found, &["update"]));
+            let (name, statement) = (
+                &self.config.publication,
+                self.add_published_operations_statement(found, &["update"]),
+            );
             comparison.warnings.push(format!(
                 "`on_update` has no effect, because publication `{name}` does not publish UPDATE. Remedy: {ONCE}, \
                  then run {statement}"

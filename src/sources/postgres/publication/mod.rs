@@ -112,7 +112,7 @@ pub(super) async fn add_tables_needing_no_copy(
     }
     if !tables.is_empty() {
         let relations: Vec<u32> = tables.iter().map(|table| table.oid).collect();
-        adoption::wait_for_writers(control, &coverage.config.publication, &relations).await?;
+        adoption::wait_for_writers_then_invalidate_cache(control, &coverage.config.publication, &relations).await?;
     }
     Ok(!tables.is_empty())
 }
@@ -186,7 +186,7 @@ async fn check_can_create_publication(
     let create = coverage.create_publication_sql()?;
     let mut foreign = coverage.tables_to_publish();
     foreign.retain(|table| !table.owned);
-    let can_create = control.may_create_in_database().await?;
+    let can_create = control.has_create_privilege_on_database().await?;
     if can_create && foreign.is_empty() {
         return Ok(());
     }

@@ -7,7 +7,7 @@ use crate::model::row::NameCase;
 use crate::model::scope::Scope;
 use crate::sources::postgres::connection::control::{ControlConnection, column_value};
 use crate::sources::postgres::error::PostgresError;
-use crate::sources::table_coverage::log_given_up_outbox;
+use crate::sources::table_coverage::warn_former_outbox_is_not_published;
 
 const ACTION: &str = "list the former outboxes";
 /// Gives one row for each table, followed by one row for each of its ancestors.
@@ -106,10 +106,12 @@ impl WatchedOutboxes {
     }
 
     /// Stops watching the tables that the operator was told of. Returns their OIDs.
-    pub(crate) fn give_up_reported_tables(&mut self) -> BTreeSet<u32> {
+    pub(crate) fn stop_watching_reported_tables(&mut self) -> BTreeSet<u32> {
         self.unpublished.clear();
         self.ids.retain(|id| !self.reported.contains_key(id));
-        self.reported.values().for_each(|name| log_given_up_outbox(name));
+        self.reported
+            .values()
+            .for_each(|name| warn_former_outbox_is_not_published(name));
         std::mem::take(&mut self.reported).into_keys().collect()
     }
 

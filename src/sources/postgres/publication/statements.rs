@@ -106,7 +106,7 @@ impl PublicationCoverage<'_> {
     }
 
     /// The statement that adds the operations in `more` to those that the publication publishes.
-    pub(super) fn set_publish_statement(&self, publication: &PublicationFacts, more: &[&str]) -> String {
+    pub(super) fn add_published_operations_statement(&self, publication: &PublicationFacts, more: &[&str]) -> String {
         let operations = publication.publish_flags();
         let wanted: Vec<&str> = operations
             .iter()
@@ -128,7 +128,7 @@ impl PublicationCoverage<'_> {
         ))
     }
 
-    pub(super) fn inserts_only_statement(&self) -> String {
+    pub(super) fn publish_only_inserts_statement(&self) -> String {
         format!("{} SET (publish = 'insert')", self.alter_statement_prefix())
     }
 

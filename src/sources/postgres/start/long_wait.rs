@@ -37,7 +37,7 @@ pub(super) enum IdleConnection<'c> {
 
 impl IdleConnection<'_> {
     /// Returns the query's text in parentheses. A failure gives no text, because it must not end the step.
-    async fn query_names_in_parentheses(&mut self, sql: &str) -> String {
+    async fn query_text_and_wrap_in_parentheses(&mut self, sql: &str) -> String {
         const ACTION: &str = "list the open transactions";
         let names: Option<String> = match self {
             Self::Control(control) => control
@@ -94,7 +94,7 @@ impl StartStep {
         };
         format!(
             "{cause}{}. Remedy: end any transaction that hangs",
-            idle.query_names_in_parentheses(sql).await
+            idle.query_text_and_wrap_in_parentheses(sql).await
         )
     }
 }

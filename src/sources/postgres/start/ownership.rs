@@ -282,7 +282,7 @@ impl SlotOwnershipCheck<'_> {
                 return Ok(Some(Box::new(error).into()));
             }
         }
-        let seen = slot.and_then(|_| self.identity.slot_seen_in_use_error(name));
+        let seen = slot.and_then(|_| self.identity.error_if_other_pipeline_used_slot(name));
         Ok(seen.map(PostgresError::from).or(renamed))
     }
 
@@ -307,10 +307,10 @@ impl SlotOwnershipCheck<'_> {
 
     async fn slot_holder_error(self, pid: i32, has_checkpoint: bool) -> Result<PostgresError, PostgresError> {
         let slot = self.config.slot.clone();
-        let (mut holder, application) = self.identify_holder(pid).await?;
+        let (mut holder, application) = self.identify_slot_holder(pid).await?;
         if holder.is_other_pipeline() {
             sleep(SECOND_LOOK).await;
-            (holder, _) = self.identify_holder(pid).await?;
+            (holder, _) = self.identify_slot_holder(pid).await?;
         }
         let is_older_self = has_checkpoint && application.as_deref() == Some(application_name(&self.config.dsn));
         let last_reader = match holder {
@@ -325,7 +325,7 @@ impl SlotOwnershipCheck<'_> {
             holder = LockHolder::OtherScope;
         }
         let is_vouched_for = match holder {
-            LockHolder::Similar => self.identity.owns_shared_checkpoint(),
+            LockHolder::Similar => self.identity.is_remote_checkpoint_verified_as_own(),
             _ => is_older_self,
         };
         let other = match (holder, application) {
@@ -350,7 +350,7 @@ impl SlotOwnershipCheck<'_> {
     }
 
     /// Identifies a process by its badge. Also returns its `application_name`, which is `None` if the process has ended.
-    async fn identify_holder(self, pid: i32) -> Result<(LockHolder, Option<String>), PostgresError> {
+    async fn identify_slot_holder(self, pid: i32) -> Result<(LockHolder, Option<String>), PostgresError> {
         const ACTION: &str = "find out who reads the replication slot";
         let sql = "SELECT coalesce(application_name, ''), ARRAY(SELECT (classid::int8 << 32) | objid::int8 FROM pg_locks \
                    WHERE locktype = 'advisory' AND objsubid = 1 AND pid = $1) FROM pg_stat_activity WHERE pid = $1";

@@ -43,7 +43,7 @@ impl SameLogCheck {
 
     /// The LSN at which the stream must start; [`Lsn::ZERO`] for the slot's position. The log before the landmark
     /// proves nothing, and cannot be read if it is older than the publication.
-    pub(crate) fn stream_start(&self) -> Lsn {
+    pub(crate) fn required_stream_start_lsn(&self) -> Lsn {
         match self.landmark {
             Landmark::ChosenStart(start) => start,
             Landmark::Transaction { commit, .. } => commit.min(self.base),
@@ -148,7 +148,7 @@ mod tests {
         let Some(mut recognition) = SameLogCheck::new(&position, Lsn(confirmed)) else {
             return true;
         };
-        let start = recognition.stream_start().max(Lsn(confirmed));
+        let start = recognition.required_stream_start_lsn().max(Lsn(confirmed));
         for unit in log.iter().filter(|unit| unit.is_after(start)) {
             match recognition.compare_log_entry(*unit) {
                 Ok(SameLogStatus::NotYet) => {}

@@ -301,12 +301,14 @@ impl StreamOpener<'_> {
         let may_create = is_first || recovery != RecoveryOverride::Nothing;
         let ensuring = publication::ensure_publication(control, config, self.selector, may_create, options.again);
         let mut coverage = self
-            .await_publication_change(Box::pin(ensuring), &mut replication)
+            .run_publication_change_report_if_slow(Box::pin(ensuring), &mut replication)
             .await?;
         let doubt = coverage.missed_rows_warning(admission.revision, admission.selected.as_ref());
         if let Some(old_rows) = old_rows
             && let adding = publication::add_tables_needing_no_copy(control, &coverage, &old_rows)
-            && self.await_publication_change(adding, &mut replication).await?
+            && self
+                .run_publication_change_report_if_slow(adding, &mut replication)
+                .await?
         {
             coverage = PublicationCoverage::read(control, config, self.selector).await?;
         }
@@ -331,7 +333,9 @@ impl StreamOpener<'_> {
                 let link = match replication {
                     ReplicationPhase::Holding(link) => link,
                     ReplicationPhase::Asking { client, has_checkpoint } => {
-                        let start = recognition.as_ref().map_or(position.base, SameLogCheck::stream_start);
+                        let start = recognition
+                            .as_ref()
+                            .map_or(position.base, SameLogCheck::required_stream_start_lsn);
                         let start = if rereads { Lsn::ZERO } else { start };
                         self.start_stream(reached, client, start, has_checkpoint).await?
                     }
@@ -366,8 +370,8 @@ impl StreamOpener<'_> {
             .await;
         let (outbox_ids, mut watched) = (coverage.outbox_table_oids(), admission.outboxes);
         let given_up = approved_start
-            .may_give_up_former_outboxes(gap.is_some())
-            .then(|| watched.give_up_reported_tables());
+            .accept_gap_applies_to_former_outboxes(gap.is_some())
+            .then(|| watched.stop_watching_reported_tables());
         if !self.source.identity.is_temporary_reader() {
             watched.warn_of_unpublished_tables();
         }
@@ -414,7 +418,7 @@ impl StreamOpener<'_> {
     }
 
     /// Runs statements that lock tables, and reports it if they have to wait.
-    async fn await_publication_change<T>(
+    async fn run_publication_change_report_if_slow<T>(
         &self,
         change: impl Future<Output = T>,
         replication: &mut ReplicationPhase,

@@ -144,7 +144,7 @@ impl WalStream {
     }
 
     /// Keeps the connection until the last position was saved and confirmed.
-    pub(super) async fn confirm_last_and_close(
+    pub(super) async fn confirm_final_position_and_close(
         mut self,
         log: &mut LogChannel,
         observed: &mut watch::Receiver<PostgresObservation>,

@@ -214,7 +214,7 @@ impl WalStream {
                     fail_if_shutting_down(&observed)?;
                     self.confirm_allowed_position(log, &observed).await?;
                     let observed = observed.borrow();
-                    self.assembler.record_outbox_ids(&observed.outbox_ids);
+                    self.assembler.store_outbox_oids_in_position(&observed.outbox_ids);
                     // Only a new poll has a new log end. The monitor also signals when it merely allows a confirmation.
                     if mem::replace(&mut self.observed_at, observed.at) != observed.at {
                         self.progressed |= self.progress.observe_log_end(observed.log_end, self.assembler.fully_processed_lsn());
@@ -230,7 +230,8 @@ impl WalStream {
         };
         // Closing the channel tells the relay that nothing more comes.
         log.batches.close();
-        self.confirm_last_and_close(log, &mut observed, options).await?;
+        self.confirm_final_position_and_close(log, &mut observed, options)
+            .await?;
         Ok(end)
     }
 

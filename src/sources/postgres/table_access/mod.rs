@@ -184,7 +184,7 @@ impl PostgresTableConnection {
         }
     }
 
-    pub(in crate::sources) async fn try_recover_snapshot(&self, error: &PostgresError) -> bool {
+    pub(in crate::sources) async fn try_roll_back_to_snapshot_savepoint(&self, error: &PostgresError) -> bool {
         matches!(error, PostgresError::Client(PostgresClientError::Server { .. }))
             && self.control.execute(READ, "ROLLBACK TO unlocked").await.is_ok()
     }

@@ -236,7 +236,7 @@ impl KafkaStore {
     async fn read_document(&self) -> Result<Option<Document>, KafkaStoreError> {
         let (kafka, topic) = (Arc::clone(&self.kafka), self.topic.name.clone());
         let key = record::checkpoint_key(&self.checkpoint_owner.pipeline, &self.checkpoint_owner.source);
-        let read = run_blocking(move || match read::read_last_committed(&kafka, &topic, &key)? {
+        let read = run_blocking(move || match read::read_last_committed_value(&kafka, &topic, &key)? {
             Some(value) => record::decode_document(&topic, &key, &value).map(Some),
             None => Ok(None),
         });
@@ -276,7 +276,7 @@ impl CheckpointStore for KafkaStore {
     }
 
     fn take_gap_accepted_flag(&mut self) -> bool {
-        self.gap.take_unreported_flag()
+        self.gap.take_has_unreported_gap()
     }
 }
 
@@ -317,7 +317,7 @@ pub(super) async fn read_uncommitted_checkpoint(
     let (kafka, topic) = (kafka.clone(), topic.name.clone());
     let key = record::checkpoint_key(&checkpoint_owner.pipeline, &checkpoint_owner.source);
     run_blocking(move || {
-        let value = read::read_last_written(&kafka, &topic, &key)?;
+        let value = read::read_last_value_including_uncommitted(&kafka, &topic, &key)?;
         value
             .map(|value| record::decode_document(&topic, &key, &value))
             .transpose()

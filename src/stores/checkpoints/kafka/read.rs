@@ -22,9 +22,9 @@ use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 use rdkafka::types::RDKafkaRespErr;
 
 use crate::clients::kafka::brokers::BootstrapBrokers;
-use crate::clients::kafka::connection::{client_config, no_answer_message};
+use crate::clients::kafka::connection::{client_config, server_timeout_message};
 use crate::clients::kafka::login::TokenRenewingClient;
-use crate::clients::kafka::metadata::switch_to_advertised_broker;
+use crate::clients::kafka::metadata::repeat_until_advertised_broker_answers;
 use crate::clients::kafka::provider::KafkaProvider;
 use crate::clients::kafka::remedies::{advice_for_rejection, explain_client_error};
 use crate::config;
@@ -47,7 +47,7 @@ const GROWTH: i64 = 8;
 const MOST_KEYS: usize = 10_000;
 
 /// The value of the last committed record with this key; `None` if there is no such record. This call blocks.
-pub(super) fn read_last_committed(
+pub(super) fn read_last_committed_value(
     kafka: &config::KafkaConfig,
     topic: &str,
     key: &str,
@@ -63,7 +63,7 @@ pub(super) fn read_last_committed(
 }
 
 /// The value of the last record with this key, committed or not; `None` also if the topic is missing. This call blocks.
-pub(super) fn read_last_written(
+pub(super) fn read_last_value_including_uncommitted(
     kafka: &config::KafkaConfig,
     topic: &str,
     key: &str,
@@ -204,7 +204,7 @@ fn create_consumer(
                 reason: explain_client_error(&error, kafka),
             })?;
     let made = TokenRenewingClient::new(made, kafka);
-    switch_to_advertised_broker(|limit| made.fetch_metadata(Some(topic), limit));
+    repeat_until_advertised_broker_answers(|limit| made.fetch_metadata(Some(topic), limit));
     CheckpointConsumer::new(made).ok_or_else(|| KafkaStoreError::Client {
         reason: "the consumer has no group id".to_owned(),
     })
@@ -324,7 +324,7 @@ fn store_error_from_code(kafka: &config::KafkaConfig, topic: &str, code: RDKafka
     use RDKafkaErrorCode as Code;
     match code {
         Code::BrokerTransportFailure | Code::AllBrokersDown | Code::OperationTimedOut => KafkaStoreError::Unavailable {
-            reason: no_answer_message(&BootstrapBrokers::from_config(kafka)),
+            reason: server_timeout_message(&BootstrapBrokers::from_config(kafka)),
         },
         // librdkafka also reports a partition as unknown when the partition has no leader.
         Code::UnknownTopicOrPartition

@@ -13,9 +13,9 @@ use rdkafka::producer::{BaseRecord, DeliveryResult, Producer, ProducerContext, T
 
 use crate::clients::kafka::admin::KafkaAdmin;
 use crate::clients::kafka::bootstrap_state::BootstrapState;
-use crate::clients::kafka::connection::{ConnectionProblem, RENEWED, client_config, no_answer_message};
+use crate::clients::kafka::connection::{ConnectionProblem, RENEWED, client_config, server_timeout_message};
 use crate::clients::kafka::login::TokenRenewingClient;
-use crate::clients::kafka::metadata::switch_to_advertised_broker;
+use crate::clients::kafka::metadata::repeat_until_advertised_broker_answers;
 use crate::clients::kafka::remedies::{advice_for_rejection, explain_client_error};
 use crate::clients::kafka::replicas::explain_replica_shortage;
 use crate::clients::kafka::transaction::{
@@ -112,7 +112,7 @@ impl PositionWriter {
             pending: None,
         };
         let (asking, client) = (&writer.producer.context().asking, writer.producer.client());
-        switch_to_advertised_broker(|limit| asking.fetch_metadata(client, Some(topic), limit));
+        repeat_until_advertised_broker_answers(|limit| asking.fetch_metadata(client, Some(topic), limit));
         let known = writer.retry_until_outcome_known(PATIENCE, init);
         match known {
             Ok(()) => Ok(writer),
@@ -262,7 +262,7 @@ impl PositionWriter {
                     })
                 }
                 true => format!("cannot {action} to topic `{}`: {}", self.topic, error.reason),
-                false => no_answer_message(asking.brokers()),
+                false => server_timeout_message(asking.brokers()),
             },
         }
     }

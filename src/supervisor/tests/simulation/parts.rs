@@ -193,7 +193,7 @@ impl SimulatedSink {
 }
 
 impl ExactlyOnce for SimulatedSink {
-    fn fence(&mut self) -> FenceFuture<'_> {
+    fn fence_older_instances(&mut self) -> FenceFuture<'_> {
         Box::pin(self.claim())
     }
 

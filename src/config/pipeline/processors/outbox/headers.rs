@@ -185,7 +185,7 @@ fn build_idempotency_config(
     keys: IdempotencyKeys,
 ) -> ReadResult<Option<IdempotencyConfig>> {
     let (key, mut header) = (keys.idempotency_key, keys.idempotency_header);
-    header.reject_if_set_unless(key.is_set(), reader, "has no effect without `idempotency_key`");
+    header.reject_if_set_but_not_allowed(key.is_set(), reader, "has no effect without `idempotency_key`");
     let at = header.location().or(key.location()).cloned();
     let (Some(key), header, Some(at)) = (key.value?, header.value?, at) else {
         return Ok(None);

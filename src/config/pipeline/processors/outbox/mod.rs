@@ -183,12 +183,12 @@ fn time_zone_parser() -> ConfigValueParser<TimeZone> {
 
 fn check_layout_and_set_defaults(reader: &mut ConfigReader<'_>, _: &ConfigField<'_>, keys: &mut OutboxKeys) {
     let may_be = |layout| keys.layout.value.ok().is_none_or(|named| named == Some(layout));
-    keys.keep_envelope.reject_if_set_unless(
+    keys.keep_envelope.reject_if_set_but_not_allowed(
         may_be(TableLayout::MassTransit),
         reader,
         "has no effect without `layout: masstransit`",
     );
-    keys.named_brokers.reject_if_set_unless(
+    keys.named_brokers.reject_if_set_but_not_allowed(
         may_be(TableLayout::Wolverine),
         reader,
         "has no effect without `layout: wolverine`",
@@ -196,7 +196,7 @@ fn check_layout_and_set_defaults(reader: &mut ConfigReader<'_>, _: &ConfigField<
     let Some(at) = keys.layout.location() else { return };
     reader.facts.layouts.push(at.clone());
     let message = "cannot be combined with `layout`, which names the fields itself: remove it";
-    keys.columns.reject_if_set_unless(false, reader, message);
+    keys.columns.reject_if_set_but_not_allowed(false, reader, message);
     if let Ok(columns) = &mut keys.columns.value {
         columns.headers = Some(TableLayout::HEADERS.to_owned());
     }
@@ -211,22 +211,25 @@ fn reject_keys_without_effect(reader: &mut ConfigReader<'_>, _: &ConfigField<'_>
     check_processor_id_unique(reader, &mut keys.id);
     let is_json = matches!(keys.key_as.value, Ok(KeyEncoding::Json) | Err(_));
     keys.key_schema
-        .reject_if_set_unless(is_json, reader, "has no effect without `key_as: json`");
+        .reject_if_set_but_not_allowed(is_json, reader, "has no effect without `key_as: json`");
     let message = "has no effect together with `key`: that template gives no key if one of its fields is empty";
     keys.keep_empty_key
-        .reject_if_set_unless(!keys.key.is_set(), reader, message);
+        .reject_if_set_but_not_allowed(!keys.key.is_set(), reader, message);
 
     let is_raw = keys.raw_payload.value.unwrap_or(true);
-    keys.envelope_fields.reject_if_set_unless(is_raw, reader, NEEDS_RAW);
-    keys.payload_as.reject_if_set_unless(is_raw, reader, NEEDS_RAW);
-    keys.tombstone_on_empty.reject_if_set_unless(is_raw, reader, NEEDS_RAW);
+    keys.envelope_fields
+        .reject_if_set_but_not_allowed(is_raw, reader, NEEDS_RAW);
+    keys.payload_as.reject_if_set_but_not_allowed(is_raw, reader, NEEDS_RAW);
+    keys.tombstone_on_empty
+        .reject_if_set_but_not_allowed(is_raw, reader, NEEDS_RAW);
 
     let is_rewritten = matches!(
         keys.payload_as.value,
         Ok(PayloadEncoding::Compact | PayloadEncoding::Expanded) | Err(_)
     );
     let message = "has no effect without `payload_as: compact` or `payload_as: expanded`";
-    keys.left_out.reject_if_set_unless(is_rewritten, reader, message);
+    keys.left_out
+        .reject_if_set_but_not_allowed(is_rewritten, reader, message);
 }
 
 /// Rejects schemas and CloudEvents whose content would not be Kafka Connect's JSON.
@@ -240,17 +243,19 @@ fn reject_keys_needing_connect_json(reader: &mut ConfigReader<'_>, _: &ConfigFie
     let is_string = matches!(keys.payload_as.value, Ok(PayloadEncoding::JsonString) | Err(_));
     let is_json = is_string || matches!(keys.payload_as.value, Ok(PayloadEncoding::Expanded));
     match derives_value {
-        true => keys.payload_schema.reject_if_set_unless(is_json, reader, NEEDS_JSON),
-        false => keys.payload_schema.reject_if_set_unless(
+        true => keys
+            .payload_schema
+            .reject_if_set_but_not_allowed(is_json, reader, NEEDS_JSON),
+        false => keys.payload_schema.reject_if_set_but_not_allowed(
             is_string,
             reader,
             "has no effect without `payload_as: json_string`",
         ),
     }
     keys.debezium_cloudevent
-        .reject_if_set_unless(is_json, reader, NEEDS_JSON);
+        .reject_if_set_but_not_allowed(is_json, reader, NEEDS_JSON);
     let has_json_headers = !matches!(keys.headers_as.value, Ok(HeaderEncoding::Text));
-    keys.has_header_schemas.reject_if_set_unless(
+    keys.has_header_schemas.reject_if_set_but_not_allowed(
         has_json_headers || !derives_headers,
         reader,
         "has no effect without `headers_as: json`",
@@ -258,15 +263,18 @@ fn reject_keys_needing_connect_json(reader: &mut ConfigReader<'_>, _: &ConfigFie
 
     if matches!(keys.column_formats.value, Ok(None)) {
         keys.key_schema
-            .reject_if_set_unless(!derives_key, reader, NEEDS_FORMATS);
+            .reject_if_set_but_not_allowed(!derives_key, reader, NEEDS_FORMATS);
         keys.payload_schema
-            .reject_if_set_unless(!derives_value, reader, NEEDS_FORMATS);
+            .reject_if_set_but_not_allowed(!derives_value, reader, NEEDS_FORMATS);
         keys.has_header_schemas
-            .reject_if_set_unless(!derives_headers, reader, NEEDS_FORMATS);
+            .reject_if_set_but_not_allowed(!derives_headers, reader, NEEDS_FORMATS);
     }
     let message = "has no effect unless `key_schema`, `payload_schema` or `header_schema` is `derived`";
-    keys.not_null_columns
-        .reject_if_set_unless(derives_key || derives_value || derives_headers, reader, message);
+    keys.not_null_columns.reject_if_set_but_not_allowed(
+        derives_key || derives_value || derives_headers,
+        reader,
+        message,
+    );
 }
 
 fn remember_keys_for_later_checks(reader: &mut ConfigReader<'_>, _: &ConfigField<'_>, keys: &mut OutboxKeys) {

@@ -181,14 +181,14 @@ fn reject_conflicting_settings(
 ) {
     let has_schema = keys.schema.is_set();
     keys.version
-        .reject_if_set_unless(!has_schema, reader, "clashes with `schema`: set only one of the two");
+        .reject_if_set_but_not_allowed(!has_schema, reader, "clashes with `schema`: set only one of the two");
     let registers = matches!(keys.register.value, Ok(true));
-    keys.register.reject_if_set_unless(
+    keys.register.reject_if_set_but_not_allowed(
         has_schema || !registers,
         reader,
         "needs `schema`, because tailpost infers no schema from events",
     );
-    keys.message.reject_if_set_unless(
+    keys.message.reject_if_set_but_not_allowed(
         format != SchemaFormat::JsonSchema,
         reader,
         "has no effect with `json_schema`: remove it",
@@ -197,7 +197,7 @@ fn reject_conflicting_settings(
     let message = "the schema's id is part of the key, so a new version would move keys to other partitions: write the \
                    number of a version";
     keys.version
-        .reject_if_set_unless(is_fixed || part == RecordPart::Value, reader, message);
+        .reject_if_set_but_not_allowed(is_fixed || part == RecordPart::Value, reader, message);
 }
 
 /// Gives `None` without a registry. `check_and_prune_encodings` reports that, because it also knows the processors.

@@ -201,7 +201,7 @@ impl Gtid {
         }
     }
 
-    pub fn source(&self) -> GtidSourceUuid {
+    pub fn source_uuid(&self) -> GtidSourceUuid {
         self.tsid.source
     }
 

@@ -53,7 +53,7 @@ fn a_parsed_gtid_is_printed_in_canonical_form() {
     let plain = gtid("385479FE-EAB3-11F1-8284-02FC00000001:160");
     assert_eq!(plain.to_string(), format!("{B}:160"));
     assert_eq!(
-        (plain.source(), plain.tag(), plain.number()),
+        (plain.source_uuid(), plain.tag(), plain.number()),
         (B.parse().unwrap(), GtidTag::NONE, 160)
     );
 
@@ -65,11 +65,11 @@ fn a_parsed_gtid_is_printed_in_canonical_form() {
     assert_eq!(serde_json::to_string(&tagged).unwrap(), json);
     assert_eq!(serde_json::from_str::<Gtid>(&json).unwrap(), tagged);
 
-    let source = serde_json::to_string(&tagged.source()).unwrap();
+    let source = serde_json::to_string(&tagged.source_uuid()).unwrap();
     assert_eq!(source, format!("{A:?}"));
     assert_eq!(
         serde_json::from_str::<GtidSourceUuid>(&source).unwrap(),
-        tagged.source()
+        tagged.source_uuid()
     );
 }
 

@@ -144,7 +144,10 @@ pub(crate) async fn list_tables_with_retries(
             {
                 let is_full_name = pattern.is_literal() && pattern.as_str().contains('.');
                 may_appear |= repeats < FEWEST_REPEATS
-                    || (is_full_name && schema::probe_table_access(client, pattern.as_str()).await?.is_none());
+                    || (is_full_name
+                        && schema::query_whether_table_is_gone_or_hidden(client, pattern.as_str())
+                            .await?
+                            .is_none());
             }
         }
         if !may_appear {
@@ -231,7 +234,7 @@ async fn explain_unmatched_pattern(
         true => {
             pattern.as_str().contains('.')
                 && matches!(
-                    schema::probe_table_access(client, pattern.as_str()).await?,
+                    schema::query_whether_table_is_gone_or_hidden(client, pattern.as_str()).await?,
                     Some(TablePresence::Gone)
                 )
         }

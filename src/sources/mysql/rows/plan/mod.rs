@@ -168,7 +168,7 @@ impl TableDecodePlan {
     /// A character set is not supported, or a cell's width is unknown.
     pub(crate) fn with_columns(map: &TableMap, described: &[DescribedColumn]) -> Result<Self, PlanError> {
         let mut described = described.to_vec();
-        if map.has_period_columns_at(described.len()) {
+        if map.may_have_versioning_columns_at(described.len()) {
             // Add the hidden system versioning columns, as a binlog with column names would show them.
             let key = described.iter().any(|column| column.key);
             described.push(DescribedColumn::untyped("row_start".to_owned()));
@@ -229,7 +229,7 @@ impl TableDecodePlan {
     }
 
     /// Whether the table may have system versioning with period columns under names of their own.
-    pub(crate) fn may_have_custom_period_columns(&self) -> bool {
+    pub(crate) fn may_have_custom_versioning_columns(&self) -> bool {
         self.row_end.is_none() && self.timestamps.len() >= 2
     }
 
@@ -280,7 +280,7 @@ struct ColumnFacts<'f> {
 impl DecodePlanBuilder<'_> {
     fn finish(self, columns: Vec<Column>, cells: Vec<CellDecodePlan>) -> TableDecodePlan {
         let is_versioned = matches!(&columns[..], [.., start, end] if start.name == "row_start" && end.name == "row_end")
-            && self.map.has_period_columns_at(columns.len() - 2);
+            && self.map.may_have_versioning_columns_at(columns.len() - 2);
         let row_end = is_versioned.then(|| columns.len() - 1);
         let table = Table {
             database: self.map.schema.clone(),
@@ -297,7 +297,7 @@ impl DecodePlanBuilder<'_> {
             choices: self.choices,
             flaw: None,
             row_end,
-            timestamps: self.map.period_column_candidates().collect(),
+            timestamps: self.map.possible_versioning_column_indexes().collect(),
         }
     }
 

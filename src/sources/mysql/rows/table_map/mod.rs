@@ -218,7 +218,12 @@ impl TableMap {
     /// Whether all columns from `index` on can be MariaDB's hidden columns: the two for system versioning, and then one
     /// hash for each long unique key.
     pub(crate) fn may_have_only_hidden_columns_from(&self, index: usize) -> bool {
-        let first_hash = index + if self.has_period_columns_at(index) { 2 } else { 0 };
+        let first_hash = index
+            + if self.may_have_versioning_columns_at(index) {
+                2
+            } else {
+                0
+            };
         let is_hash = |column: &TableMapColumn| {
             self.flavor == TableMapFlavor::MariaDb && column.kind == ColumnType::Integer { bytes: 8 }
         };
@@ -228,15 +233,15 @@ impl TableMap {
     }
 
     /// Whether the two columns at `index` can be `row_start` and `row_end` of MariaDB's system versioning.
-    pub(super) fn has_period_columns_at(&self, index: usize) -> bool {
-        self.period_column_candidates()
+    pub(super) fn may_have_versioning_columns_at(&self, index: usize) -> bool {
+        self.possible_versioning_column_indexes()
             .filter(|at| (index..index + 2).contains(at))
             .count()
             == 2
     }
 
     /// The indexes of the columns that have the type of those two.
-    pub(super) fn period_column_candidates(&self) -> impl Iterator<Item = usize> {
+    pub(super) fn possible_versioning_column_indexes(&self) -> impl Iterator<Item = usize> {
         let is_time = |at: &usize| {
             self.flavor == TableMapFlavor::MariaDb && self.columns[*at].kind == ColumnType::Timestamp { digits: 6 }
         };

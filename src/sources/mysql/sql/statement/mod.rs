@@ -262,7 +262,7 @@ fn read_insert_target(scanner: &mut SqlScanner<'_>, schema: &str) -> Option<Tabl
 
 fn read_update_target(scanner: &mut SqlScanner<'_>, schema: &str) -> Option<TableName> {
     while scanner.accept_any(&["LOW_PRIORITY", "IGNORE"]) {}
-    read_single_target(scanner, schema, |scanner| scanner.accept("SET"))
+    read_target_if_single_table(scanner, schema, |scanner| scanner.accept("SET"))
 }
 
 fn read_delete_target(scanner: &mut SqlScanner<'_>, schema: &str) -> Option<TableName> {
@@ -270,14 +270,14 @@ fn read_delete_target(scanner: &mut SqlScanner<'_>, schema: &str) -> Option<Tabl
     if !scanner.accept("FROM") {
         return None;
     }
-    read_single_target(scanner, schema, |scanner| {
+    read_target_if_single_table(scanner, schema, |scanner| {
         scanner.at_end() || scanner.accept_any(&["WHERE", "ORDER", "LIMIT", "RETURNING"])
     })
 }
 
 /// Reads a statement's target table. Returns `None` unless only partitions and an alias stand between the table and the
 /// clause that `is_behind` accepts. This rules out a second table or a join.
-fn read_single_target(
+fn read_target_if_single_table(
     scanner: &mut SqlScanner<'_>,
     schema: &str,
     is_behind: impl Fn(&mut SqlScanner<'_>) -> bool,

@@ -152,7 +152,7 @@ fn resolve_resume_position(saved: &MysqlPosition, server: &MysqlServerInfo) -> R
                 };
                 return refuse(
                     error,
-                    MysqlBase::Mariadb(closest_reachable_gtids(done, server)),
+                    MysqlBase::Mariadb(closest_resumable_gtids(done, server)),
                     server.binlog_start(),
                 );
             }
@@ -160,7 +160,7 @@ fn resolve_resume_position(saved: &MysqlPosition, server: &MysqlServerInfo) -> R
                 let error = purged(format!("transactions up to {gtid} are missing"));
                 return refuse(
                     error,
-                    MysqlBase::Mariadb(closest_reachable_gtids(done, server)),
+                    MysqlBase::Mariadb(closest_resumable_gtids(done, server)),
                     server.binlog_start(),
                 );
             }
@@ -276,7 +276,7 @@ fn last_gtid_of_server(state: &[MariadbGtid], gtid: &MariadbGtid) -> Option<Mari
 }
 
 /// Returns, for each domain, the GTID closest to the saved GTID from which the server can still stream.
-fn closest_reachable_gtids(done: &MariadbGtids, server: &MysqlServerInfo) -> MariadbGtids {
+fn closest_resumable_gtids(done: &MariadbGtids, server: &MysqlServerInfo) -> MariadbGtids {
     let LogGtids::Mariadb {
         oldest, newest, state, ..
     } = &server.gtids

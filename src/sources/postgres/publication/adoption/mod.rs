@@ -352,7 +352,7 @@ async fn invalidate_publication_cache(control: &ControlConnection, publication: 
 }
 
 /// Finishes the addition of tables that get no copy. Afterwards the log has every new row of them.
-pub(super) async fn wait_for_writers(
+pub(super) async fn wait_for_writers_then_invalidate_cache(
     control: &ControlConnection,
     publication: &str,
     relations: &[u32],
