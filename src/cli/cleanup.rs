@@ -102,7 +102,7 @@ impl CleanupArguments {
         let is_wanted = |name: &str| self.tables.is_empty() || self.tables.iter().any(|table| table == name);
         let mut bar = ProgressBar::new("old rows read");
         let mut manual_cleanup =
-            ManualCleanup::scan_old_rows(context, is_wanted, move |rows| bar.update(rows, None)).await?;
+            ManualCleanup::scan_old_rows(context.clone(), is_wanted, move |rows| bar.update(rows, None)).await?;
         if let Some(unknown) = self.tables.iter().find(|table| !manual_cleanup.has_table(table)) {
             return Err(CleanupError::NoTable(unknown.clone()));
         }
@@ -121,7 +121,9 @@ impl CleanupArguments {
         for (table, rows) in &counts {
             self.print_unless_json(format!("{table}: {rows} old rows have no note of their delivery\n"));
         }
-        let unsent = self.count_and_warn_of_unsent_rows(&mut manual_cleanup, file)?;
+        let unsent = self
+            .count_and_warn_of_unsent_rows(&mut manual_cleanup, context, file)
+            .await?;
         let spared = if self.also_unsent { 0 } else { unsent };
         let rows = counts.iter().map(|(_, rows)| rows).sum::<u64>() - spared;
         let mut code = match self.yes && spared > 0 {
@@ -163,16 +165,16 @@ impl CleanupArguments {
         Ok(code)
     }
 
-    fn count_and_warn_of_unsent_rows(
+    async fn count_and_warn_of_unsent_rows(
         &self,
         cleanup: &mut ManualCleanup,
+        mut context: CleanupContext,
         file: &LoadedPipeline,
     ) -> Result<u64, CleanupError> {
         let replayed = ReplayedRowsFile::new(self.pipeline.state_dir(), &file.pipeline.name);
-        let (sinks, replay) = (
-            ReplayedSink::all_in_pipeline_file(file),
-            self.pipeline.format_tailpost_command("replay"),
-        );
+        let mut sinks = replayed.read_sinks(file)?;
+        context.confirm_schemas_of_replays(&mut sinks).await?;
+        let replay = self.pipeline.format_tailpost_command("replay");
         let unsent = cleanup.count_rows_not_replayed(&replayed, &sinks, !self.also_unsent)?;
         for (ReplayedSink { id, .. }, count) in sinks.iter().zip(unsent.by_sink).filter(|(_, count)| *count > 0) {
             complain!(

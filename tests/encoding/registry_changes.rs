@@ -157,6 +157,21 @@ fn the_clean_up_keeps_only_the_rows_whose_schema_id_was_deleted_between_two_runs
     relay.wait_log("the clean-up keeps their rows");
     kept_rows::wait_kept(&relay, 1);
     kept_rows::wait_rows(&bed, "events", 1);
+
+    // The registry also loses the id that the replay has used.
+    relay.stop();
+    for path in ["/subjects/<name>-lost", "/subjects/<name>-lost?permanent=true"] {
+        assert_eq!(registry.request("DELETE", &bed.fill(path), "").code, 200);
+    }
+    register("lost", " a third time");
+    for command in ["cleanup", "remove"] {
+        let ended = relay.command(&[command], &["--yes"]);
+        assert!(ended.code == 1 && ended.stderr.contains("--sink k1"), "{ended:?}");
+    }
+    assert_eq!(kept_rows::count(&mut bed.app(), "events"), 1);
+    assert_eq!(relay.command(&["replay"], &["--kept"]).code, 0);
+    assert_eq!(relay.command(&["cleanup"], &["--yes"]).code, 0);
+    assert_eq!(kept_rows::count(&mut bed.app(), "events"), 0);
 }
 
 #[test]

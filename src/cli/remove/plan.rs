@@ -28,7 +28,7 @@ use crate::model::position::{Position, ReaderIdentity};
 use crate::model::report::diagnosis::Diagnosis;
 use crate::model::report::error_text::error_chain;
 use crate::model::report::leftover::{Leftover, LeftoverKind, ReasonToKeep};
-use crate::sources::cleanup::{CleanupContext, KeptRowSet, ReplayedRowsFile, ReplayedSink};
+use crate::sources::cleanup::{CleanupContext, KeptRowSet, ReplayedRowsFile};
 use crate::sources::database::leftovers::{
     DatabaseRemovalStep, NeighbourPipeline, OwnershipEvidence, find_database_objects_to_remove,
 };
@@ -296,10 +296,10 @@ impl<'a> RemovalPlan<'a> {
     /// Only the notes tell these rows from the delivered ones, and the removal deletes the notes.
     async fn find_rows_kept_by_cleanup(&self, saved: &Position) -> Option<RemovalObstacle> {
         let (pipeline, chosen) = (&self.file.pipeline, &self.arguments.pipeline);
-        let (context, keeping) = CleanupContext::new(pipeline, chosen.state_dir(), &new_pipeline_status(pipeline))?;
+        let (mut context, keeping) = CleanupContext::new(pipeline, chosen.state_dir(), &new_pipeline_status(pipeline))?;
         let _keeping = AbortOnDropHandle::new(tokio::spawn(keeping));
         let unknown = |cause| RemovalObstacle::could_not_check("the clean-up keeps unsent rows", cause);
-        let rows = match KeptRowSet::read(context).await {
+        let rows = match KeptRowSet::read(context.clone()).await {
             Ok(rows) => rows,
             Err(error) => return Some(unknown(error_chain(&error))),
         };
@@ -309,7 +309,15 @@ impl<'a> RemovalPlan<'a> {
             ));
         }
         let replayed = ReplayedRowsFile::new(chosen.state_dir(), &pipeline.name);
-        let sinks = ReplayedSink::all_in_pipeline_file(self.file);
+        let mut sinks = match replayed.read_sinks(self.file) {
+            Ok(sinks) => sinks,
+            Err(error) => return Some(unknown(error_chain(&error))),
+        };
+        if !rows.is_empty()
+            && let Err(error) = context.confirm_schemas_of_replays(&mut sinks).await
+        {
+            return Some(unknown(error_chain(&error)));
+        }
         let (sink, count) = match rows.count_rows_not_replayed(&replayed, &sinks) {
             Ok(unsent) => sinks.iter().zip(unsent.by_sink).find(|(_, count)| *count > 0)?,
             Err(error) => return Some(unknown(error_chain(&error))),

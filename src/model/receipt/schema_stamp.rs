@@ -2,6 +2,7 @@
 
 use super::{length_prefixed_parts, push_length_prefixed};
 use crate::model::encoded::UsedSchema;
+use crate::model::record::Record;
 
 /// Enough of a schema to recognise it in a registry.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -12,12 +13,22 @@ pub(crate) struct SchemaStamp {
     pub(crate) subject: String,
 }
 
-/// The stamps of one row, as they are stored. Each has its length, its three numbers, and then its subject.
+/// The stamps of one row or one replay, as they are stored. Each has its length, its three numbers, and then its subject.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct SchemaStamps(pub(crate) Vec<u8>);
 
 impl SchemaStamps {
-    pub(crate) fn add(&mut self, schema: &UsedSchema) {
+    pub(crate) fn add_schemas_of(&mut self, record: &Record) {
+        if let Some(encoded) = &record.encoded_from {
+            encoded
+                .key
+                .iter()
+                .chain(&encoded.value)
+                .for_each(|part| self.add(&part.schema));
+        }
+    }
+
+    fn add(&mut self, schema: &UsedSchema) {
         let numbers = [schema.id, schema.version, schema.checksum].map(u32::to_be_bytes);
         let stamp = [numbers.as_flattened(), schema.subject.as_bytes()].concat();
         if length_prefixed_parts(&self.0).all(|known| known != stamp) {

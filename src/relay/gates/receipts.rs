@@ -42,10 +42,9 @@ impl ReceiptGate {
                     OutgoingRecord::DeadLetter(dead_letter) => dead_letter.can_restore,
                 };
                 let receipt = self.current.take().filter(|_| is_whole);
-                if let (Some(receipt), Some(encoded)) = (&receipt, &sent.outgoing.record().encoded_from) {
-                    for part in encoded.key.iter().chain(&encoded.value) {
-                        receipt.lock_schema_stamps().add(&part.schema);
-                    }
+                let record = sent.outgoing.record();
+                if let Some(receipt) = receipt.as_ref().filter(|_| record.encoded_from.is_some()) {
+                    receipt.lock_schema_stamps().add_schemas_of(record);
                 }
                 self.in_flight.extend(receipt.map(|receipt| (sent.seq, receipt)));
             }

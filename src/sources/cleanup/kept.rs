@@ -11,7 +11,8 @@ use super::unmarked_rows::RowsNotMarkedDelivered;
 use super::{CleanupContext, OutboxCleaner, table_index, timestamp_ago};
 use crate::model::batch::LogBatch;
 use crate::model::position::{Position, ReaderIdentity};
-use crate::model::receipt::DeliveryReceipt;
+use crate::model::receipt::{DeliveryReceipt, SchemaStamps};
+use crate::model::record::Record;
 use crate::model::report::error_text::error_chain;
 use crate::sources::SourceError;
 use crate::sources::table_access::{TableConnection, TableDescription};
@@ -210,6 +211,7 @@ impl ManualCleanup {
 #[derive(Debug)]
 pub(crate) struct KeptRowSet {
     rows: Mutex<RowsNotMarkedDelivered>,
+    sent_schemas: Mutex<SchemaStamps>,
     /// Whether a row that a filter drops counts as replayed.
     pub(crate) accepts_filtered: bool,
 }
@@ -225,6 +227,7 @@ impl KeptRowSet {
         manual_cleanup.connection.close().await;
         Ok(Self {
             rows: Mutex::new(manual_cleanup.rows),
+            sent_schemas: Mutex::default(),
             accepts_filtered: false,
         })
     }
@@ -252,7 +255,19 @@ impl KeptRowSet {
         file: &ReplayedRowsFile,
         sink: &ReplayedSink,
     ) -> Result<(), ReplayedRowsError> {
-        file.add_rows(&self.rows.lock().unwrap_or_else(PoisonError::into_inner), sink)
+        let schemas = self.sent_schemas.lock().unwrap_or_else(PoisonError::into_inner);
+        file.add_rows(
+            &self.rows.lock().unwrap_or_else(PoisonError::into_inner),
+            sink,
+            &schemas,
+        )
+    }
+
+    pub(crate) fn remember_schemas_of_sent_record(&self, record: &Record) {
+        self.sent_schemas
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .add_schemas_of(record);
     }
 
     pub(crate) fn mark_as_not_replayed(&self, receipt: &DeliveryReceipt) {

@@ -94,17 +94,8 @@ impl CleanupContext {
         let note = self.notes.read(id).await.map_err(TableError::Notes)?;
         let mut lost = HashSet::new();
         for bytes in note.distinct_schema_stamps() {
-            let Some(stamps) = SchemaStamp::parse_all(bytes) else {
+            if !self.are_schemas_still_registered(bytes).await? {
                 lost.insert(bytes);
-                continue;
-            };
-            for stamp in stamps {
-                if !Box::pin(self.schema_ids.is_still_registered(stamp, &self.status))
-                    .await
-                    .map_err(Box::new)?
-                {
-                    lost.insert(bytes);
-                }
             }
         }
         Ok(if lost.is_empty() {
@@ -112,6 +103,26 @@ impl CleanupContext {
         } else {
             note.without_rows_stamped_with(&lost)
         })
+    }
+
+    pub(crate) async fn confirm_schemas_of_replays(&mut self, sinks: &mut [ReplayedSink]) -> Result<(), SourceError> {
+        for sink in sinks {
+            sink.are_schemas_confirmed = self.are_schemas_still_registered(&sink.schemas.0).await?;
+        }
+        Ok(())
+    }
+
+    /// False also if the stored stamps are damaged.
+    async fn are_schemas_still_registered(&mut self, stored_stamps: &[u8]) -> Result<bool, TableError> {
+        let stamps = SchemaStamp::parse_all(stored_stamps);
+        let mut are_registered = stamps.is_some();
+        // Ask for all of them, so that each lost id is reported.
+        for stamp in stamps.into_iter().flatten() {
+            are_registered &= Box::pin(self.schema_ids.is_still_registered(stamp, &self.status))
+                .await
+                .map_err(Box::new)?;
+        }
+        Ok(are_registered)
     }
 
     fn max_rows_per_statement(&self) -> usize {

@@ -11,6 +11,7 @@ use rusqlite::{Connection, params};
 
 use super::unmarked_rows::RowsNotMarkedDelivered;
 use crate::config::LoadedPipeline;
+use crate::model::receipt::SchemaStamps;
 
 #[derive(Debug, thiserror::Error)]
 #[error(
@@ -26,6 +27,10 @@ pub(crate) struct ReplayedRowsError {
 pub(crate) struct ReplayedSink {
     pub(crate) id: String,
     settings_checksum: u32,
+    /// The schemas with which the replays encoded their records.
+    pub(super) schemas: SchemaStamps,
+    /// The listed rows count as sent only if the registry still has those schemas.
+    pub(super) are_schemas_confirmed: bool,
 }
 
 impl ReplayedSink {
@@ -34,11 +39,9 @@ impl ReplayedSink {
         Self {
             id: id.to_owned(),
             settings_checksum: crc32fast::hash(settings.as_bytes()),
+            schemas: SchemaStamps::default(),
+            are_schemas_confirmed: false,
         }
-    }
-
-    pub(crate) fn all_in_pipeline_file(file: &LoadedPipeline) -> Vec<Self> {
-        file.pipeline.sinks().map(|sink| Self::new(file, sink.id())).collect()
     }
 }
 
@@ -59,16 +62,43 @@ impl ReplayedRowsFile {
         }
     }
 
+    /// Each sink of the pipeline, with the schemas of its replays.
+    pub(crate) fn read_sinks(&self, loaded: &LoadedPipeline) -> Result<Vec<ReplayedSink>, ReplayedRowsError> {
+        let mut sinks = Vec::from_iter(loaded.pipeline.sinks().map(|sink| ReplayedSink::new(loaded, sink.id())));
+        if !self.path.exists() {
+            return Ok(sinks);
+        }
+        self.in_transaction(|file| {
+            let mut select = file.prepare("SELECT stamps FROM schemas WHERE sink = ?1")?;
+            for sink in &mut sinks {
+                for stamps in select.query_map([sink.settings_checksum], |row| row.get::<_, Vec<u8>>(0))? {
+                    sink.schemas.0.extend(stamps?);
+                }
+            }
+            Ok(sinks)
+        })
+    }
+
     pub(crate) fn forget_rows_of_sink(&self, sink: &ReplayedSink) -> Result<(), ReplayedRowsError> {
         self.in_transaction(|file| {
+            file.execute("DELETE FROM schemas WHERE sink = ?1", [sink.settings_checksum])?;
             file.execute("DELETE FROM replayed WHERE sink = ?1", [sink.settings_checksum])
                 .map(drop)
         })
     }
 
     /// Adds the rows that are marked as replayed.
-    pub(super) fn add_rows(&self, rows: &RowsNotMarkedDelivered, sink: &ReplayedSink) -> Result<(), ReplayedRowsError> {
+    pub(super) fn add_rows(
+        &self,
+        rows: &RowsNotMarkedDelivered,
+        sink: &ReplayedSink,
+        schemas: &SchemaStamps,
+    ) -> Result<(), ReplayedRowsError> {
         self.in_transaction(|file| {
+            file.execute(
+                "INSERT INTO schemas VALUES (?1, ?2)",
+                params![sink.settings_checksum, schemas.0],
+            )?;
             let mut insert = file.prepare("INSERT OR IGNORE INTO replayed VALUES (?1, ?2, ?3, ?4)")?;
             rows.for_each_replayed_row(|table, print| {
                 let (checksum, key) = print.checksum_and_key();
@@ -97,7 +127,7 @@ impl ReplayedRowsFile {
                 let ((checksum, key), mut is_unsent) = (print.checksum_and_key(), false);
                 for (sink, count) in sinks.iter().zip(&mut unsent.by_sink) {
                     let row = params![sink.settings_checksum, table, key, checksum];
-                    if !find.as_mut().map_or(Ok(false), |find| find.exists(row))? {
+                    if !sink.are_schemas_confirmed || !find.as_mut().map_or(Ok(false), |find| find.exists(row))? {
                         *count += 1;
                         is_unsent = true;
                     }
@@ -115,7 +145,8 @@ impl ReplayedRowsFile {
 
     fn in_transaction<T>(&self, work: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> Result<T, ReplayedRowsError> {
         const BEGIN: &str = "BEGIN IMMEDIATE; CREATE TABLE IF NOT EXISTS replayed (sink INT, outbox TEXT, key BLOB, \
-                             checksum BLOB, PRIMARY KEY (sink, outbox, key, checksum)) WITHOUT ROWID";
+                             checksum BLOB, PRIMARY KEY (sink, outbox, key, checksum)) WITHOUT ROWID; \
+                             CREATE TABLE IF NOT EXISTS schemas (sink INT, stamps BLOB)";
         let transact = || {
             let file = Connection::open(&self.path)?;
             file.execute_batch(BEGIN)?;

@@ -170,6 +170,13 @@ impl DroppedRowListener for KeptRowSet {
 }
 
 impl PastEventSelection {
+    fn kept_rows(&self) -> Option<Arc<KeptRowSet>> {
+        match &self.origin {
+            ReplayOrigin::Rows { kept, .. } => kept.clone(),
+            ReplayOrigin::Log(_) => None,
+        }
+    }
+
     fn plan_source(&self, pipeline: &Pipeline) -> SourcePlan {
         let (times, past, tally) = (self.times, self.past.clone(), self.tally.clone());
         match &self.origin {
@@ -213,10 +220,7 @@ impl PastEventSelection {
             .reader_identity()
             .map(|read_by| OnceLock::from(read_by.bare_ids.clone()));
         let chain = ProcessorChain::with_event_metadata(pipeline, Arc::new(bare_ids.unwrap_or_default()));
-        let dropped_rows = match &self.origin {
-            ReplayOrigin::Rows { kept, .. } => kept.clone().map(|kept| kept as Arc<dyn DroppedRowListener>),
-            ReplayOrigin::Log(_) => None,
-        };
+        let dropped_rows = self.kept_rows().map(|kept| kept as Arc<dyn DroppedRowListener>);
         chain.with_replay_filter(pipeline, &self.conditions, self.ids.clone(), refused, dropped_rows)
     }
 }
@@ -301,6 +305,7 @@ impl PartsFactory for ReplayParts {
             acks,
             changes: self.mark.clone(),
             guard: self.guard.clone(),
+            kept_rows: self.events.kept_rows(),
         })
     }
 

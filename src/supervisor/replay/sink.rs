@@ -11,6 +11,7 @@ use crate::model::outgoing::OutgoingRecord;
 use crate::model::record::{Header, REPLAYED_AT, Record};
 use crate::model::time::calendar::format_rfc3339_millis;
 use crate::sinks::{AnySink, ReturnedRecord, Sink, SinkError};
+use crate::sources::cleanup::KeptRowSet;
 
 /// The changes that a replay makes to each record.
 #[derive(Debug, Clone)]
@@ -50,12 +51,17 @@ pub(super) struct ReplaySink {
     pub(super) acks: Acks,
     pub(super) changes: ReplayRecordChanges,
     pub(super) guard: Option<Arc<NewerRecordGuard>>,
+    /// `None` without `--kept`.
+    pub(super) kept_rows: Option<Arc<KeptRowSet>>,
 }
 
 impl Sink for ReplaySink {
     fn send(&mut self, seq: Seq, mut outgoing: OutgoingRecord) -> Result<(), ReturnedRecord> {
         if let OutgoingRecord::Record(record) = &mut outgoing {
             self.changes.apply(record);
+            if let Some(rows) = &self.kept_rows {
+                rows.remember_schemas_of_sent_record(record);
+            }
         }
         let is_held_back = self
             .guard
