@@ -414,3 +414,15 @@ fn remove_needs_accept_gap_for_kept_rows_or_an_earlier_gap_and_still_refuses_wai
     relay.run_once();
     assert_ended(&remove(&relay, &["--accept-gap"]), 0, "done");
 }
+
+#[test]
+#[ignore = "make test-all"]
+fn remove_remembers_that_position_set_may_have_skipped_events() {
+    let bed = kept_rows::bed(Db::Postgres);
+    let mut relay = relay_that_has_run(&bed, &kept_rows::pipeline(&bed, "", ""));
+    kept_rows::insert(&mut bed.app(), 0..2);
+    kept_rows::skip_the_log(&bed, &relay);
+    relay.run_once();
+    assert_refused_without_a_statement(&relay, "an earlier gap may be unsent");
+    assert_ended(&remove(&relay, &["--accept-gap"]), 0, "done");
+}

@@ -109,6 +109,7 @@ fn carry_over_backfill_and_metadata(position: Position, saved: &SavedCheckpoint)
     *position.reader_identity_mut() = saved.reader_identity().cloned();
     if let Some(read_by) = position.reader_identity_mut().as_mut().map(Arc::make_mut) {
         read_by.is_set_by_hand = true;
+        read_by.was_ever_set_by_hand = true;
         read_by.set_publication_revision(None);
     }
     match saved.backfill_position() {

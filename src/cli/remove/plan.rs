@@ -287,8 +287,9 @@ impl<'a> RemovalPlan<'a> {
 
     fn find_earlier_delivery_gap(&self, saved: &Position) -> Option<RemovalObstacle> {
         let read_by = saved.reader_identity()?;
-        let has_gap =
-            read_by.flags.count > 0 || read_by.publication_changed_us.is_some() || !read_by.skipped_until_us.is_empty();
+        let has_gap = read_by.has_operator_accepted_a_gap()
+            || read_by.publication_changed_us.is_some()
+            || !read_by.skipped_until_us.is_empty();
         let verify = self.arguments.pipeline.format_tailpost_command("verify");
         (has_gap && self.file.pipeline.source.selects_outbox_tables()).then_some(RemovalObstacle::EarlierGap { verify })
     }
@@ -334,7 +335,7 @@ impl<'a> RemovalPlan<'a> {
                 "whether a change of the publication before {changed:.0} left events out"
             ));
         }
-        if read_by.flags.count > 0 {
+        if read_by.has_operator_accepted_a_gap() {
             self.unchecked
                 .push("whether the events of an accepted gap have been sent since".to_owned());
         }

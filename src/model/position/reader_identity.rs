@@ -27,6 +27,9 @@ pub struct ReaderIdentity {
     /// Whether an operator has set the position since the last run. It is then this pipeline's, whoever read before.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_set_by_hand: bool,
+    /// Whether an operator has set the position at any time, which may have skipped events.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub was_ever_set_by_hand: bool,
     /// Whether an event of an unconfirmed pattern has been skipped.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_left_out: bool,
@@ -131,6 +134,10 @@ impl ReaderIdentity {
         self.database
             .as_deref()
             .filter(|_| patterns.any(|pattern| !pattern.contains('.')))
+    }
+
+    pub fn has_operator_accepted_a_gap(&self) -> bool {
+        self.flags.count > 0 || self.was_ever_set_by_hand
     }
 
     /// Whether this reader sends to each destination of an `earlier` one, through a server that the earlier one had too.

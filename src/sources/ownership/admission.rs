@@ -186,6 +186,7 @@ impl PipelineIdentity {
             }),
             is_past_backfill,
             has_left_out: continued.has_left_out,
+            was_ever_set_by_hand: continued.was_ever_set_by_hand,
             bare_ids: continued.bare_ids.clone(),
             flags,
             ..own
