@@ -78,7 +78,7 @@ pub(super) struct ReplayArguments {
 enum ReplayError {
     #[error("{0}")]
     Usage(String),
-    #[error("the pipeline has no checkpoint, so it has published nothing: check --state-dir")]
+    #[error("the pipeline has no checkpoint, so nothing shows what it has published: check --state-dir")]
     NoCheckpoint,
     #[error("the pipeline is in its backfill: replay when the backfill is complete")]
     InBackfill,

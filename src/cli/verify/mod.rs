@@ -73,7 +73,7 @@ enum VerifyError {
     #[error("{0}")]
     Usage(String),
     #[error(
-        "the pipeline has no checkpoint, so it has published nothing. Remedy: check --state-dir, or give --follow to \
+        "the pipeline has no checkpoint, so nothing shows what it has published. Remedy: check --state-dir, or give --follow to \
          compare with a running Debezium"
     )]
     NoCheckpoint,

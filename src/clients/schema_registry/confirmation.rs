@@ -75,7 +75,8 @@ impl SchemaIdConfirmer {
                 subject = one_line_excerpt(stamp.subject.as_bytes()),
                 "published records have a schema id that no registry of the file's encodings confirms, so they may be \
                  unreadable, and the clean-up keeps their rows. Remedy: restore the registry with its old ids, or send \
-                 the rows again with `tailpost replay --kept`"
+                 the rows again with `tailpost replay --kept`, and replayed dead letters with `tailpost dlq replay \
+                 --all --again`"
             );
         }
         self.is_registered.insert(stamp, is_registered);
