@@ -132,7 +132,7 @@ fn cleanup_keeps_a_partition_that_a_user_detached_after_a_failed_drop() {
 }
 
 #[test]
-fn check_fails_for_a_partition_of_another_owner() {
+fn check_fails_if_another_database_role_owns_a_partition() {
     let bed = partitioned("timestamptz", &["MINVALUE", "'2020-01-01'", "MAXVALUE"]);
     bed.admin().run("ALTER TABLE p0 OWNER TO CURRENT_USER");
     kept_rows::relay(&bed, "", DROPPING).checked(1, &["does not own it and all its partitions"]);

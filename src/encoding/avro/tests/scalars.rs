@@ -209,7 +209,7 @@ fn a_uuid_or_a_connect_decimal_is_not_read_as_base64() {
 }
 
 #[test]
-fn a_numeric_time_with_a_point_or_a_distant_year_is_refused() {
+fn a_numeric_time_is_refused_if_it_has_a_decimal_point_or_means_a_distant_year() {
     let refused = ["253402300800000", "-62135596800001", "1767323045.000"];
     let last = long_bytes(253_402_300_799_999);
     assert_spellings(
