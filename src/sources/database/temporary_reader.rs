@@ -8,7 +8,7 @@ use crate::sources::SourceError;
 use crate::sources::postgres::TemporaryPublication;
 
 /// Where a visit begins in the log.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) enum TemporaryReaderStart {
     LogEnd,
     /// At a position that the caller gives. The log is there from the pipeline's checkpoint on.

@@ -39,7 +39,7 @@ use sink::{ReplayRecordChanges, ReplaySink};
 const REPORT: Duration = Duration::from_millis(200);
 
 /// A choice among a pipeline's earlier events.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct PastEventSelection {
     pub(crate) times: TimeRange,
     /// Each field with the text that it must have.
@@ -74,7 +74,7 @@ pub(crate) struct ReplayProgress {
 }
 
 /// Where a replay finds its events.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) enum ReplayOrigin {
     /// The log that the server has kept.
     Log(TemporaryReaderStart),

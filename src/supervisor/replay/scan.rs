@@ -90,6 +90,30 @@ impl EventScan {
         Self::new(&reader, DirectSource::start(&reader, COMMAND, plan, ReadUntil::LogEnd))
     }
 
+    /// Counts the selected events that the log has after the checkpoint, except those that the file skips.
+    pub(crate) async fn count_waiting_events(
+        pipeline: &Pipeline,
+        events: PastEventSelection,
+    ) -> Result<u64, ScanError> {
+        let range = events.times;
+        let mut scan = Self::open_unpublished_events(pipeline, events.published.clone());
+        scan.chain =
+            events.create_processor_chain(&pipeline_for_replay(pipeline.clone(), COMMAND, &events.origin), None);
+        (scan.past, scan.policies) = (Some(events), pipeline.errors);
+        let is_waiting = |event: &&ScannedEvent| {
+            let is_skipped = matches!(
+                event.outcome,
+                ScanOutcome::Filtered(_) | ScanOutcome::Refused(_, ErrorPolicy::Skip)
+            );
+            event.is_wanted && !event.is_before_checkpoint && !is_skipped && range.contains(event.time_us)
+        };
+        let mut count = 0;
+        while let Some(events) = scan.next_events().await? {
+            count += events.iter().filter(is_waiting).count() as u64;
+        }
+        Ok(count)
+    }
+
     /// Follows the log from its present end. The caller must call [`Self::close`].
     pub(crate) async fn open_new_events(pipeline: &Pipeline) -> Result<Self, ScanError> {
         let mut reader = pipeline_without_side_effects(pipeline.clone(), COMMAND, &TemporaryReaderStart::LogEnd);

@@ -214,3 +214,21 @@ fn verify_is_inconclusive_after_the_condition_was_widened_in_the_middle_of_a_bac
     verify(&relay, &[], 3, &[]);
     verify(&relay, &["--before-start"], 1, &[("found", 3), ("missing", 1)]);
 }
+
+#[test]
+#[ignore = "make test-all"]
+fn verify_from_rows_counts_waiting_events_whose_rows_were_deleted() {
+    for db in [Db::Postgres, Db::Mysql, Db::Mariadb] {
+        let bed = kept_rows::bed(db);
+        let mut relay = kept_rows::relay(&bed, "", "");
+        relay.run_once();
+        kept_rows::insert(&mut bed.app(), 0..1);
+        relay.run_once();
+        kept_rows::insert(&mut bed.app(), 1..3);
+        bed.app().run("DELETE FROM events WHERE id <> 'e0'");
+        let report = verify(&relay, &["--from", "rows"], 4, &[("found", 1), ("waiting", 2)]);
+        assert!(report["waiting_behind"].to_string().contains("`e1`"), "{report}");
+        verify(&relay, &["--from", "rows", "--id", "e2"], 4, &[("waiting", 1)]);
+        verify(&relay, &["--from", "rows", "--id", "e0"], 0, &[("found", 1)]);
+    }
+}

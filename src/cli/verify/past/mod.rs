@@ -58,7 +58,7 @@ pub(super) async fn verify_past_time_range(
         .await
         .map_err(VerifyError::TemporaryFile)?;
     let capture_faults =
-        scan_events_into_comparison(EventScan::open_past_events(pipeline, events), &mut comparison).await?;
+        scan_events_into_comparison(EventScan::open_past_events(pipeline, events.clone()), &mut comparison).await?;
     let mut notes = describe_comparison_caveats(&comparison, is_from_rows);
     notes.extend(
         comparison
@@ -75,11 +75,27 @@ pub(super) async fn verify_past_time_range(
             missing.push(id);
         }
     };
-    let (tally, mut labels) = comparison
+    let (mut tally, mut labels) = comparison
         .match_and_tally_events(take_missing)
         .await
         .map_err(VerifyError::TemporaryFile)?;
     printed?;
+    // Many applications delete a row in the transaction that inserts it. Then only the log shows a halted pipeline.
+    if is_from_rows
+        && tally.counts[&EventFate::Waiting] == 0
+        && let count @ 1.. = Box::pin(EventScan::count_waiting_events(pipeline, events)).await?
+    {
+        tally.counts.insert(EventFate::Waiting, count);
+        notes.push("the waiting events have no rows in the range; `tailpost tail --pending` shows them".to_owned());
+    }
+    if is_from_rows
+        && checkpoint
+            .reader_identity()
+            .is_some_and(|read_by| read_by.has_operator_accepted_a_gap())
+    {
+        notes
+            .push("an operator has accepted a gap; its events are not seen here if their rows were deleted".to_owned());
+    }
     if tally.counts[&EventFate::Missing] + tally.counts[&EventFate::Different] > 0 {
         notes.extend(warning_if_pipeline_file_changed(file, &checkpoint, times));
     }
