@@ -142,8 +142,17 @@ pub(super) async fn run(
     let letters = select_dead_letters(stored, arguments).await?;
     let sink_ids = BTreeSet::from_iter(letters.iter().map(|listed| listed.letter.sink.as_str()));
     if !sink_ids.is_empty() && !pipeline.further_sinks.is_empty() && arguments.filter.sink.is_none() {
-        let ids = Vec::from_iter(sink_ids).join(", ");
+        let ids = Vec::from_iter(sink_ids.iter().copied()).join(", ");
         complain!("warning: each dead letter goes to its own sink, also with --to; --sink chooses one of: {ids}");
+    }
+    if arguments.as_is
+        && pipeline
+            .sinks()
+            .any(|sink| sink_ids.contains(sink.id()) && sink.encoding().is_set())
+    {
+        complain!(
+            "warning: --as-is leaves out the sink's encoding, so a consumer that expects a schema id cannot read the records"
+        );
     }
     let mut replayer = DeadLetterReplayer::new(pipeline, stored, arguments)?;
     let mut result = Ok(());
