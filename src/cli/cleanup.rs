@@ -179,7 +179,8 @@ impl CleanupArguments {
         for (ReplayedSink { id, .. }, count) in sinks.iter().zip(unsent.by_sink).filter(|(_, count)| *count > 0) {
             complain!(
                 "warning: no complete replay with this file has sent {count} rows to sink `{id}`. Remedy: run `{replay} --kept --sink \
-                 {id}`, which repeats those that it has. Only --also-unsent deletes them, and loses those that it lacks"
+                 {id}`, which repeats those that it has. If it fails for a row, mend that first. \
+                 Only --also-unsent deletes them, and loses those that it lacks"
             );
         }
         Ok(unsent.for_any_sink)

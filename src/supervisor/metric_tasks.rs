@@ -56,7 +56,7 @@ async fn warn_of_given_up_events(mut census: DeadLetterCounter) {
     {
         tracing::warn!(
             count = counts.open,
-            "given-up events wait in the state folder. Remedy: send them with `tailpost dlq replay --given-up`"
+            "given-up events wait in the state folder. Remedy: send them with `tailpost dlq replay --given-up --all`"
         );
     }
 }

@@ -213,7 +213,7 @@ impl EventSelection {
                 .retention_start_us(now_us);
             let cause = format!(
                 "the clean-up deletes older rows (`cleanup.after` is {}). `replay --kept` sends the undelivered rows that it \
-                 has kept, but the clean-up keeps none that the file skips",
+                 has kept, but a row that the file has skipped may be gone",
                 format_duration(cleanup.after)
             );
             gaps.fail_if_range_starts_too_early(

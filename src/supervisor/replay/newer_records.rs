@@ -82,7 +82,7 @@ pub(crate) async fn warn_if_newer_records_may_be_erased(pipeline: Pipeline, mut 
     }
     tracing::warn!(
         "a replayed event can erase a newer record of its key: `{topic}` is compacted, has `max_msgs_per_subject`, or \
-         does not show its settings. Remedy: replay with --to a topic without newer records. After a replay, let the \
+         does not show its settings. Remedy: if it has newer records, replay with --to another topic. After a replay, let the \
          application write the present state again, or replay the later events from the log if it still has them"
     );
 }
