@@ -230,15 +230,19 @@ fn the_clean_up_keeps_a_row_while_the_registry_fails_or_refuses_to_say_whether_a
 
 #[test]
 fn the_clean_up_confirms_a_schema_that_the_registry_prints_in_another_form_than_the_file() {
-    let (bed, registry) = (kept_rows::bed(Db::Postgres), accepting_target());
-    serve_answers(
-        &registry,
-        json!({"/subjects/a": int_schema(1), "/subjects/a/versions/1": int_schema(1)}),
-    );
-    let mut relay = relay_with_clean_up(&bed, &registry.url(), r#"subject: a, schema: '{"type": "int"}'"#);
-    relay.start_ready();
-    bed.app().run("INSERT INTO events (id, payload) VALUES ('e1', '1')");
-    kept_rows::wait_rows(&bed, "events", 0);
+    let (bed, registry) = (kept_rows::bed(Db::Postgres), TestRegistry::shared());
+    // The registry splits the name, and shortens the field's type.
+    let schema = json!({"type": "record", "name": "shop.Order", "doc": bed.name, "fields": [{"name": "n", "type": {"type": "int"}}]});
+    let mut relay = relay_with_clean_up(&bed, &registry.url(), &format!("register: true, schema: '{schema}'"));
+    // The first run registers the schema, and the second looks it up.
+    for id in ["e1", "e2"] {
+        relay.start_ready();
+        bed.app().run(&format!(
+            r#"INSERT INTO events (id, payload) VALUES ('{id}', '{{"n": 1}}')"#
+        ));
+        kept_rows::wait_rows(&bed, "events", 0);
+        relay.stop();
+    }
 }
 
 #[test]

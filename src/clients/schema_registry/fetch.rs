@@ -159,10 +159,32 @@ impl RegistryClient {
                     .await
             }
             SchemaSelector::Text { text, register } => {
-                self.find_or_register_schema_text(query, text, *register == SchemaRegistration::On && may_register)
-                    .await
+                let register = *register == SchemaRegistration::On && may_register;
+                let mut found = self.find_or_register_schema_text(query, text, register).await?;
+                if let Some(found) = &mut found {
+                    self.replace_text_with_served_form(&query.subject, found).await?;
+                }
+                Ok(found)
             }
         }
+    }
+
+    /// A look-up can return the text as it was sent, while all reads return it rewritten. Later checks of the id compare
+    /// checksums with a read. If the read is refused, those checks keep the rows, and delivery goes on.
+    async fn replace_text_with_served_form(
+        &self,
+        subject: &str,
+        found: &mut RegisteredVersion,
+    ) -> Result<(), RegistryError> {
+        match self
+            .fetch_version(subject, version_or_latest(found.version), RegistryRequestKind::Read)
+            .await
+        {
+            Ok(Some(served)) if served.id == found.id => found.schema = served.schema,
+            Err(error @ RegistryError::Unreachable { .. }) => return Err(error),
+            Ok(_) | Err(_) => {}
+        }
+        Ok(())
     }
 
     /// Apicurio answers "not found" for a version whose reference is missing. Only its list shows the difference.
