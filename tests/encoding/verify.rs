@@ -139,6 +139,7 @@ fn a_dropped_encoding_gets_a_warning_and_its_records_are_different() {
         }
         relay.run_once();
         assert_eq!(relay.log().contains("`key_encoding` has changed"), warns);
+        assert_eq!(relay.log().contains("gives values another format"), warns);
     }
     relay.rewrite(&encoded);
     assert_fates(&relay, 1, ["found", "found", "found", "different", "different"]);

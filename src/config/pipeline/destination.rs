@@ -73,6 +73,14 @@ impl Pipeline {
         })
     }
 
+    /// The `encoding.type` of each sink that has one.
+    pub fn sorted_value_formats(&self) -> Vec<String> {
+        let encodings = self.sinks().filter_map(|sink| sink.encoding().value.as_ref());
+        let mut formats = Vec::from_iter(encodings.map(|encoding| encoding.format.config_keyword().to_owned()));
+        formats.sort_unstable();
+        formats
+    }
+
     /// A hash for each `key_encoding` of a Kafka sink. The key's bytes choose the partition there.
     pub fn key_encoding_hashes(&self) -> BTreeSet<String> {
         let to_kafka = self.sinks().filter(|sink| sink.as_kafka().is_some());

@@ -40,6 +40,9 @@ pub struct ReaderIdentity {
     /// Hashes of the Kafka sinks' key encodings.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub key_encodings: BTreeSet<String>,
+    /// The format of each sink that encodes its values, sorted.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub value_formats: Vec<String>,
     /// It is chosen at the first save and then kept, so that a change of the pipeline file changes no id.
     pub bare_ids: UnprefixedIdOutbox,
     #[serde(skip_serializing_if = "RecoveryFlagUsage::is_unused")]

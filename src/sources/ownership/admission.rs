@@ -24,6 +24,9 @@ const OTHER_DESTINATION: &str = "the pipeline has sent its events to other topic
 const OTHER_KEY_ENCODING: &str = "`key_encoding` has changed since the last run, so keys can move to other partitions, and \
                                   new events can overtake those that a consumer has not read. Remedy: restore the setting, \
                                   or pause the pipeline until the consumers have caught up";
+const OTHER_VALUE_FORMAT: &str = "`encoding` gives values another format than in the last run, so consumers may fail on the \
+                                  new records. Remedy: restore the setting and replay the events since this start, or let \
+                                  the consumers read both formats";
 
 /// A record of who has read the log before.
 #[derive(Debug, Clone, Copy)]
@@ -62,8 +65,8 @@ pub(in crate::sources) struct ApprovedStart {
     left_out: Scope,
     /// The command that confirms `left_out` while the pipeline runs.
     to_confirm: String,
-    /// `None` if the events go where they went in the earlier run.
-    destination_warning: Option<&'static str>,
+    /// Empty if the events go where they went in the earlier run, and in the same format.
+    destination_warnings: Vec<&'static str>,
     /// Whether this is the first start with `cleanup.delete_unpublished`.
     pub(super) gives_up_rows: bool,
     bare_ids: Arc<OnceLock<UnprefixedIdOutbox>>,
@@ -91,7 +94,7 @@ impl PipelineIdentity {
                     .map(|saved| Box::new(ReaderIdentity::clone(saved))),
                 left_out: Scope::default(),
                 to_confirm: String::new(),
-                destination_warning: None,
+                destination_warnings: Vec::new(),
                 gives_up_rows: false,
                 bare_ids: self.outbox_with_unprefixed_ids(),
             });
@@ -127,15 +130,14 @@ impl PipelineIdentity {
             .filter(|earlier| earlier.has_overlapping_patterns(&own))
             .unwrap_or(&own);
         let left_out = continued.selected.difference(self.selected_patterns());
-        let destination_warning = describe_changed_destination(&own, continued);
+        let destination_warnings = describe_changed_destination(&own, continued);
         let is_told = self
             .has_told_destination
-            .swap(destination_warning.is_some(), Ordering::Relaxed);
-        if let Some(warning) = destination_warning
-            && !is_told
-            && !home.only_checks
-        {
-            tracing::warn!("{warning}");
+            .swap(!destination_warnings.is_empty(), Ordering::Relaxed);
+        if !is_told && !home.only_checks {
+            for warning in &destination_warnings {
+                tracing::warn!("{warning}");
+            }
         }
         let is_past_backfill = match checkpoint {
             _ if home.marks.pipeline.backfill.is_none()
@@ -200,7 +202,7 @@ impl PipelineIdentity {
                 .map(Box::new),
             left_out,
             to_confirm,
-            destination_warning,
+            destination_warnings,
             gives_up_rows: self.facts.has_given_up_rows
                 && !saved
                     .or(before_rename)
@@ -267,16 +269,29 @@ fn check_earlier_run_is_same_pipeline(
     }))
 }
 
-fn describe_changed_destination(own: &ReaderIdentity, earlier: &ReaderIdentity) -> Option<&'static str> {
+fn describe_changed_destination(own: &ReaderIdentity, earlier: &ReaderIdentity) -> Vec<&'static str> {
     if !own.sends_to_all_destinations_of(earlier) {
-        return Some(OTHER_DESTINATION);
+        return vec![OTHER_DESTINATION];
     }
-    // A new destination can bring its own key encoding.
-    let is_changed = match own.destinations == earlier.destinations {
-        true => own.key_encodings != earlier.key_encodings,
-        false => !own.key_encodings.is_superset(&earlier.key_encodings),
+    // A new destination can bring its own encodings.
+    let (has_other_keys, has_other_values) = match own.destinations == earlier.destinations {
+        true => (
+            own.key_encodings != earlier.key_encodings,
+            own.value_formats != earlier.value_formats,
+        ),
+        false => (
+            !own.key_encodings.is_superset(&earlier.key_encodings),
+            earlier
+                .value_formats
+                .iter()
+                .any(|format| !own.value_formats.contains(format)),
+        ),
     };
-    is_changed.then_some(OTHER_KEY_ENCODING)
+    let warnings = [
+        has_other_keys.then_some(OTHER_KEY_ENCODING),
+        has_other_values.then_some(OTHER_VALUE_FORMAT),
+    ];
+    warnings.into_iter().flatten().collect()
 }
 
 impl ApprovedStart {
@@ -332,7 +347,9 @@ impl ApprovedStart {
             .removed_patterns_warning()
             .map(|text| Finding::warning("selection", text));
         let destination = self
-            .destination_warning
+            .destination_warnings
+            .clone()
+            .into_iter()
             .map(|text| Finding::warning("destination", text));
         selection.into_iter().chain(destination)
     }

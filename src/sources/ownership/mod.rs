@@ -125,6 +125,7 @@ impl PipelineIdentity {
                 database: pipeline.source.mysql_database(),
                 destinations: pipeline.destination_hashes(),
                 key_encodings: pipeline.key_encoding_hashes(),
+                value_formats: pipeline.sorted_value_formats(),
                 servers: pipeline.broker_address_hashes(),
                 bare_ids: pipeline.source.default_outbox_with_unprefixed_ids(),
                 has_given_up_rows: pipeline
