@@ -300,10 +300,14 @@ impl KafkaReader {
             .checked_sub_unsigned(settings.numeric_value("retention.ms")?)
     }
 
-    /// `None` if the broker does not show the topic's settings.
+    /// `None` if the broker does not show the topic's settings. False if the topic does not exist yet.
     pub(super) fn is_compacted(&self, topic: &str) -> Option<bool> {
-        let settings = fetch_settings(&self.admin, SettingsResource::Topic(topic), self.cluster.broker);
-        settings.ok()?.has_cleanup_policy("compact")
+        match fetch_settings(&self.admin, SettingsResource::Topic(topic), self.cluster.broker) {
+            Err(RDKafkaErrorCode::UnknownTopicOrPartition) if !self.cluster.partition_counts.contains_key(topic) => {
+                Some(false)
+            }
+            settings => settings.ok()?.has_cleanup_policy("compact"),
+        }
     }
 
     pub(super) fn may_be_compacted(&self, topic: &str) -> bool {

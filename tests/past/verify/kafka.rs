@@ -194,6 +194,10 @@ fn a_replay_and_its_dry_run_warn_only_of_a_compacted_topic() {
         for options in [&["--dry-run"][..], &[]] {
             assert_eq!(replay_warns_of_erasing(&relay, options), policy == "compact");
         }
+        assert!(!replay_warns_of_erasing(
+            &relay,
+            &["--dry-run", "--to", &bed.fill("<name>.new")]
+        ));
     }
 }
 
