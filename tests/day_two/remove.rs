@@ -5,6 +5,7 @@ use std::fs;
 use super::{assert_ended, json_output};
 use crate::support::beds::kept_rows::{self, IN_A_TOPIC, exactly_once};
 use crate::support::cli::{Ended, tailpost_reading};
+use crate::support::faults::remedy::run_command;
 use crate::support::queues::nats::Nats;
 use crate::support::queues::redis::Redis;
 use crate::support::queues::{self, Queue};
@@ -399,6 +400,7 @@ fn remove_needs_accept_gap_for_kept_rows_or_an_earlier_gap_and_still_refuses_wai
     kept_rows::insert(&mut bed.app(), 2..5);
     relay.run_once();
     assert_refused_without_a_statement(&relay, "without a note of their delivery: 2");
+    assert_refused_without_a_statement(&relay, "an earlier gap may be unsent");
     relay.rewrite(&bed.fill(&kept_rows::pipeline(&bed, "", "")));
     bed.admin()
         .run(&bed.fill("SELECT pg_drop_replication_slot('<name>_slot')"));
@@ -424,5 +426,24 @@ fn remove_remembers_that_position_set_may_have_skipped_events() {
     kept_rows::skip_the_log(&bed, &relay);
     relay.run_once();
     assert_refused_without_a_statement(&relay, "an earlier gap may be unsent");
+    assert_ended(&remove(&relay, &["--accept-gap"]), 0, "done");
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn remove_refuses_while_only_the_replay_slot_has_the_messages_of_a_gap() {
+    let bed = Bed::new(Db::Postgres);
+    bed.kafka.create_topic(&bed.events(), 1, &[]);
+    let mut relay = relay_that_has_run(&bed, &format!("{ANY_OUTBOX}  replay: {{keep: 1h}}\n"));
+    bed.app().emit(&Event::of("1").key("a"));
+    kept_rows::skip_the_log(&bed, &relay);
+    relay.run_once();
+    assert_refused_without_a_statement(&relay, "--from log --since TIME`. Once");
+    let report = json_output(
+        &relay.command(&["verify"], &["--from", "log", "--since", "1h", "--json"]),
+        1,
+    );
+    run_command(&format!("`{}`", report["replay"].as_str().unwrap()), "tailpost");
+    assert_eq!(bed.values(1), ["1"]);
     assert_ended(&remove(&relay, &["--accept-gap"]), 0, "done");
 }

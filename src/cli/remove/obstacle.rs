@@ -23,14 +23,14 @@ pub(super) enum RemovalObstacle {
     InBackfill,
     #[error(
         "the clean-up keeps rows without a note of their delivery: {count}. Remedy: send them \
-         with `{replay} --kept`. To leave them unsent, add --accept-gap"
+         with `{replay} --kept`. If another replay has sent them, or to leave them unsent, add --accept-gap"
     )]
     KeptRows { count: u64, replay: String },
     #[error(
-        "the events of an earlier gap may be unsent. Remedy: find them with `{verify} --from rows --since TIME`. Once \
+        "the events of an earlier gap may be unsent. Remedy: find them with {commands}. Once \
          they are sent, or to leave them unsent, add --accept-gap"
     )]
-    EarlierGap { verify: String },
+    EarlierGap { commands: String },
     #[error(
         "no checkpoint shows that the pipeline has sent all its events. Remedy: check --state-dir. If the state is lost, run \
          the pipeline once. After an earlier `remove`, add --force"

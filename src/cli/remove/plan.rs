@@ -29,6 +29,7 @@ use crate::model::report::diagnosis::Diagnosis;
 use crate::model::report::error_text::error_chain;
 use crate::model::report::leftover::{Leftover, LeftoverKind, ReasonToKeep};
 use crate::sources::cleanup::{CleanupContext, KeptRowSet, ReplayedRowsFile};
+use crate::sources::database::keeps_log_before_checkpoint;
 use crate::sources::database::leftovers::{
     DatabaseRemovalStep, NeighbourPipeline, OwnershipEvidence, find_database_objects_to_remove,
 };
@@ -153,8 +154,9 @@ impl<'a> RemovalPlan<'a> {
             && !(arguments.force || arguments.accept_gap)
         {
             let kept = Box::pin(plan.find_rows_kept_by_cleanup(saved)).await;
-            plan.obstacles
-                .extend(kept.or_else(|| plan.find_earlier_delivery_gap(saved)));
+            plan.obstacles.extend(kept);
+            // `--accept-gap` covers both obstacles, so the operator must see both.
+            plan.obstacles.extend(plan.find_earlier_delivery_gap(saved));
         }
         plan.obstacles
             .retain(|obstacle| !(arguments.force && obstacle.can_be_forced()));
@@ -291,7 +293,18 @@ impl<'a> RemovalPlan<'a> {
             || read_by.publication_changed_us.is_some()
             || !read_by.skipped_until_us.is_empty();
         let verify = self.arguments.pipeline.format_tailpost_command("verify");
-        (has_gap && self.file.pipeline.source.selects_outbox_tables()).then_some(RemovalObstacle::EarlierGap { verify })
+        // Only the log has messages and deleted rows, and only the tables have the rows that the log lacks.
+        let source = &self.file.pipeline.source;
+        let places = [
+            keeps_log_before_checkpoint(source).then_some("log"),
+            source.selects_outbox_tables().then_some("rows"),
+        ];
+        let commands = places
+            .into_iter()
+            .flatten()
+            .map(|place| format!("`{verify} --from {place} --since TIME`"));
+        let commands = Vec::from_iter(commands).join(" and ");
+        (has_gap && !commands.is_empty()).then_some(RemovalObstacle::EarlierGap { commands })
     }
 
     /// Only the notes tell these rows from the delivered ones, and the removal deletes the notes.
