@@ -447,3 +447,21 @@ fn remove_refuses_while_only_the_replay_slot_has_the_messages_of_a_gap() {
     assert_eq!(bed.values(1), ["1"]);
     assert_ended(&remove(&relay, &["--accept-gap"]), 0, "done");
 }
+
+#[test]
+#[ignore = "make test-all"]
+fn remove_with_an_outdated_checkpoint_keeps_the_replay_slot_too() {
+    let bed = Bed::new(Db::Postgres);
+    let relay = relay_that_has_run(&bed, &format!("{ANY_OUTBOX}  replay: {{keep: 1h}}\n"));
+    bed.admin()
+        .run("SET synchronous_commit = on; SELECT pg_logical_emit_message(true, 'flush', '')");
+    eventually(DEADLINE, "the slot is free", || {
+        bed.admin()
+            .text(&bed.fill("SELECT active::text FROM pg_replication_slots WHERE slot_name = '<slot>'"))
+            == "false"
+    });
+    bed.admin()
+        .run(&bed.fill("SELECT pg_replication_slot_advance('<slot>', pg_current_wal_flush_lsn())"));
+    assert_ended(&remove(&relay, &["--force"]), 3, "ahead of the checkpoint");
+    assert_eq!(server_objects(&bed), "pub slot slot_replay");
+}

@@ -149,7 +149,13 @@ pub(crate) async fn find_objects_to_remove(
         let other_user = planner.other_user_of_slot(&replay_name, &slot).or(other_user);
         let is_created =
             evidence.saved.is_some() && planner.own_slot_reader_records().any(|own| own.created_slots.replay);
-        let doubt = (!is_created).then_some(NOT_CREATED);
+        let doubt = match &server.slot {
+            _ if !is_created => Some(NOT_CREATED),
+            Some(main) if planner.is_idle_and_ahead_of_checkpoint(main) => {
+                Some("the new reader of the main slot may need it")
+            }
+            _ => None,
+        };
         leftovers
             .found
             .push(planner.plan_slot_removal(&replay_name, other_user, doubt));
@@ -333,11 +339,15 @@ impl LeftoverRemovalPlanner<'_> {
         if !self.own_slot_reader_records().any(|own| own.created_slots.main) {
             return Some(NOT_CREATED);
         }
-        let Some(saved) = self.saved_lsn() else {
+        if self.saved_lsn().is_none() {
             return Some("no checkpoint shows that it is still the pipeline's slot; check --state-dir");
-        };
-        (slot.active_pid.is_none() && slot.confirmed > Some(saved))
+        }
+        self.is_idle_and_ahead_of_checkpoint(slot)
             .then_some("it is ahead of the checkpoint, so somebody else has read it or created it anew")
+    }
+
+    fn is_idle_and_ahead_of_checkpoint(&self, slot: &SlotFacts) -> bool {
+        slot.active_pid.is_none() && slot.confirmed > self.saved_lsn()
     }
 
     fn plan_slot_removal(
