@@ -34,6 +34,8 @@ pub(crate) struct ReplayedTable {
     pub(crate) timeless: u64,
     /// Rows whose time is in the future, and after the range.
     pub(crate) future: u64,
+    /// Rows after the range whose time is further ahead than a time zone explains.
+    pub(crate) far_future: u64,
     /// Wanted rows that their library has marked as sent.
     pub(crate) spent: u64,
     /// Whether the table's oldest published rows are gone, and wanted rows may have gone with them.

@@ -24,8 +24,16 @@ pub(in crate::cli) struct RangeCoverageGaps {
     pub(super) ids: Option<Arc<WantedEventIds>>,
     pub(super) tally: SharedReplayFindings,
     failures: Vec<String>,
+    notes: Vec<String>,
     /// Says that the oldest events of the range may be gone.
     late_start: Option<String>,
+}
+
+pub(in crate::cli) struct CoverageReport {
+    /// One line for each reason why wanted events were not reached.
+    pub(in crate::cli) failures: Vec<String>,
+    /// The notes that were printed to stderr, for a JSON report.
+    pub(in crate::cli) notes: Vec<String>,
 }
 
 impl RangeCoverageGaps {
@@ -36,6 +44,7 @@ impl RangeCoverageGaps {
             ids,
             tally: SharedReplayFindings::default(),
             failures: Vec::new(),
+            notes: Vec::new(),
             late_start: None,
         }
     }
@@ -46,6 +55,11 @@ impl RangeCoverageGaps {
 
     pub(in crate::cli) fn add_failure(&mut self, text: String) {
         self.failures.push(text);
+    }
+
+    pub(super) fn print_note(&mut self, text: String) {
+        complain!("note: {text}");
+        self.notes.push(text);
     }
 
     /// Whether a part of the time between these two is wanted.
@@ -72,8 +86,8 @@ impl RangeCoverageGaps {
             .unwrap_or_default()
     }
 
-    /// Prints the notes, and returns one line for each reason why wanted events were not reached.
-    pub(in crate::cli) fn finish_and_list_failures(mut self) -> Vec<String> {
+    /// Prints the remaining notes.
+    pub(in crate::cli) fn into_report(mut self) -> CoverageReport {
         let unmet = self.ids_not_found();
         let has_met_all_ids = self.ids.is_some() && unmet.is_empty();
         self.report_source_read_problems(has_met_all_ids);
@@ -93,7 +107,10 @@ impl RangeCoverageGaps {
                 self.words.verb, named.join(", ")
             ));
         }
-        self.failures
+        CoverageReport {
+            failures: self.failures,
+            notes: self.notes,
+        }
     }
 
     fn report_source_read_problems(&mut self, has_met_all_ids: bool) {
@@ -101,13 +118,15 @@ impl RangeCoverageGaps {
         let CommandVerbForms { verb, done, takes } = self.words;
         let found = self.tally.lock_findings().clone();
         if let count @ 1.. = found.unpublished {
-            complain!("note: {count} events are left out, because the pipeline has not published them yet");
+            self.print_note(format!(
+                "{count} events are left out, because the pipeline has not published them yet"
+            ));
         }
         if let count @ 1.. = found.before_start + found.tables.values().map(|table| table.before_start).sum::<u64>() {
-            complain!(
-                "note: {count} events from before the pipeline's first start with their table are left out; \
+            self.print_note(format!(
+                "{count} events from before the pipeline's first start with their table are left out; \
                  --before-start {takes} them too"
-            );
+            ));
         }
         for name in found.lost_tables {
             self.add_failure(format!(
@@ -147,6 +166,11 @@ impl RangeCoverageGaps {
                     "{count} rows of `{name}` have no time, and were not {done}: name another --time-column"
                 ));
             }
+            if let count @ 1.. = table.far_future {
+                self.print_note(format!(
+                    "{count} rows of `{name}` have a time far in the future; a later --until {takes} them too"
+                ));
+            }
             if let count @ 1.. = table.future {
                 self.add_failure(format!(
                     "{count} rows of `{name}` have a time in the future, and were not {done}: {NAME_THE_ZONE}"
@@ -156,7 +180,9 @@ impl RangeCoverageGaps {
                     "the times of `{name}` are hours behind their commits, so rows may be missing: {NAME_THE_ZONE}"
                 ));
             } else if table.lacks_zone {
-                complain!("note: the times of `{name}` have no zone, and are read as UTC; {NAME_THE_ZONE}");
+                self.print_note(format!(
+                    "the times of `{name}` have no zone, and are read as UTC; {NAME_THE_ZONE}"
+                ));
             }
         }
     }

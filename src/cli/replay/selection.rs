@@ -222,12 +222,12 @@ impl EventSelection {
                 &cause,
             );
         } else if kept.is_none() && (past.run.started_us == 0 || past.run.has_reached_tracked_outbox_limit()) {
-            complain!("note: only the rows that the tables still have are {done}");
+            gaps.print_note(format!("only the rows that the tables still have are {done}"));
         }
         if database::selects_log_messages(source) || source.selects_non_outbox_tables() {
             let text = format!("only the rows of outbox tables are {done}, and no messages or other changes");
             match self.from.is_some() || kept.is_some() {
-                true => complain!("note: {text}"),
+                true => gaps.print_note(text),
                 false => gaps.add_failure(format!(
                     "{text}: {KEEP_THE_LOG}. Give --from rows if the rows are enough"
                 )),
@@ -278,7 +278,7 @@ impl EventSelection {
             let text = "the log does not have the rows of a backfill; --from rows reads those too";
             match self.from.is_none() && has_backfilled.is_some() {
                 true => gaps.add_failure(format!("{text}. Give --from log if the log is enough")),
-                false => complain!("note: {text}"),
+                false => gaps.print_note(text.to_owned()),
             }
         }
         Ok(ReplayOrigin::Log(start))
@@ -293,7 +293,7 @@ impl EventSelection {
         );
         match self.from {
             _ if dropped.is_empty() => {}
-            Some(_) => complain!("note: {text}"),
+            Some(_) => gaps.print_note(text),
             None => gaps.add_failure(format!("{text}. Give --from log if the other events are enough")),
         }
     }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use serde_json::json;
 
-use super::gaps::RangeCoverageGaps;
+use super::gaps::{CoverageReport, RangeCoverageGaps};
 use crate::cli::output::print_and_report_write_error;
 use crate::cli::{FAILURE, SUCCESS};
 use crate::processors::DeadLetteredEvents;
@@ -32,7 +32,7 @@ impl ReplaySummary {
         }
         let TimeRange { since, until } = self.gaps.times;
         let unpublished = self.gaps.tally.lock_findings().unpublished;
-        let failures = self.gaps.finish_and_list_failures();
+        let CoverageReport { failures, notes } = self.gaps.into_report();
         let stored = totals.published.saturating_sub(totals.dropped_repeats + held_back);
         if as_json {
             let report = json!({
@@ -44,6 +44,7 @@ impl ReplaySummary {
                 "unpublished": unpublished,
                 "dead_letters": self.refused.left_out.load(Ordering::Relaxed),
                 "errors": failures,
+                "notes": notes,
             });
             print_and_report_write_error(format!("{report:#}\n"));
         } else {

@@ -18,6 +18,8 @@ use crate::sources::{SourceError, layouts};
 const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(10);
 /// No zone is further ahead of UTC.
 const EASTMOST: SignedDuration = SignedDuration::from_hours(15);
+/// Rows are counted up to about ten years ahead.
+const FURTHEST_AHEAD: SignedDuration = SignedDuration::from_hours(3650 * 24);
 
 /// Publishes the outbox rows of a time again.
 #[derive(Debug)]
@@ -113,6 +115,10 @@ impl RowReplay {
             since: Some(self.times.until.max(now + CLOCK_SKEW)),
             until: now + EASTMOST,
         };
+        let far_future = TimeRange {
+            since: Some(self.times.until.max(future.until)),
+            until: now + FURTHEST_AHEAD,
+        };
         let column = &table.columns[time.at].quoted;
         // Languages write 0, the year 1 or the start of 1970 for a time that was never set.
         let least = if table.column_kind(time.at) == ColumnKind::Integer {
@@ -129,13 +135,16 @@ impl RowReplay {
             format!("({in_range}) AND ({earlier})"),
             is_unset,
             table.time_condition(time, future),
+            table.time_condition(time, far_future),
             spent.map_or("FALSE".to_owned(), |spent| format!("{wanted} AND {spent}")),
         ];
-        let [before_start, timeless, future, spent] = connection.count_per_condition(table, conditions).await?;
+        let [before_start, timeless, future, far_future, spent] =
+            connection.count_per_condition(table, conditions).await?;
         let mut found = ReplayedTable {
             before_start,
             timeless,
             future,
+            far_future,
             spent,
             is_purged: self
                 .may_have_purged_wanted_rows(connection, table, fields, &earlier)

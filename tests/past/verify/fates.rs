@@ -232,3 +232,25 @@ fn verify_from_rows_counts_waiting_events_whose_rows_were_deleted() {
         verify(&relay, &["--from", "rows", "--id", "e0"], 0, &[("found", 1)]);
     }
 }
+
+#[test]
+#[ignore = "make test-all"]
+fn the_json_of_verify_and_replay_names_rows_from_before_the_start_and_from_the_far_future() {
+    for db in [Db::Postgres, Db::Mysql, Db::Mariadb] {
+        let bed = kept_rows::bed(db);
+        kept_rows::insert(&mut bed.app(), 0..1);
+        bed.app()
+            .run("UPDATE events SET created_at = created_at - INTERVAL '30' MINUTE");
+        let mut relay = kept_rows::relay(&bed, "latest", "");
+        relay.run_once();
+        bed.app()
+            .run("INSERT INTO events (id, payload, created_at) VALUES ('e1', '1', now() + INTERVAL '2' DAY)");
+        relay.run_once();
+        for command in ["verify", "replay"] {
+            let ended = relay.command(&[command], &["--since", "1h", "--from", "rows", "--json"]);
+            for note in ["before the pipeline's first start", "far in the future"] {
+                assert!(ended.stdout.contains(note), "{ended:?}");
+            }
+        }
+    }
+}

@@ -110,7 +110,11 @@ pub(super) async fn verify_past_time_range(
              settings. Let the application write the present state again, or replay them with --to another topic"
         ));
     }
-    let mut doubts = [gaps.finish_and_list_failures(), capture_faults].concat();
+    let coverage = gaps.into_report();
+    if arguments.json {
+        notes.extend(coverage.notes);
+    }
+    let mut doubts = [coverage.failures, capture_faults].concat();
     doubts.extend(super::describe_unverified_sinks(pipeline));
     if !arguments.selection.conditions.is_empty() && tally.counts.values().all(|count| *count == 0) {
         doubts.push(
