@@ -254,3 +254,25 @@ fn the_json_of_verify_and_replay_names_rows_from_before_the_start_and_from_the_f
         }
     }
 }
+
+#[test]
+#[ignore = "make test-all"]
+fn verify_is_inconclusive_if_an_update_may_have_hidden_a_missing_row_behind_a_filter() {
+    let bed = kept_rows::bed(Db::Postgres);
+    bed.app().run("ALTER TABLE events ADD status text DEFAULT 'new'");
+    let filter = "processors: [{type: filter, outboxes: true, where: {status: {eq: new}}}, ";
+    let file = kept_rows::pipeline(&bed, "", "").replace("processors: [", filter);
+    let mut relay = bed.relay(&file);
+    relay.run_once();
+    kept_rows::insert(&mut bed.app(), 0..2);
+    bed.app().run("UPDATE events SET status = 'done'");
+    kept_rows::skip_the_log(&bed, &relay);
+    let report = verify(&relay, &[], 3, &[("skipped", 2)]);
+    assert!(report["doubts"].to_string().contains("an UPDATE may hide"), "{report}");
+    relay.rewrite(&bed.fill(&file));
+    let notes = verify(&relay, &["--from", "rows"], 0, &[("skipped", 2)])["notes"].to_string();
+    assert!(
+        notes.contains("an UPDATE may hide") && notes.contains("the pipeline file was written"),
+        "{notes}"
+    );
+}

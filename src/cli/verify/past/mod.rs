@@ -42,6 +42,8 @@ const WORDS: CommandVerbForms = CommandVerbForms {
 };
 /// The named replay gets more ids than this through a pipe.
 const MOST_IDS_IN_COMMAND: usize = 50;
+const SKIPPED_ROWS_MAY_HAVE_CHANGED: &str =
+    "rows were skipped by their present values, so an UPDATE may hide a missing event among them";
 
 /// `pipeline` is the file's pipeline with only the chosen sink in the lead.
 pub(super) async fn verify_past_time_range(
@@ -49,7 +51,7 @@ pub(super) async fn verify_past_time_range(
     file: &LoadedPipeline,
     pipeline: &Pipeline,
 ) -> Result<VerifyVerdict, VerifyError> {
-    let (events, gaps) = select_events_to_verify(arguments, &file.pipeline).await?;
+    let (events, mut gaps) = select_events_to_verify(arguments, &file.pipeline).await?;
     let (times, checkpoint) = (events.times, events.published.clone());
     let is_from_rows = matches!(events.origin, ReplayOrigin::Rows { .. });
     let letters = DeadLetterIndex::read(&file.pipeline, pipeline.sink.id(), arguments.pipeline.state_dir()).await;
@@ -96,7 +98,18 @@ pub(super) async fn verify_past_time_range(
         notes
             .push("an operator has accepted a gap; its events are not seen here if their rows were deleted".to_owned());
     }
-    if tally.counts[&EventFate::Missing] + tally.counts[&EventFate::Different] > 0 {
+    if is_from_rows && tally.counts[&EventFate::Skipped] > 0 {
+        match arguments.selection.from {
+            Some(_) => notes.push(SKIPPED_ROWS_MAY_HAVE_CHANGED.to_owned()),
+            None => gaps.add_failure(format!(
+                "{SKIPPED_ROWS_MAY_HAVE_CHANGED}. Give --from rows if the rows never change"
+            )),
+        }
+    }
+    if [EventFate::Missing, EventFate::Different, EventFate::Skipped]
+        .iter()
+        .any(|fate| tally.counts[fate] > 0)
+    {
         notes.extend(warning_if_pipeline_file_changed(file, &checkpoint, times));
     }
     if let count @ 1.. = tally.with_earlier_encoding {
@@ -284,13 +297,13 @@ fn describe_comparison_caveats(comparison: &PastEventsComparison, is_from_rows: 
         .collect()
 }
 
-/// A changed file makes events look missing or different.
+/// A changed file makes events look missing, different or skipped.
 fn warning_if_pipeline_file_changed(file: &LoadedPipeline, checkpoint: &Position, times: TimeRange) -> Option<String> {
     let started_us = PublishHistory::from_checkpoint(checkpoint, false).run.started_us;
     let changed = file.path.metadata().and_then(|metadata| metadata.modified()).ok();
     let changed = changed.and_then(|time| Timestamp::try_from(time).ok());
     changed.filter(|time| Some(*time) > times.since && time.as_microsecond() > started_us).map(|time| {
-        format!("the pipeline file was written at {time:.0}. If its topics, ids or filters changed, verify older events with the older file")
+        format!("the pipeline file was written at {time:.0}. If its topics, ids, columns, filters or encodings changed, verify older events with the older file")
     })
 }
 
