@@ -9,7 +9,7 @@ use clap::Args;
 
 use crate::config::pipeline_names::{NamedPipelineFile, list_files_with_pipeline_names};
 use crate::config::{LoadedPipeline, Pipeline, ProcessEnvironment};
-pub(super) use crate::model::report::shell::quote_for_shell;
+use crate::model::report::shell::pipeline_arguments;
 use crate::stores::marks::{OneLineStateFile, StateFileKind};
 
 const SEARCH_VARIABLE: &str = "TAILPOST_PIPELINES";
@@ -69,9 +69,10 @@ impl OnePipelineArguments {
 
     /// Another command for this pipeline, such as `tailpost replay orders.yaml --state-dir ./data`.
     pub(super) fn format_tailpost_command(&self, command: &str) -> String {
-        let [pipeline, state_dir] =
-            [self.file_or_name.as_path(), self.state_dir()].map(|path| quote_for_shell(&path.to_string_lossy()));
-        format!("tailpost {command} {pipeline} --state-dir {state_dir}")
+        format!(
+            "tailpost {command} {}",
+            pipeline_arguments(&self.file_or_name, self.state_dir())
+        )
     }
 }
 

@@ -15,6 +15,7 @@ use tracing::Instrument;
 
 use crate::config::{Pipeline, SourceConfig};
 use crate::model::report::error_text::error_chain;
+use crate::model::report::shell::pipeline_arguments;
 use crate::sources::database;
 use crate::status::{PipelineStatus, State};
 use crate::stores::dead_letters::DeadLetterCounter;
@@ -25,11 +26,16 @@ const LOCAL_PACE: Duration = Duration::from_secs(1);
 const REMOTE_PACE: Duration = Duration::from_secs(30);
 
 /// Starts the counting tasks. They run until the set is shut down.
-pub(super) fn start_metric_tasks(pipeline: &Pipeline, state_dir: &Path, status: &Arc<PipelineStatus>) -> JoinSet<()> {
+pub(super) fn start_metric_tasks(
+    pipeline: &Pipeline,
+    file: &Path,
+    state_dir: &Path,
+    status: &Arc<PipelineStatus>,
+) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     let given_up = || DeadLetterCounter::for_given_up_events_file(&pipeline.name, state_dir);
     if let Some(census) = given_up() {
-        tasks.spawn(warn_of_given_up_events(census).in_current_span());
+        tasks.spawn(warn_of_given_up_events(census, pipeline_arguments(file, state_dir)).in_current_span());
     }
     if let Some(census) = DeadLetterCounter::new(pipeline, state_dir).or_else(given_up) {
         tasks.spawn(count_dead_letters(census, MetricTaskState::new(status)).in_current_span());
@@ -50,13 +56,13 @@ pub(super) fn start_metric_tasks(pipeline: &Pipeline, state_dir: &Path, status: 
     tasks
 }
 
-async fn warn_of_given_up_events(mut census: DeadLetterCounter) {
+async fn warn_of_given_up_events(mut census: DeadLetterCounter, arguments: String) {
     if let Ok(Ok(counts)) = spawn_blocking(move || census.count()).await
         && counts.open > 0
     {
         tracing::warn!(
             count = counts.open,
-            "given-up events wait in the state folder. Remedy: send them with `tailpost dlq replay --given-up --all`"
+            "given-up events wait in the state folder. Remedy: send them with `tailpost dlq replay {arguments} --given-up --all`"
         );
     }
 }

@@ -91,7 +91,7 @@ pub async fn run(
         status.allow_waiting_for_access();
     }
     let journal = span.in_scope(|| AuditHandle::start(&pipeline, &options.state_dir, &status));
-    let mut census = span.in_scope(|| metric_tasks::start_metric_tasks(&pipeline, &options.state_dir, &status));
+    let mut census = span.in_scope(|| metric_tasks::start_metric_tasks(&pipeline, &file, &options.state_dir, &status));
     let mut upkeep = span.in_scope(|| MaintenanceTasks::start(&pipeline, &file, &options, &status));
     let clean_stop = CleanStopMarker::record_run_start(&pipeline, &options.state_dir, &status);
     let sinks = PipelineSink::all_from_pipeline(&pipeline, &status);

@@ -9,6 +9,7 @@ use tracing::Instrument;
 use super::RunOptions;
 use super::loss_note::TargetLossNote;
 use crate::config::Pipeline;
+use crate::model::report::shell::pipeline_arguments;
 use crate::sinks;
 use crate::sources::cleanup::{CleanupContext, DeleteUnpublishedTrigger, OutboxCleaner};
 use crate::sources::database::{self, ReplaySlot};
@@ -50,7 +51,7 @@ impl MaintenanceTasks {
             upkeep.giving_up.spawn(giving_up.in_current_span());
             (upkeep.notes, upkeep.give_up) = (Some(context.delivered_row_store()), Some(give_up));
             if !options.once {
-                let arguments = format!("{} --state-dir {}", file.display(), options.state_dir.display());
+                let arguments = pipeline_arguments(file, &options.state_dir);
                 upkeep
                     .endless
                     .spawn(OutboxCleaner::new(context, arguments).run().in_current_span());

@@ -3,6 +3,7 @@
 use super::{assert_ended, json_output};
 use crate::support::beds::kept_rows::{self, IN_A_TOPIC, exactly_once};
 use crate::support::cli::Ended;
+use crate::support::faults::remedy::run_command;
 use crate::support::relay::Relay;
 use crate::support::target::{Answer, Target};
 use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, Event, eventually, over_each};
@@ -40,6 +41,10 @@ fn give_up_skips_a_blocking_event_and_keeps_it_replayable_without_a_dead_letter_
     relay.run_once();
     assert_eq!(bed.values(2), ["1", "4"]);
     assert!(relay.log().contains("given-up events wait"));
+    run_command(
+        &relay.log().replace("--given-up --all", "--given-up --all --dry-run"),
+        "tailpost dlq replay",
+    );
     assert_ended(
         &relay.command(&["dlq", "replay"], &["--aggregate-id", "b"]),
         0,

@@ -36,7 +36,10 @@ pub(in crate::cli) enum StoppedGiveUpError {
     Running,
     #[error("with `exactly_once`, the event cannot go into a file. Remedy: set `spec.dead_letter`")]
     NoTransactionalStore,
-    #[error("the pipeline did not come to an event at `{0}`. Remedy: give the position from the message of the halt")]
+    #[error(
+        "the pipeline did not come to an event at `{0}`. Remedy: mend any fault above, and give the position from the \
+         latest halt. `tailpost dlq list` shows the events that are given up already"
+    )]
     NotReached(String),
     #[error("the checkpoint is still before the event. Remedy: mend the fault above, and run the command again")]
     NotSaved,

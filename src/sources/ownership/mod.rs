@@ -21,6 +21,7 @@ use super::{LogChannel, RecoveryAction, RecoveryOverride, SourceError};
 use crate::config::Pipeline;
 use crate::model::position::{Position, ReaderIdentity, RecoveryFlag, UnprefixedIdOutbox};
 use crate::model::report::error_text::error_chain;
+use crate::model::report::shell::pipeline_arguments;
 use crate::model::scope::Scope;
 use crate::stores::marks::{EarlierRunSearch, FoundMarks, StateFileKind};
 use recovery_flag::RecoveryFlagHistory;
@@ -299,8 +300,10 @@ impl StartContext {
 
     /// A command line for this pipeline, such as `tailpost position import orders.yaml --state-dir ./data`.
     fn format_cli_command(&self, words: &str) -> String {
-        let (file, state_dir) = (self.file.display(), self.marks.state_dir.display());
-        format!("tailpost {words} {file} --state-dir {state_dir}")
+        format!(
+            "tailpost {words} {}",
+            pipeline_arguments(&self.file, &self.marks.state_dir)
+        )
     }
 }
 
