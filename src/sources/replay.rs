@@ -19,6 +19,8 @@ pub(crate) struct ReplayFindings {
     pub(crate) unpublished_rows: HashSet<RowIdentity>,
     /// Events in the log from before the pipeline's first start.
     pub(crate) before_start: u64,
+    /// Non-transactional messages that may belong to the range. They have only the time at which they were read.
+    pub(crate) timeless_messages: u64,
     /// Events from before the pipeline selected their table or prefix, by that name.
     pub(crate) before_selection: BTreeMap<String, u64>,
     /// The outboxes that had rows within the range, and that the replay does not find.
@@ -120,6 +122,8 @@ pub(crate) struct PublishedRange {
     past: PublishHistory,
     /// Whether the stream has still to reach the pipeline's first start.
     is_before_start: bool,
+    /// Whether the stream has had a commit after the range.
+    is_past_range: bool,
     /// For each table or prefix, the time from which its events were published.
     since_us: BTreeMap<String, i64>,
     tally: SharedReplayFindings,
@@ -152,6 +156,7 @@ impl PublishedRange {
             times,
             published,
             is_before_start: !past.wants_earlier,
+            is_past_range: false,
             past,
             since_us: BTreeMap::new(),
             tally,
@@ -167,6 +172,7 @@ impl PublishedRange {
             && event.commit_time_us <= run.commit_time_lower_bound_us()
             && !run.first_event.as_ref().is_some_and(is_first);
         if !self.times.contains(event.commit_time_us) {
+            self.track_timeless_messages(event);
             return false;
         }
         match (
@@ -179,6 +185,17 @@ impl PublishedRange {
             (false, _) => self.tally.lock_findings().unpublished += 1,
         }
         false
+    }
+
+    /// Takes each event whose time is outside the range. Only the commits around a timeless message show its place.
+    fn track_timeless_messages(&mut self, event: &ChangeEvent) {
+        if event.position.is_outside_transaction() {
+            self.tally.lock_findings().timeless_messages += u64::from(!self.is_past_range);
+        } else if event.commit_time_us < self.times.until.as_microsecond() {
+            self.tally.lock_findings().timeless_messages = 0;
+        } else {
+            self.is_past_range = true;
+        }
     }
 
     /// Whether the pipeline selected the event's table or prefix when it passed the event.

@@ -128,6 +128,12 @@ impl RangeCoverageGaps {
                  --before-start {takes} them too"
             ));
         }
+        if let (count @ 1.., false) = (found.timeless_messages, has_met_all_ids) {
+            self.add_failure(format!(
+                "{count} non-transactional messages have no time, and were not {done}: an --until in the future {takes} all \
+                 such messages that the log still has"
+            ));
+        }
         for name in found.lost_tables {
             self.add_failure(format!(
                 "`{name}` had events within the range, but it is gone, hidden from the DSN's user, or not in this file: \

@@ -263,6 +263,11 @@ impl EventPosition {
     pub fn is_backfilled(&self) -> bool {
         matches!(self.whole_change_position(), Self::Backfill(_))
     }
+
+    /// Whether the event is a non-transactional message, which has no commit time.
+    pub(crate) fn is_outside_transaction(&self) -> bool {
+        matches!(self.whole_change_position(), Self::Postgres(position) if position.partial.is_none())
+    }
 }
 
 impl fmt::Display for EventPosition {

@@ -1,6 +1,6 @@
 //! `verify` says what has become of each event.
 
-use super::{KEPT_LOG, RANGE, emit, listed, started_pipeline, verify};
+use super::{KEPT_LOG, RANGE, accept_gap, emit, listed, run_named_replay, started_pipeline, verify};
 use crate::support::beds::kept_rows;
 use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, Event, over_each};
 
@@ -275,4 +275,31 @@ fn verify_is_inconclusive_if_an_update_may_have_hidden_a_missing_row_behind_a_fi
         notes.contains("an UPDATE may hide") && notes.contains("the pipeline file was written"),
         "{notes}"
     );
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn verify_and_replay_report_non_transactional_messages_and_a_future_until_reaches_them() {
+    let (bed, mut relay) = started_pipeline(&[], str::to_owned);
+    let emit_alone = |id: &str| {
+        let message = serde_json::json!({"id": id, "aggregate_id": "a", "payload": 1});
+        bed.admin()
+            .run(&format!("SELECT pg_logical_emit_message(false, 'outbox', '{message}')"));
+    };
+    // The slot for replays keeps the log from this transaction on.
+    emit(&bed, &["a1"]);
+    emit_alone("sent");
+    emit(&bed, &["a2"]);
+    relay.run_once();
+    emit_alone("lost");
+    accept_gap(&bed, &relay);
+    for (command, code) in [(&["verify"][..], 3), (&["replay", "--dry-run"], 1)] {
+        let ended = relay.command(command, &["--since", "1h", "--json"]);
+        assert!(
+            ended.code == code && ended.stdout.contains("2 non-transactional messages"),
+            "{ended:?}"
+        );
+    }
+    run_named_replay(&verify(&relay, &[], 1, &[("found", 3), ("missing", 1)]));
+    verify(&relay, &[], 0, &[("found", 4)]);
 }

@@ -48,6 +48,8 @@ pub(super) struct PastEventsComparison {
     keeps_only_newest: HashMap<String, bool>,
     expected: DiskSort<ExpectedRecord>,
     expected_count: u64,
+    /// The time of the last event that has one. The record of a later non-transactional message is not older.
+    last_commit_ms: i64,
     /// The number of records that have no header with their id.
     pub(super) count_without_id: u64,
     labels: EventLabelFile,
@@ -77,6 +79,7 @@ impl PastEventsComparison {
             keeps_only_newest: HashMap::new(),
             expected: DiskSort::create()?,
             expected_count: 0,
+            last_commit_ms: 0,
             count_without_id: 0,
             labels: EventLabelFile::create()?,
             tally: FateTally::new(arguments.limit, arguments.show_values),
@@ -84,6 +87,9 @@ impl PastEventsComparison {
     }
 
     pub(super) fn add_event(&mut self, event: ScannedEvent) -> io::Result<()> {
+        if !event.position.is_outside_transaction() {
+            self.last_commit_ms = event.time_us.div_euclid(1000);
+        }
         let mut label = self.build_event_label(&event);
         let record = match event.outcome {
             ScanOutcome::Record(record) => Some(record),
@@ -145,7 +151,7 @@ impl PastEventsComparison {
             refusal: None,
             topic: None,
             partition: None,
-            earliest_ms: event.time_us.div_euclid(1000),
+            earliest_ms: self.last_commit_ms,
         }
     }
 
