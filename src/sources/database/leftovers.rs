@@ -97,3 +97,13 @@ pub(crate) fn slot_name(source: &SourceConfig) -> Option<&str> {
         SourceConfig::Mysql(_) => None,
     }
 }
+
+/// Whether the publication has changed since the checkpoint in a way that can leave rows out of the log.
+pub(crate) async fn has_publication_changed(source: &SourceConfig, saved: &Position) -> Result<bool, SourceError> {
+    Ok(match (source, saved.reader_identity()) {
+        (SourceConfig::Postgres(config), Some(saved)) => {
+            Box::pin(postgres::leftovers::has_publication_changed(config, saved)).await?
+        }
+        (SourceConfig::Postgres(_), None) | (SourceConfig::Mysql(_), _) => false,
+    })
+}

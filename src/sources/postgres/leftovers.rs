@@ -87,6 +87,16 @@ pub(crate) async fn list_former_outboxes_not_in_publication(
     )
 }
 
+pub(crate) async fn has_publication_changed(
+    config: &PostgresSourceConfig,
+    saved: &ReaderIdentity,
+) -> Result<bool, PostgresError> {
+    let (server, selector) = (connect(config).await?, ChangeSelector::for_postgres(config));
+    let coverage = PublicationCoverage::read(&server.control, config, &selector).await?;
+    let revision = saved.slot.as_ref().and_then(|slot| slot.revision);
+    Ok(coverage.missed_rows_warning(revision, Some(&saved.selected)).is_some())
+}
+
 pub(crate) async fn find_objects_to_remove(
     config: &PostgresSourceConfig,
     evidence: OwnershipEvidence<'_>,

@@ -303,3 +303,21 @@ fn verify_and_replay_report_non_transactional_messages_and_a_future_until_reache
     run_named_replay(&verify(&relay, &[], 1, &[("found", 3), ("missing", 1)]));
     verify(&relay, &[], 0, &[("found", 4)]);
 }
+
+#[test]
+#[ignore = "make test-all"]
+fn verify_is_inconclusive_if_the_publication_changed_while_the_pipeline_was_stopped() {
+    let bed = kept_rows::bed(Db::Postgres);
+    let mut relay = kept_rows::relay(&bed, "", KEPT_LOG.trim());
+    relay.run_once();
+    bed.admin()
+        .run(&bed.fill("ALTER PUBLICATION <publication> DROP TABLE events"));
+    kept_rows::insert(&mut bed.app(), 0..2);
+    bed.admin()
+        .run(&bed.fill("ALTER PUBLICATION <publication> ADD TABLE events"));
+    let report = verify(&relay, &[], 3, &[]);
+    assert!(
+        report["doubts"].to_string().contains("the publication was changed"),
+        "{report}"
+    );
+}

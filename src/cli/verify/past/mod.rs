@@ -221,11 +221,9 @@ async fn select_events_to_verify(
              select them too"
         ));
     }
-    let changed = checkpoint
-        .reader_identity()
-        .and_then(|read_by| Timestamp::from_microsecond(read_by.publication_changed_us?).ok());
-    if let Some(time) = changed.filter(|time| Some(*time) > times.since)
-        && (place, selection.from) == (Some(ReplayFrom::Log), None)
+    if (place, selection.from) == (Some(ReplayFrom::Log), None)
+        && let Some(time) = find_latest_publication_change(pipeline, &checkpoint).await?
+        && Some(time) > times.since
     {
         gaps.add_failure(format!(
             "the publication was changed before {time:.0}, so the log may lack rows: verify with --from rows. Give --from log \
@@ -233,6 +231,19 @@ async fn select_events_to_verify(
         ));
     }
     Ok((selection.build_past_events_query(origin, checkpoint, past, &gaps), gaps))
+}
+
+/// The time at which the change was noticed. That is now, if the pipeline has not seen it yet.
+async fn find_latest_publication_change(
+    pipeline: &Pipeline,
+    checkpoint: &Position,
+) -> Result<Option<Timestamp>, VerifyError> {
+    if database::leftovers::has_publication_changed(&pipeline.source, checkpoint).await? {
+        return Ok(Some(Timestamp::now()));
+    }
+    Ok(checkpoint
+        .reader_identity()
+        .and_then(|read_by| Timestamp::from_microsecond(read_by.publication_changed_us?).ok()))
 }
 
 /// Reports the renamed outboxes whose rows the pipeline has skipped, and that it still does not select.
