@@ -438,11 +438,8 @@ fn remove_refuses_while_only_the_replay_slot_has_the_messages_of_a_gap() {
     bed.app().emit(&Event::of("1").key("a"));
     kept_rows::skip_the_log(&bed, &relay);
     relay.run_once();
-    assert_refused_without_a_statement(&relay, "--from log --since TIME`. Once");
-    let report = json_output(
-        &relay.command(&["verify"], &["--from", "log", "--since", "1h", "--json"]),
-        1,
-    );
+    assert_refused_without_a_statement(&relay, "an earlier gap may be unsent");
+    let report = json_output(&relay.command(&["verify"], &["--since", "1h", "--json"]), 1);
     run_command(&format!("`{}`", report["replay"].as_str().unwrap()), "tailpost");
     assert_eq!(bed.values(1), ["1"]);
     assert_ended(&remove(&relay, &["--accept-gap"]), 0, "done");
@@ -464,4 +461,14 @@ fn remove_with_an_outdated_checkpoint_keeps_the_replay_slot_too() {
         .run(&bed.fill("SELECT pg_replication_slot_advance('<slot>', pg_current_wal_flush_lsn())"));
     assert_ended(&remove(&relay, &["--force"]), 3, "ahead of the checkpoint");
     assert_eq!(server_objects(&bed), "pub slot slot_replay");
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn remove_needs_accept_gap_if_a_replay_could_still_serve_an_optional_sink() {
+    let bed = Bed::new(Db::Postgres);
+    let file = format!("{ANY_OUTBOX}    - {{type: stdout, config: {{id: spare, required: false}}}}\n");
+    let relay = relay_that_has_run(&bed, &format!("{file}  replay: {{keep: 1h}}\n"));
+    assert_refused_without_a_statement(&relay, "--sink spare --since TIME");
+    assert_ended(&remove(&relay, &["--accept-gap"]), 0, "done");
 }

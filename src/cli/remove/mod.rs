@@ -31,7 +31,8 @@ pub(super) struct RemoveArguments {
     /// lost. A running pipeline is refused even so.
     #[arg(long)]
     force: bool,
-    /// Go on although the events of an earlier gap, or rows that the clean-up keeps, may be unsent. All other checks apply.
+    /// Go on although the events of an earlier gap or of an optional sink, or rows that the clean-up keeps, may be unsent.
+    /// All other checks apply.
     #[arg(long)]
     accept_gap: bool,
     /// Also delete the pipeline's control topic in this group.

@@ -32,6 +32,11 @@ pub(super) enum RemovalObstacle {
     )]
     EarlierGap { commands: String },
     #[error(
+        "sink `{sink}` is not required, so it may have missed events. Remedy: send those of its outages with `{replay} \
+         --sink {sink} --since TIME`. Once they are sent, or to leave them unsent, add --accept-gap"
+    )]
+    OptionalSink { sink: String, replay: String },
+    #[error(
         "no checkpoint shows that the pipeline has sent all its events. Remedy: check --state-dir. If the state is lost, run \
          the pipeline once. After an earlier `remove`, add --force"
     )]

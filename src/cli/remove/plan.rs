@@ -95,15 +95,6 @@ impl<'a> RemovalPlan<'a> {
         if let Some(read_by) = saved.and_then(Position::reader_identity) {
             plan.warn_of_possibly_missed_events(read_by);
         }
-        for sink in new_pipeline_status(pipeline)
-            .sink_statuses()
-            .filter(|sink| !sink.required)
-        {
-            plan.unchecked.push(format!(
-                "whether the optional or quorum sink `{}` has missed events",
-                sink.sink
-            ));
-        }
         plan.plan_removal_of_control_topics();
         // Only a position shows that the data under this name comes from this database.
         plan.plan_dead_letter_removal(pipeline.clone(), "", saved.is_some());
@@ -148,10 +139,11 @@ impl<'a> RemovalPlan<'a> {
         }
         plan.obstacles
             .extend(plan.find_state_ownership_obstacle(saved.is_some()));
+        let checks_past_events =
+            is_last_reader && plan.obstacles.is_empty() && !(arguments.force || arguments.accept_gap);
+        plan.warn_of_sinks_that_may_lack_events(checks_past_events && saved.is_some());
         if let Some(saved) = saved
-            && is_last_reader
-            && plan.obstacles.is_empty()
-            && !(arguments.force || arguments.accept_gap)
+            && checks_past_events
         {
             let kept = Box::pin(plan.find_rows_kept_by_cleanup(saved)).await;
             plan.obstacles.extend(kept);
@@ -295,16 +287,32 @@ impl<'a> RemovalPlan<'a> {
         let verify = self.arguments.pipeline.format_tailpost_command("verify");
         // Only the log has messages and deleted rows, and only the tables have the rows that the log lacks.
         let source = &self.file.pipeline.source;
-        let places = [
-            keeps_log_before_checkpoint(source).then_some("log"),
-            source.selects_outbox_tables().then_some("rows"),
-        ];
-        let commands = places
-            .into_iter()
-            .flatten()
-            .map(|place| format!("`{verify} --from {place} --since TIME`"));
-        let commands = Vec::from_iter(commands).join(" and ");
-        (has_gap && !commands.is_empty()).then_some(RemovalObstacle::EarlierGap { commands })
+        let mut commands = format!("`{verify} --since TIME`");
+        if keeps_log_before_checkpoint(source) && source.selects_outbox_tables() {
+            commands += ", and again with `--from rows`";
+        }
+        (has_gap && self.can_replay_past_events()).then_some(RemovalObstacle::EarlierGap { commands })
+    }
+
+    /// A replay needs the checkpoint, so the removal ends this chance.
+    fn can_replay_past_events(&self) -> bool {
+        let source = &self.file.pipeline.source;
+        keeps_log_before_checkpoint(source) || source.selects_outbox_tables()
+    }
+
+    /// No state tells what an optional or quorum sink has missed.
+    fn warn_of_sinks_that_may_lack_events(&mut self, needs_confirmation: bool) {
+        let status = new_pipeline_status(&self.file.pipeline);
+        for sink in status.sink_statuses().filter(|sink| !sink.required) {
+            let sink = sink.sink.clone();
+            self.unchecked.push(format!(
+                "whether the optional or quorum sink `{sink}` has missed events"
+            ));
+            if needs_confirmation && self.can_replay_past_events() {
+                let replay = self.arguments.pipeline.format_tailpost_command("replay");
+                self.obstacles.push(RemovalObstacle::OptionalSink { sink, replay });
+            }
+        }
     }
 
     /// Only the notes tell these rows from the delivered ones, and the removal deletes the notes.
