@@ -218,7 +218,7 @@ fn the_clean_up_keeps_a_row_while_the_registry_fails_or_refuses_to_say_whether_a
     let mut relay = relay_with_clean_up(&bed, &registry.url(), "subject: a");
     relay.start_ready();
     bed.app().run("INSERT INTO events (id, payload) VALUES ('e1', '1')");
-    relay.wait_log("cannot confirm the schema ids");
+    relay.wait_log("cannot confirm the schema ids of delivered rows, in subject `a`");
     kept_rows::wait_rows(&bed, "events", 1);
     serve_versions(json!([{}]));
     kept_rows::wait_rows(&bed, "events", 0);

@@ -28,7 +28,7 @@ use crate::clients::schema_registry::SchemaIdConfirmer;
 use crate::config::{CleanupConfig, Pipeline, SourceConfig};
 use crate::model::position::Position;
 use crate::model::receipt::SchemaStamp;
-use crate::model::report::error_text::error_chain;
+use crate::model::report::error_text::{error_chain, one_line_excerpt};
 use crate::status::RequiredAccess;
 use crate::status::{PipelineStatus, State};
 use crate::stores::delivered::{DeliveryNote, DeliveryNotes, NoteId};
@@ -118,9 +118,13 @@ impl CleanupContext {
         let mut are_registered = stamps.is_some();
         // Ask for all of them, so that each lost id is reported.
         for stamp in stamps.into_iter().flatten() {
+            let subject = one_line_excerpt(stamp.subject.as_bytes());
             are_registered &= Box::pin(self.schema_ids.is_still_registered(stamp, &self.status))
                 .await
-                .map_err(Box::new)?;
+                .map_err(|error| TableError::SchemaIds {
+                    subject,
+                    source: Box::new(error),
+                })?;
         }
         Ok(are_registered)
     }

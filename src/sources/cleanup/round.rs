@@ -76,8 +76,8 @@ impl OutboxCleaner {
         {
             let visit = match self.load_and_classify_delivered_rows(connection, tables, id).await {
                 Ok(visit) => visit,
-                Err(TableError::SchemaIds(error)) if error.is_transient() => {
-                    return Err(TableError::SchemaIds(error).into());
+                Err(TableError::SchemaIds { subject, source }) if source.is_transient() => {
+                    return Err(TableError::SchemaIds { subject, source }.into());
                 }
                 Err(error) => {
                     self.postpone_failed_delivered_row_list(id, &error);

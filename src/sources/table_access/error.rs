@@ -111,8 +111,11 @@ pub enum TableError {
     Unseen { table: String },
     #[error("cannot use the notes of delivered rows")]
     Notes(#[source] DeliveryError),
-    #[error("cannot confirm the schema ids of delivered rows")]
-    SchemaIds(#[from] Box<RegistryError>),
+    #[error("cannot confirm the schema ids of delivered rows, in subject `{subject}`")]
+    SchemaIds {
+        subject: String,
+        source: Box<RegistryError>,
+    },
     #[error("the partitions of `{table}` cannot be dropped: {reason}")]
     Partitions { table: String, reason: String },
     #[error(
