@@ -88,7 +88,8 @@ fn verify_reports_no_false_mismatch_for_enveloped_events_rebuilt_from_table_rows
     kept_rows::insert(&mut bed.app(), 0..3);
     bed.app().run("INSERT INTO events (payload) VALUES ('has no id')");
     relay.run_once();
-    verify(&relay, &[], 3, &[("found", 3), ("cannot_know", 1)]);
+    let report = verify(&relay, &[], 3, &[("found", 3), ("cannot_know", 1)]);
+    assert!(report["notes"].to_string().contains("lost its state"), "{report}");
 }
 
 #[test]

@@ -62,6 +62,9 @@ pub(super) async fn verify_past_time_range(
     let capture_faults =
         scan_events_into_comparison(EventScan::open_past_events(pipeline, events.clone()), &mut comparison).await?;
     let mut notes = describe_comparison_caveats(&comparison, is_from_rows);
+    if !arguments.selection.before_start {
+        notes.extend(note_if_range_precedes_first_start(&checkpoint, times));
+    }
     notes.extend(
         comparison
             .dead_letters
@@ -306,6 +309,15 @@ fn describe_comparison_caveats(comparison: &PastEventsComparison, is_from_rows: 
         .filter(|(applies, _)| *applies)
         .map(|(_, text)| text.to_owned())
         .collect()
+}
+
+/// A pipeline that has lost its state makes a second first start, and may skip events by that.
+fn note_if_range_precedes_first_start(checkpoint: &Position, times: TimeRange) -> Option<String> {
+    let started =
+        Timestamp::from_microsecond(PublishHistory::from_checkpoint(checkpoint, false).run.started_us).ok()?;
+    (started > times.since?).then(|| format!(
+        "the checkpoint's history begins at {started:.0}. If the pipeline ran earlier and lost its state, verify with --before-start"
+    ))
 }
 
 /// A changed file makes events look missing, different or skipped.
