@@ -34,10 +34,10 @@ pub(crate) struct ReplayedTable {
     pub(crate) before_start: u64,
     /// Rows without a time, which lie in no range.
     pub(crate) timeless: u64,
-    /// Rows whose time is in the future, and after the range.
+    /// Rows after the range whose time is as far in the future as a local time can be.
     pub(crate) future: u64,
-    /// Rows after the range whose time is further ahead than a time zone explains.
-    pub(crate) far_future: u64,
+    /// All rows after the range whose time is in the future.
+    pub(crate) ahead_of_clock: u64,
     /// Wanted rows that their library has marked as sent.
     pub(crate) spent: u64,
     /// Whether the table's oldest published rows are gone, and wanted rows may have gone with them.

@@ -172,9 +172,9 @@ impl RangeCoverageGaps {
                     "{count} rows of `{name}` have no time, and were not {done}: name another --time-column"
                 ));
             }
-            if let count @ 1.. = table.far_future {
+            if let (count @ 1.., 0) = (table.ahead_of_clock, table.future) {
                 self.print_note(format!(
-                    "{count} rows of `{name}` have a time far in the future; a later --until {takes} them too"
+                    "{count} rows of `{name}` have a time ahead of this clock; a later --until {takes} them too"
                 ));
             }
             if let count @ 1.. = table.future {

@@ -18,6 +18,8 @@ use crate::sources::{SourceError, layouts};
 const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(10);
 /// No zone is further ahead of UTC.
 const EASTMOST: SignedDuration = SignedDuration::from_hours(15);
+/// Ordinary rows arrive between the look at the clock and the query.
+const QUERY_DELAY: SignedDuration = SignedDuration::from_secs(5);
 /// Rows are counted up to about ten years ahead.
 const FURTHEST_AHEAD: SignedDuration = SignedDuration::from_hours(3650 * 24);
 
@@ -115,8 +117,8 @@ impl RowReplay {
             since: Some(self.times.until.max(now + CLOCK_SKEW)),
             until: now + EASTMOST,
         };
-        let far_future = TimeRange {
-            since: Some(self.times.until.max(future.until)),
+        let ahead_of_clock = TimeRange {
+            since: Some(self.times.until.max(now + QUERY_DELAY)),
             until: now + FURTHEST_AHEAD,
         };
         let column = &table.columns[time.at].quoted;
@@ -135,16 +137,16 @@ impl RowReplay {
             format!("({in_range}) AND ({earlier})"),
             is_unset,
             table.time_condition(time, future),
-            table.time_condition(time, far_future),
+            table.time_condition(time, ahead_of_clock),
             spent.map_or("FALSE".to_owned(), |spent| format!("{wanted} AND {spent}")),
         ];
-        let [before_start, timeless, future, far_future, spent] =
+        let [before_start, timeless, future, ahead_of_clock, spent] =
             connection.count_per_condition(table, conditions).await?;
         let mut found = ReplayedTable {
             before_start,
             timeless,
             future,
-            far_future,
+            ahead_of_clock,
             spent,
             is_purged: self
                 .may_have_purged_wanted_rows(connection, table, fields, &earlier)

@@ -236,7 +236,7 @@ fn verify_from_rows_counts_waiting_events_whose_rows_were_deleted() {
 
 #[test]
 #[ignore = "make test-all"]
-fn the_json_of_verify_and_replay_names_rows_from_before_the_start_and_from_the_far_future() {
+fn the_json_of_verify_and_replay_names_rows_from_before_the_start_and_from_the_future() {
     for db in [Db::Postgres, Db::Mysql, Db::Mariadb] {
         let bed = kept_rows::bed(db);
         kept_rows::insert(&mut bed.app(), 0..1);
@@ -244,12 +244,14 @@ fn the_json_of_verify_and_replay_names_rows_from_before_the_start_and_from_the_f
             .run("UPDATE events SET created_at = created_at - INTERVAL '30' MINUTE");
         let mut relay = kept_rows::relay(&bed, "latest", "");
         relay.run_once();
-        bed.app()
-            .run("INSERT INTO events (id, payload, created_at) VALUES ('e1', '1', now() + INTERVAL '2' DAY)");
+        bed.app().run(
+            "INSERT INTO events (id, payload, created_at) VALUES ('e1', '1', now() + INTERVAL '2' DAY), \
+                 ('e2', '2', now() + INTERVAL '10' MINUTE)",
+        );
         relay.run_once();
         for command in ["verify", "replay"] {
             let ended = relay.command(&[command], &["--since", "1h", "--from", "rows", "--json"]);
-            for note in ["before the pipeline's first start", "far in the future"] {
+            for note in ["before the pipeline's first start", "2 rows of", "ahead of this clock"] {
                 assert!(ended.stdout.contains(note), "{ended:?}");
             }
         }
