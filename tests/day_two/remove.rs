@@ -472,3 +472,26 @@ fn remove_needs_accept_gap_if_a_replay_could_still_serve_an_optional_sink() {
     assert_refused_without_a_statement(&relay, "--sink spare --since TIME");
     assert_ended(&remove(&relay, &["--accept-gap"]), 0, "done");
 }
+
+#[test]
+#[ignore = "make test-all"]
+fn the_purge_that_remove_prints_still_finds_a_pipeline_that_was_removed_by_name() {
+    let bed = Bed::new(Db::Postgres);
+    let mut relay = relay_that_has_run(&bed, &format!("{ANY_OUTBOX}{DEAD_LETTERS}"));
+    bed.app().emit(&Event::default());
+    relay.run_once();
+    let state_dir = relay.state_dir();
+    let arguments = [
+        "remove",
+        &bed.name,
+        "--yes",
+        "--force",
+        "--state-dir",
+        state_dir.to_str().unwrap(),
+    ];
+    let ended = tailpost_reading("", arguments);
+    run_command(
+        &ended.stdout.replace("needs it: ", "`").replace('\n', "`"),
+        "tailpost dlq purge",
+    );
+}

@@ -28,6 +28,7 @@ use crate::model::position::{Position, ReaderIdentity};
 use crate::model::report::diagnosis::Diagnosis;
 use crate::model::report::error_text::error_chain;
 use crate::model::report::leftover::{Leftover, LeftoverKind, ReasonToKeep};
+use crate::model::report::shell::pipeline_arguments;
 use crate::sources::cleanup::{CleanupContext, KeptRowSet, ReplayedRowsFile};
 use crate::sources::database::keeps_log_before_checkpoint;
 use crate::sources::database::leftovers::{
@@ -416,7 +417,7 @@ impl<'a> RemovalPlan<'a> {
         } else {
             let command = format!(
                 "{} --group {group} --yes",
-                self.arguments.pipeline.format_tailpost_command("remove")
+                self.format_command_for_after_removal("remove")
             );
             Err(ReasonToKeep::needs_manual_removal(
                 "that group may have another pipeline of this name",
@@ -458,7 +459,10 @@ impl<'a> RemovalPlan<'a> {
             DeadLetterStorage::Shared(place) => place.to_string(),
             DeadLetterStorage::Topic(name) => format!("Kafka topic `{name}`"),
         };
-        let purge = format!("{}{store_option} --all", chosen.format_tailpost_command("dlq purge"));
+        let purge = format!(
+            "{}{store_option} --all",
+            self.format_command_for_after_removal("dlq purge")
+        );
         let removal = match (config.topic().is_some(), are_proven_own) {
             (true, _) => Err(ReasonToKeep::needs_manual_removal(
                 "Kafka cannot delete single records",
@@ -476,6 +480,14 @@ impl<'a> RemovalPlan<'a> {
         );
         self.leftovers
             .push(Leftover::new(LeftoverKind::DeadLetters, description, removal));
+    }
+
+    /// Names the file, because the state folder no longer resolves the pipeline's name by then.
+    fn format_command_for_after_removal(&self, command: &str) -> String {
+        format!(
+            "tailpost {command} {}",
+            pipeline_arguments(&self.file.path, self.arguments.pipeline.state_dir())
+        )
     }
 
     /// Stops at the first failure, which becomes an obstacle.
