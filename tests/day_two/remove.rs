@@ -477,7 +477,8 @@ fn remove_needs_accept_gap_if_a_replay_could_still_serve_an_optional_sink() {
 #[ignore = "make test-all"]
 fn the_purge_that_remove_prints_still_finds_a_pipeline_that_was_removed_by_name() {
     let bed = Bed::new(Db::Postgres);
-    let mut relay = relay_that_has_run(&bed, &format!("{ANY_OUTBOX}{DEAD_LETTERS}"));
+    let in_a_topic = "  dead_letter: {type: kafka, config: {topic: '<name>.dead'}}\n";
+    let mut relay = relay_that_has_run(&bed, &format!("{ANY_OUTBOX}{in_a_topic}"));
     bed.app().emit(&Event::default());
     relay.run_once();
     let state_dir = relay.state_dir();
@@ -490,8 +491,9 @@ fn the_purge_that_remove_prints_still_finds_a_pipeline_that_was_removed_by_name(
         state_dir.to_str().unwrap(),
     ];
     let ended = tailpost_reading("", arguments);
+    // Without a terminal, `--yes` answers the purge's question.
     run_command(
-        &ended.stdout.replace("needs it: ", "`").replace('\n', "`"),
+        &ended.stdout.replace("needs it: ", "`").replace('\n', " --yes`"),
         "tailpost dlq purge",
     );
 }
