@@ -43,7 +43,7 @@ const WORDS: CommandVerbForms = CommandVerbForms {
 /// The named replay gets more ids than this through a pipe.
 const MOST_IDS_IN_COMMAND: usize = 50;
 const SKIPPED_ROWS_MAY_HAVE_CHANGED: &str =
-    "rows were skipped by their present values, so an UPDATE may hide a missing event among them";
+    "rows were skipped by their present values, so verify cannot know whether an UPDATE hides a missing event";
 
 /// `pipeline` is the file's pipeline with only the chosen sink in the lead.
 pub(super) async fn verify_past_time_range(
