@@ -181,3 +181,15 @@ fn the_halt_for_a_failed_mask_says_that_giving_up_loses_the_value() {
     assert!(relay.log().contains("but loses that value"), "{}", relay.log());
     assert_ended(&give_up(&relay, &[&position]), 0, "the dead letter lacks the value");
 }
+
+#[test]
+fn give_up_does_not_advise_another_state_folder_if_a_running_pipeline_has_locked_the_checkpoint_file() {
+    let bed = Bed::new(Db::Postgres);
+    let mut relay = bed.relay(ANY_OUTBOX);
+    relay.start_ready();
+    bed.app().emit(&Event::of("1").key("a"));
+    bed.wait_done_to_the_end(&relay);
+    let ended = give_up(&relay, &["0/1"]);
+    assert_ended(&ended, 1, "give the event up without --stopped");
+    assert!(!ended.stderr.contains("--state-dir"), "{ended:?}");
+}

@@ -18,7 +18,7 @@ use crate::sources::{ReadAhead, RecoveryOverride};
 use crate::status::{PipelineStatus, PlannedGiveUp, State};
 use crate::stores::dead_letters::given_up_events_file_name;
 use crate::stores::leftovers::has_pipeline_used_state_folder;
-use crate::stores::marks::{OneLineStateFile, StateFileKind};
+use crate::stores::marks::{OneLineStateFile, PipelinePresence, StateFileKind};
 use crate::supervisor::{self, RunOptions};
 
 const STATE_POLL: Duration = Duration::from_millis(50);
@@ -91,6 +91,9 @@ pub(in crate::cli) async fn run_pipeline_to_give_up_event(
         None if file.pipeline.sink.is_exactly_once() => return Err(StoppedGiveUpError::NoTransactionalStore),
         None => with_given_up_events_store(file.pipeline),
     };
+    if PipelinePresence::is_checkpoint_file_locked(state_dir, &pipeline.name) {
+        return Err(StoppedGiveUpError::Running);
+    }
     peek_checkpoint(&pipeline, state_dir)
         .await?
         .ok_or(StoppedGiveUpError::NoCheckpoint)?;

@@ -24,9 +24,14 @@ impl PipelinePresence {
     /// Whether a process has the pipeline with this state folder. An earlier version locks only a checkpoint file.
     pub(crate) fn is_registered_as_running(state_dir: &Path, pipeline: &str) -> bool {
         let note = OneLineStateFile::new(state_dir, pipeline, StateFileKind::PipelineFile);
-        let is_locked = |file: File| matches!(file.try_lock(), Err(TryLockError::WouldBlock));
-        [note.path, FileStore::lock_path(state_dir, pipeline)]
-            .iter()
-            .any(|path| File::open(path).is_ok_and(is_locked))
+        is_locked(&note.path) || Self::is_checkpoint_file_locked(state_dir, pipeline)
     }
+
+    pub(crate) fn is_checkpoint_file_locked(state_dir: &Path, pipeline: &str) -> bool {
+        is_locked(&FileStore::lock_path(state_dir, pipeline))
+    }
+}
+
+fn is_locked(path: &Path) -> bool {
+    File::open(path).is_ok_and(|file| matches!(file.try_lock(), Err(TryLockError::WouldBlock)))
 }
