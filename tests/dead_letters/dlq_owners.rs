@@ -9,7 +9,7 @@ use crate::support::queues::Queue;
 use crate::support::queues::nats::Nats;
 use crate::support::queues::redis::Redis;
 use crate::support::relay::Relay;
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event, eventually};
+use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, Event, eventually};
 
 /// A pipeline that has stored dead letters, because its events have no type.
 struct Owner {
@@ -168,4 +168,26 @@ fn purging_a_shared_topic_stops_at_a_dead_letter_of_another_pipeline_by_default(
         "2 purged\n"
     );
     assert!(second.listed("id", &[]).is_empty());
+}
+
+#[test]
+fn the_replay_of_one_dead_letter_fails_if_its_sink_was_renamed() {
+    let mut owner = Owner::new(&(ANY_OUTBOX.replace("<topic>", "${event_type}") + DEAD_LETTERS));
+    owner.park("a1");
+    let id = &owner.listed("id", &[])[0];
+    let mended = owner.bed.fill(&format!("{ANY_OUTBOX}{DEAD_LETTERS}"));
+    owner.relay.rewrite(&mended.replace("id: k1", "id: renamed"));
+    let refused = owner.dlq("replay", &[id]);
+    assert!(
+        refused.code == 1 && refused.stderr.contains("has the id `k1`"),
+        "{refused:?}"
+    );
+    assert!(
+        owner
+            .done("replay", &["--all"])
+            .ends_with("0 published, 0 failed, 1 left out\n")
+    );
+    owner.relay.rewrite(&mended);
+    owner.done("replay", &[id]);
+    assert_eq!(owner.bed.values(1), ["1"]);
 }

@@ -290,7 +290,7 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
                  sink has the id `{}`",
                 letter.sink
             );
-            return self.count_and_print_skip(id, &why);
+            return self.leave_out_dead_letter(id, why);
         };
         let options = RebuildOptions {
             to: arguments.to.as_deref(),
@@ -313,8 +313,7 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
             topics.add(&record.topic);
         }
         match remade.map_err(|why| DlqError::Schema { id, why })? {
-            RebuildOutcome::LeftOut(why) if arguments.id.is_some() => Err(DlqError::NotToBeSent { id, why }),
-            RebuildOutcome::LeftOut(why) => self.count_and_print_skip(id, &why),
+            RebuildOutcome::LeftOut(why) => self.leave_out_dead_letter(id, why),
             RebuildOutcome::Invalid(why) => {
                 let why = with_remedy_for_masked_event(why, &letter.error);
                 if arguments.dry_run {
@@ -394,7 +393,11 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
         self.print_progress(format!("{id}\t{outcome}: {why}\n"))
     }
 
-    fn count_and_print_skip(&mut self, id: DeadLetterId, why: &str) -> Result<(), DlqError> {
+    /// Fails if the operator has asked for this dead letter by its ID.
+    fn leave_out_dead_letter(&mut self, id: DeadLetterId, why: String) -> Result<(), DlqError> {
+        if self.arguments.id.is_some() {
+            return Err(DlqError::NotToBeSent { id, why });
+        }
         self.counts.left_out += 1;
         self.print_progress(format!("{id}\tleft out: {why}\n"))
     }
