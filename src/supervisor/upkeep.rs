@@ -15,6 +15,7 @@ use crate::sources::cleanup::{CleanupContext, DeleteUnpublishedTrigger, OutboxCl
 use crate::sources::database::{self, ReplaySlot};
 use crate::status::PipelineStatus;
 use crate::stores::delivered::DeliveryNotes;
+use crate::stores::marks::SchemaIdNote;
 use crate::stores::shared;
 
 #[derive(Default)]
@@ -44,6 +45,11 @@ impl MaintenanceTasks {
             .spawn(shared::warn_of_data_loss_settings(pipeline.clone()).in_current_span());
         if let Some(note) = TargetLossNote::restore(pipeline, &options.state_dir, status) {
             upkeep.endless.spawn(note.save_periodically().in_current_span());
+        }
+        if let Some(note) = SchemaIdNote::restore(pipeline, &options.state_dir) {
+            upkeep
+                .endless
+                .spawn(note.compare_and_save_periodically().in_current_span());
         }
         if let Some((context, keeping)) = CleanupContext::new(pipeline, &options.state_dir, status) {
             upkeep.keeping_notes.spawn(keeping.in_current_span());

@@ -9,7 +9,7 @@ use crate::support::beds::kept_rows;
 use crate::support::registry::{SchemaType, TestRegistry};
 use crate::support::relay::Relay;
 use crate::support::target::{Answer, Target};
-use crate::support::{Bed, DEADLINE, Db, Event, eventually};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event, eventually};
 
 const ID_CHANGED: &str = "has lost or replaced id";
 const SUBJECT_A: &str = "/subjects/a/versions/latest";
@@ -451,4 +451,60 @@ fn a_stop_does_not_wait_for_a_failing_registry_and_the_next_start_sends_the_rest
         Vec::from_iter(target.requests().iter().map(|request| request.body[5])),
         [2, 4, 6]
     );
+}
+
+/// Publishes one event in a new run.
+fn count_id_warnings_of_next_run(bed: &Bed, relay: &mut Relay) -> usize {
+    bed.app().emit(&Event::of("1").key("a"));
+    relay.run_once();
+    relay.count_log("has another id than in an earlier run")
+}
+
+#[test]
+fn a_key_schema_that_gets_another_id_between_two_runs_gives_one_warning() {
+    let (bed, registry) = (Bed::new(Db::Postgres), TestRegistry::shared());
+    let register = |doc: &str| {
+        let schema = json!({"type": "string", "doc": bed.name.clone() + doc});
+        registry.register(&bed.name, SchemaType::Avro, &schema.to_string())
+    };
+    let old = register("");
+    let file = format!("{ANY_OUTBOX}  schema_registry: {{url: '{}'}}\n", registry.url());
+    let mut relay = bed.relay(&file.replace(
+        "id: k1",
+        "id: k1, key_encoding: {type: avro, subject: <name>, version: 1}",
+    ));
+    relay.run_once();
+    for _ in 0..2 {
+        assert_eq!(count_id_warnings_of_next_run(&bed, &mut relay), 0);
+    }
+    for path in ["/subjects/<name>", "/subjects/<name>?permanent=true"] {
+        assert_eq!(registry.request("DELETE", &bed.fill(path), "").code, 200);
+    }
+    let new = register(" again");
+    // A run without events must not forget the id.
+    relay.run_once();
+    assert_eq!(count_id_warnings_of_next_run(&bed, &mut relay), 1);
+    assert_eq!(relay.count_log(&format!("old_id={} new_id={}", old.id, new.id)), 1);
+    assert_eq!(count_id_warnings_of_next_run(&bed, &mut relay), 0);
+}
+
+#[test]
+fn a_new_version_between_two_runs_gives_a_warning_for_an_inline_schema_but_not_for_latest() {
+    for (encoding, warnings) in [("subject: a", 0), (r#"subject: a, schema: '"int"'"#, 1)] {
+        let (bed, registry, target) = (Bed::new(Db::Postgres), accepting_target(), accepting_target());
+        let serve_version = |version: u32| {
+            let found = json!({"id": 10 + version, "version": version, "schema": "\"int\""});
+            let by_version = format!("/subjects/a/versions/{version}");
+            serve_answers(
+                &registry,
+                json!({SUBJECT_A: found, "/subjects/a": found, by_version: found}),
+            );
+        };
+        serve_version(1);
+        let mut relay = bed.relay(&pipeline_to(&target, &registry_keys(&registry.url(), "1h"), encoding));
+        relay.run_once();
+        assert_eq!(count_id_warnings_of_next_run(&bed, &mut relay), 0);
+        serve_version(2);
+        assert_eq!(count_id_warnings_of_next_run(&bed, &mut relay), warnings, "{encoding}");
+    }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use hashlink::LruCache;
 use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::cache::MOST_ANSWERS;
@@ -168,4 +169,34 @@ pub(super) fn report_id_changes(registry: &SchemaRegistry, format: SchemaFormat,
     for loss in losses {
         status.report_data_lost_by_target(loss);
     }
+}
+
+/// A schema whose id must never change.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct FixedSchema {
+    pub(crate) subject: String,
+    chosen_by: FixedSelector,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum FixedSelector {
+    Version(u32),
+    /// The checksum of the pipeline file's `schema`.
+    Text(u32),
+}
+
+/// The ids that the pipeline's encodings have got from this registry.
+pub(crate) fn schema_ids_in_use(registry: &SchemaRegistry) -> Vec<(FixedSchema, u32)> {
+    registry.memory.with_private_cache(|history: &mut SchemaIdHistory| {
+        let ids = history.confirmed.iter().map(|(query, confirmed)| {
+            let chosen_by = match &query.selector {
+                SchemaSelector::Version(_) => FixedSelector::Version(confirmed.version),
+                SchemaSelector::Text { text, .. } => FixedSelector::Text(crc32fast::hash(text.as_bytes())),
+            };
+            let subject = query.subject.clone();
+            (FixedSchema { subject, chosen_by }, confirmed.id)
+        });
+        ids.collect()
+    })
 }

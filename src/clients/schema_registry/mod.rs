@@ -34,6 +34,7 @@ pub(crate) use cache::{RegistryAnswerCache, SchemaCache};
 pub(crate) use client::RegistryClient;
 pub(crate) use confirmation::SchemaIdConfirmer;
 pub(crate) use folder::{RegistryFolder, RegistryFolderError};
+pub(crate) use id_changes::{FixedSchema, schema_ids_in_use};
 pub(crate) use lookups::SchemaFetcher;
 
 /// The id of a schema that comes from no registry. A record with this id must never reach a target.

@@ -4,6 +4,7 @@ mod copy;
 pub(super) mod folder;
 mod notes;
 mod presence;
+mod schema_ids;
 mod servers;
 mod temporary_folder;
 
@@ -18,6 +19,7 @@ use crate::stores::checkpoints::{self, CheckpointError, Document};
 pub(crate) use copy::StoreWithLocalCopy;
 pub(crate) use notes::{OneLineStateFile, StateFileKind};
 pub(crate) use presence::PipelinePresence;
+pub(crate) use schema_ids::SchemaIdNote;
 
 /// A trace that a pipeline has left.
 #[derive(Debug, Clone)]

@@ -22,10 +22,12 @@ pub(crate) enum StateFileKind {
     PipelineFile,
     /// The position of an event that was given up while the pipeline was stopped.
     GivenUp,
+    /// The registry's ids of the schemas that the pipeline has encoded by.
+    SchemaIds,
 }
 
 impl StateFileKind {
-    pub(in crate::stores) const ALL: [Self; 8] = [
+    pub(in crate::stores) const ALL: [Self; 9] = [
         Self::FlagsRemoved,
         Self::FlagsRemovedInService,
         Self::StoodBy,
@@ -34,6 +36,7 @@ impl StateFileKind {
         Self::Failover,
         Self::PipelineFile,
         Self::GivenUp,
+        Self::SchemaIds,
     ];
 
     pub(super) fn file_suffix(self) -> &'static str {
@@ -46,6 +49,7 @@ impl StateFileKind {
             Self::Failover => "fail-over",
             Self::PipelineFile => "origin",
             Self::GivenUp => "given-up",
+            Self::SchemaIds => "schema-ids",
         }
     }
 }
