@@ -13,7 +13,7 @@ use crate::support::kafka::positions::Positions;
 use crate::support::load::{Load, Plan};
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::{Bed, DEADLINE, Db, Event, eventually, found, heavy, over_each};
+use crate::support::{Bed, DEADLINE, Db, Event, eventually, found, heavy, over_each, reaches};
 
 /// Time to finish a large load, even on a busy machine.
 const LONG: Duration = Duration::from_secs(180);
@@ -131,7 +131,8 @@ fn a_kafka_transaction_that_a_kill_interrupted_stays_invisible() {
         relay.start();
         is_open.then_some(())
     });
-    eventually(DEADLINE, "all the rest", || written(&bed) >= 90_000 && !open());
+    reaches(90_000, "records written", || written(&bed) as u64);
+    eventually(DEADLINE, "the last transaction has ended", || !open());
     relay.sigterm();
     assert_eq!(relay.wait_exit(DEADLINE), 0);
     relay.start_with(&["--once"]);

@@ -9,7 +9,7 @@ use crate::support::beds::topics::Plot;
 use crate::support::kafka::Record;
 use crate::support::relay::Relay;
 use crate::support::relay::event_position::Place;
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event, eventually, found, heavy, over_each};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event, eventually, found, heavy, over_each, reaches};
 
 /// A pipeline that sends each event to the topic in its field `gate`. A missing topic blocks the sink just before that
 /// event.
@@ -179,8 +179,8 @@ pub(crate) fn killed_inside_a_large_transaction(bed: &Bed, pipeline: &str, count
         Position::Mysql(saved) => !saved.partial.is_empty(),
         Position::Backfill(_) | Position::InRow(_) => false,
     };
-    eventually(DEADLINE, "a quarter acked", || {
-        bed.kafka.ends(&bed.topic("a")).values().sum::<i64>() > count as i64 / 4
+    reaches(count as u64 / 4 + 1, "records written", || {
+        bed.kafka.ends(&bed.topic("a")).values().sum::<i64>() as u64
     });
     wait_saved(&relay, "a place inside", middle);
     relay.sigkill();

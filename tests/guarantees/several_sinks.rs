@@ -14,7 +14,7 @@ use crate::support::kafka::acl;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::target::{Answer, Target};
-use crate::support::{Bed, DEADLINE, Db, Event, eventually, over_each};
+use crate::support::{Bed, DEADLINE, Db, Event, eventually, over_each, reaches};
 
 /// A pipeline with a file, an HTTP target and a topic. A position is saved only when all three have the events before
 /// it.
@@ -69,8 +69,8 @@ fn of_sink(relay: &Relay, metric: &str, sink: &str) -> u64 {
 }
 
 fn wait_published(relay: &Relay, sink: &str, count: u64) {
-    eventually(DEADLINE, &format!("{count} published by {sink}"), || {
-        of_sink(relay, "events_published_total", sink) >= count
+    reaches(count, &format!("published by {sink}"), || {
+        of_sink(relay, "events_published_total", sink)
     });
 }
 
