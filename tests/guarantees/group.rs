@@ -146,7 +146,7 @@ fn take_over_under_load(db: Db, count: usize) {
         let (relay, begun) = (&mut machines[index].relay, Instant::now());
         match fault {
             "kill -9" => relay.sigkill(),
-            "freeze" => relay.signal(Signal::STOP),
+            "freeze" => relay.freeze(),
             _ => relay.sigterm(),
         }
         wait_spread(&others.map(|other| &machines[other]), count);

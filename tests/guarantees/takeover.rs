@@ -215,7 +215,7 @@ fn takes_over_from_one_that_stood_still(db: Db, mode: Mode) {
     wait_stand_by(&mut second);
     load.allow(HALF);
     eventually(DEADLINE, "some are published", || first.published() >= HALF / 3);
-    first.signal(Signal::STOP);
+    first.freeze();
     trial.note_start();
     eventually(MISSED, "the second is ready", || is_ready(&second));
     load.allow(HALF / 2);

@@ -63,7 +63,7 @@ over_each_binlog!(a_binlog_reset_halts_a_running_pipeline: gtids, files, mariadb
 fn a_binlog_reset_halts_a_running_pipeline(binlog: Binlog) {
     let (_server, bed, mut relay) = two_read(binlog);
     relay.start_ready();
-    relay.signal(rustix::process::Signal::STOP);
+    relay.freeze();
     if binlog == Binlog::Mariadb {
         bed.run(&format!("KILL {}", bed.dump_of(&relay).unwrap()));
     }

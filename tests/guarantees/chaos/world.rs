@@ -298,7 +298,7 @@ impl World {
             if !instance.is_alive() {
                 return;
             }
-            instance.relay.signal(Signal::STOP);
+            instance.relay.freeze();
             instance.stopped = true;
         }
         self.pass(lasts);
@@ -358,14 +358,14 @@ impl World {
     fn fill(&self, begun: &Path) {
         eventually(DEADLINE, "no save under way", || {
             // Do not replace the file between its creation and its rename: the link would become the checkpoint.
-            let instance = self.instance(0);
+            let mut instance = self.instance(0);
             let running = if instance.stopped {
                 None
             } else {
                 instance.relay.running_pid()
             };
             if let Some(pid) = running {
-                instance.relay.signal(Signal::STOP);
+                instance.relay.freeze();
                 eventually(DEADLINE, "the process stands still", || stands_still(pid));
             }
             let made = !begun.exists() && symlink("/dev/full", begun).is_ok();

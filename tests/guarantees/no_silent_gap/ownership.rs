@@ -367,7 +367,7 @@ fn a_stand_by_halts_at_take_over_if_the_shared_checkpoint_is_lost() {
     active.start_ready();
     other.start();
     other.wait_log("standing by");
-    active.signal(rustix::process::Signal::STOP);
+    active.freeze();
     redis.run::<()>(&["FLUSHALL"]);
     active.sigkill();
     other.wait_halted(&["has run before"]);

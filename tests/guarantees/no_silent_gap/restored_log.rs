@@ -60,7 +60,7 @@ fn a_database_restore_halts_a_running_pipeline_even_if_it_was_idle_since_the_bac
     relay.start_ready();
     bed.app().write_elsewhere(1);
     bed.wait_done_to_the_end(&relay);
-    relay.signal(rustix::process::Signal::STOP);
+    relay.freeze();
     copy.restore(&server);
     write(&bed, "outbox", 2..=5);
     bed.app().write_elsewhere(2);

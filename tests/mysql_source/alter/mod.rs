@@ -130,7 +130,7 @@ fn all_rows_arrive_despite_alters_before_the_first_start_while_stopped_or_while_
     relay.start_ready();
     outbox.assert_all_published();
 
-    relay.signal(rustix::process::Signal::STOP);
+    relay.freeze();
     outbox.write_around(&migrations(db));
     relay.signal(rustix::process::Signal::CONT);
     outbox.assert_all_published();

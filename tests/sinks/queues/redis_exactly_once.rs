@@ -112,7 +112,7 @@ fn a_fenced_instance_reclaims_the_checkpoint_and_writes_no_duplicate() {
     relay.wait_published(1);
     let key = format!("tailpost:{}:checkpoint", bed.name);
     // This is what a newer instance does first. The old one must not commit again without reading the checkpoint.
-    relay.signal(Signal::STOP);
+    relay.freeze();
     bed.app().emit(&event("orders", "7", "2"));
     redis.run::<()>(&["HSET", &key, "owner", "a newer instance"]);
     relay.signal(Signal::CONT);

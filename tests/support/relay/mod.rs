@@ -10,7 +10,6 @@ use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -40,7 +39,6 @@ pub struct Relay {
     /// Index of the first log line of the current run.
     run: usize,
     expected_errors: Vec<String>,
-    was_frozen: AtomicBool,
     secrets: Vec<String>,
 }
 
@@ -59,7 +57,6 @@ impl Relay {
             log: Arc::default(),
             run: 0,
             expected_errors: Vec::new(),
-            was_frozen: AtomicBool::new(false),
             secrets: Vec::new(),
         }
     }
@@ -76,7 +73,6 @@ impl Relay {
             log: Arc::default(),
             run: 0,
             expected_errors: Vec::new(),
-            was_frozen: AtomicBool::new(false),
             secrets: self.secrets.clone(),
         }
     }
@@ -492,8 +488,14 @@ impl Relay {
     }
 
     pub fn signal(&self, signal: Signal) {
-        self.was_frozen.fetch_or(signal == Signal::STOP, Ordering::Relaxed);
         kill_process(Pid::from_raw(self.pid()).expect("a pid"), signal).expect("signal tailpost");
+    }
+
+    /// Stops the process until it gets SIGCONT.
+    pub fn freeze(&mut self) {
+        // A freeze can begin during a save. The save's time limit then passes, and the process rightly reports that.
+        self.expect_error("the checkpoint cannot be saved");
+        self.signal(Signal::STOP);
     }
 
     /// Sends SIGTERM once the process handles that signal. Right after the start, the signal would simply kill it.
@@ -566,12 +568,9 @@ impl Relay {
     }
 
     fn unexpected_errors(&self) -> Vec<String> {
-        // A freeze can begin during a save. The save's time limit then passes, and the process rightly reports that.
-        let was_frozen = self.was_frozen.load(Ordering::Relaxed);
         let log = self.log.lock().unwrap();
         log.iter()
             .filter(|line| is_error(line))
-            .filter(|line| !(was_frozen && line.contains("the checkpoint cannot be saved")))
             .filter(|line| !self.expected_errors.iter().any(|text| line.contains(text)))
             .cloned()
             .collect()
