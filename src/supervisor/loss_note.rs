@@ -30,10 +30,8 @@ impl TargetLossNote {
             .collect();
         let first = sinks.first()?;
         let note = OneLineStateFile::new(state_dir, &pipeline.name, StateFileKind::Failover);
-        let saved = note
-            .read()
-            .and_then(|text| serde_json::from_str::<Vec<TargetLossState>>(&text).ok());
-        if saved.is_none() && note.path.exists() {
+        let saved = note.read_json_or_default::<Vec<TargetLossState>>();
+        if saved.is_err() {
             for sink in &sinks {
                 sink.report_data_lost_by_target(TargetLoss::UnreadableNote {
                     file: note.path.display().to_string(),
@@ -69,10 +67,7 @@ impl TargetLossStore for TargetLossNote {
     fn save(&self) {
         let note = self.note.lock().unwrap_or_else(PoisonError::into_inner);
         let states: Vec<_> = self.sinks.iter().filter_map(|sink| sink.loss_state()).collect();
-        let Ok(line) = serde_json::to_string(&states) else {
-            return;
-        };
-        let failure = note.try_write(&line).err().filter(|_| !states.is_empty());
+        let failure = note.write_json(&states).err().filter(|_| !states.is_empty());
         if let (false, Some(error)) = (self.is_failing.swap(failure.is_some(), Ordering::Relaxed), failure) {
             tracing::warn!(
                 %error,

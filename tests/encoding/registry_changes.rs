@@ -1,5 +1,7 @@
 //! Ids, rules, rights and references that change in the registry.
 
+use std::fs;
+
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -507,4 +509,35 @@ fn a_new_version_between_two_runs_gives_a_warning_for_an_inline_schema_but_not_f
         serve_version(2);
         assert_eq!(count_id_warnings_of_next_run(&bed, &mut relay), warnings, "{encoding}");
     }
+}
+
+#[test]
+fn a_damaged_or_unwritable_file_of_schema_ids_gives_one_warning_and_is_written_again() {
+    let (bed, registry, target) = (Bed::new(Db::Postgres), accepting_target(), accepting_target());
+    let found = json!({"id": 11, "version": 1, "schema": "\"int\""});
+    serve_answers(&registry, json!({SUBJECT_A: found, "/subjects/a/versions/1": found}));
+    let mut relay = bed.relay(&pipeline_to(
+        &target,
+        &registry_keys(&registry.url(), "1h"),
+        "subject: a",
+    ));
+    relay.run_once();
+    assert_eq!(relay.count_log("the schema ids"), 0);
+
+    let file = relay.state_dir().join(bed.fill("<name>.schema-ids"));
+    fs::write(&file, "[[{").unwrap();
+    // A folder in place of the temporary file makes the write fail, even for root.
+    let obstacle = file.with_added_extension("tmp");
+    fs::create_dir(&obstacle).unwrap();
+    bed.app().emit(&Event::of("1").key("a"));
+    relay.start();
+    relay.wait_log("cannot save the schema ids");
+    fs::remove_dir(&obstacle).unwrap();
+    eventually(DEADLINE, "the id is saved", || {
+        fs::read_to_string(&file).unwrap().contains(",11]")
+    });
+    relay.wait_published(1);
+    relay.stop();
+    assert_eq!(relay.count_log("cannot read the schema ids"), 1);
+    assert_eq!(relay.count_log("cannot save the schema ids"), 1);
 }

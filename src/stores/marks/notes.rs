@@ -1,8 +1,11 @@
 //! Small facts that a run leaves in the state folder for the next start. A run that halts or waits saves no checkpoint, so
 //! the checkpoint cannot keep them.
 
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum StateFileKind {
@@ -70,13 +73,25 @@ impl OneLineStateFile {
         Some(fs::read_to_string(&self.path).ok()?.trim().to_owned())
     }
 
+    /// Gives the default only if there is no such file. A damaged or unreadable file is an error.
+    pub(crate) fn read_json_or_default<T: DeserializeOwned + Default>(&self) -> io::Result<T> {
+        if !self.path.exists() {
+            return Ok(T::default());
+        }
+        Ok(serde_json::from_str(&fs::read_to_string(&self.path)?)?)
+    }
+
+    pub(crate) fn write_json(&self, value: &impl Serialize) -> io::Result<()> {
+        self.try_write(&serde_json::to_string(value)?)
+    }
+
     pub(crate) fn write_best_effort(&self, line: &str) {
         if let Err(error) = self.try_write(line) {
             tracing::debug!(%error, file = %self.path.display(), "cannot leave a note for the next start");
         }
     }
 
-    pub(crate) fn try_write(&self, line: &str) -> std::io::Result<()> {
+    fn try_write(&self, line: &str) -> io::Result<()> {
         if self.read().as_deref() == Some(line) {
             return Ok(());
         }

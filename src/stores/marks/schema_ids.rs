@@ -33,6 +33,8 @@ pub(crate) struct SchemaIdNote {
     ids: LinkedHashMap<SchemaOfEncoding, u32>,
     /// The saved schemas that this run has not used yet. The registry's client reports changes within a run.
     not_compared: HashSet<SchemaOfEncoding>,
+    /// Whether the last write failed. It is then repeated, without another warning.
+    is_unsaved: bool,
 }
 
 impl SchemaIdNote {
@@ -53,15 +55,21 @@ impl SchemaIdNote {
             return None;
         }
         let file = OneLineStateFile::new(state_dir, &pipeline.name, StateFileKind::SchemaIds);
-        let saved: Vec<(SchemaOfEncoding, u32)> = file
-            .read()
-            .and_then(|line| serde_json::from_str(&line).ok())
-            .unwrap_or_default();
+        let saved: Vec<(SchemaOfEncoding, u32)> = file.read_json_or_default().unwrap_or_else(|error| {
+            tracing::warn!(
+                %error,
+                file = %file.path.display(),
+                "cannot read the schema ids of earlier runs, so a changed id gives no warning. Remedy: if the registry \
+                 was restored or replaced, check the published records with `tailpost verify`"
+            );
+            Vec::new()
+        });
         Some(Self {
             file,
             registries,
             not_compared: saved.iter().map(|(used, _)| used.clone()).collect(),
             ids: saved.into_iter().collect(),
+            is_unsaved: false,
         })
     }
 
@@ -98,9 +106,22 @@ impl SchemaIdNote {
         while self.ids.len() > MOST_IDS {
             self.ids.pop_front();
         }
-        if has_changed && let Ok(line) = serde_json::to_string(&Vec::from_iter(&self.ids)) {
-            self.file.write_best_effort(&line);
+        if has_changed || self.is_unsaved {
+            self.save();
         }
+    }
+
+    fn save(&mut self) {
+        let failure = self.file.write_json(&Vec::from_iter(&self.ids)).err();
+        if let (false, Some(error)) = (self.is_unsaved, &failure) {
+            tracing::warn!(
+                %error,
+                file = %self.file.path.display(),
+                "cannot save the schema ids in use, so the next run cannot warn of a changed id. Remedy: make the state \
+                 folder writable"
+            );
+        }
+        self.is_unsaved = failure.is_some();
     }
 }
 
