@@ -10,9 +10,9 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use super::output;
-use super::pipeline_choice::{StateFolderArgument, resolve_pipeline_path};
-use super::progress::ProgressBar;
+use super::shared::output;
+use super::shared::pipeline_choice::{StateFolderArgument, resolve_pipeline_path};
+use super::shared::progress::ProgressBar;
 use crate::config::environment::OptionalSecrets;
 use crate::config::pipeline_names::list_files_with_pipeline_names;
 use crate::config::{self, ProcessEnvironment};

@@ -7,10 +7,10 @@ use serde_json::json;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::output::{print_and_report_write_error, print_json};
-use super::pipeline_choice::OnePipelineArguments;
 use super::position::{PositionError, peek_checkpoint};
-use super::progress::ProgressBar;
+use super::shared::output::{print_and_report_write_error, print_json};
+use super::shared::pipeline_choice::OnePipelineArguments;
+use super::shared::progress::ProgressBar;
 use crate::config::{LoadedPipeline, Pipeline};
 use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;

@@ -11,7 +11,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use super::output;
+use super::shared::output;
 use crate::convert::{self, Conversion, debezium};
 use crate::model::report::error_text::error_chain;
 

@@ -35,5 +35,5 @@ pub(super) fn write_man_pages(ManualArguments { folder }: &ManualArguments) -> E
 pub(super) fn print_completions(arguments: &CompletionsArguments) -> ExitCode {
     let mut script = Vec::new();
     clap_complete::generate(arguments.shell, &mut Arguments::command(), "tailpost", &mut script);
-    super::output::print_and_return_exit_code(script)
+    super::shared::output::print_and_return_exit_code(script)
 }

@@ -3,10 +3,10 @@
 //! Results go to stdout, log lines and errors to stderr. The exit code is 0 for a clean stop, 1 for a failure, 2 for
 //! bad configuration or usage, and 3 if `tailpost alert` is told to fail on alerts and finds some.
 
-/// Writes a formatted line to standard error, and ignores failures. See [`output::print_to_stderr`].
+/// Writes a formatted line to standard error, and ignores failures. See [`shared::output::print_to_stderr`].
 macro_rules! complain {
     ($($text:tt)*) => {
-        $crate::cli::output::print_to_stderr(format_args!("{}\n", format_args!($($text)*)))
+        $crate::cli::shared::output::print_to_stderr(format_args!("{}\n", format_args!($($text)*)))
     };
 }
 
@@ -16,18 +16,15 @@ mod cleanup;
 mod convert;
 mod demo;
 mod dlq;
-mod group_options;
 mod init;
 mod manual;
-mod output;
-mod pipeline_choice;
 mod position;
-mod progress;
 mod remote;
 mod remove;
 mod replay;
 mod run;
 mod schema;
+mod shared;
 mod tail;
 mod test;
 mod validate;

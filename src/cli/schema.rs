@@ -5,5 +5,5 @@ use std::process::ExitCode;
 use crate::config::json_schema;
 
 pub(super) fn run() -> ExitCode {
-    super::output::print_and_return_exit_code(format!("{:#}\n", json_schema()))
+    super::shared::output::print_and_return_exit_code(format!("{:#}\n", json_schema()))
 }

@@ -7,8 +7,8 @@ use std::process::ExitCode;
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::output::{print_and_report_write_error, print_json};
-use super::pipeline_choice::PipelineListArguments;
+use super::shared::output::{print_and_report_write_error, print_json};
+use super::shared::pipeline_choice::PipelineListArguments;
 use crate::config::environment::OptionalSecrets;
 use crate::config::{self, ConfigErrors, LineAndColumn, LoadedPipeline, ProcessEnvironment};
 

@@ -11,13 +11,11 @@
 //! Placeholders are expanded after parsing, so a variable's value can never become YAML or a template field. Violations
 //! and Debug output never show values from the environment, a secret file, a DSN or `client_conf`.
 
-pub mod alert_limits;
-mod alerts;
+pub mod alerts;
 mod document;
 pub mod dsn;
 pub mod environment;
 pub mod error;
-mod error_text;
 mod inputs;
 mod key;
 mod outbox_fields;
@@ -28,7 +26,6 @@ mod reader;
 mod reload;
 mod schema;
 pub(crate) mod small_file;
-mod suggest;
 pub mod syntax;
 pub(crate) mod test_file;
 
@@ -39,6 +36,7 @@ use std::path::{Path, PathBuf};
 pub use alerts::{AlertFile, load_alerts};
 pub use dsn::{MysqlDsn, MysqlHost, PostgresDsn};
 pub use environment::{Environment, ProcessEnvironment};
+pub(crate) use error::suggest::lowercase_alphanumerics;
 pub use error::{ConfigError, ConfigErrors, ConfigNote, FileProblem, LineAndColumn, Violation};
 pub use inputs::InputFiles;
 pub use outbox_fields::{
@@ -61,7 +59,6 @@ pub use pipeline::{
 pub(crate) use pipeline::{EncodingConfig, EncodingInput, RESERVED_HEADERS, SchemaChoice, SchemaRegistration};
 pub use reload::PipelineFiles;
 pub use schema::json_schema;
-pub(crate) use suggest::lowercase_alphanumerics;
 pub use syntax::pattern::{NamePattern, OutboxPattern, PrefixPattern};
 pub use syntax::route::{RegexRewrite, Route};
 pub use syntax::template::{Template, TemplatePart};

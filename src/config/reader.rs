@@ -11,12 +11,12 @@ use std::time::Duration;
 use super::document::{DocumentNode, NodeValue};
 use super::environment::Environment;
 use super::error::FileProblem;
-use super::error_text::{
+use super::error::suggest::closest_match;
+use super::error::text::{
     describe_type, describe_value, is_secret_key_path, join_key_path, join_with_or, quote_or_redact,
 };
 use super::key::DummyValuePattern;
 use super::pipeline::CrossKeyCheckState;
-use super::suggest::closest_match;
 use super::syntax::placeholder::{self, TextSegment};
 use super::syntax::quantity::{self, format_duration, format_size};
 use super::syntax::url::{PORT_AS_HOST, host_is_port_number};

@@ -91,6 +91,8 @@ const MOVED: &[(&str, &str)] = &[
     ("stores::delivered::book", "stores::delivered::note_store"),
     ("stores::delivered::keeper", "stores::delivered::store_task"),
     ("supervisor::census", "supervisor::metric_tasks"),
+    ("supervisor::optional_sink", "supervisor::several_sinks::optional_sink"),
+    ("cli::progress", "cli::shared::progress"),
 ];
 
 /// Switches off the logs of client libraries, unless a filter names them. They repeat tailpost's own messages, and at

@@ -3,9 +3,9 @@
 use crate::model::acks::{DeliveryFailure, Seq};
 use crate::model::batch::LogBatch;
 use crate::model::dead_letter::DeadLetter;
-use crate::model::outgoing::OutgoingRecord;
 use crate::model::position::EventPosition;
 use crate::model::progress::{RecordOutcome, WatermarkProgress};
+use crate::model::record::outgoing::OutgoingRecord;
 use crate::model::record::{EventMetadata, Record};
 use crate::model::skip::SkipReason;
 

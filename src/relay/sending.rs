@@ -2,8 +2,8 @@
 //! record allow.
 
 use crate::model::failpoint;
-use crate::model::outgoing::OutgoingRecord;
 use crate::model::progress::RecordOutcome;
+use crate::model::record::outgoing::OutgoingRecord;
 use crate::model::skip::SkipReason;
 use crate::processors::ProcessOutcome;
 use crate::sinks::{RECORD_OVERHEAD, ReturnReason, ReturnedRecord, Sink};

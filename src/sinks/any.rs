@@ -16,7 +16,7 @@ use super::{ExactlyOnce, ReturnedRecord, Sink, SinkError, http};
 use crate::config::{self, Pipeline, QueueTarget};
 use crate::model::acks::{Acks, Seq};
 use crate::model::dead_letter::DeadLetter;
-use crate::model::outgoing::OutgoingRecord;
+use crate::model::record::outgoing::OutgoingRecord;
 use crate::sinks::kafka::parts::build_kafka_sink_parts;
 use crate::status::PipelineStatus;
 

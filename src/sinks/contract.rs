@@ -10,9 +10,9 @@ use tokio::time::Instant;
 
 use crate::model::acks::Seq;
 use crate::model::delivery::DeliveryError;
-use crate::model::outgoing::OutgoingRecord;
 use crate::model::position::Position;
 use crate::model::record::Record;
+use crate::model::record::outgoing::OutgoingRecord;
 
 use super::SinkError;
 

@@ -16,7 +16,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
 use crate::json::is_valid_json;
-use crate::model::encoded::RecordPart;
+use crate::model::record::encoded::RecordPart;
 use crate::model::record::{Header, Record};
 
 /// Whether the bytes are exactly one valid JSON document.

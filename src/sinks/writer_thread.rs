@@ -11,8 +11,8 @@ use super::{ReturnedRecord, Sink, SinkError};
 use crate::clients::backoff::Backoff;
 use crate::model::acks::{Acks, Seq};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
-use crate::model::outgoing::OutgoingRecord;
 use crate::model::record::Record;
+use crate::model::record::outgoing::OutgoingRecord;
 use crate::status::{PipelineStatus, RequiredAccess};
 
 /// Maximum number of records per write.

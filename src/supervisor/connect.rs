@@ -181,7 +181,7 @@ mod tests {
     use crate::status::SourceStatus;
     use crate::stores::checkpoints::CheckpointError;
     use crate::stores::checkpoints::file::FileStore;
-    use crate::supervisor::sink_progress::SinkIndex;
+    use crate::supervisor::several_sinks::sink_progress::SinkIndex;
 
     /// A source whose connections end as the script says, one after another.
     struct Script(Mutex<VecDeque<Connection>>);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::RunOptions;
 use super::pipeline_sink::PipelineSink;
-use super::sink_progress::SinkIndex;
+use super::several_sinks::sink_progress::SinkIndex;
 use super::upkeep::MaintenanceTasks;
 use crate::config::Pipeline;
 use crate::model::acks::Acks;

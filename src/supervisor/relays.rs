@@ -11,11 +11,11 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use super::Supervisor;
-use super::fan_out::{FanOut, ProgressCombiner};
-use super::optional_sink::{OptionalSink, OptionalSinkEnd, OptionalSinkError};
 use super::parts::PartsFactory;
 use super::session::{RequiredSink, SessionSignals};
-use super::sink_progress::SinkIndex;
+use super::several_sinks::fan_out::{FanOut, ProgressCombiner};
+use super::several_sinks::optional_sink::{OptionalSink, OptionalSinkEnd, OptionalSinkError};
+use super::several_sinks::sink_progress::SinkIndex;
 use crate::config::CommitPolicy;
 use crate::model::batch::LogBatch;
 use crate::model::position::Position;

@@ -8,7 +8,7 @@ use tracing::Instrument;
 
 use super::parts::PartsFactory;
 use super::pipeline_sink::PipelineSink;
-use super::sink_progress::SinkIndex;
+use super::several_sinks::sink_progress::SinkIndex;
 use super::{PipelineError, Supervisor};
 use crate::config::{
     CheckpointConfig, CommitPolicy, DeadLetterConfig, DeadLetterStorage, ErrorPolicy, OversizedDeadLetter, Pipeline,

@@ -14,8 +14,8 @@ use tokio::time::timeout;
 
 use self::report::CheckReport;
 use self::row_dry_run::{ExampleRecord, SampleRowDryRun};
-use super::group_options::{self, GroupArguments};
-use super::pipeline_choice::PipelineListArguments;
+use super::shared::group_options::{self, GroupArguments};
+use super::shared::pipeline_choice::PipelineListArguments;
 use crate::clients::kafka;
 use crate::config;
 use crate::model::event::UnreadableReason;

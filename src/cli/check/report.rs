@@ -6,10 +6,12 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::row_dry_run::ExampleRecord;
-use crate::cli::output::{colour_by_level, escape_control_chars, print_and_report_write_error, stdout_shows_colours};
+use crate::cli::shared::output::{
+    colour_by_level, escape_control_chars, print_and_report_write_error, stdout_shows_colours,
+};
 use crate::config::LoadedPipeline;
-use crate::model::encoded::RecordPart;
 use crate::model::record::Record;
+use crate::model::record::encoded::RecordPart;
 use crate::model::report::diagnosis::Diagnosis;
 use crate::model::report::finding::{Finding, FindingLevel};
 use crate::sinks::json_line;

@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use crate::cli::output::stdout_shows_colours;
+use crate::cli::shared::output::stdout_shows_colours;
 
 /// Prints the demo's output, and flushes each line at once.
 #[derive(Debug)]

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-use crate::cli::output::escape_control_chars;
+use crate::cli::shared::output::escape_control_chars;
 use crate::stores::dead_letters::{ListedDeadLetter, StoredDeadLetter};
 
 use super::error::DlqError;

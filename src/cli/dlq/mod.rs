@@ -21,7 +21,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 
-use super::pipeline_choice::OnePipelineArguments;
+use super::shared::pipeline_choice::OnePipelineArguments;
 use crate::config::Pipeline;
 use crate::model::report::error_text::error_chain;
 use crate::observe::logs;

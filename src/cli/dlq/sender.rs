@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use crate::config::Pipeline;
 use crate::model::delivery::DeliveryError;
-use crate::model::outgoing::OutgoingRecord;
 use crate::model::progress::{RecordOutcome, WatermarkProgress};
 use crate::model::record::Record;
+use crate::model::record::outgoing::OutgoingRecord;
 use crate::relay::window::{InFlightWindow, WindowLimits};
 use crate::sinks::{AnySink, ReturnReason, ReturnedRecord, Sink, SinkError, SinkFactory, poll_reports_once};
 use crate::status::PipelineStatus;

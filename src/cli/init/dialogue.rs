@@ -3,7 +3,7 @@
 use std::io::{self, BufRead, IsTerminal};
 
 use super::error::InitError;
-use crate::cli::output::print_to_stderr;
+use crate::cli::shared::output::print_to_stderr;
 
 #[derive(Default)]
 pub(super) struct UserDialogue {

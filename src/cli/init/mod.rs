@@ -151,7 +151,7 @@ async fn generate_pipeline_file_and_sql(arguments: &InitArguments) -> Result<Exi
     database.close().await;
     report::save_setup_sql(&setup, arguments.sql.as_deref())?;
     let text = dialogue.warnings_as_yaml_comments() + &text;
-    let code = super::output::print_and_return_exit_code(match arguments.json {
+    let code = super::shared::output::print_and_return_exit_code(match arguments.json {
         true => format!("{:#}\n", report::json_report(&text, &draft, &setup, &dialogue)),
         false => text,
     });

@@ -16,8 +16,8 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::output;
-use super::pipeline_choice::OnePipelineArguments;
+use super::shared::output;
+use super::shared::pipeline_choice::OnePipelineArguments;
 use crate::config::Pipeline;
 use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;

@@ -13,7 +13,7 @@ pub(super) async fn run(stored: &PipelineCheckpoint<'_>, as_json: bool) -> Resul
         true => format_json(stored, position.as_ref())?,
         false => format_text(stored, position.as_ref()),
     };
-    crate::cli::output::print(text + "\n").map_err(PositionError::Output)
+    crate::cli::shared::output::print(text + "\n").map_err(PositionError::Output)
 }
 
 fn format_json(stored: &PipelineCheckpoint<'_>, position: Option<&Position>) -> Result<String, PositionError> {

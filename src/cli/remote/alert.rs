@@ -10,9 +10,9 @@ use secrecy::{ExposeSecret, SecretString};
 use serde_json::json;
 
 use super::client::{self, ClientError, ServerArguments, TailpostApiClient};
-use crate::cli::output;
-use crate::cli::pipeline_choice::RunningPipelineArguments;
-use crate::config::alert_limits::{AlertLimit, AlertOverrides};
+use crate::cli::shared::output;
+use crate::cli::shared::pipeline_choice::RunningPipelineArguments;
+use crate::config::alerts::limits::{AlertLimit, AlertOverrides};
 use crate::config::syntax::quantity::{self, parse_duration, parse_size};
 use crate::config::syntax::url::{PORT_AS_HOST, host_is_port_number, parse_url};
 use crate::config::{AlertFile, ProcessEnvironment, load_alerts};

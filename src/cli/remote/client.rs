@@ -10,7 +10,7 @@ use secrecy::{ExposeSecret, SecretString};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::cli::pipeline_choice::quoted_list;
+use crate::cli::shared::pipeline_choice::quoted_list;
 use crate::clients::http;
 use crate::config::syntax::url::{PORT_AS_HOST, host_is_port_number};
 use crate::observe::give_up::{GiveUp, GivenUp};

@@ -8,8 +8,8 @@ use serde_json::json;
 
 use super::client::{self, ClientError, ServerArguments, TailpostApiClient, TokenArgument};
 use crate::cli::dlq::given_up::run_pipeline_to_give_up_event;
-use crate::cli::output;
-use crate::cli::pipeline_choice::OnePipelineArguments;
+use crate::cli::shared::output;
+use crate::cli::shared::pipeline_choice::OnePipelineArguments;
 use crate::cli::tail::narrow_pipeline_to_sink;
 use crate::model::report::error_text::error_chain;
 use crate::observe::give_up::{GiveUp, GivenUp};

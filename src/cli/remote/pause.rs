@@ -6,8 +6,8 @@ use clap::Args;
 use serde_json::json;
 
 use super::client::{self, ClientError, ServerArguments, TailpostApiClient, TokenArgument};
-use crate::cli::output;
-use crate::cli::pipeline_choice::RunningPipelineArguments;
+use crate::cli::shared::output;
+use crate::cli::shared::pipeline_choice::RunningPipelineArguments;
 use crate::model::report::error_text::error_chain;
 
 #[derive(Debug, Args)]

@@ -6,7 +6,7 @@ use clap::Args;
 use serde_json::json;
 
 use super::client::{self, ServerArguments, TailpostApiClient, TokenArgument};
-use crate::cli::output;
+use crate::cli::shared::output;
 use crate::model::report::error_text::error_chain;
 
 #[derive(Debug, Args)]

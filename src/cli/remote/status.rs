@@ -7,8 +7,8 @@ use clap::Args;
 use secrecy::SecretString;
 
 use super::client::{self, ServerArguments, TailpostApiClient};
-use crate::cli::output;
-use crate::cli::pipeline_choice::RunningPipelineArguments;
+use crate::cli::shared::output;
+use crate::cli::shared::pipeline_choice::RunningPipelineArguments;
 use crate::clients::kafka::group::GroupName;
 use crate::model::report::error_text::error_chain;
 use crate::observe::report::{PipelineReport, Report};

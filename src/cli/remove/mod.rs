@@ -8,7 +8,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 
-use super::pipeline_choice::OnePipelineArguments;
+use super::shared::pipeline_choice::OnePipelineArguments;
 use crate::clients::kafka::group::GroupName;
 use crate::model::report::error_text::error_chain;
 use crate::observe::logs::{self, LogFormat};

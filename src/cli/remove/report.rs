@@ -4,7 +4,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::plan::RemovalPlan;
-use crate::cli::output::{escape_control_chars, print_and_report_write_error, print_json};
+use crate::cli::shared::output::{escape_control_chars, print_and_report_write_error, print_json};
 use crate::model::report::diagnosis::Diagnosis;
 use crate::model::report::leftover::LeftoverKind;
 

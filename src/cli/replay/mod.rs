@@ -15,9 +15,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::dlq::{DlqError, read_dead_lettered_events};
-use super::pipeline_choice::OnePipelineArguments;
 use super::position::PositionError;
-use super::progress::ProgressBar;
+use super::shared::pipeline_choice::OnePipelineArguments;
+use super::shared::progress::ProgressBar;
 use crate::config::syntax::url::{PORT_AS_HOST, host_is_port_number};
 use crate::config::{LoadedPipeline, Pipeline, SinkConfig};
 use crate::model::position::Position;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::cli::pipeline_choice::pipeline_file_of_last_run;
+use crate::cli::shared::pipeline_choice::pipeline_file_of_last_run;
 use crate::config::SourceConfig;
 use crate::observe::pipeline_registry::{AbandonedSlot, PipelineRegistry};
 use crate::sources::database::leftovers::{is_slot_idle, slot_name};

@@ -17,9 +17,9 @@ use clap::Args;
 use secrecy::SecretString;
 use tokio_util::sync::CancellationToken;
 
-use super::group_options::{self, GroupArguments};
-use super::pipeline_choice::PipelineListArguments;
 use super::remote::client::parse_token;
+use super::shared::group_options::{self, GroupArguments};
+use super::shared::pipeline_choice::PipelineListArguments;
 use crate::clients::kafka::group::{GroupCluster, GroupMembership};
 use crate::clients::otlp::{CollectorEndpoint, DispatchLogExporters, OtlpError, TraceExporter};
 use crate::config::{LoadedPipeline, PipelineFiles};

@@ -12,7 +12,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::abandoned_slots::{SourcesByPipeline, watch_for_abandoned_slots};
 use super::reload_watcher::ReloadedFiles;
 use super::restarts::RestartPlan;
-use crate::cli::group_options;
+use crate::cli::shared::group_options;
 use crate::clients::kafka::group::GroupChannels;
 use crate::clients::otlp::{DispatchLogExporters, OtlpError, TraceExporter};
 use crate::config::{CommitPolicy, LoadedPipeline};

@@ -12,8 +12,8 @@ use clap::Args;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::output::{print_and_report_write_error, print_json};
-use super::pipeline_choice::{StateFolderArgument, resolve_pipeline_path};
+use super::shared::output::{print_and_report_write_error, print_json};
+use super::shared::pipeline_choice::{StateFolderArgument, resolve_pipeline_path};
 use crate::clients::schema_registry::{RegistryFolder, RegistryFolderError};
 use crate::config::ConfigError;
 use crate::config::test_file::{TestCase, TestFile, list_test_files};

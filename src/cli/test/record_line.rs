@@ -9,8 +9,8 @@ use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
 use crate::clients::schema_registry::UNKNOWN_VERSION;
-use crate::model::encoded::{RecordPart, UsedSchema};
 use crate::model::record::Record;
+use crate::model::record::encoded::{RecordPart, UsedSchema};
 use crate::sinks::json_line::write_record;
 
 /// The line of `tailpost tail`, without the ids of schemas, which only a registry knows.

@@ -14,10 +14,10 @@ use std::process::ExitCode;
 use clap::Args;
 
 use super::dlq::DlqError;
-use super::output::{escape_control_chars, print};
-use super::pipeline_choice::OnePipelineArguments;
 use super::position::PositionError;
 use super::replay::selection::EventSelection;
+use super::shared::output::{escape_control_chars, print};
+use super::shared::pipeline_choice::OnePipelineArguments;
 use crate::config::{LoadedPipeline, Pipeline};
 use crate::model::delivery::DeliveryError;
 use crate::model::report::error_text::error_chain;

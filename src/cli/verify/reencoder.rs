@@ -7,8 +7,8 @@ use crate::clients::schema_registry::{FetchedSchema, RegistryAnswer, RegistryCli
 use crate::config::syntax::schema_version::SchemaVersion;
 use crate::config::{EncodingConfig, Pipeline, SchemaChoice, SchemaFormat, SinkEncoding};
 use crate::encoding::RegistrySchemaId;
-use crate::model::encoded::RecordPart;
 use crate::model::record::Record;
+use crate::model::record::encoded::RecordPart;
 use crate::processors::write_confluent_wire_format;
 
 const MOST_SCHEMAS: usize = 10_000;

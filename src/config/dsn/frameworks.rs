@@ -4,7 +4,7 @@
 //! parser to refuse.
 
 use super::syntax::DsnSetting;
-use crate::config::suggest::lowercase_alphanumerics;
+use crate::config::error::suggest::lowercase_alphanumerics;
 
 /// The spellings of other clients for one database. Option names are in lower case, without `_` and `-`.
 pub(super) struct ForeignDsnSpellings {

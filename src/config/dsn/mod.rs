@@ -16,8 +16,8 @@ use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
+use super::error::suggest::closest_match;
 use super::small_file::describe_read_error;
-use super::suggest::closest_match;
 
 pub(crate) use any::DatabaseDsn;
 pub use mysql::{MysqlDsn, MysqlHost};

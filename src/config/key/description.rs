@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::config::error_text::join_with_or;
+use crate::config::error::text::join_with_or;
 use crate::config::syntax::quantity::{format_duration, format_size};
 
 /// The description of one key in a YAML mapping.

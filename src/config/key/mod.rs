@@ -26,7 +26,7 @@ pub(super) use tagged::{TypeTagKey, TypeTagVariant};
 pub(super) use value::*;
 
 use super::document::{DocumentNode, NodeValue};
-use super::error_text::join_key_path;
+use super::error::text::join_key_path;
 use super::reader::{ConfigField, ConfigReader, Mapping, ReadResult};
 use description::{AllowedFormats, KeyDescription, WhenAbsent};
 

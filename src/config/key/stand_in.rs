@@ -6,7 +6,7 @@
 use super::ValueDescription;
 use super::value::TypeDescription;
 use crate::config::document::{DocumentNode, NodeValue};
-use crate::config::error_text::shorten_to_one_line;
+use crate::config::error::text::shorten_to_one_line;
 use crate::config::inputs::truncated_sha256;
 use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
 use crate::config::syntax::placeholder::{TextSegment, resolve_placeholder, split_into_segments};

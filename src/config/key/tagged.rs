@@ -3,8 +3,8 @@
 use super::description::{TaggedMapping, ValueDescription, VariantDescription};
 use super::{ConfigValueParser, Section};
 use crate::config::error::FileProblem;
+use crate::config::error::suggest::closest_match;
 use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
-use crate::config::suggest::closest_match;
 
 /// The keys that a mapping has for one value of `type`.
 pub(in crate::config) struct TypeTagVariant<T> {

@@ -2,8 +2,8 @@
 
 use super::referenced::{FieldPurpose, ReferencedField};
 use super::{OutboxFields, ProcessorFields};
+use crate::config::error::suggest::closest_match;
 use crate::config::pipeline::{TableLayout, column_names_match_loosely};
-use crate::config::suggest::closest_match;
 use crate::config::syntax::pattern::OutboxPattern;
 use crate::model::row::NameCase;
 

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 
 use reqwest::Url;
 
-use super::http_client::base_url_parser;
+use super::connection::http_client::base_url_parser;
 use super::nest_under_required_config_key;
 use super::template::template_with_metadata_parser;
 use crate::config::error::FileProblem;
-use crate::config::error_text::quote_or_redact;
+use crate::config::error::text::quote_or_redact;
 use crate::config::key::{
     ConfigValueParser, Section, TypeTagKey, TypeTagVariant, byte_size, constant_section, file_path, free_form_mapping,
     integer, keys, mapping, non_empty_text,

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::config::document::NodeValue;
-use crate::config::error_text::describe_value;
+use crate::config::error::text::describe_value;
 use crate::config::key::{
     ConfigValueParser, Section, TypeTagKey, TypeTagVariant, ValueDescription, constant_section, is_mapping, is_text,
     keys, keyword_enum, text, validated_text,

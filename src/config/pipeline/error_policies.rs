@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use secrecy::SecretString;
 
-use super::http_client::headers_parser;
+use super::connection::http_client::headers_parser;
 use super::shared_stores;
 use super::template::non_checkpoint_topic_parser;
 use crate::config::key::{

@@ -6,13 +6,12 @@
 mod audit;
 mod backfill_replay_cleanup;
 mod checkpoint;
+mod connection;
 mod delivery;
 mod destination;
 mod envelope;
 mod error_policies;
 mod facts;
-mod http_client;
-mod login;
 mod processors;
 mod schema_registry;
 mod shared_stores;
@@ -21,7 +20,6 @@ mod sinks;
 mod source;
 mod spec;
 mod template;
-mod tls;
 mod top_level;
 mod transactions;
 
@@ -35,15 +33,16 @@ pub use crate::model::time::time_format::TimeUnit;
 pub use audit::{AuditConfig, AuditFieldNames, DispatchOutputConfig, WITHOUT_OTLP};
 pub use backfill_replay_cleanup::{BackfillConfig, CleanupConfig, ExistingRows};
 pub use checkpoint::{CheckpointConfig, CheckpointTopic};
+pub use connection::http_client::HttpAuth;
+pub(crate) use connection::http_client::RESERVED_HEADERS;
+pub use connection::login::{AwsIdentity, KafkaLogin, OauthClient, PasswordSource};
+pub use connection::tls::{SslMode, TlsSettings};
 pub use delivery::{BackoffConfig, DeliveryConfig};
 pub use envelope::{ChangeTypeFormat, CloudEvents, CloudEventsMode, DEFAULT_TYPE_PREFIX, DebeziumSchema, Envelope};
 pub use error_policies::{
     DeadLetterConfig, DeadLetterFile, DeadLetterStorage, ErrorPolicies, ErrorPolicy, OversizedDeadLetter, WebhookConfig,
 };
 pub(super) use facts::CrossKeyCheckState;
-pub use http_client::HttpAuth;
-pub(crate) use http_client::RESERVED_HEADERS;
-pub use login::{AwsIdentity, KafkaLogin, OauthClient, PasswordSource};
 pub use processors::{
     BinaryMode, BrokenRuleAction, Comparison, ConnectSchemaSource, DebeziumCloudEvent, DebeziumFormats, DecimalMode,
     EventIdField, FieldTest, FilterCondition, FilterConfig, FilterLiteral, HeaderEncoding, HeaderNames,
@@ -68,7 +67,6 @@ pub use source::{
     GtidStart, MysqlSourceConfig, MysqlStart, OutboxSelection, ParseGtidStartError, PostgresSourceConfig,
     PostgresStart, SlotKind, SourceConfig,
 };
-pub use tls::{SslMode, TlsSettings};
 pub(super) use top_level::{describe_pipeline_file_keys, read_pipeline};
 
 /// The configuration of one pipeline: a source, its processors and its sinks.

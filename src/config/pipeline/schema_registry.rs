@@ -7,9 +7,9 @@ use std::time::Duration;
 use reqwest::Url;
 use secrecy::SecretString;
 
-use super::http_client::{USE_AUTH, base_url_parser, define_auth_key_with_extra_type, headers_parser};
-use super::login::{client_cache_section, oauth_section};
-use super::tls::define_tls_key;
+use super::connection::http_client::{USE_AUTH, base_url_parser, define_auth_key_with_extra_type, headers_parser};
+use super::connection::login::{client_cache_section, oauth_section};
+use super::connection::tls::define_tls_key;
 use super::{HttpAuth, OauthClient, TlsSettings};
 use crate::config::key::{
     ConfigKey, ConfigValueParser, HOUR, Section, TypeTagVariant, constant_section, duration, file_path, keys, mapping,

@@ -1,10 +1,10 @@
 //! The value types for templates and topic names.
 
 use crate::config::error::FileProblem;
-use crate::config::error_text::describe_value;
+use crate::config::error::suggest::closest_match;
+use crate::config::error::text::describe_value;
 use crate::config::key::{ConfigValueParser, ValueDescription, describe_text_format, validated_text};
 use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
-use crate::config::suggest::closest_match;
 use crate::config::syntax::placeholder::{self, TextSegment, is_in_capitals};
 use crate::config::syntax::template::{
     SOURCE_FACTS, Template, TemplateError, TemplatePart, is_env_or_file_placeholder,

@@ -4,7 +4,7 @@ use std::io::{self, Read};
 
 use crate::config::environment::Environment;
 use crate::config::error::FileProblem;
-use crate::config::error_text::shorten_to_one_line;
+use crate::config::error::text::shorten_to_one_line;
 
 /// Size limit for a secret file. A secret is one line or a certificate, so a larger file is the wrong file or is
 /// endless.

@@ -13,7 +13,6 @@ mod mysql;
 mod past;
 mod processors;
 mod properties;
-mod queues;
 mod rules;
 mod secrets;
 mod several_sinks;

@@ -15,7 +15,6 @@
 mod capture_lists;
 mod cloudevents;
 mod column_formats;
-mod column_placements;
 mod connection;
 mod conversion_state;
 mod converters;
@@ -23,13 +22,10 @@ mod expressions;
 mod input;
 mod java_regex;
 mod name_patterns;
-mod other_transforms;
 mod output_validation;
 mod queues;
-mod record_edits;
 mod registry;
 mod remaining_options;
-mod router;
 mod settings;
 mod sink;
 mod source;
@@ -40,10 +36,10 @@ use thiserror::Error;
 use self::capture_lists::ConnectorCaptureLists;
 use self::conversion_state::ConversionState;
 use self::input::{ConnectorInput, Platform};
-use self::router::RoutedOutboxes;
 use self::settings::ConnectorOption;
 use self::source::SourceSelection;
 use self::transforms::Transform;
+use self::transforms::router::RoutedOutboxes;
 use super::Conversion;
 use super::report::{ConversionReport, OptionOutcome};
 use super::yaml::{YamlMapping, YamlNode};
@@ -172,7 +168,7 @@ fn build_pipeline(
     if let Some(decoder) = decoder {
         formats.messages_keep_nulls = convert_message_decoder(conversion, decoder);
     }
-    let trace = tracer.map(|tracer| other_transforms::convert_tracing_transform(conversion, tracer));
+    let trace = tracer.map(|tracer| transforms::other_transforms::convert_tracing_transform(conversion, tracer));
     let captured = ConnectorCaptureLists::take_from_options(conversion, database, decodes);
     let takes_all = routers.iter().any(|router| router.predicate.is_none());
     let shares: Vec<RouterAssignment> = routers
@@ -190,9 +186,10 @@ fn build_pipeline(
     let column_formats = column_formats::convert_column_format_options(conversion, formats.numeric_decimals.as_ref());
     let table_prefix = format!("{}{}", prefix.given.value, captured.delimiter);
     let is_only = shares.len() == 1;
-    let mut processors: Vec<YamlMapping> = other_transforms::convert_skipped_operations(conversion, has_outbox_tables)
-        .into_iter()
-        .collect();
+    let mut processors: Vec<YamlMapping> =
+        transforms::other_transforms::convert_skipped_operations(conversion, has_outbox_tables)
+            .into_iter()
+            .collect();
     for mut share in shares {
         let outboxes = RoutedOutboxes {
             database,
@@ -204,20 +201,24 @@ fn build_pipeline(
             record_edits: &record_edits,
             table_prefix: &table_prefix,
         };
-        processors.push(router::build_outbox_processor(conversion, &mut share.router, &outboxes));
-        other_transforms::report_predicate_and_unknown_options(conversion, share.router);
+        processors.push(transforms::router::build_outbox_processor(
+            conversion,
+            &mut share.router,
+            &outboxes,
+        ));
+        transforms::other_transforms::report_predicate_and_unknown_options(conversion, share.router);
     }
     for other in others {
         if formats.cloudevents.is_some() && cloudevents::only_copies_metadata_to_headers(&other) {
             let text = "tailpost writes CloudEvents without these headers, and does not send them";
-            other_transforms::report_outcome_for_transform(
+            transforms::other_transforms::report_outcome_for_transform(
                 conversion,
                 other,
                 OptionOutcome::Different,
                 text.to_owned(),
             );
         } else {
-            other_transforms::report_unconverted_transform(conversion, other);
+            transforms::other_transforms::report_unconverted_transform(conversion, other);
         }
     }
     let ordinary = conversion.has_ordinary.then_some((&prefix.given, database));
@@ -326,10 +327,12 @@ impl TransformChain {
         let mut chain = Self::default();
         for transform in transforms {
             match transform.class.as_str() {
-                router::CLASS => chain.routers.push(transform),
+                transforms::router::CLASS => chain.routers.push(transform),
                 DECODER => chain.decoder = Some(transform),
-                other_transforms::TRACER => chain.tracer = Some(transform),
-                record_edits::INSERT_HEADER | record_edits::REGEX_ROUTER => chain.record_edits.push(transform),
+                transforms::other_transforms::TRACER => chain.tracer = Some(transform),
+                transforms::record_edits::INSERT_HEADER | transforms::record_edits::REGEX_ROUTER => {
+                    chain.record_edits.push(transform)
+                }
                 _ => chain.others.push(transform),
             }
         }
@@ -487,7 +490,7 @@ fn convert_message_decoder(conversion: &mut ConversionState, mut decoder: Transf
         conversion.report_converted(&given.option, "spec.processors[].drop_null_members");
         given.value_eq_ignore_case("true")
     });
-    other_transforms::report_predicate_and_unknown_options(conversion, decoder);
+    transforms::other_transforms::report_predicate_and_unknown_options(conversion, decoder);
     keeps_nulls
 }
 

@@ -1,8 +1,8 @@
 //! The schemas with which a row's records were sent. The clean-up keeps the row if the registry has lost one of them.
 
 use super::{length_prefixed_parts, push_length_prefixed};
-use crate::model::encoded::UsedSchema;
 use crate::model::record::Record;
+use crate::model::record::encoded::UsedSchema;
 
 /// Enough of a schema to recognise it in a registry.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

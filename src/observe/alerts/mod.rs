@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::report::{PipelineReport, Report};
 use super::status_lines::{format_age, format_size as format_rounded_size};
-use crate::config::alert_limits::{AlertLimit, AlertOverrides};
+use crate::config::alerts::limits::{AlertLimit, AlertOverrides};
 use crate::config::syntax::quantity::{format_duration, format_size};
 use crate::model::skip::SkipReason;
 use crate::status::State;

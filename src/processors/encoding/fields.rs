@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use crate::config::{OutboxConfig, Pipeline, ProcessorConfig, SinkEncoding, SinkPayloadSource};
 use crate::model::dead_letter::dead_letter_headers::SCHEMA_FIELDS;
-use crate::model::encoded::ReencodingData;
+use crate::model::record::encoded::ReencodingData;
 use crate::processors::EventProblem;
+use crate::processors::field::lookup::{ChangeProperties, OutboxField};
 use crate::processors::field::{EventFields, FieldRegistry, FieldValue};
-use crate::processors::field_lookup::{ChangeProperties, OutboxField};
 use crate::stores::dead_letters::StoredDeadLetter;
 
 /// The fields that the templates of a sink's encodings use, each with its name in the templates.

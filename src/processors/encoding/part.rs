@@ -9,7 +9,7 @@ use crate::clients::schema_registry::{FetchedSchema, RegistryAnswer, SchemaCache
 use crate::config::syntax::schema_version::SchemaVersion;
 use crate::config::{EncodingConfig, EncodingInput, SchemaChoice, Template};
 use crate::encoding::{Encoder, EncoderInput, RegistrySchemaId, SchemaMismatch};
-use crate::model::encoded::{RecordPart, UsedSchema};
+use crate::model::record::encoded::{RecordPart, UsedSchema};
 use crate::model::report::error_text::one_line_excerpt;
 use crate::processors::field::FieldText;
 use crate::processors::template::{CompiledTemplate, RenderOutcome};

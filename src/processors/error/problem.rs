@@ -4,7 +4,7 @@ use super::ProcessErrorKind;
 use crate::config::pipeline::{BrokenRuleAction, OnUpdate};
 use crate::json::TextFault;
 use crate::model::dead_letter::DeadLetterReason;
-use crate::model::encoded::RecordPart;
+use crate::model::record::encoded::RecordPart;
 use crate::model::sequence_fault::SequenceFault;
 
 /// The reason why an event cannot become a record.

@@ -18,8 +18,8 @@ mod number;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
+use super::field::lookup::{ChangeFieldRef, FieldLookup, FieldLookupResult};
 use super::field::{FieldRegistry, FieldText, FieldValue};
-use super::field_lookup::{ChangeFieldRef, FieldLookup, FieldLookupResult};
 use super::inspected_change::InspectedChange;
 use super::unknown_columns::{UnknownColumn, UnknownColumns};
 use super::{ProcessError, ProcessEvent, ProcessOutcome, StepOutcome};

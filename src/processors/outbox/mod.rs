@@ -30,14 +30,15 @@ use std::sync::Arc;
 use super::encoding::{RecordToEncode, SchemaSelectorFields};
 use super::envelope::EnvelopeWriter;
 use super::error::{EventProblem, PartialRecord, ProcessError};
+use super::field::lookup::{ChangeProperties, OutboxField};
 use super::field::{EventFields, FieldRegistry, FieldSlot};
-use super::field_lookup::{ChangeProperties, OutboxField};
 use super::routing::exchange::ExchangeTemplate;
 use super::routing::ordering::CompiledOrdering;
 use super::routing::topic::{ProcessorTopic, SinkTopic, TopicNameBuilder, TopicResolver};
 use super::routing::url::UrlTemplate;
 use super::template::CompiledTemplate;
-use super::{ProcessEvent, ProcessOutcome, SinkRecordSettings, SinkTarget, StepOutcome, UnknownColumn, sink_payload};
+use super::template::sink_payload;
+use super::{ProcessEvent, ProcessOutcome, SinkRecordSettings, SinkTarget, StepOutcome, UnknownColumn};
 use crate::config::pipeline::{
     self, ConnectSchemaSource, EventIdField, OnMissing, OnUpdate, SinkPayloadSource, TopicRule,
 };

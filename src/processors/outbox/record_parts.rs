@@ -17,10 +17,10 @@ use crate::model::record::{EventMetadata, Header, HeaderList, OrderingKey, Retry
 use crate::model::time::time_format::TimeFormat;
 use crate::processors::envelope::OutboxEvent;
 use crate::processors::error::EventProblem;
+use crate::processors::field::lookup::{ChangeProperties, OutboxField};
 use crate::processors::field::{
     EventFields, FieldPath, FieldRegistry, FieldSlot, FieldText, FieldValue, field_text_or_error,
 };
-use crate::processors::field_lookup::{ChangeProperties, OutboxField};
 use crate::processors::routing::ordering::CompiledOrdering;
 use crate::processors::template::{CompiledTemplate, RenderOutcome};
 

@@ -11,8 +11,8 @@ use crate::config::syntax::route::Route;
 use crate::config::syntax::template::Template;
 use crate::processors::TopicNaming;
 use crate::processors::error::{EventProblem, TopicFault, TopicRemedy};
+use crate::processors::field::lookup::{ChangeProperties, OutboxField};
 use crate::processors::field::{EventFields, FieldPath, FieldRegistry, FieldSlot, field_text_or_error};
-use crate::processors::field_lookup::{ChangeProperties, OutboxField};
 use crate::processors::template::{CompiledTemplate, RenderOutcome};
 
 /// The maximum length of a topic's name in Kafka.

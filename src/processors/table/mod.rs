@@ -10,15 +10,16 @@ use bytes::Bytes;
 
 use super::envelope::EnvelopeWriter;
 use super::error::{EventProblem, MissingValueRemedy, PartialRecord, ProcessErrorKind};
+use super::field::lookup::{ChangeFieldRef, FieldLookup, FieldLookupResult};
 use super::field::{FieldRegistry, FieldValue};
-use super::field_lookup::{ChangeFieldRef, FieldLookup, FieldLookupResult};
 use super::routing::exchange::ExchangeTemplate;
 use super::routing::ordering::CompiledOrdering;
 use super::routing::topic::TopicNameBuilder;
 use super::routing::url::UrlTemplate;
+use super::template::sink_payload;
 use super::template::{CompiledTemplate, RenderOutcome};
 use super::unknown_columns::{UnknownColumn, UnknownColumns};
-use super::{SinkRecordSettings, SinkTarget, sink_payload};
+use super::{SinkRecordSettings, SinkTarget};
 use crate::config::SinkPayloadSource;
 use crate::model::event::{ChangeEvent, Operation, RowChange};
 use crate::model::position::DatabaseKind;

@@ -6,9 +6,9 @@ use std::collections::VecDeque;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::model::acks::{DeliveryFailure, FailedAttemptReport, Seq};
-use crate::model::outgoing::OutgoingRecord;
 use crate::model::position::{EventPosition, Position};
 use crate::model::progress::{RecordOutcome, WatermarkProgress};
+use crate::model::record::outgoing::OutgoingRecord;
 use crate::model::record::{EventMetadata, Record};
 use crate::relay::news::{RefusedRecord, RelayUpdate, SentRecord, SkippedEvent};
 use crate::status::trace::span::{ParentSpan, SpanContext};

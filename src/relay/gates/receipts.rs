@@ -6,9 +6,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::model::acks::{Acks, Seq};
-use crate::model::outgoing::OutgoingRecord;
 use crate::model::position::Position;
 use crate::model::receipt::DeliveryReceipt;
+use crate::model::record::outgoing::OutgoingRecord;
 use crate::relay::news::RelayUpdate;
 use crate::stores::delivered::{DeliveryNotes, PreparedNotes};
 

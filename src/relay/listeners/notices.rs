@@ -7,8 +7,8 @@ use std::sync::Arc;
 use super::RelayListener;
 use crate::model::acks::Seq;
 use crate::model::dead_letter::DeadLetter;
-use crate::model::outgoing::OutgoingRecord;
 use crate::model::progress::WatermarkProgress;
+use crate::model::record::outgoing::OutgoingRecord;
 use crate::relay::news::RelayUpdate;
 use crate::status::notices::{self, DeadLetterNotice, DeadLetterNotices};
 

@@ -172,8 +172,8 @@ mod tests {
     use super::*;
     use crate::clients::otlp::tests::tracer;
     use crate::model::dead_letter::DeadLetterReason;
-    use crate::model::outgoing::OutgoingRecord;
     use crate::model::progress::WatermarkProgress;
+    use crate::model::record::outgoing::OutgoingRecord;
     use crate::model::record::{Header, Record};
     use crate::relay::window::WindowLimits;
     use crate::status::trace::span::SpanKind;

@@ -23,11 +23,11 @@ use crate::model::acks::{Acks, Seq};
 use crate::model::batch::LogBatch;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 use crate::model::event::{Change, ChangeEvent, LogMessage, SelectedAs};
-use crate::model::outgoing::OutgoingRecord;
 use crate::model::position::{
     EventPosition, LogHistory, Lsn, Partial, Position, PostgresEventPosition, PostgresPosition,
 };
 use crate::model::record::Record;
+use crate::model::record::outgoing::OutgoingRecord;
 use crate::model::skip::{SkipCounts, SkipReason};
 use crate::sinks::{ExactlyOnce, FenceFuture, KafkaSinkError, ReturnReason, ReturnedRecord, send_as_plain_record};
 use crate::stores::audit::AuditHandle;

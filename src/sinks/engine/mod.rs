@@ -31,8 +31,8 @@ use super::{ReturnedRecord, Sink, SinkError};
 use crate::config::RetryConfig;
 use crate::model::acks::{Acks, Seq};
 use crate::model::delivery::DeliveryError;
-use crate::model::outgoing::OutgoingRecord;
 use crate::model::record::Record;
+use crate::model::record::outgoing::OutgoingRecord;
 use crate::status::PipelineStatus;
 use dispatch::{DispatchCommand, Dispatcher};
 

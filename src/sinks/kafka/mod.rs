@@ -42,7 +42,7 @@ use crate::clients::kafka::transaction::is_fenced;
 use crate::config;
 use crate::model::acks::{Acks, Seq};
 use crate::model::delivery::DeliveryError;
-use crate::model::outgoing::OutgoingRecord;
+use crate::model::record::outgoing::OutgoingRecord;
 use crate::status::PipelineStatus;
 use client::wanted_batch_size;
 pub use error::KafkaSinkError;

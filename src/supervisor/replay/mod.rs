@@ -16,7 +16,7 @@ use tracing::Instrument;
 use super::PipelineError;
 use super::direct_source::SourcePlan;
 use super::parts::PartsFactory;
-use super::sink_progress::SinkIndex;
+use super::several_sinks::sink_progress::SinkIndex;
 use super::tail::{NullCheckpointStore, pipeline_without_side_effects, run_without_checkpoint, unique_reader_identity};
 use crate::config::pipeline::BrokenRuleAction;
 use crate::config::{ErrorPolicy, Pipeline, ProcessorConfig, SchemaRegistration};

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::newer_records::{NewerRecordGuard, ReplayedTopics};
 use crate::model::acks::{Acks, Seq};
-use crate::model::outgoing::OutgoingRecord;
+use crate::model::record::outgoing::OutgoingRecord;
 use crate::model::record::{Header, REPLAYED_AT, Record};
 use crate::model::time::calendar::format_rfc3339_millis;
 use crate::sinks::{AnySink, ReturnedRecord, Sink, SinkError};

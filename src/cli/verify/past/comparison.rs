@@ -10,8 +10,8 @@ use super::fate::{self, EventFate, ExplainedFate, MissingRecordEvidence, Orderin
 use super::labels::{EventLabel, EventLabelFile, EventRefusal};
 use super::matching::{ExpectedRecord, RangeMatches, TargetRecord, id_or_content_hash, match_records};
 use super::tally::FateTally;
-use crate::cli::progress::ProgressBar;
 use crate::cli::replay::id_list::is_valid_in_id_list;
+use crate::cli::shared::progress::ProgressBar;
 use crate::cli::verify::fingerprint::{Fingerprinter, checksum};
 use crate::cli::verify::reencoder::{Reencoder, UnencodedPart};
 use crate::cli::verify::{CLOCK_SKEW_MS, MOST_TOPICS, VerifyArguments};

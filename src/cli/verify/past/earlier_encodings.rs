@@ -13,8 +13,8 @@ use super::matching::{TargetRecord, id_or_content_hash};
 use crate::cli::verify::fingerprint::{Fingerprint, Fingerprinter, checksum};
 use crate::cli::verify::reencoder::{ReencodeError, Reencoder, UnencodedPart, schema_id_of};
 use crate::encoding::RegistrySchemaId;
-use crate::model::encoded::RecordPart;
 use crate::model::record::Record;
+use crate::model::record::encoded::RecordPart;
 use crate::sinks::read_back::RecordPlace;
 
 /// Any binary value can seem to begin with a schema's id.

@@ -9,8 +9,8 @@ use super::fate::{EventFate, ExplainedFate};
 use super::labels::EventLabelFile;
 use super::report::ListedEvent;
 use crate::cli::verify::format_bytes_preview;
-use crate::model::encoded::RecordPart;
 use crate::model::record::Record;
+use crate::model::record::encoded::RecordPart;
 use crate::sinks::read_back::RecordPlace;
 
 /// The most records with one id whose values are kept.

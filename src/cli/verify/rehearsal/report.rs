@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::difference::{DifferenceKind, RecordDifference};
-use crate::cli::output::escape_control_chars;
+use crate::cli::shared::output::escape_control_chars;
 use crate::cli::verify::{VerifyError, VerifyVerdict, print_json, print_lines};
 
 /// The most kinds for each part of a record. An application can make up topics and header names.

@@ -8,8 +8,8 @@ use secrecy::SecretString;
 
 use super::syntax::{DsnRedactionCutoff, DsnSetting, format_url_host, parse_url_settings, percent_encode};
 use super::{DsnError, frameworks, parse_keyword, require_non_empty, require_readable_file, rewrites};
+use crate::config::error::suggest::closest_match;
 use crate::config::pipeline::{SslMode, TlsSettings};
-use crate::config::suggest::closest_match;
 
 const SHAPE: &str = "a URL (`mysql://user:password@host:3306/database`)";
 const DEFAULT_PORT: u16 = 3306;

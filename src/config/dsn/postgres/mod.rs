@@ -12,8 +12,8 @@ use super::syntax::{
 };
 use super::{DsnError, frameworks, parse_keyword, require_non_empty, require_readable_file, rewrites};
 use crate::config::Environment;
+use crate::config::error::suggest::closest_match;
 use crate::config::pipeline::{SslMode, TlsSettings};
-use crate::config::suggest::closest_match;
 use crate::model::client_cache::ClientCache;
 
 const SHAPE: &str = "a URL (`postgres://user@host:5432/database`) or key=value pairs (`host=... user=...`)";

@@ -8,7 +8,7 @@ use regex::Regex;
 use super::{check_processor_id_unique, define_processor_id_key};
 use crate::config::document::NodeValue;
 use crate::config::error::FileProblem;
-use crate::config::error_text::describe_value;
+use crate::config::error::text::describe_value;
 use crate::config::key::{
     ConfigValueParser, Section, ValueDescription, boolean, describe_scalar_type, free_form_mapping_with_reader, keys,
     keyword_enum, list, mapping, name_pattern_list, non_empty_text, unexpanded_text,

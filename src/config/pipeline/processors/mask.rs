@@ -5,7 +5,7 @@ use secrecy::SecretString;
 use super::{check_processor_id_unique, define_processor_id_key};
 use crate::config::document::NodeValue;
 use crate::config::error::FileProblem;
-use crate::config::error_text::describe_value;
+use crate::config::error::text::describe_value;
 use crate::config::key::{
     ConfigValueParser, KeyValue, Section, ValueDescription, describe_text_format, integer, keys, keyword_enum, list,
     mapping, name_pattern_list, secret, text,

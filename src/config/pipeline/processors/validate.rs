@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::mask::event_path_parser;
 use super::{check_processor_id_unique, define_processor_id_key};
-use crate::config::error_text::quote_or_redact;
+use crate::config::error::text::quote_or_redact;
 use crate::config::key::{
     ConfigKey, ConfigValueParser, Section, integer, keys, keyword_enum, list, mapping, name_pattern_list,
     non_empty_text,

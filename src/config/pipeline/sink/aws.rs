@@ -9,9 +9,9 @@ use super::queue::{self, RequestSizes};
 use crate::config::key::{
     ConfigKey, ConfigValueParser, Section, byte_size, constant_section, describe_text_format, keys, validated_text,
 };
-use crate::config::pipeline::http_client::base_url_parser;
-use crate::config::pipeline::login::aws_identity_section;
-use crate::config::pipeline::tls::define_tls_key;
+use crate::config::pipeline::connection::http_client::base_url_parser;
+use crate::config::pipeline::connection::login::aws_identity_section;
+use crate::config::pipeline::connection::tls::define_tls_key;
 use crate::config::pipeline::{AwsIdentity, QueueTarget, SinkConfig, TlsSettings};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -10,14 +10,14 @@ use serde_json::{Value, json};
 use super::encoding::{EncodableParts, SinkEncoding, encoding_section};
 use crate::config::document::NodeValue;
 use crate::config::error::FileProblem;
-use crate::config::error_text::describe_value;
+use crate::config::error::text::describe_value;
 use crate::config::key::{
     ConfigKey, ConfigValueParser, DummyValuePattern, Section, byte_size, describe_text_format, integer, keys,
     keyword_enum, list, mapping, secret, text_parsed_with,
 };
-use crate::config::pipeline::http_client::{USE_AUTH, define_http_auth_key, headers_parser};
+use crate::config::pipeline::connection::http_client::{USE_AUTH, define_http_auth_key, headers_parser};
+use crate::config::pipeline::connection::tls::define_tls_key;
 use crate::config::pipeline::template::{env_variable_in_template_hint, template_with_metadata_parser};
-use crate::config::pipeline::tls::define_tls_key;
 use crate::config::pipeline::{
     Envelope, HttpAuth, OrderingConfig, RetryConfig, SinkConfig, SinkPayloadSource, TlsSettings,
 };

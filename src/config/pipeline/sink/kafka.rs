@@ -8,7 +8,7 @@ use crate::config::key::{
     ConfigKey, ConfigValueParser, Section, boolean, describe_text_format, integer, keys, keyword_enum, mapping,
     text_parsed_with, validated_text,
 };
-use crate::config::pipeline::login::{client_cache_section, define_kafka_login_key};
+use crate::config::pipeline::connection::login::{client_cache_section, define_kafka_login_key};
 use crate::config::pipeline::template::{remember_topic_if_constant, topic_template_with_metadata_parser};
 use crate::config::pipeline::{Envelope, KafkaLogin, SinkConfig, SinkPayloadSource, define_ignored_deltaforge_key};
 use crate::config::reader::{ConfigField, ConfigReader};

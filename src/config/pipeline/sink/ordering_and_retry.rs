@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::config::document::NodeValue;
-use crate::config::error_text::describe_value;
+use crate::config::error::text::describe_value;
 use crate::config::key::{
     ConfigKey, ConfigValueParser, DAY, HOUR, MILLISECOND, SECOND, Section, duration, integer, keys, keyword_enum,
     mapping,

@@ -12,8 +12,8 @@ use super::ordering_and_retry;
 use crate::config::key::{
     ConfigKey, ConfigValueParser, Section, describe_text_format, integer, keys, non_empty_text, secret, validated_text,
 };
+use crate::config::pipeline::connection::tls::define_tls_key;
 use crate::config::pipeline::template::template_with_metadata_parser;
-use crate::config::pipeline::tls::define_tls_key;
 use crate::config::pipeline::{
     AwsConfig, AwsService, Envelope, NatsConfig, OrderingConfig, RabbitmqConfig, RedisConfig, RetryConfig, SinkConfig,
     SinkPayloadSource, TlsSettings,

@@ -122,7 +122,11 @@ keys! {
 }
 
 pub(in crate::config::pipeline) fn dsn_section() -> Section<MysqlDsn> {
-    crate::config::pipeline::login::mysql_dsn_and_auth_section(super::define_dsn_key(DSN, "mysql", MysqlDsn::parse))
+    crate::config::pipeline::connection::login::mysql_dsn_and_auth_section(super::define_dsn_key(
+        DSN,
+        "mysql",
+        MysqlDsn::parse,
+    ))
 }
 
 const DSN: &str = "a URL (`mysql://user:password@host:3306/database`)";

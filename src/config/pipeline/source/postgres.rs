@@ -127,7 +127,7 @@ keys! {
 }
 
 pub(in crate::config::pipeline) fn dsn_section() -> Section<PostgresDsn> {
-    crate::config::pipeline::login::postgres_dsn_and_auth_section(super::define_dsn_key(
+    crate::config::pipeline::connection::login::postgres_dsn_and_auth_section(super::define_dsn_key(
         DSN,
         "postgres",
         PostgresDsn::parse,

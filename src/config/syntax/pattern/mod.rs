@@ -7,7 +7,7 @@ use std::fmt;
 
 use thiserror::Error;
 
-use crate::config::suggest::closest_match;
+use crate::config::error::suggest::closest_match;
 use crate::model::row::NameCase;
 use glob::Glob;
 

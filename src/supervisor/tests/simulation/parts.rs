@@ -13,13 +13,13 @@ use super::scenario::Mode;
 use super::world::{Millis, ProcessId, Shared, World};
 use crate::clients::postgres::PostgresClientError;
 use crate::model::acks::{Acks, Seq};
-use crate::model::outgoing::OutgoingRecord;
 use crate::model::position::Position;
+use crate::model::record::outgoing::OutgoingRecord;
 use crate::sinks::{ExactlyOnce, FenceFuture, KafkaSinkError, ReturnedRecord, Sink, SinkError, send_as_plain_record};
 use crate::sources::{LogChannel, PostgresError, SourceError, SourceOptions};
 use crate::stores::checkpoints::{CheckpointError, CheckpointStore, FileStoreError, KafkaStoreError};
 use crate::supervisor::parts::PartsFactory;
-use crate::supervisor::sink_progress::SinkIndex;
+use crate::supervisor::several_sinks::sink_progress::SinkIndex;
 
 /// How long records may wait for a commit.
 const COMMITS_WITHIN: Duration = Duration::from_secs(30);

@@ -8,7 +8,7 @@ use super::{
     EncodingConfig, EncodingInput, SchemaChoice, SchemaFormat, SchemaRegistration, SinkEncoding, WrittenEncoding,
 };
 use crate::config::error::FileProblem;
-use crate::config::error_text::describe_value;
+use crate::config::error::text::describe_value;
 use crate::config::key::{
     ConfigValueParser, Section, TypeTagKey, TypeTagVariant, boolean, constant_section, integer, is_mapping, is_text,
     keys, keyword_enum, non_empty_text, secret,
@@ -19,7 +19,7 @@ use crate::config::pipeline::{HttpAuth, SchemaRegistry, define_ignored_deltaforg
 use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
 use crate::config::syntax::schema_version::SchemaVersion;
 use crate::config::syntax::template::Template;
-use crate::model::encoded::RecordPart;
+use crate::model::record::encoded::RecordPart;
 
 /// The parts of a record that a type of sink can carry as bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

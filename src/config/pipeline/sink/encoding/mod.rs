@@ -10,7 +10,7 @@ use std::sync::Arc;
 use crate::config::pipeline::{OutboxConfig, SchemaRegistry};
 use crate::config::syntax::schema_version::SchemaVersion;
 use crate::config::syntax::template::Template;
-use crate::model::encoded::RecordPart;
+use crate::model::record::encoded::RecordPart;
 
 pub(super) use keys::{EncodableParts, encoding_section};
 pub(in crate::config::pipeline) use rules::{WrittenEncoding, check_and_prune_encodings, check_one_format_per_topic};

@@ -7,7 +7,7 @@ use crate::config::pipeline::{
 };
 use crate::config::reader::{ConfigReader, KeyLocation};
 use crate::config::syntax::template::Template;
-use crate::model::encoded::RecordPart;
+use crate::model::record::encoded::RecordPart;
 
 /// An `encoding` or `key_encoding` in the file that names a schema format.
 pub(in crate::config::pipeline) struct WrittenEncoding {

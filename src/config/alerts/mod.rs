@@ -1,0 +1,173 @@
+//! Loads the file for `tailpost alert check`, which sets alert thresholds and a webhook. As with pipeline files, all
+//! mistakes are reported at once.
+
+pub mod limits;
+
+use std::fmt;
+use std::path::Path;
+use std::time::Duration;
+
+use secrecy::SecretString;
+
+use crate::config::alerts::limits::{AlertLimit, AlertOverrides};
+
+use super::document::{DocumentNode, NodeValue};
+use super::environment::Environment;
+use super::error::ConfigError;
+use super::reader::{ConfigField, ConfigReader, ReadResult};
+
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// The settings read from an alert file.
+#[derive(Default)]
+pub struct AlertFile {
+    pub overrides: AlertOverrides,
+    /// The URL that alerts are sent to. Its path can contain a secret.
+    pub webhook: Option<SecretString>,
+}
+
+impl fmt::Debug for AlertFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("AlertFile")
+            .field("overrides", &self.overrides)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Reads a file of alert thresholds.
+///
+/// # Errors
+/// Returns all violations in the file, or the reason why the file cannot be read.
+pub fn load_alerts(path: &Path, environment: &impl Environment) -> Result<AlertFile, ConfigError> {
+    let text = super::read_text(path)?;
+    let text = super::strip_byte_order_mark(&text);
+    let root = super::parse_yaml(path, text)?;
+    let mut reader = ConfigReader::new(environment);
+    let file = read_alert_file(&mut reader, &root);
+    match file {
+        Ok(file) if reader.violations.is_empty() => Ok(file),
+        _ => Err(ConfigError {
+            path: path.to_owned(),
+            violations: super::locate_violations(path, text, reader.violations),
+        }),
+    }
+}
+
+fn read_alert_file(reader: &mut ConfigReader<'_>, root: &DocumentNode) -> ReadResult<AlertFile> {
+    let mut mapping = reader.read_mapping(&ConfigField::root(root))?;
+    let mut count = |name| {
+        let read = |reader: &mut ConfigReader<'_>, field: &ConfigField<'_>| reader.read_integer(field, 1..=i64::MAX);
+        let limit = read_limit(reader, mapping.take(name), read)?;
+        Ok::<_, super::reader::ViolationReported>(limit.map(|limit| limit.map(i64::unsigned_abs)))
+    };
+    let dead_letters = count("dead_letters");
+    let skipped = count("skipped");
+    let restarts = count("restarts");
+    let pending_events = count("pending_events");
+    let mut age = |name| {
+        read_limit(reader, mapping.take(name), |reader, field| {
+            reader.read_duration(field, Duration::from_secs(1)..=DAY * 365)
+        })
+    };
+    let oldest_unpublished = age("oldest_unpublished");
+    let stalled = age("stalled");
+    let lag = read_limit(reader, mapping.take("lag"), |reader, field| {
+        reader.read_byte_size(field, 1..=u64::MAX)
+    });
+    let webhook = mapping
+        .take("webhook")
+        .map(|field| reader.read_secret(&field, "a URL as text"));
+    reader.report_unknown_keys(mapping);
+    Ok(AlertFile {
+        overrides: AlertOverrides {
+            dead_letters: dead_letters?,
+            skipped: skipped?,
+            restarts: restarts?,
+            pending_events: pending_events?,
+            oldest_unpublished: oldest_unpublished?,
+            stalled: stalled?,
+            lag: lag?,
+        },
+        webhook: webhook.transpose()?.map(SecretString::from),
+    })
+}
+
+/// Reads an alert threshold, which is either a value or the word `off`.
+fn read_limit<T>(
+    reader: &mut ConfigReader<'_>,
+    field: Option<ConfigField<'_>>,
+    read: impl FnOnce(&mut ConfigReader<'_>, &ConfigField<'_>) -> ReadResult<T>,
+) -> ReadResult<Option<AlertLimit<T>>> {
+    let limit = field.map(|field| match &field.node.value {
+        NodeValue::Text(text) if text == "off" => Ok(AlertLimit::Off),
+        _ => read(reader, &field).map(AlertLimit::At),
+    });
+    limit.transpose()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashMap;
+
+    use secrecy::ExposeSecret;
+
+    use super::*;
+    use crate::observe::alerts::AlertThresholds;
+
+    fn load(text: &str) -> Result<AlertFile, String> {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("alerts.yaml");
+        std::fs::write(&path, text).unwrap();
+        let environment = HashMap::from([("HOOK".to_owned(), "https://hooks.example/secret".to_owned())]);
+        load_alerts(&path, &environment).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn every_key_of_the_alert_file_sets_its_threshold() {
+        let file = load(
+            "dead_letters: 5\nrestarts: off\npending_events: 1000\noldest_unpublished: 1h\nstalled: 30s\nlag: 2GiB\n\
+             skipped: 7\nwebhook: ${HOOK}\n",
+        )
+        .unwrap();
+        let expected = AlertThresholds {
+            dead_letters: AlertLimit::At(5),
+            skipped: AlertLimit::At(7),
+            restarts: AlertLimit::Off,
+            pending_events: AlertLimit::At(1000),
+            oldest_unpublished: AlertLimit::At(Duration::from_secs(3600)),
+            stalled: AlertLimit::At(Duration::from_secs(30)),
+            lag: AlertLimit::At(2 << 30),
+        };
+        assert_eq!(AlertThresholds::default().with_overrides(&file.overrides), expected);
+        assert_eq!(
+            file.webhook.as_ref().unwrap().expose_secret(),
+            "https://hooks.example/secret"
+        );
+        assert!(!format!("{file:?}").contains("secret"));
+        let nothing = load("stalled: 5m").unwrap();
+        let expected = AlertThresholds {
+            stalled: AlertLimit::At(Duration::from_secs(300)),
+            ..AlertThresholds::default()
+        };
+        assert_eq!(AlertThresholds::default().with_overrides(&nothing.overrides), expected);
+    }
+
+    #[test]
+    fn every_error_in_the_alert_file_is_reported_with_its_line() {
+        let error =
+            load("dead_letters: 0\nrestart: 5\npending_events: many\noldest_unpublished: 15\nlag: 1XB\nwebhook: 5\n")
+                .unwrap_err();
+        for place in [
+            ":1:15: dead_letters: expected a whole number, 1 or more, found 0",
+            ":2:1: restart: unknown key",
+            "did you mean `restarts`?",
+            ":3:17: pending_events: expected a whole number",
+            ":4:21: oldest_unpublished: expected a duration",
+            ":5:6: lag: expected a size",
+            ":6:10: webhook: expected a URL as text",
+        ] {
+            assert!(error.contains(place), "{place} is not in\n{error}");
+        }
+        assert!(load("").unwrap_err().contains("expected a mapping"));
+    }
+}
