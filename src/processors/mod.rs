@@ -17,6 +17,7 @@ mod mask;
 mod outbox;
 mod replay_filter;
 mod routing;
+mod sink_settings;
 mod table;
 mod template;
 mod unknown_columns;
@@ -41,8 +42,6 @@ pub(crate) use unknown_columns::UnknownColumn;
 
 use crate::clients::schema_registry::{RegistryAndFormat, RegistryAnswer, SchemaRequest};
 use crate::config::pipeline::{self, Pipeline};
-use crate::config::syntax::template::Template;
-use crate::config::{QueueTarget, SinkPayloadSource};
 use crate::model::event::{Change, ChangeEvent, SelectedAs};
 use crate::model::position::UnprefixedIdOutbox;
 use crate::model::record::Record;
@@ -51,7 +50,7 @@ use crate::stores::sequences::PipelineSequenceNumbers;
 use envelope::EnvelopeWriter;
 use filter::FilterProcessor;
 use mask::MaskProcessor;
-use outbox::EventIdNamespaces;
+use sink_settings::{SinkRecordSettings, SinkTarget, TopicNaming};
 use table::TableRecordBuilder;
 use validate::{KeyConflicts, SequenceFaults, ValidateProcessor};
 
@@ -146,113 +145,6 @@ impl ProcessEvent for AnyProcessor {
             Self::Mask(mask) => mask.process(event),
             Self::Validate(validate) => validate.process(event),
         }
-    }
-}
-
-/// The sink's settings that determine how records are built.
-struct SinkRecordSettings<'a> {
-    /// The source's name in the pipeline file.
-    source_id: &'a str,
-    /// Whether the source reads ordinary tables in addition to outbox events.
-    has_tables: bool,
-    target: SinkTarget<'a>,
-    naming: TopicNaming<'a>,
-    payload: &'a SinkPayloadSource,
-    encoding: &'a pipeline::SinkEncoding,
-    /// Whether the sink retries single events, so that an event may bring its own retry settings.
-    retries: bool,
-    /// The sink's key template, for records that have no key of their own.
-    key: Option<&'a Template>,
-    /// The ordering to put in each record's metadata; `None` if records need no metadata.
-    about: Option<&'a pipeline::OrderingConfig>,
-    /// `None` unless the target drops a message whose id it has seen.
-    id_scopes: Option<EventIdNamespaces>,
-    /// The names and templates of the extra fields for the audit log.
-    audited: &'a [(String, Template)],
-}
-
-/// Where a sink's records go.
-enum SinkTarget<'a> {
-    /// Records go to topics. The template, if there is one, gives the default topic.
-    Topic(Option<&'a Template>),
-    Url(&'a Template),
-}
-
-/// How a sink names its topics.
-#[derive(Debug, Clone, Copy)]
-struct TopicNaming<'a> {
-    /// The sink's key for its topic template, for messages.
-    key: &'static str,
-    /// Whether a name must follow Kafka's rules. If not, the sink itself checks the name.
-    is_of_kafka: bool,
-    /// The template of RabbitMQ's exchange, which comes before each topic.
-    exchange: Option<&'a Template>,
-}
-
-impl<'a> TopicNaming<'a> {
-    const KAFKA: Self = Self {
-        key: "topic",
-        is_of_kafka: true,
-        exchange: None,
-    };
-
-    fn for_queue(target: &'a QueueTarget) -> Self {
-        Self {
-            key: target.topic_setting_name(),
-            is_of_kafka: false,
-            exchange: match target {
-                QueueTarget::Rabbitmq(rabbitmq) => Some(&rabbitmq.exchange),
-                QueueTarget::Nats(_) | QueueTarget::Aws(_) | QueueTarget::Redis(_) => None,
-            },
-        }
-    }
-}
-
-impl<'a> SinkRecordSettings<'a> {
-    fn new(
-        source_id: &'a str,
-        sink: &'a pipeline::SinkConfig,
-        dead_letter: Option<&pipeline::DeadLetterConfig>,
-    ) -> Self {
-        let target = match sink {
-            pipeline::SinkConfig::Http(http) => SinkTarget::Url(&http.url),
-            sink => SinkTarget::Topic(sink.topic()),
-        };
-        // Only a dead letter in a topic can do without the metadata.
-        let stores_dead_letters = dead_letter.is_some_and(|dead_letter| dead_letter.topic().is_none());
-        let about = sink
-            .ordering()
-            .or(stores_dead_letters.then_some(&pipeline::OrderingConfig::Unordered));
-        Self {
-            source_id,
-            has_tables: false,
-            target,
-            naming: sink.queue_target().map_or(TopicNaming::KAFKA, TopicNaming::for_queue),
-            payload: sink.payload_source(),
-            encoding: sink.encoding(),
-            retries: sink.ordering().is_some(),
-            key: sink.key(),
-            about,
-            id_scopes: None,
-            audited: &[],
-        }
-    }
-
-    /// Collects the sink's settings, and also asks for event metadata if the pipeline records what happens to each
-    /// event.
-    fn for_pipeline(pipeline: &'a Pipeline, bare_ids: Arc<OnceLock<UnprefixedIdOutbox>>) -> Self {
-        let mut wishes = Self::new(pipeline.source.id(), &pipeline.sink, pipeline.dead_letter.as_ref());
-        wishes.has_tables = pipeline.source.selects_non_outbox_tables();
-        if let Some(QueueTarget::Nats(_) | QueueTarget::Aws(_)) = pipeline.sink.queue_target() {
-            wishes.id_scopes = Some(EventIdNamespaces::new(&pipeline.source, bare_ids));
-        }
-        if pipeline.audit.is_some() || pipeline.dispatches.is_some() {
-            wishes.about.get_or_insert(&pipeline::OrderingConfig::Unordered);
-        }
-        if let Some(audit) = &pipeline.audit {
-            wishes.audited = &audit.fields;
-        }
-        wishes
     }
 }
 

@@ -9,6 +9,7 @@ pub mod group_view;
 mod log_progress;
 pub mod notices;
 mod overlap;
+mod problems;
 mod rate;
 mod refusals;
 mod snapshot;
@@ -469,54 +470,6 @@ impl PipelineStatus {
         inner.state = state;
     }
 
-    /// Records the cause of a new dead letter as the last error. The pipeline continues, but an operator should
-    /// investigate.
-    pub fn record_dead_letter_cause(&self, cause: &str) {
-        self.lock_fields().set_last_error(cause);
-    }
-
-    /// Sets or clears the sink's current problem. Returns true if it has changed.
-    pub fn set_sink_problem(&self, trouble: Option<String>) -> bool {
-        let mut inner = self.lock_fields();
-        if let Some(trouble) = &trouble {
-            inner.set_last_error(trouble);
-        }
-        let news = inner.sink_trouble != trouble;
-        inner.sink_trouble = trouble;
-        news
-    }
-
-    /// Records a failed delivery that the sink will retry. `failed_of` is its error, and `shown` summarises all current
-    /// retries.
-    pub fn record_failed_delivery(&self, shown: Option<(SinkRetry, &str)>, failed_of: &str) {
-        self.lock_fields().set_last_error(failed_of);
-        self.set_sink_retry(shown);
-    }
-
-    /// Replaces the summary of the sink's current retries; `None` means that there are none left.
-    pub fn set_sink_retry(&self, shown: Option<(SinkRetry, &str)>) {
-        self.lock_fields().sink_retry = shown.map(|(retry, why)| (retry, why.to_owned()));
-    }
-
-    /// Records why the sink is not running; `None` means that it is running again.
-    pub fn set_sink_down_reason(&self, reason: Option<String>) {
-        let mut inner = self.lock_fields();
-        if let Some(reason) = &reason {
-            inner.set_last_error(reason);
-        }
-        (inner.sink_gone, inner.has_sink_failed) = (reason, false);
-    }
-
-    /// Records why the sink has ended for good, while the pipeline continues.
-    pub(crate) fn record_sink_failure(&self, reason: String) {
-        self.set_sink_down_reason(Some(reason));
-        self.lock_fields().has_sink_failed = true;
-    }
-
-    pub(crate) fn has_failed_sink(&self) -> bool {
-        self.sink_statuses().any(|sink| sink.lock_fields().has_sink_failed)
-    }
-
     /// Records how many bytes of log the server keeps for replays.
     pub fn set_replay_retained_bytes(&self, bytes: Option<u64>) {
         self.lock_fields().replay_kept_bytes = bytes;
@@ -530,36 +483,6 @@ impl PipelineStatus {
 
     pub(crate) fn replay_slot_created_at_us(&self) -> i64 {
         self.replay_slot_made_us.load(Ordering::Relaxed)
-    }
-
-    pub fn set_checkpoint_problem(&self, trouble: Option<String>) {
-        let mut inner = self.lock_fields();
-        if let Some(trouble) = &trouble {
-            inner.set_last_error(trouble);
-        }
-        inner.checkpoint_trouble = trouble;
-    }
-
-    /// Sets or clears the audit log's current problem. Returns true if it has changed.
-    pub fn set_audit_problem(&self, trouble: Option<String>) -> bool {
-        let mut inner = self.lock_fields();
-        if let Some(trouble) = &trouble {
-            inner.set_last_error(trouble);
-        }
-        let news = inner.audit_trouble != trouble;
-        inner.audit_trouble = trouble;
-        news
-    }
-
-    /// Sets or clears the schema registry's current problem. Returns true if a problem has just begun or ended.
-    pub fn set_registry_problem(&self, trouble: Option<String>) -> bool {
-        let mut inner = self.lock_fields();
-        if let Some(trouble) = &trouble {
-            inner.set_last_error(trouble);
-        }
-        let news = inner.registry_trouble.is_some() != trouble.is_some();
-        inner.registry_trouble = trouble;
-        news
     }
 
     pub fn record_checkpoint_saved(&self, position: &Position) {

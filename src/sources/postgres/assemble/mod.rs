@@ -11,6 +11,7 @@
 mod adoption;
 mod earlier_outboxes;
 mod message_warnings;
+mod oversized;
 mod rows;
 mod tables;
 
@@ -24,8 +25,7 @@ use bytes::Bytes;
 use crate::clients::postgres::PostgresClientError;
 use crate::model::batch::LogBatch;
 use crate::model::event::{
-    Change, ChangeEvent, ChangeOrigin, LogMessage, Operation, OversizedChange, ReplicationOrigin, SelectedAs,
-    UnreadableReason,
+    Change, ChangeEvent, LogMessage, Operation, ReplicationOrigin, SelectedAs, UnreadableReason,
 };
 use crate::model::position::{
     EventPosition, Landmark, Lsn, Partial, Position, PostgresEventPosition, PostgresPosition, PublicationRevision,
@@ -39,7 +39,6 @@ use self::tables::StreamTables;
 use super::error::PostgresError;
 use super::monitor::lookup::{CatalogLookup, LookupAnswer};
 use super::pgoutput::encoding::{Encoding, TranscodedMessage, Transcoder};
-use super::pgoutput::oversized::OversizedFrameHead;
 use super::pgoutput::{LogicalMessage, decode};
 use super::publication::adoption::is_add_table_message_prefix;
 use super::start::same_log_check::{SameLogCheck, SameLogStatus, log_identity_marker_of_message};
@@ -444,86 +443,6 @@ impl PgoutputAssembler {
             Some((start, sent_us, payload)) => self.process_message(start, sent_us, &payload),
             None => Ok(()),
         }
-    }
-
-    /// Processes the first bytes of a message or row that is too large to keep. If [`Self::lookup`] is set afterwards,
-    /// the caller must answer the lookup and call again.
-    pub(super) fn process_oversized_message(
-        &mut self,
-        start: Lsn,
-        sent_us: i64,
-        head: &OversizedFrameHead,
-        bytes: u64,
-        limit: u64,
-    ) -> Result<(), PostgresError> {
-        let oversized = |origin| {
-            Change::Oversized(OversizedChange {
-                origin,
-                bytes,
-                limit,
-                outline: None,
-            })
-        };
-        match head {
-            OversizedFrameHead::Message { transactional, prefix } => {
-                let prefix = &match self
-                    .transcoder
-                    .as_mut()
-                    .map(|transcoder| transcoder.transcode_logical_message_prefix(prefix))
-                {
-                    None => String::from_utf8_lossy(prefix).into_owned(),
-                    Some(Ok(prefix)) => prefix,
-                    Some(Err(missing)) => {
-                        self.lookup = Some(CatalogLookup::Characters(missing));
-                        return Ok(());
-                    }
-                };
-                if *transactional && is_add_table_message_prefix(prefix) {
-                    return self.emit_oversized_copied_row(start, oversized);
-                }
-                let index = if *transactional {
-                    match self.assign_change_index(start, "a transactional message")? {
-                        None => return Ok(()),
-                        index => index,
-                    }
-                } else {
-                    if !self.advance_past_message_if_new(start, &[])? {
-                        return Ok(());
-                    }
-                    None
-                };
-                match self.intern_prefix_if_selected(prefix) {
-                    None => self.count_skipped(self.selector.skip_reason_for_unselected_prefix(prefix)),
-                    Some(prefix) => {
-                        let origin = ChangeOrigin::Prefix(prefix.to_string());
-                        self.push_event(start, index, sent_us, SelectedAs::Outbox, oversized(origin));
-                    }
-                }
-                if let Some(index) = index {
-                    self.advance_past_change(start, index);
-                }
-            }
-            OversizedFrameHead::Row {
-                relation,
-                operation,
-                inserted,
-            } => {
-                self.process_row_with_decoder(start, *relation, *operation, |table| {
-                    Ok(Change::Oversized(OversizedChange {
-                        origin: ChangeOrigin::Table(format!("{}.{}", table.schema, table.name)),
-                        bytes,
-                        limit,
-                        outline: inserted.as_ref().map(|tuple| {
-                            OversizedChange::partial_insert_from_first_cells(
-                                table,
-                                tuple.leading_readable_values(table),
-                            )
-                        }),
-                    }))
-                })?;
-            }
-        }
-        Ok(())
     }
 
     /// Moves the position past a message outside a transaction. Returns false if the message was already processed.

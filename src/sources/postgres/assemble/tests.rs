@@ -5,6 +5,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::config::{NamePattern, OnUpdate, PrefixPattern};
+use crate::sources::postgres::pgoutput::oversized::OversizedFrameHead;
 
 const SENT_US: i64 = 77;
 const RELATION: u32 = 4711;
