@@ -1,4 +1,9 @@
 #!/usr/bin/env bash
-# Stands in for rustc on our own crates: compiles them with Clippy's lints, and fails on a warning.
+# Stands in for rustc on our own crates in the build for the tests: compiles them with Clippy's lints, and fails on a warning.
 # A separate `cargo clippy` would analyse them and all their dependencies a second time.
-exec clippy-driver "$@" -D warnings
+set -- "$@" -D warnings
+# The tests start these programs thousands of times. At a fixed address, a start need not adjust each pointer in them.
+[[ $OSTYPE != linux* ]] || set -- "$@" -C relocation-model=static
+# Clippy sees all of the library's code in the build of the unit tests.
+[[ " $* " != *' --crate-type lib '* ]] || exec "$@"
+exec clippy-driver "$@"
