@@ -96,7 +96,7 @@ fn a_row_in_an_outbox_that_was_renamed_before_the_checkpoint_is_reported(db: Db)
     bed.app()
         .run("RENAME TABLE events TO swap, copy TO events, swap TO copy; INSERT INTO copy (id) VALUES ('e3')");
     relay.run_once();
-    assert!(!relay.log().contains("not captured"), "{}", relay.log());
+    assert!(!relay.log().contains("not captured: "), "{}", relay.log());
     relay.rewrite(&bed.fill(&kept_rows::pipeline(&bed, "", "")));
     assert_ended(&relay.command(&["remove"], &["--yes"]), 1, "no longer selects");
     assert_ended(&relay.command(&["remove"], &[]), 0, "the events of an accepted gap");

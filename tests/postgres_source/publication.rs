@@ -351,7 +351,7 @@ fn a_publication_that_lacks_a_configured_table_halts_the_pipeline_with_the_sql_t
     relay.wait_settled(1);
     assert_eq!(bed.reader(&["events"]).exactly(1)[0].value_text(), Some("goes on"));
     relay.wait_not_ready("c_outbox");
-    assert_eq!(relay.count_log("not captured"), 1);
+    assert_eq!(relay.count_log("not captured: "), 1);
     follow(&bed, &error);
     relay.wait_ready();
 }

@@ -261,7 +261,7 @@ fn showing_a_position_in_kafka_fences_no_instance() {
             done(&relay, "", "show", &[]);
             done(&relay, "", "export", &[]);
         }
-        assert!(!relay.log().contains("WARN"), "{}", relay.log());
+        relay.assert_no_warning();
         bed.reader(&["events"]).exactly(3);
     }
 }

@@ -191,7 +191,7 @@ fn a_first_start_in_a_binlog_reports_the_date_from_which_events_are_sent(db: Db)
     lose_state(&relay);
     relay.checked(0, &["no halt can be kept"]);
     deliver(&bed, &mut relay, 3..=3);
-    assert!(!relay.log().contains("WARN"), "{}", relay.log());
+    relay.assert_no_warning();
     assert_arrived(&bed, 2..=3);
 }
 

@@ -6,10 +6,6 @@ use crate::support::faults::disk_copy::DiskCopy;
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, Bed, Db, over_each};
 
-fn no_warning(log: &str) -> bool {
-    !log.lines().any(|line| line.split_whitespace().nth(1) == Some("WARN"))
-}
-
 over_each!(a_database_restore_halts_even_after_the_log_grows_past_the_checkpoint: postgres + mariadb, mysql);
 fn a_database_restore_halts_even_after_the_log_grows_past_the_checkpoint(db: Db) {
     let server = OwnServer::of(db, "");
@@ -92,7 +88,7 @@ fn a_slot_rewound_by_a_server_crash_causes_no_warning_and_no_duplicates() {
         assert!(postgres.confirmed() < relay.saved().map(|saved| saved.base));
         relay.checked(0, &[]);
         deliver(&bed, &mut relay, last..=last);
-        assert!(no_warning(&relay.log()), "{}", relay.log());
+        relay.assert_no_warning();
     }
     assert_eq!(bed.values(5), ["1", "2", "3", "4", "5"]);
 }

@@ -235,6 +235,17 @@ impl Relay {
         self.log().lines().filter(|line| line.contains(text)).count()
     }
 
+    /// Asserts that the current run has logged no warning. A new slot may wait, because on a shared server it must also
+    /// wait for the transactions of other tests.
+    pub fn assert_no_warning(&self) {
+        let log = self.log();
+        let mut warnings = log.lines().filter(|line| line.contains("WARN"));
+        assert!(
+            warnings.all(|line| line.contains("the creation of the replication slot waits")),
+            "{log}"
+        );
+    }
+
     /// Starts a run that must fail permanently: exit code 1, no restart, and one ERROR line that repeats none of its
     /// parts. Returns that line.
     pub fn fails(&mut self) -> String {
