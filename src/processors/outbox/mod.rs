@@ -221,7 +221,7 @@ fn register_outbox_column_names(
 }
 
 /// An id that is derived from a position needs no scope.
-fn event_id_namespace(
+fn outbox_name_to_qualify_id(
     scopes: &mut Option<EventIdNamespaces>,
     change: OutboxChange<'_>,
     texts: &StandardFieldTexts<'_>,
@@ -442,7 +442,7 @@ impl OutboxProcessor {
             let mut about = self
                 .layout
                 .build_metadata(event, (&fields, facts), &texts, ordering, &self.audited)?;
-            about.id_scope = event_id_namespace(&mut self.id_scopes, change, &texts);
+            about.id_scope = outbox_name_to_qualify_id(&mut self.id_scopes, change, &texts);
             Ok::<_, EventProblem>(about)
         });
         let timestamp_ms = self.layout.timestamp_ms(&fields)?;
@@ -535,7 +535,7 @@ impl OutboxProcessor {
                 .layout
                 .build_metadata(event, (&fields, facts), &texts, ordering, &self.audited);
             Some(EventMetadata {
-                id_scope: event_id_namespace(&mut self.id_scopes, change, &texts),
+                id_scope: outbox_name_to_qualify_id(&mut self.id_scopes, change, &texts),
                 ..about.ok()?
             })
         });

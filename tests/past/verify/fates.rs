@@ -144,7 +144,7 @@ fn verify_finds_the_events_of_rows_whose_timestamp_is_later_than_their_commit() 
 
 #[test]
 #[ignore = "make test-all"]
-fn with_a_clean_up_an_id_replays_its_kept_row_and_finds_a_dead_letter_without_a_row() {
+fn after_a_clean_up_replay_sends_a_remaining_row_and_verify_finds_a_deleted_rows_dead_letter() {
     let bed = kept_rows::bed(Db::Postgres);
     let pipeline = kept_rows::pipeline(&bed, "", "cleanup: {after: 0s}").replace("<topic>", "<name>.${aggregate_id}");
     let mut relay = bed.relay(&(pipeline + DEAD_LETTERS));

@@ -212,7 +212,7 @@ fn section_rejecting_other_database_key(database: &'static str, name: &'static s
 
 /// DeltaForge's `snapshot` and `on_schema_drift`. They are accepted only if they ask for what tailpost does anyway.
 fn define_deltaforge_only_keys() -> [ConfigKey<()>; 2] {
-    let snapshot = ConfigValueParser::new(ValueDescription::Anything, read_deltaforge_snapshot)
+    let snapshot = ConfigValueParser::new(ValueDescription::Anything, check_deltaforge_snapshot_key)
         .or_empty()
         .named("snapshot")
         .with_description("Has no effect if the value, or its `mode`, is `never`. Other modes are refused.");
@@ -235,7 +235,7 @@ fn read_schema_drift_policy(reader: &mut ConfigReader<'_>, field: &ConfigField<'
 
 /// Reads DeltaForge's `snapshot`, which is a mode or a mapping with `mode`. Other keys are ignored, because they only
 /// tune a snapshot.
-fn read_deltaforge_snapshot(reader: &mut ConfigReader<'_>, field: &ConfigField<'_>) -> ReadResult<()> {
+fn check_deltaforge_snapshot_key(reader: &mut ConfigReader<'_>, field: &ConfigField<'_>) -> ReadResult<()> {
     let mode = match &field.node.value {
         NodeValue::Mapping(_) => reader.read_mapping(field)?.take("mode"),
         _ => Some(field.clone()),

@@ -34,7 +34,7 @@ fn the_bytes_equal_those_of_confluents_serializer() {
 }
 
 #[test]
-fn message_selects_a_branch_in_a_union_of_references() {
+fn a_record_name_selects_its_branch_in_a_union_of_references() {
     let names = ["shop.Paid", "shop.Refunded", "bank.Paid"];
     let events = names.map(|name| with_money_reference(&record(name, &[("total", json!("shop.Money"))])));
     let union = with_references(&json!(names), &names.into_iter().zip(&events).collect::<Vec<_>>());

@@ -134,7 +134,7 @@ fn an_outbox_event_never_falls_back_to_the_sink_topic_for_table_changes() {
 }
 
 #[test]
-fn the_topic_column_can_have_another_name_and_must_be_text() {
+fn a_renamed_topic_column_sets_the_topic_unless_it_is_empty_or_an_object() {
     let mut config = outbox();
     config.columns.topic = Some("destination".to_owned());
     for (value, topic) in [
