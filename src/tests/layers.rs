@@ -42,6 +42,7 @@ static ONE_SOURCE: LazyLock<Regex> = LazyLock::new(|| {
 });
 static ONE_POSITION: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"(Position|DatabaseKind)::(Postgres|Mysql|Mariadb)").unwrap());
+static PATH: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"\b(crate::|(?:super::)+)(\w+|\{)").unwrap());
 
 fn layer(module: &str) -> Option<usize> {
     LAYERS.iter().position(|layer| layer.contains(&module))
@@ -49,7 +50,7 @@ fn layer(module: &str) -> Option<usize> {
 
 /// Returns a line for each forbidden import in one file. `depth` is 1 for the file of a top-level module.
 fn violations(module: &str, depth: usize, file: &str, text: &str) -> Vec<String> {
-    let from_root = Regex::new(&format!(r"(?:\bcrate::|(?:\bsuper::){{{depth}}})(\w+|\{{)")).unwrap();
+    let up_to_root = "super::".repeat(depth);
     let product = text.lines().take_while(|line| !line.ends_with("mod tests {"));
     let mut found = Vec::new();
     let [knows_sources, knows_positions] =
@@ -64,8 +65,11 @@ fn violations(module: &str, depth: usize, file: &str, text: &str) -> Vec<String>
                 index + 1
             ));
         }
-        for path in from_root.captures_iter(line) {
-            let fault = match (&path[1], layer(&path[1])) {
+        for path in PATH.captures_iter(line) {
+            if &path[1] != "crate::" && path[1] != *up_to_root {
+                continue;
+            }
+            let fault = match (&path[2], layer(&path[2])) {
                 ("{", _) => "imports several top-level modules at once; write a `use` for each".to_owned(),
                 (other, Some(above)) if other != module && Some(above) >= layer(module) => {
                     format!("imports `{other}`, which is not in a layer below `{module}`")
