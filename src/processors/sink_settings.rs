@@ -1,4 +1,4 @@
-//! What the processors must know of the sink for which they build records.
+//! Collects the sink's settings that the processors need to build a record, such as its topic, key and encoding.
 
 use std::sync::{Arc, OnceLock};
 
