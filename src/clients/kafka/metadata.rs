@@ -13,7 +13,7 @@ use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 pub(crate) const REQUEST: Duration = Duration::from_secs(10);
 
 /// The partitions of a topic.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TopicPartitions {
     pub(crate) partitions: usize,
     pub(crate) is_replicated: bool,

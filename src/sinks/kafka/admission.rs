@@ -61,7 +61,8 @@ impl KafkaSink {
                 return Err(ReturnReason::NoRoom);
             }
             DeferReason::Producer(KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull)) => {
-                self.queue_full = true;
+                let in_flight = self.producer.context().activity.outstanding_record_count();
+                self.awaits_in_flight_below = Some(in_flight.div_ceil(2).max(1));
                 return Err(ReturnReason::NoRoom);
             }
             DeferReason::Producer(KafkaError::MessageProduction(RDKafkaErrorCode::UnknownPartition)) => None,
@@ -117,16 +118,23 @@ impl KafkaSink {
                     limits.warnings.iter().for_each(Finding::log);
                 }
                 let handle = TopicHandle::new(&self.producer, &record.topic).map_err(DeferReason::Producer)?;
-                unused.insert(TopicWriter::new(handle, limits.partitions))
+                unused.insert(TopicWriter::new(handle, limits.shape))
             }
         };
+        if writer.shape != limits.shape {
+            if context.activity.outstanding_record_count() > 0 {
+                self.awaits_in_flight_below = Some(1);
+                return Err(DeferReason::SlowStep);
+            }
+            writer.change_shape(limits.shape);
+        }
         limits
             .timestamps
             .replace_if_out_of_range(record, now_ms, &self.timestamp_field);
         if limits.needs_key == Some(true) && record.key.is_none() {
             return Err(DeferReason::Unfit(missing_key_error(&record.topic)));
         }
-        if record.partition.and_then(|named| usize::try_from(named).ok()) >= Some(limits.partitions) {
+        if record.partition.and_then(|named| usize::try_from(named).ok()) >= Some(limits.shape.partitions) {
             return Err(DeferReason::Unfit(unknown_partition_error(&record.topic)));
         }
         let size = single_record_batch_bytes(record);

@@ -94,8 +94,8 @@ pub struct KafkaSink {
     last_record_at_ms: i64,
     /// The time for all records between two polls of the reports; `None` until one needs it.
     turn_began_ms: Option<i64>,
-    /// Whether `send` handed a record back because librdkafka's queue was full.
-    queue_full: bool,
+    /// Set when `send` handed a record back that must wait until fewer records than this are in flight.
+    awaits_in_flight_below: Option<usize>,
     trial: Option<Box<TrialSend>>,
     /// `None` until the first trial.
     trial_producer: Option<SuspectRecordProducer>,
@@ -156,7 +156,7 @@ impl KafkaSink {
             waiting_since: None,
             last_record_at_ms: 0,
             turn_began_ms: None,
-            queue_full: false,
+            awaits_in_flight_below: None,
             trial: None,
             trial_producer: None,
             refused: None,
@@ -295,16 +295,9 @@ impl Sink for KafkaSink {
                 self.replace_producer(batch_size).await?;
                 continue;
             }
-            if self.queue_full {
-                let half = self
-                    .producer
-                    .context()
-                    .activity
-                    .outstanding_record_count()
-                    .div_ceil(2)
-                    .max(1);
-                self.wait_for_in_flight_count_below(half).await;
-                self.queue_full = false;
+            if let Some(count) = self.awaits_in_flight_below {
+                self.wait_for_in_flight_count_below(count).await;
+                self.awaits_in_flight_below = None;
                 continue;
             }
             return self.send_suspect_record_alone().await;

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use super::client::SinkProducerContext;
 use super::diagnosis::producer_activity::{GROUP_END, SEQ};
+use crate::clients::kafka::metadata::TopicPartitions;
 use crate::clients::kafka::native::calls::partition_for_key;
 use crate::clients::kafka::native::topic_handle::TopicHandle;
 use crate::model::record::Record;
@@ -31,6 +32,8 @@ const OVERDUE_AFTER: Duration = Duration::from_secs(2);
 /// One producer's way to one topic.
 pub(super) struct TopicWriter {
     handle: Arc<TopicHandle>,
+    /// The partitions that the records in flight were sent by. A later look-up may have found others.
+    pub(super) shape: TopicPartitions,
     /// For each partition that has had a record, the index of its queue.
     partitions: Vec<Option<usize>>,
 }
@@ -61,15 +64,19 @@ struct PartitionQueue {
 }
 
 impl TopicWriter {
-    pub(super) fn new(handle: TopicHandle, partitions: usize) -> Self {
+    pub(super) fn new(handle: TopicHandle, shape: TopicPartitions) -> Self {
         Self {
             handle: Arc::new(handle),
-            partitions: vec![None; partitions],
+            shape,
+            partitions: vec![None; shape.partitions],
         }
     }
 
-    pub(super) fn add_new_partitions(&mut self, total: usize) {
-        self.partitions.resize(total, None);
+    /// No record of the topic may be in flight. A key could otherwise reach its new partition while an earlier record
+    /// fails in the old one, and is sent again.
+    pub(super) fn change_shape(&mut self, shape: TopicPartitions) {
+        self.shape = shape;
+        self.partitions.resize(shape.partitions, None);
     }
 
     /// `None` if the record goes to a random partition.

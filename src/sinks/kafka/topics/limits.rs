@@ -26,7 +26,7 @@ pub(super) struct BrokerSettings {
 /// The limits of a topic that exists.
 #[derive(Debug)]
 pub(crate) struct TopicLimits {
-    pub(crate) partitions: usize,
+    pub(crate) shape: TopicPartitions,
     /// The largest record batch that the topic accepts, in bytes.
     pub(crate) limit: u64,
     /// Whether the topic may accept more than `limit`, because its settings could not be read.
@@ -64,7 +64,7 @@ impl TopicLimits {
             ));
         }
         Self {
-            partitions: shape.partitions,
+            shape,
             limit: limit.map_or(DEFAULT_LIMIT, |limit| limit.min(segment)),
             is_limit_assumed: limit.is_none(),
             is_limited_by_segment: Some(segment) < limit,

@@ -270,7 +270,7 @@ impl TopicCatalog {
             writer: Some(_),
             ..
         }) = &earlier
-            && answer.as_ref().map_or(0, |new| new.partitions) < limits.partitions
+            && answer.as_ref().map_or(0, |new| new.shape.partitions) < limits.shape.partitions
         {
             // Records for the lost partitions may be in flight, and no later record may overtake them.
             return Err(unavailable_error(format!(
@@ -281,13 +281,10 @@ impl TopicCatalog {
             Err(rejection) => _ = self.missing.insert(name, MissingTopic { rejection, read_at }),
             Ok(mut limits) => {
                 self.missing.remove(&name);
-                let mut writer = earlier.and_then(|earlier| {
+                let writer = earlier.and_then(|earlier| {
                     limits.timestamps.copy_warned_flags_from(&earlier.limits.timestamps);
                     earlier.writer
                 });
-                if let Some(writer) = &mut writer {
-                    writer.add_new_partitions(limits.partitions);
-                }
                 self.known.insert(
                     name,
                     KnownTopic {
