@@ -63,7 +63,7 @@ kafka_run() {
   local jit=() until
   # The simple JIT compiler starts faster, and short tests mostly wait for the start.
   [ "${KAFKA_JIT:-c1}" = full ] || jit=(-XX:TieredStopAtLevel=1)
-  run_in=$dir/data become setsid "${java[@]}" "$@" -Xms64m -Xmx"${KAFKA_HEAP:-256m}" -XX:+ExitOnOutOfMemoryError \
+  run_in=$dir/data become setsid "${java[@]}" "$@" -Xms"${KAFKA_HEAP:-64m}" -Xmx"${KAFKA_HEAP:-256m}" -XX:+ExitOnOutOfMemoryError \
     "${jit[@]}" kafka.Kafka "$dir/server.properties" >"$dir/log" 2>&1 </dev/null 7>&- 9>&- &
   child=$! # the broker's own pid: there is no shell in between
   echo $child >"$dir/pid"

@@ -5,6 +5,7 @@ use std::net::TcpListener;
 use std::process::Command;
 
 use reqwest::Method;
+use rustix::process::Pid;
 use serde_json::{Value, json};
 
 use crate::bench::Bench;
@@ -76,6 +77,10 @@ impl Debezium {
     /// The worker's CPU time and peak memory since its start.
     pub fn usage(&mut self) -> Result<Usage, BenchError> {
         self.worker.usage()
+    }
+
+    pub fn pid(&self) -> Pid {
+        self.worker.pid()
     }
 
     /// Starts a connector whose records have the same key, value and number of headers as tailpost's.

@@ -2,8 +2,7 @@
 //! through the same broker.
 //!
 //! Events are written on schedule, whether or not earlier events have arrived. An event's latency starts when its
-//! COMMIT returns, and a ping's just before it is given to the client. Both end when a consumer has the record. There
-//! are at most 1,000 transactions per second; higher rates put more events into each transaction.
+//! COMMIT returns, and a ping's just before it is given to the client. Both end when a consumer has the record.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -12,28 +11,58 @@ use std::time::{Duration, Instant};
 use rdkafka::consumer::BaseConsumer;
 use rdkafka::error::KafkaError;
 use rdkafka::message::Message;
+use rustix::process::Pid;
 
 use crate::bench::Bench;
 use crate::error::{BenchError, Tried};
 use crate::event::{Expected, Keys, Payload, number};
 use crate::kafka::PARTITIONS;
 use crate::pipeline::Pipeline;
+use crate::process::{BrokerProcesses, Frozen};
 use crate::producer;
 use crate::results::{Latency, LatencySide, Quantiles, Results};
 use crate::warm::Settling;
 
-/// Interval between two transactions.
-const TICK: Duration = Duration::from_millis(1);
+/// The shortest round.
 const ROUND: Duration = Duration::from_secs(2);
+/// A slow rate makes a round longer, so that ten samples lie beyond the p99.
+const FEWEST_EVENTS: u64 = 1_000 + COLD as u64;
 /// Length of a warm-up round, which does not count.
 const WARM_UP: Duration = Duration::from_secs(1);
+/// The JVMs compile other code for small requests than for a backlog.
+const SHORTEST_WARM_UP: Duration = Duration::from_secs(60);
 const QUICK_ROUND: Duration = Duration::from_millis(500);
 /// Time allowed for the last events of a round to arrive.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Number of samples at the start of a round that do not count, because caches and connections are cold.
 const COLD: usize = 100;
-/// The usual rates, in events per second.
-pub const RATES: &[u64] = &[1_000, 10_000];
+/// The usual rates.
+pub const RATES: &[Rate] = &[Rate::new(1_000, 1), Rate::new(10_000, 10)];
+
+/// A steady stream of transactions.
+#[derive(Debug, Clone, Copy)]
+pub struct Rate {
+    events_per_second: u64,
+    events_per_transaction: u64,
+}
+
+impl Rate {
+    pub const fn new(events_per_second: u64, events_per_transaction: u64) -> Self {
+        Self {
+            events_per_second,
+            events_per_transaction,
+        }
+    }
+
+    /// The time in which this number of events is written.
+    fn time_for(self, events: u64) -> Duration {
+        Duration::from_secs_f64(events as f64 / self.events_per_second as f64)
+    }
+
+    fn transactions_in(self, time: Duration) -> u64 {
+        time.div_duration_f64(self.time_for(self.events_per_transaction)).ceil() as u64
+    }
+}
 
 /// Commits the events in this range of numbers in one transaction, and waits for the commit.
 pub type Commit<'a> = &'a mut dyn FnMut(u64, u64) -> Result<(), BenchError>;
@@ -66,7 +95,7 @@ pub fn measure(bench: &Bench, results: &mut Results, subject: Subject<'_>) -> Re
         Contender::new("tailpost", bench.broker.consumer(&topic)?, commit)?,
         Contender::new("ping", bench.broker.consumer(&pings)?, &mut ping)?,
     ];
-    let latencies = in_turn(bench, row, database, RATES, &mut sides)?;
+    let latencies = in_turn(bench, row, database, RATES, &BrokerProcesses::default(), &mut sides)?;
     running.stop()?;
     let all = Expected {
         numbers: 0..sides[0].count,
@@ -85,6 +114,8 @@ pub struct Contender<'a> {
     commit: Commit<'a>,
     /// Number of events that were written so far.
     pub count: u64,
+    /// A process of this side that uses the CPU even without events. It is frozen during the other side's rounds.
+    pub polling_process: Option<Pid>,
 }
 
 impl<'a> Contender<'a> {
@@ -95,46 +126,62 @@ impl<'a> Contender<'a> {
             consumer,
             commit,
             count: 0,
+            polling_process: None,
         };
-        side.round(1, 1)?;
+        side.wait_for_one_event()?;
         Ok(side)
     }
 
-    fn round(&mut self, ticks: u64, batch: u64) -> Result<Quantiles, BenchError> {
-        round(&self.consumer, &mut self.count, ticks, batch, self.commit)
+    fn wait_for_one_event(&mut self) -> Result<(), BenchError> {
+        round(&self.consumer, &mut self.count, 1, Rate::new(1, 1), self.commit).map(drop)
+    }
+
+    fn round(&mut self, length: Duration, rate: Rate, brokers: &BrokerProcesses) -> Result<Quantiles, BenchError> {
+        self.wait_for_one_event()?;
+        let (first, ticks, broker_cpu) = (self.count, rate.transactions_in(length), brokers.start_cpu_clock());
+        let quantiles = round(&self.consumer, &mut self.count, ticks, rate, self.commit)?;
+        Ok(Quantiles {
+            broker_cpu_us: broker_cpu().map(|seconds| seconds * 1e6 / (self.count - first) as f64),
+            ..quantiles
+        })
     }
 }
 
-/// Runs rounds of both sides in turn, at each of these numbers of events per second.
+/// Runs rounds of both sides in turn, at each of these rates.
 pub fn in_turn(
     bench: &Bench,
     row: &str,
     title: &str,
-    rates: &[u64],
+    rates: &[Rate],
+    brokers: &BrokerProcesses,
     sides: &mut [Contender<'_>; 2],
 ) -> Result<Vec<Latency>, BenchError> {
-    let ticks = |length: Duration| {
-        let length = if bench.settings.quick { QUICK_ROUND } else { length };
-        u64::try_from(length.as_millis() / TICK.as_millis()).unwrap_or(u64::MAX)
-    };
-    let mut latencies = Vec::new();
-    for &per_second in rates {
-        let batch = per_second / 1_000;
+    let (mut latencies, began) = (Vec::new(), Instant::now());
+    for &rate in rates {
+        let (per_second, batch) = (rate.events_per_second, rate.events_per_transaction);
         let mut counted = sides.each_ref().map(|side| LatencySide {
             name: side.name.to_owned(),
             rounds: Vec::new(),
         });
         let (mut settling, mut is_settled) = (Settling::new(), false);
         while counted[0].rounds.len() < bench.settings.pairs {
-            let ticks = ticks(if is_settled { ROUND } else { WARM_UP });
-            let (ours, theirs) = (sides[0].round(ticks, batch)?, sides[1].round(ticks, batch)?);
+            let length = match (bench.settings.quick, is_settled) {
+                (true, _) => QUICK_ROUND,
+                (false, true) => ROUND.max(rate.time_for(FEWEST_EVENTS)),
+                (false, false) => WARM_UP.max(rate.time_for(FEWEST_EVENTS / 4)),
+            };
+            let frozen = sides[1].polling_process.map(Frozen::new).transpose()?;
+            let ours = sides[0].round(length, rate, brokers)?;
+            drop(frozen);
+            let theirs = sides[1].round(length, rate, brokers)?;
             let note = if is_settled { "" } else { " (warm-up)" };
-            eprintln!("{row} at {per_second}/s{note}: {ours:?}, {} {theirs:?}", sides[1].name);
+            eprintln!("{row} at {per_second}/s{note}: {ours}; {}: {theirs}", sides[1].name);
             if is_settled {
                 counted[0].rounds.push(ours);
                 counted[1].rounds.push(theirs);
             }
-            is_settled = is_settled || bench.settings.quick || !settling.goes_on(ours.p50 + theirs.p50);
+            let is_warm = began.elapsed() > SHORTEST_WARM_UP && !settling.goes_on(ours.p50 + theirs.p50);
+            is_settled = is_settled || bench.settings.quick || is_warm;
         }
         latencies.push(Latency {
             row: row.to_owned(),
@@ -151,16 +198,17 @@ fn round(
     consumer: &BaseConsumer,
     next: &mut u64,
     ticks: u64,
-    batch: u64,
+    rate: Rate,
     commit: Commit<'_>,
 ) -> Result<Quantiles, BenchError> {
+    let batch = rate.events_per_transaction;
     let (first, count) = (*next, ticks * batch);
     *next += count;
     let start = Instant::now();
     let failed = AtomicBool::new(false);
     let (committed, arrived) = thread::scope(|scope| {
         let receiver = scope.spawn(|| receive(consumer, first, count, &failed));
-        let committed = write(start, first, ticks, batch, commit);
+        let committed = write(start, first, ticks, rate, commit);
         if committed.is_err() {
             failed.store(true, Ordering::Relaxed);
         }
@@ -187,10 +235,10 @@ fn round(
 }
 
 /// Writes the transactions on schedule, and returns the time at which each COMMIT returned.
-fn write(start: Instant, first: u64, ticks: u64, batch: u64, commit: Commit<'_>) -> Result<Vec<Instant>, BenchError> {
-    let mut committed = Vec::new();
+fn write(start: Instant, first: u64, ticks: u64, rate: Rate, commit: Commit<'_>) -> Result<Vec<Instant>, BenchError> {
+    let (batch, mut committed) = (rate.events_per_transaction, Vec::new());
     for tick in 0..ticks {
-        let due = start + TICK * u32::try_from(tick).unwrap_or(u32::MAX);
+        let due = start + rate.time_for(tick * batch);
         thread::sleep(due.saturating_duration_since(Instant::now()));
         let first = first + tick * batch;
         commit(first, first + batch)?;
@@ -241,6 +289,7 @@ pub fn quantiles(mut times: Vec<f64>) -> Quantiles {
         p50: at(0.5),
         p99: at(0.99),
         p999: at(0.999),
+        broker_cpu_us: None,
     }
 }
 

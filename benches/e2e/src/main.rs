@@ -84,9 +84,15 @@ fn measure() -> Result<(), BenchError> {
     let mut report = Report::open(&bench.settings, machine::describe(&bench, &server, &mysqls)?)?;
     let events = bench.settings.events(backlogs_postgres::EVENTS);
     if !bench.settings.is_warm
-        && !bench
-            .settings
-            .wants_only(&["queue", "busy-key", "topics", "replicated"])
+        && !bench.settings.wants_only(&[
+            "queue",
+            "busy-key",
+            "topics",
+            "replicated",
+            "zones",
+            "peers-zones",
+            "peers-replicated",
+        ])
     {
         producer::warm_up(&bench, &Expected::written(0..events, PAD))?;
     }

@@ -53,10 +53,23 @@ fn backlogs(rows: &[&Comparison], has_all_sides: bool) -> String {
     for of in rows {
         for (at, side) in of.sides.iter().enumerate() {
             let title = if at == 0 { &of.title } else { "" };
-            lines.push(format!("{title} | {} | {}", side.name, figures(of, side)));
+            let line = format!("{title} | {} | {}", side.name, figures(of, side));
+            lines.push((line, of.broker_cpu_per_event(side)));
         }
     }
-    table(&format!("backlog | | {FIGURES}"), 2, &lines)
+    table_of_sides(&format!("backlog | | {FIGURES}"), lines)
+}
+
+/// A table with a line for each side. It ends with the brokers' CPU time if all lines have that figure.
+fn table_of_sides(columns: &str, lines: Vec<(String, Option<f64>)>) -> String {
+    let with_brokers: Option<Vec<String>> = lines
+        .iter()
+        .map(|(line, broker_cpu)| Some(format!("{line} | {}", rounded((*broker_cpu)?))))
+        .collect();
+    match with_brokers {
+        Some(lines) => table(&format!("{columns} | brokers' CPU µs an event"), 2, &lines),
+        None => table(columns, 2, &Vec::from_iter(lines.into_iter().map(|(line, _)| line))),
+    }
 }
 
 fn figures(of: &Comparison, side: &Side) -> String {
@@ -75,10 +88,11 @@ fn latencies(rows: &[&Latency]) -> String {
         for (at, side) in of.sides.iter().enumerate() {
             let title = if at == 0 { &of.title } else { "" };
             let (p50, p99) = (side.median(|of| of.p50), side.median(|of| of.p99));
-            lines.push(format!("{title} | {} | {p50:.1} | {p99:.1}", side.name));
+            let line = format!("{title} | {} | {p50:.1} | {p99:.1}", side.name);
+            lines.push((line, side.broker_cpu_per_event()));
         }
     }
-    table("from commit to consumer | | median ms | p99 ms", 2, &lines)
+    table_of_sides("from commit to consumer | | median ms | p99 ms", lines)
 }
 
 fn growth(rows: &[&Growth]) -> String {

@@ -34,6 +34,9 @@ pub struct Usage {
     pub cpu_seconds: f64,
     /// CPU time of all processes of the machine while this process ran.
     pub machine_cpu_seconds: f64,
+    /// CPU time of the brokers meanwhile; `None` unless the row has its own brokers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub broker_cpu_seconds: Option<f64>,
     pub peak_rss_bytes: u64,
     /// The highest number of threads at any time.
     pub threads: u64,
@@ -156,6 +159,25 @@ fn failed(program: String, status: std::process::ExitStatus, log: &Path) -> Benc
     }
 }
 
+/// A process that gets no CPU time until this value is dropped.
+pub struct Frozen(Pid);
+
+impl Frozen {
+    pub fn new(pid: Pid) -> Result<Self, BenchError> {
+        kill_process(pid, Signal::STOP)
+            .map_err(std::io::Error::from)
+            .tried("freeze a process")?;
+        Ok(Self(pid))
+    }
+}
+
+impl Drop for Frozen {
+    fn drop(&mut self) {
+        // It may have ended meanwhile.
+        let _ = kill_process(self.0, Signal::CONT);
+    }
+}
+
 /// A process that runs until it is stopped. Dropping this kills the process.
 pub struct Running {
     child: Child,
@@ -188,6 +210,10 @@ impl Running {
             cpu_seconds: cpu_seconds(self.pid).unwrap_or_default(),
             ..memory
         })
+    }
+
+    pub fn pid(&self) -> Pid {
+        self.pid
     }
 
     /// The current resident memory, in bytes.
@@ -246,6 +272,19 @@ fn cpu_seconds(pid: Pid) -> Option<f64> {
     let mut fields = rest.split_whitespace().skip(11);
     let ticks: u64 = fields.next()?.parse::<u64>().ok()? + fields.next()?.parse::<u64>().ok()?;
     Some(seconds(ticks))
+}
+
+/// Measures the CPU time of the brokers' processes.
+#[derive(Debug, Clone, Default)]
+pub struct BrokerProcesses(pub Vec<Pid>);
+
+impl BrokerProcesses {
+    /// Returns a function that gives the CPU seconds since this call, or `None` if no process is known.
+    pub fn start_cpu_clock(&self) -> impl Fn() -> Option<f64> {
+        let total = || self.0.iter().filter_map(|pid| cpu_seconds(*pid)).reduce(|a, b| a + b);
+        let before = total();
+        move || Some(total()? - before?)
+    }
 }
 
 /// Busy time of all cores since boot. Time stolen by a hypervisor counts as busy, because no process here could use it.

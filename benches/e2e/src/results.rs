@@ -1,6 +1,7 @@
 //! The results as they are stored in JSON, and the figures that follow from them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
@@ -64,6 +65,17 @@ pub struct Quantiles {
     pub p50: f64,
     pub p99: f64,
     pub p999: f64,
+    /// The brokers' CPU time per event in that round, in microseconds; `None` unless the row has its own brokers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub broker_cpu_us: Option<f64>,
+}
+
+impl fmt::Display for Quantiles {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "p50 {:.1} ms, p99 {:.1} ms", self.p50, self.p99)?;
+        self.broker_cpu_us
+            .map_or(Ok(()), |us| write!(f, ", brokers' CPU {us:.0} us/event"))
+    }
 }
 
 /// The same work in growing sizes.
@@ -176,6 +188,15 @@ impl Comparison {
         run.cpu_seconds * 1e6 / self.events_of(run)
     }
 
+    /// The median of the brokers' CPU time per event, in microseconds; `None` if it was not measured.
+    pub fn broker_cpu_per_event(&self, side: &Side) -> Option<f64> {
+        let runs = side.runs.iter();
+        let times: Option<Vec<f64>> = runs
+            .map(|run| Some(run.broker_cpu_seconds? * 1e6 / self.events_of(run)))
+            .collect();
+        times.map(median)
+    }
+
     /// A figure of one side divided by that of another, for each pair. Comparing within pairs cancels drift.
     pub fn ratios(&self, [one, other]: [usize; 2], figure: impl Fn(&Usage) -> f64) -> Vec<f64> {
         let pairs = self.sides[one].runs.iter().zip(&self.sides[other].runs);
@@ -234,6 +255,12 @@ impl LatencySide {
     /// The median of a quantile over the rounds, in milliseconds.
     pub fn median(&self, quantile: fn(&Quantiles) -> f64) -> f64 {
         median(self.rounds.iter().map(quantile))
+    }
+
+    /// The median of the brokers' CPU time per event, in microseconds; `None` if it was not measured.
+    pub fn broker_cpu_per_event(&self) -> Option<f64> {
+        let times: Option<Vec<f64>> = self.rounds.iter().map(|round| round.broker_cpu_us).collect();
+        times.map(median)
     }
 }
 

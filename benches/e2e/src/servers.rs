@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 use std::process::Command;
 
+use rustix::process::Pid;
+
 use crate::error::{BenchError, Tried};
 
 /// A variable that must be set.
@@ -56,6 +58,13 @@ impl OwnServer {
     pub fn address(&self) -> &str {
         let first = self.exports.lines().next();
         first.and_then(|line| line.rsplit('=').next()).unwrap_or_default()
+    }
+
+    /// `None` if the server is down.
+    pub fn pid(&self) -> Result<Option<Pid>, BenchError> {
+        let status = tool(&["status", &self.name], &[])?;
+        let number = status.split_whitespace().skip_while(|word| *word != "pid").nth(1);
+        Ok(number.and_then(|number| Pid::from_raw(number.parse().ok()?)))
     }
 
     pub fn variable(&self, name: &str) -> Result<String, BenchError> {

@@ -1,12 +1,14 @@
 //! The project's targets for speed and memory, and the verdicts on them.
 
 use crate::process::Usage;
-use crate::results::{Comparison, Latency, Results, Side, Verdict, median};
+use crate::results::{Comparison, Latency, Quantiles, Results, Side, Verdict, median};
 
 /// The rows that `ONLY=targets` selects.
-pub const ROWS: [&str; 11] = [
+pub const ROWS: [&str; 13] = [
     "partitions",
-    "peers-loopback-backlog",
+    "peers-zones",
+    "peers-replicated",
+    "peers-loopback",
     "peers-2ms",
     "peers-20ms",
     "topics",
@@ -28,7 +30,7 @@ enum Bound {
 /// Adds the verdicts on all rows that have a target.
 pub fn judge(results: &mut Results) {
     results.verdicts.extend(results.comparisons.iter().flat_map(of_backlog));
-    results.verdicts.extend(results.latencies.iter().filter_map(of_latency));
+    results.verdicts.extend(results.latencies.iter().flat_map(of_latency));
 }
 
 fn of_backlog(of: &Comparison) -> Vec<Verdict> {
@@ -50,6 +52,7 @@ fn of_backlog(of: &Comparison) -> Vec<Verdict> {
         ],
         "partitions-exactly-once-backlog" => vec![rate(of, [0, 1], 0.5)],
         "peers-2ms-backlog" | "peers-20ms-backlog" => vec![rate(of, [0, 1], 2.0)],
+        "peers-zones-backlog" | "peers-replicated-backlog" => vec![rate(of, [0, 1], 3.0)],
         "peers-loopback-backlog" => vec![rate(of, [0, 1], 4.0)],
         "topics-backlog" => vec![ratio(of, [0, 1], "CPU an event", Bound::AtMost(5.0), |run| {
             of.cpu_per_event(run)
@@ -65,21 +68,29 @@ fn of_backlog(of: &Comparison) -> Vec<Verdict> {
     }
 }
 
-fn of_latency(of: &Latency) -> Option<Verdict> {
-    let most = match of.row.as_str() {
-        "partitions-latency" => 1.5,
-        "partitions-exactly-once-latency" => 3.0,
-        "peers-2ms-latency" | "peers-20ms-latency" => 1.0,
-        _ => return None,
+fn of_latency(of: &Latency) -> Vec<Verdict> {
+    let judge = |name: &str, quantile: fn(&Quantiles) -> f64, most| {
+        let [one, other] = of.sides.each_ref().map(|side| &side.name);
+        let what = format!("{name} latency at {}/s: {one} against {other}", of.per_second);
+        verdict(
+            &of.row,
+            what,
+            &of.ratios(quantile),
+            Bound::AtMost(most),
+            of.rounds(quantile),
+        )
     };
-    let what = format!("median latency: {} against {}", of.sides[0].name, of.sides[1].name);
-    Some(verdict(
-        &of.row,
-        what,
-        &of.ratios(|round| round.p50),
-        Bound::AtMost(most),
-        of.rounds(|round| round.p50),
-    ))
+    let median = |most| judge("median", |round| round.p50, most);
+    let p99 = |most| judge("p99", |round| round.p99, most);
+    match of.row.as_str() {
+        "partitions-latency" => vec![median(1.5)],
+        "partitions-exactly-once-latency" => vec![median(3.0)],
+        "peers-zones-latency" => vec![median(0.8), p99(1.0)],
+        "peers-replicated-latency" => vec![median(1.0)],
+        "peers-2ms-latency" | "peers-20ms-latency" => vec![median(1.0), p99(1.0)],
+        "peers-loopback-latency" => vec![p99(1.0)],
+        _ => Vec::new(),
+    }
 }
 
 /// Whether the first of two sides is at least `least` times as fast as the second.

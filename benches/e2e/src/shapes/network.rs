@@ -4,7 +4,7 @@ use super::LONG_CAP;
 use super::cluster::Cluster;
 use super::drain::{self, Arrivals};
 use super::outbox::{Cells, Outbox};
-use super::peer::Peer;
+use super::peer::{Peer, RunningConnector};
 use super::scenarios::{Baseline, Scenario};
 use super::topic_set::{Layout, ONE_TOPIC, TopicSet};
 use crate::bench::Bench;
@@ -13,7 +13,7 @@ use crate::debezium::{self, Tuning};
 use crate::error::BenchError;
 use crate::event::Keys;
 use crate::latency::{self, Contender};
-use crate::pipeline::{Pipeline, kafka_sink};
+use crate::pipeline::{Delivery, Pipeline, kafka_sink};
 use crate::postgres::Postgres;
 use crate::process::Usage;
 use crate::results::{Comparison, Latency, Results};
@@ -37,12 +37,13 @@ pub fn measure(
         return Ok(());
     }
     let cluster = match scenario.own_brokers {
-        Some(count) => Cluster::start(count, scenario.round_trip_ms)?,
+        Some(brokers) => Cluster::start(brokers, scenario.round_trip_ms)?,
         None => Cluster::shared(scenario.round_trip_ms)?,
     };
     let layout = scenario.layout;
     let (names, their_layout) = match scenario.baseline {
         Baseline::OneTopic => ([layout, ONE_TOPIC].map(describe), ONE_TOPIC),
+        Baseline::AtLeastOnce => (["exactly once", "at least once"].map(str::to_owned), layout),
         Baseline::Debezium => (["tailpost", debezium::NAME].map(str::to_owned), layout),
     };
     let topics = [
@@ -57,9 +58,12 @@ pub fn measure(
         names,
         topics,
     };
+    let outbox = sides.outbox(settings.events(scenario.events))?;
+    sides.warm_up(&outbox)?;
     if let Some(row) = backlog {
-        results.comparisons.push(sides.backlog(&row)?);
+        results.comparisons.push(sides.backlog(&row, &outbox)?);
     }
+    drop(outbox);
     if let Some(row) = latency {
         results.latencies.extend(sides.latency(&row)?);
     }
@@ -73,6 +77,9 @@ fn describe(Layout { topics, partitions }: Layout) -> String {
         _ => format!("{topics} topics of {partitions} partitions"),
     }
 }
+
+const MEASURED: usize = 0;
+const BASELINE: usize = 1;
 
 /// The measured side and the baseline, in this order.
 struct Sides<'a> {
@@ -90,43 +97,54 @@ impl Sides<'_> {
         Outbox::fill(self.bench, self.server, &cells, events)
     }
 
-    fn pipeline(&self, name: &str, outbox: &Outbox<'_>, topics: &TopicSet<'_>) -> Result<[Pipeline; 1], BenchError> {
-        let sink = kafka_sink(topics.cluster.address(), self.scenario.delivery, "");
+    fn pipeline(&self, name: &str, outbox: &Outbox<'_>, side: usize) -> Result<[Pipeline; 1], BenchError> {
+        let delivery = match (side, self.scenario.baseline) {
+            (BASELINE, Baseline::AtLeastOnce) => Delivery::AtLeastOnce,
+            _ => self.scenario.delivery,
+        };
+        let topics = &self.topics[side];
+        let sink = kafka_sink(topics.cluster.address(), delivery, "");
         Ok([outbox.pipeline(name, &topics.template(), sink)?])
     }
 
-    fn drain(&self, name: &str, outbox: &Outbox<'_>, topics: &TopicSet<'_>) -> Result<Usage, BenchError> {
+    fn drain(&self, name: &str, outbox: &Outbox<'_>, side: usize) -> Result<Usage, BenchError> {
         let cap = self.bench.settings.cap * self.scenario.own_brokers.map_or(1, |_| LONG_CAP);
-        let verify = |usage| Arrivals::new(topics, &outbox.expected).verify(usage);
-        let usage = drain::verified(self.bench, &self.pipeline(name, outbox, topics)?, cap, verify)?;
+        let (topics, pipeline) = (&self.topics[side], self.pipeline(name, outbox, side)?);
+        let broker_cpu = topics.cluster.processes.start_cpu_clock();
+        let verify = |usage| {
+            let usage = Usage {
+                broker_cpu_seconds: broker_cpu(),
+                ..usage
+            };
+            Arrivals::new(topics, &outbox.expected).verify(usage)
+        };
+        let usage = drain::verified(self.bench, &pipeline, cap, verify)?;
         outbox.drop_slot(name).map(|()| usage)
     }
 
-    fn backlog(&self, row: &str) -> Result<Comparison, BenchError> {
-        let outbox = self.outbox(self.bench.settings.events(self.scenario.events))?;
-        let [ours, theirs] = &self.topics;
-        if ours.cluster.replicas > 1 && !self.bench.settings.quick {
-            self.warm_brokers(&outbox)?;
-        }
+    fn backlog(&self, row: &str, outbox: &Outbox<'_>) -> Result<Comparison, BenchError> {
         let ways = vec![
-            Way::new(&self.names[0], |name| self.drain(name, &outbox, ours)),
-            Way::new(&self.names[1], |name| match self.scenario.baseline {
-                Baseline::OneTopic => self.drain(name, &outbox, theirs),
-                Baseline::Debezium => self.peer.drain(name, &outbox, theirs),
+            Way::new(&self.names[MEASURED], |name| self.drain(name, outbox, MEASURED)),
+            Way::new(&self.names[BASELINE], |name| match self.scenario.baseline {
+                Baseline::OneTopic | Baseline::AtLeastOnce => self.drain(name, outbox, BASELINE),
+                Baseline::Debezium => self.peer.drain(name, outbox, &self.topics[BASELINE]),
             }),
         ];
         alternate(self.bench, Row::new(row, self.scenario.title, &outbox.expected), ways)
     }
 
-    /// Drains until the JIT compilers of new brokers have done their work.
-    fn warm_brokers(&self, outbox: &Outbox<'_>) -> Result<(), BenchError> {
-        let mut settling = Settling::new();
-        loop {
-            let usage = self.drain(&self.bench.unique_name(), outbox, &self.topics[0])?;
-            if usage.capped || !settling.goes_on(usage.seconds) {
-                return Ok(());
-            }
+    /// Drains until the JIT compilers of Debezium and of new brokers have done their work.
+    fn warm_up(&self, outbox: &Outbox<'_>) -> Result<(), BenchError> {
+        if self.scenario.baseline == Baseline::Debezium {
+            self.peer.warm_up(outbox, &self.topics[BASELINE])?;
         }
+        let mut settling = Settling::new();
+        let mut is_cold = self.topics[MEASURED].cluster.replicas > 1 && !self.bench.settings.quick;
+        while is_cold {
+            let usage = self.drain(&self.bench.unique_name(), outbox, MEASURED)?;
+            is_cold = !usage.capped && settling.goes_on(usage.seconds);
+        }
+        Ok(())
     }
 
     /// Each side has its own database, so only the side that is measured has work.
@@ -142,21 +160,21 @@ impl Sides<'_> {
         let (our_name, their_name) = (bench.unique_name(), bench.unique_name());
         let (mut processes, mut connector) = (Vec::new(), None);
         match scenario.baseline {
-            Baseline::OneTopic => processes.push(bench.tailpost.start(&self.pipeline(
-                &their_name,
-                &theirs,
-                &topics[1],
-            )?)?),
+            Baseline::OneTopic | Baseline::AtLeastOnce => {
+                processes.push(bench.tailpost.start(&self.pipeline(&their_name, &theirs, BASELINE)?)?);
+            }
             Baseline::Debezium => connector = Some(self.peer.add(&their_name, &theirs, &topics[1], Tuning::Latency)?),
         }
-        processes.push(bench.tailpost.start(&self.pipeline(&our_name, &ours, &topics[0])?)?);
+        processes.push(bench.tailpost.start(&self.pipeline(&our_name, &ours, MEASURED)?)?);
         let mut to_us = |first, past| ours.append(first..past);
         let mut to_them = |first, past| theirs.append(first..past);
         let mut contenders = [
             Contender::new(&names[0], topics[0].consumer()?, &mut to_us)?,
             Contender::new(&names[1], topics[1].consumer()?, &mut to_them)?,
         ];
-        let latencies = latency::in_turn(bench, row, scenario.title, scenario.rates, &mut contenders)?;
+        contenders[BASELINE].polling_process = connector.as_ref().map(RunningConnector::worker_pid);
+        let brokers = &topics[0].cluster.processes;
+        let latencies = latency::in_turn(bench, row, scenario.title, scenario.rates, brokers, &mut contenders)?;
         drop((contenders, connector));
         for process in processes {
             process.stop()?;

@@ -2,6 +2,8 @@
 
 use std::cell::{Cell, OnceCell, RefCell};
 
+use rustix::process::Pid;
+
 use super::drain::Arrivals;
 use super::outbox::Outbox;
 use super::topic_set::TopicSet;
@@ -25,6 +27,12 @@ pub struct Peer<'a> {
 pub struct RunningConnector<'a> {
     worker: &'a RefCell<Debezium>,
     name: String,
+}
+
+impl RunningConnector<'_> {
+    pub fn worker_pid(&self) -> Pid {
+        self.worker.borrow().pid()
+    }
 }
 
 impl Drop for RunningConnector<'_> {
@@ -79,19 +87,21 @@ impl<'a> Peer<'a> {
         })
     }
 
-    /// Measures from Debezium's first record to its last, so the start of its connector does not count.
-    pub fn drain(&self, name: &str, outbox: &Outbox<'_>, topics: &TopicSet<'_>) -> Result<Usage, BenchError> {
+    /// Drains the outbox until the worker is warm.
+    pub fn warm_up(&self, outbox: &Outbox<'_>, topics: &TopicSet<'_>) -> Result<(), BenchError> {
         while !self.bench.settings.quick && self.sent.get() < WARM_UP_EVENTS {
-            self.drain_once(&self.bench.unique_name(), outbox, topics)?;
+            self.drain(&self.bench.unique_name(), outbox, topics)?;
         }
-        self.drain_once(name, outbox, topics)
+        Ok(())
     }
 
-    fn drain_once(&self, name: &str, outbox: &Outbox<'_>, topics: &TopicSet<'_>) -> Result<Usage, BenchError> {
+    /// Measures from Debezium's first record to its last, so the start of its connector does not count.
+    pub fn drain(&self, name: &str, outbox: &Outbox<'_>, topics: &TopicSet<'_>) -> Result<Usage, BenchError> {
         let (count, worker) = (topics.counter()?, self.worker()?);
         let connector = self.add(name, outbox, topics, Tuning::Throughput)?;
         wait_until("Debezium's first record", || Ok(count()? > 0))?;
         let (started_ms, before, machine_before) = (now_ms(), worker.borrow_mut().usage()?, machine_cpu_seconds());
+        let broker_cpu = topics.cluster.processes.start_cpu_clock();
         wait_until("Debezium's last record", || Ok(count()? >= outbox.expected.count()))?;
         let after = worker.borrow_mut().usage()?;
         let usage = Usage {
@@ -99,6 +109,7 @@ impl<'a> Peer<'a> {
             exit_seconds: (now_ms() - started_ms) as f64 / 1e3,
             cpu_seconds: after.cpu_seconds - before.cpu_seconds,
             machine_cpu_seconds: machine_cpu_seconds() - machine_before,
+            broker_cpu_seconds: broker_cpu(),
             ..after
         };
         drop(connector);

@@ -1,7 +1,8 @@
 //! The measured combinations of delay, topics, brokers and guarantee.
 
+use super::cluster::OwnBrokers;
 use super::topic_set::{Layout, ONE_TOPIC};
-use crate::latency::RATES;
+use crate::latency::{RATES, Rate};
 use crate::pipeline::Delivery;
 
 /// The second side of a comparison.
@@ -9,6 +10,8 @@ use crate::pipeline::Delivery;
 pub enum Baseline {
     /// tailpost sends the same events to one topic.
     OneTopic,
+    /// tailpost sends the same events to as many topics, without transactions.
+    AtLeastOnce,
     /// Debezium sends the same events to as many topics.
     Debezium,
 }
@@ -19,13 +22,13 @@ pub struct Scenario {
     pub title: &'static str,
     pub round_trip_ms: u64,
     pub layout: Layout,
-    /// Number of brokers to start; `None` uses the run's broker.
-    pub own_brokers: Option<i32>,
+    /// `None` uses the run's broker.
+    pub own_brokers: Option<OwnBrokers>,
     pub delivery: Delivery,
     pub baseline: Baseline,
     pub events: u64,
-    /// The events per second at which the latency is measured.
-    pub rates: &'static [u64],
+    /// The rates at which the latency is measured.
+    pub rates: &'static [Rate],
 }
 
 const PARTITIONS: Scenario = Scenario {
@@ -40,14 +43,18 @@ const PARTITIONS: Scenario = Scenario {
     delivery: Delivery::AtLeastOnce,
     baseline: Baseline::OneTopic,
     events: 300_000,
-    rates: &[1_000],
+    rates: &[Rate::new(1_000, 1)],
 };
 const REPLICATED: Scenario = Scenario {
     name: "replicated",
     title: "3 brokers, 3 replicas, 5 ms away",
     round_trip_ms: 5,
-    own_brokers: Some(3),
+    own_brokers: Some(OwnBrokers {
+        count: 3,
+        are_apart: false,
+    }),
     events: 200_000,
+    rates: &[Rate::new(200, 2)],
     ..PARTITIONS
 };
 /// The topics get their own broker, because their deletion would keep the run's broker busy during later rows.
@@ -59,7 +66,10 @@ const TOPICS: Scenario = Scenario {
         topics: 5_000,
         partitions: 1,
     },
-    own_brokers: Some(1),
+    own_brokers: Some(OwnBrokers {
+        count: 1,
+        are_apart: false,
+    }),
     rates: &[],
     ..PARTITIONS
 };
@@ -70,8 +80,25 @@ const PEERS: Scenario = Scenario {
     events: 500_000,
     ..PARTITIONS
 };
+/// A cluster as production has it: each write waits for a replica in another zone.
+const ZONES: Scenario = Scenario {
+    name: "peers-zones",
+    title: "5 topics of 12 partitions, replicas 5 ms apart",
+    round_trip_ms: 5,
+    layout: Layout {
+        topics: 5,
+        partitions: 12,
+    },
+    own_brokers: Some(OwnBrokers {
+        count: 2,
+        are_apart: true,
+    }),
+    // The highest rate is first, because it warms the servers up soonest.
+    rates: &[Rate::new(2_000, 2), Rate::new(400, 2), Rate::new(100, 2)],
+    ..PEERS
+};
 
-pub const ALL: [Scenario; 14] = [
+pub const ALL: [Scenario; 16] = [
     PARTITIONS,
     Scenario {
         name: "partitions-exactly-once",
@@ -125,9 +152,18 @@ pub const ALL: [Scenario; 14] = [
         layout: ONE_TOPIC,
         ..PEERS
     },
+    ZONES,
+    Scenario {
+        name: "zones-exactly-once",
+        delivery: Delivery::ExactlyOnce,
+        baseline: Baseline::AtLeastOnce,
+        rates: &[Rate::new(400, 2), Rate::new(100, 2)],
+        ..ZONES
+    },
     Scenario {
         name: "peers-replicated",
-        title: "20 topics of 12 partitions, 3 replicas, 5 ms away",
+        title: "3 brokers, 20 topics of 12 partitions",
+        round_trip_ms: 0,
         baseline: Baseline::Debezium,
         ..REPLICATED
     },
