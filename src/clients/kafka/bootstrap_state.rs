@@ -20,6 +20,7 @@ use crate::clients::kafka::brokers::BootstrapBrokers;
 pub(crate) struct BootstrapState {
     brokers: BootstrapBrokers,
     failures: AtomicU32,
+    broker_count: AtomicU32,
     service: Mutex<KafkaProvider>,
 }
 
@@ -28,6 +29,7 @@ impl BootstrapState {
         Self {
             brokers: BootstrapBrokers::from_config(kafka),
             failures: AtomicU32::new(0),
+            broker_count: AtomicU32::new(0),
             service: Mutex::new(KafkaProvider::from_addresses(&kafka.brokers)),
         }
     }
@@ -35,6 +37,11 @@ impl BootstrapState {
     /// The broker addresses from the pipeline file.
     pub(crate) fn brokers(&self) -> &BootstrapBrokers {
         &self.brokers
+    }
+
+    /// The number of brokers in the last metadata.
+    pub(crate) fn broker_count(&self) -> u32 {
+        self.broker_count.load(Ordering::Relaxed)
     }
 
     /// The Kafka service, recognised by the names that the brokers last advertised, or by the configured names until
@@ -63,6 +70,8 @@ impl BootstrapState {
             if let Some(service) = KafkaProvider::from_metadata(metadata) {
                 self.set_provider(service);
             }
+            self.broker_count
+                .store(metadata.brokers().len() as u32, Ordering::Relaxed);
             self.reset_failure_count();
             return answer;
         }

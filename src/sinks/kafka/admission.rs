@@ -127,6 +127,8 @@ impl KafkaSink {
                 return Err(DeferReason::SlowStep);
             }
             writer.change_shape(limits.shape);
+            // Only the main producer has learnt the new partitions.
+            self.reports.lock_partition_queues().close_extra_producers();
         }
         limits
             .timestamps

@@ -17,6 +17,7 @@ use super::error::{checkpoint_delivery_error, delivery_error, missing_key_error,
 use crate::clients::kafka::bootstrap_state::BootstrapState;
 use crate::clients::kafka::connection::{ConnectionProblem, client_config};
 use crate::clients::kafka::metadata::unavailable_error;
+use crate::clients::kafka::native::calls::answering_broker;
 use crate::clients::kafka::native::topic_handle::TopicHandle;
 use crate::clients::kafka::native::tuning::ThrottleListener;
 use crate::clients::kafka::wait_reason::{KafkaWaitReason, SinkWaitReason, throttled_message};
@@ -111,6 +112,12 @@ pub(super) fn is_linger_configured(kafka: &config::KafkaConfig) -> bool {
     configured_client_property(kafka, &["linger.ms", "queue.buffering.max.ms"]).is_some()
 }
 
+/// The report of a record that ends a group: see the module `partition_queues`.
+pub(super) struct GroupEnd {
+    pub(super) seq: usize,
+    pub(super) answering_broker: i32,
+}
+
 /// Passes delivery reports on to the in-flight window, and connection problems to the pipeline's status.
 pub(super) struct SinkProducerContext {
     acks: Acks,
@@ -127,8 +134,7 @@ pub(super) struct SinkProducerContext {
     pub(super) unwritten: AtomicBool,
     /// The failure of the first record that was not delivered.
     record_failure: OnceLock<DeliveryError>,
-    /// The sequence numbers of the reported records that end a group: see the module `partition_queues`.
-    reported_group_ends: Mutex<Vec<usize>>,
+    reported_group_ends: Mutex<Vec<GroupEnd>>,
     /// Why the producer must not be used any more, such as a refused login.
     refusal: Mutex<Option<DeliveryError>>,
 }
@@ -200,11 +206,11 @@ impl SinkProducerContext {
             .map_or(Ok(()), |error| Err(unavailable_error(error.text.clone())))
     }
 
-    pub(super) fn take_finished_group_seqs(&self) -> Vec<usize> {
-        std::mem::take(&mut self.lock_finished_group_seqs())
+    pub(super) fn take_group_ends(&self) -> Vec<GroupEnd> {
+        std::mem::take(&mut self.lock_group_ends())
     }
 
-    fn lock_finished_group_seqs(&self) -> MutexGuard<'_, Vec<usize>> {
+    fn lock_group_ends(&self) -> MutexGuard<'_, Vec<GroupEnd>> {
         self.reported_group_ends.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -264,6 +270,12 @@ impl SinkProducerContext {
 
     pub(super) fn wait_reason(&self) -> Option<SinkWaitReason> {
         self.lock_wait_state().obstacle.clone()
+    }
+
+    /// Whether an outage, a quota or another known cause can delay the brokers' answers.
+    pub(super) fn is_wait_explained(&self) -> bool {
+        let waiting = self.lock_wait_state();
+        waiting.shown.is_some() || waiting.throttled_until.is_some()
     }
 
     pub(super) fn has_diagnosed_wait_cause(&self) -> bool {
@@ -406,7 +418,11 @@ impl ProducerContext for SinkProducerContext {
         self.activity.reports.fetch_add(1, Ordering::Relaxed);
         self.activity.untrack_outstanding_record(opaque);
         if opaque & GROUP_END != 0 {
-            self.lock_finished_group_seqs().push(opaque & SEQ);
+            let (Ok(message) | Err((_, message))) = result;
+            self.lock_group_ends().push(GroupEnd {
+                seq: opaque & SEQ,
+                answering_broker: answering_broker(message),
+            });
         }
         match result {
             // Without an offset, librdkafka only assumes that the record was written: see `missing_offset_error`.

@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
-use super::producer::SharedProducer;
+use rdkafka::producer::ProducerContext;
+
+use super::producer::Producer;
 use crate::clients::kafka::native::calls::flush;
 
 /// Time limit of a flush, which otherwise lasts until all records are acknowledged. After it, the records of a new
@@ -27,11 +29,11 @@ pub(super) struct FlushTrigger(Arc<AtomicU8>);
 
 impl FlushTrigger {
     /// Starts a flush, so that all queued records leave now. Must be called within a runtime.
-    pub(super) fn start_flush(&self, producer: &SharedProducer) {
+    pub(super) fn start_flush<C: ProducerContext + 'static>(&self, producer: &Arc<Producer<C>>) {
         if self.0.swap(AGAIN, Ordering::AcqRel) != NOTHING {
             return;
         }
-        let (state, producer) = (Arc::clone(&self.0), SharedProducer::clone(producer));
+        let (state, producer) = (Arc::clone(&self.0), Arc::clone(producer));
         tokio::task::spawn_blocking(move || {
             // This thread may be the last owner of the producer. Dropping a producer blocks, which is allowed here.
             while state.swap(FLUSHING, Ordering::AcqRel) == AGAIN {

@@ -22,6 +22,7 @@ mod producer;
 mod reports;
 mod request_limit;
 mod size;
+mod spreading;
 mod topics;
 mod trial;
 
@@ -32,6 +33,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use rdkafka::producer::{Producer as _, PurgeConfig};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -54,6 +56,7 @@ pub use preflight::check_kafka_sink;
 use producer::{ProducerSettings, SharedProducer};
 use reports::DeliveryReportQueue;
 use size::RecordSizeChecker;
+use spreading::ExtraProducers;
 use topics::TopicCatalog;
 pub use topics::{LastSessionTopics, UnknownTopicPolicy};
 use trial::{SuspectRecordProducer, TrialSend};
@@ -173,10 +176,11 @@ impl KafkaSink {
     fn flush_buffered_records(&mut self) {
         let mut queues = self.reports.lock_partition_queues();
         queues.send_ready_record_groups(self.producer.context());
-        if let Some(hurry) = &self.hurry
-            && std::mem::take(&mut queues.needs_flush)
-        {
-            hurry.start_flush(&self.producer);
+        if let Some(hurry) = &self.hurry {
+            if std::mem::take(&mut queues.needs_flush) {
+                hurry.start_flush(&self.producer);
+            }
+            queues.extras.iter_mut().for_each(ExtraProducers::flush_new_records);
         }
     }
 
@@ -219,6 +223,7 @@ impl KafkaSink {
         // flight.
         self.wait_for_in_flight_count_below(1).await;
         let (producer, reports) = self.settings.create_producer(batch_size)?;
+        self.reports.lock_partition_queues().close_extra_producers();
         self.reports = reports;
         self.topics.drop_topic_writers();
         let old = std::mem::replace(&mut self.producer, producer);
@@ -320,6 +325,7 @@ impl Sink for KafkaSink {
         let count = self.producer.context().activity.outstanding_record_count();
         // Purge the queue: other threads may hold the producer for a while, and it would go on sending.
         self.producer.purge(PurgeConfig::default().queue().inflight());
+        let closing_extras = self.reports.lock_partition_queues().close_extra_producers();
         self.probe.abort();
         // Dropping the clients waits for their threads, up to half a second.
         let second = self
@@ -329,7 +335,7 @@ impl Sink for KafkaSink {
         let clients = (Arc::clone(&self.producer), self.admin.clone(), second);
         drop(self);
         let dropped = tokio::task::spawn_blocking(move || drop(clients)).await;
-        if dropped.is_err() {
+        if dropped.is_err() || try_join_all(closing_extras).await.is_err() {
             tracing::error!("the Kafka producer failed while it was closed");
         }
         match waited {

@@ -5,6 +5,9 @@
 //!
 //! With many partitions, each has one group in flight, and the oldest records go next. Left alone, librdkafka would
 //! queue five tiny requests for each partition, and its thread would spin while further records wait.
+//!
+//! A replicated partition always has one group in flight, because each request costs a replication round. The module
+//! `spreading` chooses the producer for each of its groups.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
@@ -13,10 +16,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rdkafka::error::KafkaError;
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::client::SinkProducerContext;
+use super::client::{GroupEnd, SinkProducerContext};
 use super::diagnosis::producer_activity::{GROUP_END, SEQ};
+use super::spreading::{Connection, ExtraProducers, ProducerRange};
 use crate::clients::kafka::metadata::TopicPartitions;
 use crate::clients::kafka::native::calls::partition_for_key;
 use crate::clients::kafka::native::topic_handle::TopicHandle;
@@ -29,29 +34,42 @@ const MOST_GROUPS_IN_FLIGHT: usize = 128;
 /// After this time a group no longer counts for that limit, so that stuck partitions do not hold up the others.
 const OVERDUE_AFTER: Duration = Duration::from_secs(2);
 
-/// One producer's way to one topic.
+/// The main producer's way to one topic.
 pub(super) struct TopicWriter {
     handle: Arc<TopicHandle>,
     /// The partitions that the records in flight were sent by. A later look-up may have found others.
     pub(super) shape: TopicPartitions,
     /// For each partition that has had a record, the index of its queue.
     partitions: Vec<Option<usize>>,
+    /// The index of the queue for the records that go to a random partition. Only a spread topic has that queue.
+    keyless: Option<usize>,
+    /// The index of the topic's first queue.
+    first_queue: Option<usize>,
 }
 
-/// The queues of all partitions that one producer uses. The in-flight window bounds their records.
+/// The queues of all partitions that a sink uses. The in-flight window bounds their records.
 #[derive(Default)]
 pub(super) struct PartitionQueues {
     queues: Vec<PartitionQueue>,
     /// The queues that have records and no group in flight, by the sequence number of their first record.
     ready: BinaryHeap<Reverse<(usize, usize)>>,
-    /// The queue of each group in flight and the time when it is overdue, by the sequence number of its last record.
-    in_flight: HashMap<usize, (usize, Instant)>,
+    /// The groups in flight, by the sequence number of their last record.
+    in_flight: HashMap<usize, SentGroup>,
     /// The groups that have left `in_flight` without a report.
-    overdue: HashMap<usize, (usize, Instant)>,
+    overdue: HashMap<usize, SentGroup>,
     /// No group in flight is overdue before this time.
     next_overdue_at: Option<Instant>,
-    /// Whether librdkafka has got a record since the last flush.
+    /// Whether the main producer has got a record since the last flush.
     pub(super) needs_flush: bool,
+    /// `None` if the sink must have only one producer.
+    pub(super) extras: Option<ExtraProducers>,
+}
+
+struct SentGroup {
+    queue: usize,
+    overdue_at: Instant,
+    /// `None` if the topic is not spread.
+    connection: Option<Connection>,
 }
 
 struct PartitionQueue {
@@ -59,8 +77,11 @@ struct PartitionQueue {
     /// Each record with its opaque value.
     records: Vec<(Record, usize)>,
     groups_in_flight: usize,
-    /// Whether the next record is the first one, and must go alone.
+    /// Whether the main producer's next record is its first one, and must go alone.
     is_new: bool,
+    /// `None` if the topic is not spread over several producers.
+    producers: Option<ProducerRange>,
+    last_connection: Connection,
 }
 
 impl TopicWriter {
@@ -69,6 +90,8 @@ impl TopicWriter {
             handle: Arc::new(handle),
             shape,
             partitions: vec![None; shape.partitions],
+            keyless: None,
+            first_queue: None,
         }
     }
 
@@ -93,6 +116,18 @@ impl TopicWriter {
 }
 
 impl PartitionQueues {
+    pub(super) fn new(extras: Option<ExtraProducers>) -> Self {
+        Self {
+            extras,
+            ..Self::default()
+        }
+    }
+
+    /// Returns the tasks that wait for the producers' threads.
+    pub(super) fn close_extra_producers(&mut self) -> Vec<JoinHandle<()>> {
+        self.extras.as_mut().map(ExtraProducers::close_all).unwrap_or_default()
+    }
+
     /// Gives the record to librdkafka, or moves its contents into its partition's queue.
     pub(super) fn send_or_hold(
         &mut self,
@@ -102,7 +137,12 @@ impl PartitionQueues {
         is_transactional: bool,
     ) -> Result<(), KafkaError> {
         let partition = topic.choose_partition(record);
-        if let Some(slot) = partition.and_then(|number| topic.partitions.get_mut(usize::try_from(number).ok()?)) {
+        let is_spread = topic.shape.is_replicated && self.extras.is_some();
+        let slot = match partition {
+            Some(number) => usize::try_from(number).ok().and_then(|at| topic.partitions.get_mut(at)),
+            None => is_spread.then_some(&mut topic.keyless),
+        };
+        if let Some(slot) = slot {
             let index = *slot.get_or_insert_with(|| {
                 // In a transaction, a refused record aborts the records behind it too.
                 self.queues.push(PartitionQueue {
@@ -110,13 +150,19 @@ impl PartitionQueues {
                     records: Vec::new(),
                     groups_in_flight: 0,
                     is_new: !is_transactional,
+                    producers: None,
+                    last_connection: Connection::UNKNOWN,
                 });
                 self.queues.len() - 1
             });
             let has_many = self.queues.len() > FEW_PARTITIONS;
             let queue = &mut self.queues[index];
+            queue.producers = is_spread.then(|| ProducerRange {
+                first: *topic.first_queue.get_or_insert(index),
+                partitions: topic.shape.partitions,
+            });
             let is_idle = queue.groups_in_flight == 0 && queue.records.is_empty();
-            if has_many || queue.is_new || !is_idle {
+            if has_many || is_spread || queue.is_new || !is_idle {
                 if is_idle {
                     self.ready.push(Reverse((opaque & SEQ, index)));
                 }
@@ -132,11 +178,14 @@ impl PartitionQueues {
 
     /// Takes note of the groups that are reported, and sends the next ones.
     pub(super) fn send_ready_record_groups(&mut self, context: &SinkProducerContext) {
-        for seq in context.take_finished_group_seqs() {
-            let Some((index, _)) = self.in_flight.remove(&seq).or_else(|| self.overdue.remove(&seq)) else {
+        for GroupEnd { seq, answering_broker } in context.take_group_ends() {
+            let Some(group) = self.in_flight.remove(&seq).or_else(|| self.overdue.remove(&seq)) else {
                 continue;
             };
-            let queue = &mut self.queues[index];
+            let (index, queue) = (group.queue, &mut self.queues[group.queue]);
+            if let (Some(extras), Some(connection)) = (&mut self.extras, group.connection) {
+                queue.last_connection = extras.end_group(connection, answering_broker);
+            }
             queue.groups_in_flight -= 1;
             if let (0, Some((_, opaque))) = (queue.groups_in_flight, queue.records.first()) {
                 self.ready.push(Reverse((opaque & SEQ, index)));
@@ -144,8 +193,9 @@ impl PartitionQueues {
         }
         if self.next_send_attempt_at().is_some_and(|at| at <= Instant::now()) {
             let now = Instant::now();
-            self.overdue.extend(self.in_flight.extract_if(|_, (_, at)| *at <= now));
-            self.next_overdue_at = self.in_flight.values().map(|(_, at)| *at).min();
+            self.overdue
+                .extend(self.in_flight.extract_if(|_, group| group.overdue_at <= now));
+            self.next_overdue_at = self.in_flight.values().map(|group| group.overdue_at).min();
         }
         while self.in_flight.len() < MOST_GROUPS_IN_FLIGHT
             && let Some(Reverse((_, index))) = self.ready.pop()
@@ -169,17 +219,31 @@ impl PartitionQueues {
     fn send_queued_records(&mut self, index: usize, context: &SinkProducerContext) {
         let has_many = self.queues.len() > FEW_PARTITIONS;
         let queue = &mut self.queues[index];
+        let Some((first, _)) = queue.records.first() else {
+            return;
+        };
+        let (mut connection, mut extra) = (None, None);
+        if let (Some(extras), Some(range)) = (&mut self.extras, queue.producers) {
+            let chosen = extras.choose_connection(&first.topic, range, queue.last_connection);
+            (connection, extra) = (Some(chosen), extras.begin_group(chosen, &first.topic, index));
+        }
+        self.needs_flush |= extra.is_none();
+        let (handle, is_new) = extra.unwrap_or_else(|| (&queue.handle, mem::take(&mut queue.is_new)));
+        let is_one_group = has_many || connection.is_some();
         let mut records = mem::take(&mut queue.records).into_iter();
         while let Some((record, opaque)) = records.next() {
-            let ends_group = queue.is_new || (has_many && records.len() == 0);
+            let ends_group = is_new || (is_one_group && records.len() == 0);
             let flag = if ends_group { GROUP_END } else { 0 };
-            self.needs_flush = true;
-            if context.produce_held_back_record(&queue.handle, &record, opaque | flag) && ends_group {
+            if context.produce_held_back_record(handle, &record, opaque | flag) && ends_group {
                 let overdue_at = Instant::now() + OVERDUE_AFTER;
                 self.next_overdue_at.get_or_insert(overdue_at);
-                self.in_flight.insert(opaque & SEQ, (index, overdue_at));
+                let group = SentGroup {
+                    queue: index,
+                    overdue_at,
+                    connection,
+                };
+                self.in_flight.insert(opaque & SEQ, group);
                 queue.groups_in_flight += 1;
-                queue.is_new = false;
                 return queue.records.extend(records);
             }
         }

@@ -4,20 +4,24 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use rdkafka::producer::{BaseProducer, Producer as _};
+use rdkafka::producer::{BaseProducer, Producer as _, ProducerContext};
+use tokio::net::unix::pipe;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use super::client::{SinkProducerContext, producer_config};
 use super::diagnosis::producer_activity::ProducerActivity;
 use super::error::{KafkaSinkError, producer_creation_error};
+use super::partition_queues::PartitionQueues;
 use super::pipelining::in_flight_limit_overrides;
 use super::reports::DeliveryReportQueue;
+use super::spreading::{ExtraProducerParts, ExtraProducers};
 use super::{RETRY, diagnosis};
 use crate::clients::kafka::admin::LazyKafkaAdmin;
 use crate::clients::kafka::bootstrap_state::BootstrapState;
 use crate::clients::kafka::login::TokenRenewingClient;
-use crate::clients::kafka::native::tuning::create_producer_with_overrides;
+use crate::clients::kafka::native::queue::SignalPipe;
+use crate::clients::kafka::native::tuning::{ThrottleListener, create_producer_with_overrides};
 use crate::clients::kafka::wait_reason::SinkWaitReason;
 use crate::config;
 use crate::model::acks::Acks;
@@ -28,7 +32,7 @@ const PROBE: Duration = Duration::from_secs(3);
 const SILENCE: Duration = Duration::from_secs(5);
 
 /// The Kafka producer. [`DeliveryReportQueue`] polls its delivery reports.
-pub(super) type Producer = TokenRenewingClient<BaseProducer<SinkProducerContext>>;
+pub(super) type Producer<C = SinkProducerContext> = TokenRenewingClient<BaseProducer<C>>;
 
 /// A producer that is shared with the threads that make blocking calls to the brokers.
 pub(super) type SharedProducer = Arc<Producer>;
@@ -63,6 +67,35 @@ impl ProducerSettings {
             self.transactional,
             self.names_partitions,
         );
+        let producer = Arc::new(self.create_client(batch_size, context)?);
+        let (signal, arrived) = pipe::pipe().map_err(|error| KafkaSinkError::Client {
+            reason: error.to_string(),
+        })?;
+        let signal = SignalPipe::new(signal);
+        let extras = self.may_use_extra_producers().then(|| {
+            ExtraProducers::new(ExtraProducerParts {
+                settings: self.clone(),
+                batch_size,
+                main: Arc::clone(producer.context()),
+                signal: signal.clone(),
+            })
+        });
+        let reports = DeliveryReportQueue::new(&producer, signal, arrived, PartitionQueues::new(extras));
+        Ok((producer, reports))
+    }
+
+    /// A transaction has one producer. A `client_conf` that limits the requests in flight also keeps one.
+    fn may_use_extra_producers(&self) -> bool {
+        !self.transactional && !self.survives_refusals && !in_flight_limit_overrides(&self.config).is_empty()
+    }
+
+    /// # Errors
+    /// When librdkafka rejects `client_conf`.
+    pub(super) fn create_client<C: ProducerContext + ThrottleListener>(
+        &self,
+        batch_size: u64,
+        context: C,
+    ) -> Result<Producer<C>, KafkaSinkError> {
         let mut config = producer_config(&self.config, self.max_events, batch_size, self.transactional);
         if self.survives_refusals {
             config
@@ -72,11 +105,7 @@ impl ProducerSettings {
         }
         let producer = create_producer_with_overrides(config, in_flight_limit_overrides(&self.config), context)
             .map_err(|error| producer_creation_error(&error, &self.config))?;
-        let producer: SharedProducer = Arc::new(TokenRenewingClient::new(producer, &self.config));
-        let reports = DeliveryReportQueue::attach_to_producer(&producer).map_err(|error| KafkaSinkError::Client {
-            reason: error.to_string(),
-        })?;
-        Ok((producer, reports))
+        Ok(TokenRenewingClient::new(producer, &self.config))
     }
 
     /// Spawns a task that probes the brokers and diagnoses stalls until the producer is dropped. Must be called within

@@ -5,7 +5,6 @@
 //! signal that reports are waiting.
 
 use std::future::Future;
-use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -14,7 +13,8 @@ use tokio::net::unix::pipe;
 
 use super::partition_queues::PartitionQueues;
 use super::producer::SharedProducer;
-use crate::clients::kafka::native::queue::{NativeQueue, SignallingQueue};
+use super::spreading::ExtraProducers;
+use crate::clients::kafka::native::queue::{NativeQueue, SignalPipe, SignallingQueue};
 
 /// A producer's queue of reports, and the pipe that signals new reports.
 pub(super) struct DeliveryReportQueue {
@@ -27,21 +27,22 @@ pub(super) struct DeliveryReportQueue {
 }
 
 impl DeliveryReportQueue {
-    /// Sets up the pipe for a producer's reports. Must be called within a runtime.
-    ///
-    /// # Errors
-    /// When the pipe cannot be created, for example for lack of file descriptors.
-    pub(super) fn attach_to_producer(producer: &SharedProducer) -> io::Result<Self> {
-        let (wakes, arrived) = pipe::pipe()?;
+    /// `signal` and `arrived` are the two ends of one pipe.
+    pub(super) fn new(
+        producer: &SharedProducer,
+        signal: SignalPipe,
+        arrived: pipe::Receiver,
+        queues: PartitionQueues,
+    ) -> Self {
         let reports = Self {
-            signalling: SignallingQueue::new(NativeQueue::main_queue_of(producer.client()), wakes),
+            signalling: SignallingQueue::new(NativeQueue::main_queue_of(producer.client()), signal),
             producer: SharedProducer::clone(producer),
             arrived,
-            queues: Mutex::default(),
+            queues: Mutex::new(queues),
         };
         // librdkafka signals only a report that enters an empty queue, so empty the queue now.
         reports.drain_reports_and_send_queued_records();
-        Ok(reports)
+        reports
     }
 
     /// Handles all waiting reports. librdkafka signals no new report until the queue has been emptied.
@@ -50,8 +51,9 @@ impl DeliveryReportQueue {
         while !self.signalling.queue.is_empty() {
             self.producer.poll(Duration::ZERO);
         }
-        self.lock_partition_queues()
-            .send_ready_record_groups(self.producer.context());
+        let mut queues = self.lock_partition_queues();
+        queues.extras.iter_mut().for_each(ExtraProducers::poll);
+        queues.send_ready_record_groups(self.producer.context());
     }
 
     pub(super) fn lock_partition_queues(&self) -> MutexGuard<'_, PartitionQueues> {

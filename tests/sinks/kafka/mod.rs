@@ -7,5 +7,6 @@ mod replicas;
 mod request_limit;
 mod rights;
 mod round_trips;
+mod spreading;
 mod timestamps;
 mod unknown_topics;

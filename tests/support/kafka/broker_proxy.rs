@@ -7,7 +7,7 @@
 //! - A partition ends early, as on a new leader until its followers have fetched.
 //! - A batch is refused and the next one is accepted, as by a leader that opens the partition between the two.
 //!
-//! The proxy can also close connections on large requests, withhold all batches, and count requests.
+//! The proxy can also refuse connections or close them on large requests, withhold batches, and record requests.
 //!
 //! The frame layout is from the Kafka documentation, "Protocol". Each frame begins with its length. A request continues
 //! with the API key, the API version and the correlation id. A response continues with the correlation id and, from the
@@ -40,6 +40,15 @@ pub struct BrokerProxy {
     shared: Arc<Shared>,
 }
 
+/// The header of a batch that a producer has sent.
+#[derive(Debug)]
+pub struct SentBatch {
+    pub producer_id: i64,
+    /// The number of records that this producer has sent to the partition before.
+    pub first_sequence: i32,
+    pub records: i32,
+}
+
 type RecordedRequest = (i16, Vec<u8>);
 
 #[derive(Default)]
@@ -54,7 +63,9 @@ struct Shared {
     /// The topic and correlation id of the withheld batch. Its refusal is sent with the response to the next batch.
     refused: Mutex<Option<(String, [u8; 4])>>,
     request_limit: Mutex<Option<usize>>,
-    withholds_batches: AtomicBool,
+    /// Number of batches that are still to be withheld.
+    withheld_batches: AtomicUsize,
+    refuses_connections: AtomicBool,
     /// The API key and the bytes of each request; `None` until they are recorded.
     requests: Mutex<Option<Vec<RecordedRequest>>>,
     /// Number of responses that were changed.
@@ -65,7 +76,11 @@ struct Shared {
 impl BrokerProxy {
     /// A proxy for a broker that is not running yet.
     pub fn new() -> Self {
-        let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a free port");
+        Self::at("127.0.0.1:0")
+    }
+
+    pub fn at(address: &str) -> Self {
+        let listener = TcpListener::bind(address).expect("a free port");
         let address = listener.local_addr().expect("an address").to_string();
         let shared = Arc::new(Shared::default());
         thread::spawn({
@@ -131,7 +146,17 @@ impl BrokerProxy {
 
     /// From now on no batch reaches the broker or gets an answer.
     pub fn withhold_batches(&self) {
-        self.shared.withholds_batches.store(true, Ordering::SeqCst);
+        self.withhold_next_batches(usize::MAX);
+    }
+
+    /// This many batches do not reach the broker, and get no answer.
+    pub fn withhold_next_batches(&self, count: usize) {
+        self.shared.withheld_batches.store(count, Ordering::SeqCst);
+    }
+
+    /// Sets whether each new connection is closed at once, as by a broker at its limit of connections.
+    pub fn refuse_connections(&self, refuses: bool) {
+        self.shared.refuses_connections.store(refuses, Ordering::SeqCst);
     }
 
     /// Starts to record requests, and forgets the earlier ones.
@@ -146,6 +171,13 @@ impl BrokerProxy {
             .flatten()
             .filter(|(key, frame)| *key == api && names(frame, text))
             .count()
+    }
+
+    /// The recorded batches for a topic.
+    pub fn batches(&self, topic: &str) -> Vec<SentBatch> {
+        let requests = lock(&self.shared.requests);
+        let produced = requests.iter().flatten().filter(|(api, _)| *api == PRODUCE);
+        produced.filter_map(|(_, frame)| first_batch(frame, topic)).collect()
     }
 
     /// Number of responses that were changed.
@@ -190,7 +222,11 @@ impl Shared {
             PRODUCE => lock(&self.refuses_first).take_if(|topic| names(frame, topic)),
             _ => None,
         };
-        let withholds = topic.is_some() || (api == PRODUCE && self.withholds_batches.load(Ordering::SeqCst));
+        let count_down = || {
+            let left = &self.withheld_batches;
+            left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1))
+        };
+        let withholds = topic.is_some() || (api == PRODUCE && count_down().is_ok());
         if let Some(topic) = topic {
             *lock(&self.refused) = Some((topic, correlation));
         }
@@ -202,11 +238,32 @@ fn names(frame: &[u8], topic: &str) -> bool {
     frame.windows(topic.len()).any(|bytes| bytes == topic.as_bytes())
 }
 
+/// Reads the header of the first batch after the topic's name in a produce request.
+fn first_batch(frame: &[u8], topic: &str) -> Option<SentBatch> {
+    let name_at = frame.windows(topic.len()).position(|bytes| bytes == topic.as_bytes())?;
+    let mut request = Answer {
+        bytes: frame.to_vec(),
+        at: name_at + topic.len(),
+    };
+    request.count(); // partitions
+    request.at += 4; // index
+    request.count(); // bytes of the batch
+    let batch = &frame[request.at..];
+    Some(SentBatch {
+        producer_id: i64::from_be_bytes(*batch[43..].first_chunk()?),
+        first_sequence: i32::from_be_bytes(*batch[53..].first_chunk()?),
+        records: i32::from_be_bytes(*batch[57..].first_chunk()?),
+    })
+}
+
 fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn join(near: &TcpStream, shared: &Arc<Shared>) -> io::Result<()> {
+    if shared.refuses_connections.load(Ordering::SeqCst) {
+        return Ok(());
+    }
     let target = lock(&shared.target).clone();
     let far = TcpStream::connect(target.ok_or(io::ErrorKind::NotConnected)?)?;
     near.set_nodelay(true)?;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use rdkafka::bindings;
 use rdkafka::client::{Client, ClientContext};
 use rdkafka::error::RDKafkaErrorCode;
+use rdkafka::message::BorrowedMessage;
 use rdkafka::producer::{Producer, ProducerContext};
 
 use crate::clients::kafka::transaction::{TransactionError, TransactionErrorKind};
@@ -85,6 +86,12 @@ impl Drop for NativeError {
 pub(crate) fn has_received_metadata<C: ClientContext>(client: &Client<C>) -> bool {
     // SAFETY: the handle is valid while `client` is borrowed, and any thread may use it.
     unsafe { bindings::rd_kafka_controllerid(client.native_ptr(), 0) >= 0 }
+}
+
+/// The id of the broker that has answered for a record; -1 if none has.
+pub(crate) fn answering_broker(message: &BorrowedMessage<'_>) -> i32 {
+    // SAFETY: the message lives while it is borrowed, and the call only reads it.
+    unsafe { bindings::rd_kafka_message_broker_id(message.ptr()) }
 }
 
 /// Adds brokers to an existing client, and returns their number.

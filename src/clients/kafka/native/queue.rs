@@ -2,6 +2,7 @@
 
 use std::os::fd::AsRawFd as _;
 use std::ptr::NonNull;
+use std::sync::Arc;
 
 use rdkafka::bindings;
 use rdkafka::client::{Client, ClientContext};
@@ -55,14 +56,17 @@ impl Drop for NativeQueue {
     }
 }
 
+/// The writing end of a pipe, which the queues of several clients may share.
+pub(crate) type SignalPipe = Arc<pipe::Sender>;
+
 /// A queue for which librdkafka writes a byte to a pipe, once between two polls.
 pub(crate) struct SignallingQueue {
     pub(crate) queue: NativeQueue,
-    _pipe: pipe::Sender,
+    _pipe: SignalPipe,
 }
 
 impl SignallingQueue {
-    pub(crate) fn new(queue: NativeQueue, pipe: pipe::Sender) -> Self {
+    pub(crate) fn new(queue: NativeQueue, pipe: SignalPipe) -> Self {
         static WAKE: u8 = 1;
         // SAFETY: the queue is valid and the byte is static. The pipe stays open until `drop` has stopped the writes.
         unsafe {

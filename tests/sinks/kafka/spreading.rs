@@ -1,0 +1,245 @@
+//! Replicated topics, whose partitions the sink spreads over several producers.
+
+use std::collections::HashSet;
+
+use crate::support::kafka::Record;
+use crate::support::kafka::broker_proxy::{BrokerProxy, SentBatch};
+use crate::support::load::{Load, Plan};
+use crate::support::relay::Relay;
+use crate::support::server::OwnServer;
+use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, Event, eventually, heavy};
+
+/// Each write waits up to 20 ms for its replica.
+const SLOW_REPLICAS: &str =
+    "default.replication.factor=2 replica.fetch.wait.max.ms=20 replica.fetch.min.bytes=10000000";
+const APPEND_TIME: (&str, &str) = ("message.timestamp.type", "LogAppendTime");
+/// Each Kafka client has one thread of this name.
+const CLIENT_THREAD: &str = "rdk:main";
+
+/// Two brokers. tailpost reaches them through proxies.
+struct Cluster {
+    proxies: [BrokerProxy; 2],
+    servers: [OwnServer; 2],
+}
+
+impl Cluster {
+    fn start() -> Self {
+        let common = [("OPTS", SLOW_REPLICAS), ("PROXIED", "1")];
+        let first = OwnServer::start("kafka", &common);
+        let second = OwnServer::start("kafka", &[common, [("JOINS", first.name()), ("NODE", "2")]].concat());
+        let servers = [first, second];
+        let proxies = servers.each_ref().map(|server| {
+            let proxy = BrokerProxy::at(&server.variable("TAILPOST_TEST_KAFKA_PROXY"));
+            proxy.forward_to(&server.variable("TAILPOST_TEST_KAFKA_PROXIED"));
+            proxy
+        });
+        Self { proxies, servers }
+    }
+
+    /// A running pipeline whose topic has 12 partitions. `sink_keys` ends with a comma.
+    fn pipeline(&self, sink_keys: &str) -> Pipeline<'_> {
+        let bed = Bed::with(Db::Postgres, None, Some(&self.servers[0]));
+        bed.kafka.create_topic(&bed.events(), 12, &[APPEND_TIME]);
+        eventually(DEADLINE, "the partitions are open", || {
+            bed.kafka.ends(&bed.events()).len() == 12
+        });
+        let sink = format!("{sink_keys} brokers: '{}'", self.proxies[0].address());
+        let mut relay = bed.relay(&(ANY_OUTBOX.replace("brokers: '<brokers>'", &sink) + DEAD_LETTERS));
+        relay.start_ready();
+        self.proxies.iter().for_each(BrokerProxy::record_requests);
+        let plan = Plan {
+            connections: 2,
+            keys: 100,
+            messages: u64::MAX,
+            batch: 10,
+        };
+        Pipeline {
+            cluster: self,
+            load: Load::start_held(&bed, plan),
+            relay,
+            bed,
+        }
+    }
+}
+
+struct Pipeline<'a> {
+    cluster: &'a Cluster,
+    load: Load,
+    relay: Relay,
+    bed: Bed,
+}
+
+impl Pipeline<'_> {
+    fn write_until(&self, what: &str, condition: impl Fn() -> bool) {
+        eventually(DEADLINE, what, || {
+            self.load.allow(30);
+            condition()
+        });
+    }
+
+    fn batches(&self) -> Vec<SentBatch> {
+        let proxies = self.cluster.proxies.iter();
+        proxies.flat_map(|proxy| proxy.batches(&self.bed.events())).collect()
+    }
+
+    fn producers(&self) -> usize {
+        HashSet::<i64>::from_iter(self.batches().iter().map(|batch| batch.producer_id)).len()
+    }
+
+    fn write_until_spread(&self) {
+        self.write_until("four producers have sent records", || self.producers() >= 4);
+    }
+
+    fn restarts(&self) -> f64 {
+        self.relay.metric("tailpost_restarts_total", &[])
+    }
+
+    /// Checks that no event is lost or out of order, and returns the number of repeated events.
+    fn stop_and_count_repeats(mut self) -> usize {
+        let committed = self.load.stop();
+        let mut reader = self.bed.committed_reader(&["events"]);
+        reader.until("all events", |records| committed.account(records).lost.is_empty());
+        self.relay.stop();
+        let mut records: Vec<Record> = reader.all().to_vec();
+        // Sort by the brokers' clock, because a key that has moved has its later events in another partition.
+        records.sort_by_key(|record| (record.timestamp_ms, record.offset));
+        let account = committed.account(&records);
+        account.assert_sound();
+        account.doubled.len()
+    }
+}
+
+/// The cases share one cluster, because its start takes most of the time.
+#[test]
+fn a_replicated_topic_gets_each_event_in_order_from_as_many_producers_as_it_needs() {
+    let _heavy = heavy();
+    let cluster = Cluster::start();
+    producers_come_and_go_with_the_load(&cluster);
+    a_broker_that_refuses_further_connections_stops_nothing(&cluster);
+    a_refused_record_is_found_among_several_producers(&cluster, false);
+    keys_move_to_added_partitions_in_order(&cluster, false);
+    events_without_a_key_reach_several_partitions(&cluster);
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn exactly_once_on_a_replicated_topic_repeats_nothing_after_a_refused_record_or_added_partitions() {
+    let _heavy = heavy();
+    let cluster = Cluster::start();
+    a_refused_record_is_found_among_several_producers(&cluster, true);
+    keys_move_to_added_partitions_in_order(&cluster, true);
+}
+
+fn producers_come_and_go_with_the_load(cluster: &Cluster) {
+    let pipeline = cluster.pipeline("client_conf: {connections.max.idle.ms: 3000},");
+    let clients = pipeline.relay.threads(CLIENT_THREAD);
+    for count in 1..=20 {
+        pipeline.load.allow(1);
+        eventually(DEADLINE, "the event is published", || {
+            pipeline.relay.published() == count
+        });
+    }
+    assert_eq!(pipeline.producers(), 1);
+
+    pipeline.write_until_spread();
+    assert!(pipeline.relay.threads(CLIENT_THREAD) >= clients + 3);
+    eventually(DEADLINE, "the extra producers are closed", || {
+        pipeline.relay.threads(CLIENT_THREAD) <= clients
+    });
+    let earlier = pipeline.producers();
+    pipeline.write_until("new producers have sent records", || pipeline.producers() > earlier + 1);
+
+    let mut first_batches = pipeline.batches().into_iter().filter(|batch| batch.first_sequence == 0);
+    assert!(first_batches.all(|batch| batch.records == 1));
+    assert_eq!(pipeline.restarts(), 0.0);
+    assert_eq!(pipeline.stop_and_count_repeats(), 0);
+}
+
+fn a_broker_that_refuses_further_connections_stops_nothing(cluster: &Cluster) {
+    let pipeline = cluster.pipeline("");
+    // One burst connects the main producer to both brokers.
+    pipeline.load.allow(100);
+    eventually(DEADLINE, "the events are published", || {
+        pipeline.relay.published() == 100
+    });
+    cluster.proxies[1].refuse_connections(true);
+    pipeline.write_until("the sink gives a producer up", || {
+        pipeline.relay.count_log("goes on without a further Kafka producer") > 0
+    });
+    assert_eq!(pipeline.restarts(), 0.0);
+    assert_eq!(pipeline.stop_and_count_repeats(), 0);
+    cluster.proxies[1].refuse_connections(false);
+}
+
+fn a_refused_record_is_found_among_several_producers(cluster: &Cluster, exactly_once: bool) {
+    let mut pipeline = cluster.pipeline(&format!("exactly_once: {exactly_once},"));
+    pipeline.relay.expect_error("librdkafka");
+    if exactly_once {
+        pipeline.write_until("an event is published", || pipeline.relay.published() > 0);
+    } else {
+        pipeline.write_until_spread();
+    }
+    // Only the brokers know the lower limit.
+    let (bed, limit) = (&pipeline.bed, ("max.message.bytes", "100000"));
+    bed.kafka.alter_topic(&bed.events(), &[APPEND_TIME, limit]);
+    pipeline.write_until("the topic has its limit", || {
+        bed.kafka.topic_config(&bed.events(), limit.0) == limit.1
+    });
+    bed.app()
+        .emit(&Event::of(format!("\"{}\"", "x".repeat(200_000))).key("0-1"));
+    pipeline.write_until("the record is a dead letter", || {
+        pipeline.relay.dead_lettered("rejected") == 1
+    });
+    assert!(pipeline.restarts() > 0.0);
+    let repeats = pipeline.stop_and_count_repeats();
+    assert!(!exactly_once || repeats == 0);
+}
+
+fn keys_move_to_added_partitions_in_order(cluster: &Cluster, exactly_once: bool) {
+    let client_conf = "client_conf: {topic.metadata.refresh.interval.ms: 1000, socket.timeout.ms: 5000}";
+    let mut pipeline = cluster.pipeline(&format!("exactly_once: {exactly_once}, {client_conf},"));
+    pipeline.relay.expect_error("librdkafka");
+    if exactly_once {
+        pipeline.write_until("an event is published", || pipeline.relay.published() > 0);
+    } else {
+        pipeline.write_until_spread();
+    }
+    // These batches are sent again after their timeout. By then the sink knows the new partitions.
+    cluster.proxies.iter().for_each(|proxy| proxy.withhold_next_batches(1));
+    let bed = &pipeline.bed;
+    bed.kafka.grow_topic(&bed.events(), 17);
+    pipeline.write_until("the new partitions have records", || {
+        bed.kafka.ends(&bed.events()).range(12..).any(|(_, end)| *end > 20)
+    });
+    let repeats = pipeline.stop_and_count_repeats();
+    assert!(!exactly_once || repeats == 0);
+}
+
+fn events_without_a_key_reach_several_partitions(cluster: &Cluster) {
+    let mut pipeline = cluster.pipeline("");
+    let (bed, mut written) = (&pipeline.bed, 0);
+    eventually(DEADLINE, "three partitions have records", || {
+        bed.app().emit_all(&["1", "2", "3"].map(Event::of)).unwrap();
+        written += 3;
+        bed.kafka.ends(&bed.events()).values().filter(|end| **end > 0).count() >= 3
+    });
+    pipeline.relay.wait_published(written);
+    bed.reader(&["events"]).exactly(written as usize);
+    pipeline.load.stop();
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn the_sink_restarts_if_an_extra_producer_gets_no_answer_and_no_cause_is_known() {
+    let _heavy = heavy();
+    let cluster = Cluster::start();
+    let mut pipeline = cluster.pipeline("");
+    pipeline.relay.expect_error("librdkafka");
+    pipeline.write_until_spread();
+    cluster.proxies[1].withhold_batches();
+    pipeline.write_until("the sink restarts", || {
+        pipeline.relay.count_log("has had no answer for 30 s") > 0
+    });
+    cluster.proxies[1].withhold_next_batches(0);
+    pipeline.stop_and_count_repeats();
+}
