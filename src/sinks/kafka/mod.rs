@@ -144,7 +144,7 @@ impl KafkaSink {
             config: Arc::clone(&config),
         };
         let batch_size = wanted_batch_size(&config).min(batch_limit.load(Ordering::Relaxed));
-        let has_fixed_linger = transactions.is_some() || client::is_linger_configured(&config);
+        let has_fixed_linger = settings.has_fixed_linger();
         let (producer, reports) = settings.create_producer(batch_size)?;
         let admin = LazyKafkaAdmin::new(&config);
         let probe = settings.spawn_broker_probe(&producer, &admin);

@@ -3,8 +3,11 @@
 //! A producer's first record for a partition goes alone. A broker accepts any sequence number from a producer that has
 //! not written to the partition yet, so a second batch would overtake a refused first one.
 //!
+//! librdkafka sends a partition no further request while five of its records are in flight, and its thread spins while
+//! further records wait. So they wait here.
+//!
 //! With many partitions, each has one group in flight, and the oldest records go next. Left alone, librdkafka would
-//! queue five tiny requests for each partition, and its thread would spin while further records wait.
+//! queue five tiny requests for each partition.
 //!
 //! A replicated partition always has one group in flight, because each request costs a replication round. The module
 //! `spreading` chooses the producer for each of its groups.
@@ -27,8 +30,10 @@ use crate::clients::kafka::native::calls::partition_for_key;
 use crate::clients::kafka::native::topic_handle::TopicHandle;
 use crate::model::record::Record;
 
-/// While a producer uses no more partitions than this, librdkafka forms the batches itself.
+/// While a producer uses no more partitions than this, each may have several groups in flight.
 const FEW_PARTITIONS: usize = 16;
+/// librdkafka sends a partition's next request only while fewer records than this are in flight.
+const FULL_PIPELINE: usize = 5;
 /// A broker works on one request after the other, so more groups would only be smaller.
 const MOST_GROUPS_IN_FLIGHT: usize = 128;
 /// After this time a group no longer counts for that limit, so that stuck partitions do not hold up the others.
@@ -51,7 +56,7 @@ pub(super) struct TopicWriter {
 #[derive(Default)]
 pub(super) struct PartitionQueues {
     queues: Vec<PartitionQueue>,
-    /// The queues that have records and no group in flight, by the sequence number of their first record.
+    /// The queues that have records and may send them, by the sequence number of their first record.
     ready: BinaryHeap<Reverse<(usize, usize)>>,
     /// The groups in flight, by the sequence number of their last record.
     in_flight: HashMap<usize, SentGroup>,
@@ -63,11 +68,16 @@ pub(super) struct PartitionQueues {
     pub(super) needs_flush: bool,
     /// `None` if the sink must have only one producer.
     pub(super) extras: Option<ExtraProducers>,
+    /// Whether records always wait for `linger.ms`. Then each group would wait for it again, so with few partitions
+    /// librdkafka gets the records at once.
+    has_fixed_linger: bool,
 }
 
 struct SentGroup {
     queue: usize,
     overdue_at: Instant,
+    /// What the group adds to [`PartitionQueue::in_pipeline`].
+    in_pipeline: usize,
     /// `None` if the topic is not spread.
     connection: Option<Connection>,
 }
@@ -76,7 +86,10 @@ struct PartitionQueue {
     handle: Arc<TopicHandle>,
     /// Each record with its opaque value.
     records: Vec<(Record, usize)>,
-    groups_in_flight: usize,
+    /// Number of records in the groups in flight. A record that must go alone counts as a full pipeline.
+    in_pipeline: usize,
+    /// Whether the queue is in [`PartitionQueues::ready`].
+    is_ready: bool,
     /// Whether the main producer's next record is its first one, and must go alone.
     is_new: bool,
     /// `None` if the topic is not spread over several producers.
@@ -116,9 +129,10 @@ impl TopicWriter {
 }
 
 impl PartitionQueues {
-    pub(super) fn new(extras: Option<ExtraProducers>) -> Self {
+    pub(super) fn new(extras: Option<ExtraProducers>, has_fixed_linger: bool) -> Self {
         Self {
             extras,
+            has_fixed_linger,
             ..Self::default()
         }
     }
@@ -148,27 +162,24 @@ impl PartitionQueues {
                 self.queues.push(PartitionQueue {
                     handle: Arc::clone(&topic.handle),
                     records: Vec::new(),
-                    groups_in_flight: 0,
+                    in_pipeline: 0,
+                    is_ready: false,
                     is_new: !is_transactional,
                     producers: None,
                     last_connection: Connection::UNKNOWN,
                 });
                 self.queues.len() - 1
             });
-            let has_many = self.queues.len() > FEW_PARTITIONS;
-            let queue = &mut self.queues[index];
-            queue.producers = is_spread.then(|| ProducerRange {
+            self.queues[index].producers = is_spread.then(|| ProducerRange {
                 first: *topic.first_queue.get_or_insert(index),
                 partitions: topic.shape.partitions,
             });
-            let is_idle = queue.groups_in_flight == 0 && queue.records.is_empty();
-            if has_many || is_spread || queue.is_new || !is_idle {
-                if is_idle {
-                    self.ready.push(Reverse((opaque & SEQ, index)));
-                }
-                queue
-                    .records
-                    .push((take_record_with_partition(record, partition), opaque));
+            let is_grouped = self.is_grouped(index);
+            let queue = &mut self.queues[index];
+            if is_grouped || queue.is_new || queue.in_pipeline > 0 || !queue.records.is_empty() {
+                let held = take_record_with_partition(record, partition);
+                queue.records.push((held, opaque));
+                self.mark_ready_if_it_has_room(index);
                 return Ok(());
             }
         }
@@ -186,10 +197,8 @@ impl PartitionQueues {
             if let (Some(extras), Some(connection)) = (&mut self.extras, group.connection) {
                 queue.last_connection = extras.end_group(connection, answering_broker);
             }
-            queue.groups_in_flight -= 1;
-            if let (0, Some((_, opaque))) = (queue.groups_in_flight, queue.records.first()) {
-                self.ready.push(Reverse((opaque & SEQ, index)));
-            }
+            queue.in_pipeline -= group.in_pipeline;
+            self.mark_ready_if_it_has_room(index);
         }
         if self.next_send_attempt_at().is_some_and(|at| at <= Instant::now()) {
             let now = Instant::now();
@@ -215,10 +224,32 @@ impl PartitionQueues {
         (0..self.queues.len()).for_each(|index| self.send_queued_records(index, context));
     }
 
+    fn has_one_group_at_a_time(&self, index: usize) -> bool {
+        self.queues.len() > FEW_PARTITIONS || self.queues[index].producers.is_some()
+    }
+
+    fn is_grouped(&self, index: usize) -> bool {
+        !self.has_fixed_linger || self.has_one_group_at_a_time(index)
+    }
+
+    fn mark_ready_if_it_has_room(&mut self, index: usize) {
+        let is_one_at_a_time = self.has_one_group_at_a_time(index);
+        let room = if is_one_at_a_time { 1 } else { FULL_PIPELINE };
+        let queue = &mut self.queues[index];
+        if !queue.is_ready
+            && queue.in_pipeline < room
+            && let Some((_, opaque)) = queue.records.first()
+        {
+            queue.is_ready = true;
+            self.ready.push(Reverse((opaque & SEQ, index)));
+        }
+    }
+
     /// After any failure the queue's records fail too, so that none overtakes.
     fn send_queued_records(&mut self, index: usize, context: &SinkProducerContext) {
-        let has_many = self.queues.len() > FEW_PARTITIONS;
+        let is_grouped = self.is_grouped(index);
         let queue = &mut self.queues[index];
+        queue.is_ready = false;
         let Some((first, _)) = queue.records.first() else {
             return;
         };
@@ -229,10 +260,10 @@ impl PartitionQueues {
         }
         self.needs_flush |= extra.is_none();
         let (handle, is_new) = extra.unwrap_or_else(|| (&queue.handle, mem::take(&mut queue.is_new)));
-        let is_one_group = has_many || connection.is_some();
+        let in_pipeline = if is_new { FULL_PIPELINE } else { queue.records.len() };
         let mut records = mem::take(&mut queue.records).into_iter();
         while let Some((record, opaque)) = records.next() {
-            let ends_group = is_new || (is_one_group && records.len() == 0);
+            let ends_group = is_new || (is_grouped && records.len() == 0);
             let flag = if ends_group { GROUP_END } else { 0 };
             if context.produce_held_back_record(handle, &record, opaque | flag) && ends_group {
                 let overdue_at = Instant::now() + OVERDUE_AFTER;
@@ -240,10 +271,11 @@ impl PartitionQueues {
                 let group = SentGroup {
                     queue: index,
                     overdue_at,
+                    in_pipeline,
                     connection,
                 };
                 self.in_flight.insert(opaque & SEQ, group);
-                queue.groups_in_flight += 1;
+                queue.in_pipeline += in_pipeline;
                 return queue.records.extend(records);
             }
         }

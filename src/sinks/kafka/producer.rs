@@ -9,7 +9,7 @@ use tokio::net::unix::pipe;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use super::client::{SinkProducerContext, producer_config};
+use super::client::{SinkProducerContext, is_linger_configured, producer_config};
 use super::diagnosis::producer_activity::ProducerActivity;
 use super::error::{KafkaSinkError, producer_creation_error};
 use super::partition_queues::PartitionQueues;
@@ -80,8 +80,14 @@ impl ProducerSettings {
                 signal: signal.clone(),
             })
         });
-        let reports = DeliveryReportQueue::new(&producer, signal, arrived, PartitionQueues::new(extras));
+        let queues = PartitionQueues::new(extras, self.has_fixed_linger());
+        let reports = DeliveryReportQueue::new(&producer, signal, arrived, queues);
         Ok((producer, reports))
+    }
+
+    /// Whether records wait for `linger.ms` even without a backlog: see the module `linger`.
+    pub(super) fn has_fixed_linger(&self) -> bool {
+        self.transactional || is_linger_configured(&self.config)
     }
 
     /// A transaction has one producer. A `client_conf` that limits the requests in flight also keeps one.
