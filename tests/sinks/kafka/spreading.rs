@@ -7,12 +7,13 @@ use crate::support::kafka::broker_proxy::{BrokerProxy, SentBatch};
 use crate::support::load::{Load, Plan};
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, Event, eventually, heavy};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event, eventually, heavy};
 
 /// Each write waits up to 20 ms for its replica.
 const SLOW_REPLICAS: &str =
     "default.replication.factor=2 replica.fetch.wait.max.ms=20 replica.fetch.min.bytes=10000000";
 const APPEND_TIME: (&str, &str) = ("message.timestamp.type", "LogAppendTime");
+const DEAD_LETTERS: &str = "  dead_letter: {type: kafka, config: {topic: '<name>.dead'}}\n";
 /// Each Kafka client has one thread of this name.
 const CLIENT_THREAD: &str = "rdk:main";
 
@@ -40,6 +41,7 @@ impl Cluster {
     fn pipeline(&self, sink_keys: &str) -> Pipeline<'_> {
         let bed = Bed::with(Db::Postgres, None, Some(&self.servers[0]));
         bed.kafka.create_topic(&bed.events(), 12, &[APPEND_TIME]);
+        bed.kafka.create_topic(&bed.topic("dead"), 1, &[]);
         eventually(DEADLINE, "the partitions are open", || {
             bed.kafka.ends(&bed.events()).len() == 12
         });
@@ -188,7 +190,7 @@ fn a_refused_record_is_found_among_several_producers(cluster: &Cluster, exactly_
     bed.app()
         .emit(&Event::of(format!("\"{}\"", "x".repeat(200_000))).key("0-1"));
     pipeline.write_until("the record is a dead letter", || {
-        pipeline.relay.dead_lettered("rejected") == 1
+        pipeline.relay.dead_lettered("permanent_failure") == 1
     });
     assert!(pipeline.restarts() > 0.0);
     let repeats = pipeline.stop_and_count_repeats();
@@ -237,9 +239,8 @@ fn the_sink_restarts_if_an_extra_producer_gets_no_answer_and_no_cause_is_known()
     pipeline.relay.expect_error("librdkafka");
     pipeline.write_until_spread();
     cluster.proxies[1].withhold_batches();
-    pipeline.write_until("the sink restarts", || {
-        pipeline.relay.count_log("has had no answer for 30 s") > 0
-    });
+    pipeline.load.allow(300);
+    pipeline.relay.wait_log("has had no answer for 30 s");
     cluster.proxies[1].withhold_next_batches(0);
     pipeline.stop_and_count_repeats();
 }
