@@ -13,6 +13,7 @@ mod compression;
 mod diagnosis;
 mod error;
 mod exactly_once;
+mod first_record;
 mod linger;
 mod partition_queues;
 pub mod parts;

@@ -1,7 +1,6 @@
 //! Holds records back for each partition, and hands them to librdkafka in groups. A group usually becomes one request.
 //!
-//! A producer's first record for a partition goes alone. A broker accepts any sequence number from a producer that has
-//! not written to the partition yet, so a second batch would overtake a refused first one.
+//! A producer's first record for a partition goes alone: see the module `first_record`.
 //!
 //! librdkafka sends a partition no further request while five of its records are in flight, and its thread spins while
 //! further records wait. So they wait here.
@@ -24,6 +23,7 @@ use tokio::time::Instant;
 
 use super::client::{GroupEnd, SinkProducerContext};
 use super::diagnosis::producer_activity::{GROUP_END, SEQ};
+use super::first_record::LastWrite;
 use super::spreading::{Connection, ExtraProducers, ProducerRange};
 use crate::clients::kafka::metadata::TopicPartitions;
 use crate::clients::kafka::native::calls::partition_for_key;
@@ -90,8 +90,8 @@ struct PartitionQueue {
     in_pipeline: usize,
     /// Whether the queue is in [`PartitionQueues::ready`].
     is_ready: bool,
-    /// Whether the main producer's next record is its first one, and must go alone.
-    is_new: bool,
+    /// The main producer's last write; `None` in transactions, where a refused record aborts those behind it too.
+    last_write: Option<LastWrite>,
     /// `None` if the topic is not spread over several producers.
     producers: Option<ProducerRange>,
     last_connection: Connection,
@@ -128,6 +128,19 @@ impl TopicWriter {
     }
 }
 
+impl PartitionQueue {
+    /// Whether a record would follow no held record and no group, and need not go alone.
+    fn may_send_at_once(&self) -> bool {
+        let must_go_alone = |last: &LastWrite| last.next_must_go_alone(Instant::now());
+        self.in_pipeline == 0 && self.records.is_empty() && !self.last_write.as_ref().is_some_and(must_go_alone)
+    }
+
+    /// Returns whether the first record of this write must go alone.
+    fn note_main_write(&mut self) -> bool {
+        (self.last_write.as_mut()).is_some_and(|last| last.note_write(Instant::now()))
+    }
+}
+
 impl PartitionQueues {
     pub(super) fn new(extras: Option<ExtraProducers>, has_fixed_linger: bool) -> Self {
         Self {
@@ -158,13 +171,12 @@ impl PartitionQueues {
         };
         if let Some(slot) = slot {
             let index = *slot.get_or_insert_with(|| {
-                // In a transaction, a refused record aborts the records behind it too.
                 self.queues.push(PartitionQueue {
                     handle: Arc::clone(&topic.handle),
                     records: Vec::new(),
                     in_pipeline: 0,
                     is_ready: false,
-                    is_new: !is_transactional,
+                    last_write: (!is_transactional).then(LastWrite::default),
                     producers: None,
                     last_connection: Connection::UNKNOWN,
                 });
@@ -176,12 +188,13 @@ impl PartitionQueues {
             });
             let is_grouped = self.is_grouped(index);
             let queue = &mut self.queues[index];
-            if is_grouped || queue.is_new || queue.in_pipeline > 0 || !queue.records.is_empty() {
+            if is_grouped || !queue.may_send_at_once() {
                 let held = take_record_with_partition(record, partition);
                 queue.records.push((held, opaque));
                 self.mark_ready_if_it_has_room(index);
                 return Ok(());
             }
+            queue.note_main_write();
         }
         self.needs_flush = true;
         topic.handle.send(record, partition, opaque)
@@ -259,11 +272,12 @@ impl PartitionQueues {
             (connection, extra) = (Some(chosen), extras.begin_group(chosen, &first.topic, index));
         }
         self.needs_flush |= extra.is_none();
-        let (handle, is_new) = extra.unwrap_or_else(|| (&queue.handle, mem::take(&mut queue.is_new)));
-        let in_pipeline = if is_new { FULL_PIPELINE } else { queue.records.len() };
+        let goes_alone = extra.map_or_else(|| queue.note_main_write(), |(_, goes_alone)| goes_alone);
+        let handle = extra.map_or(&*queue.handle, |(handle, _)| handle);
+        let in_pipeline = if goes_alone { FULL_PIPELINE } else { queue.records.len() };
         let mut records = mem::take(&mut queue.records).into_iter();
         while let Some((record, opaque)) = records.next() {
-            let ends_group = is_new || (is_grouped && records.len() == 0);
+            let ends_group = goes_alone || (is_grouped && records.len() == 0);
             let flag = if ends_group { GROUP_END } else { 0 };
             if context.produce_held_back_record(handle, &record, opaque | flag) && ends_group {
                 let overdue_at = Instant::now() + OVERDUE_AFTER;

@@ -13,7 +13,6 @@ use tokio::net::unix::pipe;
 
 use super::partition_queues::PartitionQueues;
 use super::producer::SharedProducer;
-use super::spreading::ExtraProducers;
 use crate::clients::kafka::native::queue::{NativeQueue, SignalPipe, SignallingQueue};
 
 /// A producer's queue of reports, and the pipe that signals new reports.
@@ -52,7 +51,9 @@ impl DeliveryReportQueue {
             self.producer.poll(Duration::ZERO);
         }
         let mut queues = self.lock_partition_queues();
-        queues.extras.iter_mut().for_each(ExtraProducers::poll);
+        if let Some(extras) = &mut queues.extras {
+            extras.poll(&self.producer);
+        }
         queues.send_ready_record_groups(self.producer.context());
     }
 

@@ -24,8 +24,14 @@ struct Cluster {
 }
 
 impl Cluster {
+    /// A slow machine does not make a broker leave this cluster.
     fn start() -> Self {
-        let common = [("OPTS", SLOW_REPLICAS), ("PROXIED", "1")];
+        Self::with_session_timeout_ms(60_000)
+    }
+
+    fn with_session_timeout_ms(timeout: u32) -> Self {
+        let options = format!("{SLOW_REPLICAS} broker.session.timeout.ms={timeout}");
+        let common = [("OPTS", &*options), ("PROXIED", "1")];
         let first = OwnServer::start("kafka", &common);
         let second = OwnServer::start("kafka", &[common, [("JOINS", first.name()), ("NODE", "2")]].concat());
         let servers = [first, second];
@@ -144,7 +150,9 @@ fn producers_come_and_go_with_the_load(cluster: &Cluster) {
     assert_eq!(pipeline.producers(), 1);
 
     pipeline.write_until_spread();
-    assert!(pipeline.relay.threads(CLIENT_THREAD) >= clients + 3);
+    pipeline.write_until("the extra producers have threads", || {
+        pipeline.relay.threads(CLIENT_THREAD) >= clients + 3
+    });
     eventually(DEADLINE, "the extra producers are closed", || {
         pipeline.relay.threads(CLIENT_THREAD) <= clients
     });
@@ -232,7 +240,25 @@ fn events_without_a_key_reach_several_partitions(cluster: &Cluster) {
 
 #[test]
 #[ignore = "make test-all"]
-fn the_sink_restarts_if_an_extra_producer_gets_no_answer_and_no_cause_is_known() {
+fn all_producers_leave_a_frozen_broker_without_a_restart() {
+    let _heavy = heavy();
+    let cluster = Cluster::with_session_timeout_ms(6000);
+    let mut pipeline = cluster.pipeline("");
+    pipeline.relay.expect_error("librdkafka");
+    pipeline.write_until_spread();
+    let frozen = cluster.servers[1].freeze();
+    let events = Vec::from_iter((0..100).map(|key| Event::of("1").key(key.to_string())));
+    pipeline.bed.app().emit_all(&events).unwrap();
+    let committed = pipeline.load.stop();
+    pipeline.relay.wait_published(committed.count() + 100);
+    assert_eq!(pipeline.relay.metric("tailpost_restarts_total", &[]), 0.0);
+    pipeline.relay.stop();
+    frozen.thaw();
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn the_sink_restarts_if_a_connection_gets_no_answer_and_no_cause_is_known() {
     let _heavy = heavy();
     let cluster = Cluster::start();
     let mut pipeline = cluster.pipeline("");

@@ -78,13 +78,11 @@ impl ConnectionLoads {
         loads.map(|load| load.groups).sum()
     }
 
-    /// Counts one look, and returns the most looks in a row that found an extra producer's connection without an answer.
-    /// A wait that `is_explained` does not count.
-    pub(super) fn look_for_silent_extra_producer(&mut self, is_explained: bool) -> u32 {
+    /// Counts one look, and returns the most looks in a row that found one connection without an answer.
+    pub(super) fn look_for_silent_connection(&mut self) -> u32 {
         let mut most = 0;
-        for load in self.0.values_mut().flat_map(|loads| &mut loads[1..]) {
-            let is_silent = load.groups > 0 && !is_explained;
-            load.silent_looks = if is_silent { load.silent_looks + 1 } else { 0 };
+        for load in self.0.values_mut().flatten() {
+            load.silent_looks = if load.groups > 0 { load.silent_looks + 1 } else { 0 };
             most = most.max(load.silent_looks);
         }
         most
@@ -130,14 +128,14 @@ mod tests {
     }
 
     #[test]
-    fn silence_counts_only_for_an_extra_producer_and_only_until_an_answer_or_an_explanation() {
+    fn a_connection_is_silent_from_its_first_group_until_its_next_answer() {
         let mut loads = ConnectionLoads::default();
-        loads.add_group(on(0, 1), WIDE, 2);
-        assert_eq!(loads.look_for_silent_extra_producer(false), 0);
-        let [extra, _] = [0; 2].map(|_| loads.add_group(on(1, 1), WIDE, 2));
-        let looks = [false, false, true, false].map(|is_explained| loads.look_for_silent_extra_producer(is_explained));
-        assert_eq!(looks, [1, 2, 0, 1]);
-        loads.remove_group(extra, 1);
-        assert_eq!(loads.look_for_silent_extra_producer(false), 1);
+        assert_eq!(loads.look_for_silent_connection(), 0);
+        let [first, second] = [0; 2].map(|_| loads.add_group(on(0, 1), WIDE, 1));
+        assert_eq!([0; 3].map(|_| loads.look_for_silent_connection()), [1, 2, 3]);
+        loads.remove_group(first, 1);
+        assert_eq!(loads.look_for_silent_connection(), 1);
+        loads.remove_group(second, 1);
+        assert_eq!(loads.look_for_silent_connection(), 0);
     }
 }

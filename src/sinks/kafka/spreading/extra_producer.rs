@@ -1,24 +1,28 @@
 //! A producer beside the main one. It passes its reports on to the main producer's context.
 
+use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use rdkafka::ClientContext;
+use rdkafka::client::Client;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::metadata::MetadataBroker;
 use rdkafka::producer::{DeliveryResult, Producer as _, ProducerContext, PurgeConfig};
 use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
 
-use crate::clients::kafka::metadata::{REQUEST, repeat_until_advertised_broker_answers};
-use crate::clients::kafka::native::describe::request_topic_partitions;
+use crate::clients::kafka::metadata::{REQUEST, TopicPartitions, repeat_until_advertised_broker_answers};
+use crate::clients::kafka::native::describe::{PendingAdminRequest, request_topic_partitions};
 use crate::clients::kafka::native::queue::{NativeQueue, SignalPipe, SignallingQueue};
 use crate::clients::kafka::native::topic_handle::TopicHandle;
 use crate::clients::kafka::native::tuning::ThrottleListener;
 use crate::sinks::kafka::client::SinkProducerContext;
 use crate::sinks::kafka::error::KafkaSinkError;
+use crate::sinks::kafka::first_record::LastWrite;
 use crate::sinks::kafka::linger::FlushTrigger;
 use crate::sinks::kafka::producer::{Producer, ProducerSettings};
 
@@ -37,11 +41,30 @@ pub(super) struct ExtraProducer {
     reports: SignallingQueue,
     topics: HashMap<Arc<str>, TopicHandle>,
     producer: Arc<Producer<ExtraProducerContext>>,
-    /// The partition queues from which this producer has had a record.
-    known_queues: HashSet<usize>,
+    /// By the index of the partition's queue.
+    last_writes: HashMap<usize, LastWrite>,
+    /// The brokers that the cluster had when this producer connected.
+    pub(super) brokers: BrokerQuestion,
     needs_flush: bool,
     flush: FlushTrigger,
     _threads: OwnedSemaphorePermit,
+}
+
+/// A small request for metadata, to each broker. Each answer also tells a client which brokers the cluster has now.
+pub(super) struct BrokerQuestion {
+    brokers: Vec<i32>,
+    topic: String,
+}
+
+impl BrokerQuestion {
+    /// The client reads the answers even if nobody waits for them.
+    pub(super) fn ask<'a>(
+        &self,
+        client: &'a Client<impl ClientContext>,
+    ) -> Vec<PendingAdminRequest<'a, TopicPartitions>> {
+        let ask_one = |broker: &i32| request_topic_partitions(client, *broker, &[&self.topic]);
+        self.brokers.iter().map(ask_one).collect()
+    }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -73,15 +96,19 @@ impl ExtraProducer {
         let metadata = client.fetch_metadata(Some(topic), REQUEST).map_err(|error| {
             ExtraProducerError::NoAnswer(error.rdkafka_error_code().unwrap_or(RDKafkaErrorCode::Unknown))
         })?;
-        let brokers = metadata.brokers().iter();
-        for request in Vec::from_iter(brokers.map(|broker| request_topic_partitions(client, broker.id(), &[topic]))) {
+        let brokers = BrokerQuestion {
+            brokers: metadata.brokers().iter().map(MetadataBroker::id).collect(),
+            topic: topic.to_owned(),
+        };
+        for request in brokers.ask(client) {
             request.wait().map_err(ExtraProducerError::NoAnswer)?;
         }
         let extra = Self {
             reports: SignallingQueue::new(NativeQueue::main_queue_of(client), parts.signal.clone()),
             topics: HashMap::new(),
             producer,
-            known_queues: HashSet::new(),
+            last_writes: HashMap::new(),
+            brokers,
             needs_flush: false,
             flush: FlushTrigger::default(),
             _threads: threads,
@@ -97,14 +124,21 @@ impl ExtraProducer {
         }
     }
 
-    /// Returns the handle for a group from this queue, and whether the producer has had no record from it yet.
+    /// Returns the handle for a group from this queue, and whether its first record must go alone.
     pub(super) fn begin_group(&mut self, topic: &Arc<str>, queue: usize) -> Result<(&TopicHandle, bool), KafkaError> {
         let handle = match self.topics.entry(Arc::clone(topic)) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => new.insert(TopicHandle::new(&self.producer, topic)?),
         };
         self.needs_flush = true;
-        Ok((handle, self.known_queues.insert(queue)))
+        Ok((
+            handle,
+            self.last_writes.entry(queue).or_default().note_write(Instant::now()),
+        ))
+    }
+
+    pub(super) fn client(&self) -> &Client<impl ClientContext> {
+        self.producer.client()
     }
 
     pub(super) fn flush_new_records(&mut self) {

@@ -17,11 +17,13 @@ mod extra_producer;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rdkafka::producer::Producer as _;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::client::configured_client_property;
+use super::producer::Producer;
 use crate::clients::kafka::native::topic_handle::TopicHandle;
 use connections::ConnectionLoads;
 pub(super) use connections::{Connection, ProducerRange};
@@ -41,8 +43,10 @@ const KEEP_UNNEEDED: Duration = Duration::from_secs(10 * 60);
 const CONNECT_AGAIN_AFTER: Duration = Duration::from_secs(60);
 /// The interval between two looks for producers that are not needed, or get no answer.
 const LOOK: Duration = Duration::from_secs(1);
-/// The sink restarts if an extra producer gets no answer for this many looks, and no cause is known. That is longer than
-/// the election of a new leader takes.
+/// While a connection gets no answer, the producers ask the brokers after each this many looks.
+const LOOKS_BETWEEN_QUESTIONS: u32 = 3;
+/// The sink restarts if a connection gets no answer for this many looks, and no cause is known. That is longer than the
+/// election of a new leader takes.
 const MOST_SILENT_LOOKS: u32 = 30;
 
 /// The threads that extra producers may still start. All pipelines share them.
@@ -69,6 +73,8 @@ pub(super) struct ExtraProducers {
     demand: ProducerDemand,
     loads: ConnectionLoads,
     looked_at: Instant,
+    /// Number of looks in a row at which a connection was silent, and no cause was known.
+    unexplained_looks: u32,
 }
 
 impl ExtraProducers {
@@ -88,6 +94,7 @@ impl ExtraProducers {
             demand: ProducerDemand::new(now),
             loads: ConnectionLoads::default(),
             looked_at: now,
+            unexplained_looks: 0,
         }
     }
 
@@ -122,14 +129,16 @@ impl ExtraProducers {
     }
 
     /// Handles the waiting reports, and adds or closes producers. Must be called each second, within a runtime.
-    pub(super) fn poll(&mut self) {
+    pub(super) fn poll(&mut self, main: &Producer) {
         let now = Instant::now();
         self.add_connected_producer(now);
         self.producers.iter().for_each(ExtraProducer::handle_reports);
         if now - self.looked_at >= LOOK {
             self.looked_at = now;
             self.close_unneeded_producers(now);
-            self.restart_sink_if_producer_is_silent();
+            let silent_looks = self.loads.look_for_silent_connection();
+            self.ask_brokers_if_silent(silent_looks, main);
+            self.restart_sink_if_silent(silent_looks);
         }
     }
 
@@ -188,11 +197,31 @@ impl ExtraProducers {
         }
     }
 
-    /// A broker can refuse an extra producer's new connection while it serves the main producer. The next session begins
-    /// with one producer, and adds only those that can connect.
-    fn restart_sink_if_producer_is_silent(&mut self) {
+    /// A broker that dies without closing its connections holds its groups until each producer learns that it has left
+    /// the cluster. Left alone, librdkafka would ask the broker that it has used last, which is often that one.
+    fn ask_brokers_if_silent(&self, silent_looks: u32, main: &Producer) {
+        if let Some(newest) = self.producers.last()
+            && silent_looks > 0
+            && silent_looks.is_multiple_of(LOOKS_BETWEEN_QUESTIONS)
+        {
+            newest.brokers.ask(main.client());
+            for producer in &self.producers {
+                newest.brokers.ask(producer.client());
+            }
+        }
+    }
+
+    /// A broker can refuse one producer's new connection while it serves the others. The next session begins with one
+    /// producer, and adds only those that can connect.
+    fn restart_sink_if_silent(&mut self, silent_looks: u32) {
         let main = &self.parts.main;
-        if self.loads.look_for_silent_extra_producer(main.is_wait_explained()) == MOST_SILENT_LOOKS {
+        let counts = !self.producers.is_empty() && !main.is_wait_explained();
+        self.unexplained_looks = if counts {
+            silent_looks.min(self.unexplained_looks + 1)
+        } else {
+            0
+        };
+        if self.unexplained_looks == MOST_SILENT_LOOKS {
             main.request_sink_restart(format!(
                 "one of the connections to Kafka at {} has had no answer for {MOST_SILENT_LOOKS} s; the records in \
                  flight are sent again",
