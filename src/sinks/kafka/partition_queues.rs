@@ -76,7 +76,7 @@ pub(super) struct PartitionQueues {
 struct SentGroup {
     queue: usize,
     overdue_at: Instant,
-    /// What the group adds to [`PartitionQueue::in_pipeline`].
+    /// Number of records in the group. A record that must go alone counts as five, so that no other group follows it.
     in_pipeline: usize,
     /// `None` if the topic is not spread.
     connection: Option<Connection>,
@@ -86,7 +86,7 @@ struct PartitionQueue {
     handle: Arc<TopicHandle>,
     /// Each record with its opaque value.
     records: Vec<(Record, usize)>,
-    /// Number of records in the groups in flight. A record that must go alone counts as a full pipeline.
+    /// Number of records in the groups in flight. A record that must go alone counts as five.
     in_pipeline: usize,
     /// Whether the queue is in [`PartitionQueues::ready`].
     is_ready: bool,

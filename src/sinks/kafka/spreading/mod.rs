@@ -43,7 +43,7 @@ const KEEP_UNNEEDED: Duration = Duration::from_secs(10 * 60);
 const CONNECT_AGAIN_AFTER: Duration = Duration::from_secs(60);
 /// The interval between two looks for producers that are not needed, or get no answer.
 const LOOK: Duration = Duration::from_secs(1);
-/// While a connection gets no answer, the producers ask the brokers after each this many looks.
+/// While a connection gets no answer, the producers ask for metadata again after this many looks.
 const LOOKS_BETWEEN_QUESTIONS: u32 = 3;
 /// The sink restarts if a connection gets no answer for this many looks, and no cause is known. That is longer than the
 /// election of a new leader takes.
