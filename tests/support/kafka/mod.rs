@@ -20,7 +20,7 @@ use rdkafka::message::{BorrowedMessage, Headers, Message};
 use rdkafka::producer::{DefaultProducerContext, ThreadedProducer};
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 
-use super::{DEADLINE, found};
+use super::{DEADLINE, eventually, found};
 
 /// Maximum number of records to read between two checks of a condition.
 const AT_ONCE: usize = 1000;
@@ -113,6 +113,7 @@ impl Kafka {
         for result in results {
             result.unwrap_or_else(|(name, error)| panic!("create topic {name}: {error}"));
         }
+        wait_for_partitions(&admin, name, partitions as usize);
     }
 
     pub fn grow_topic(&self, name: &str, partitions: usize) {
@@ -122,6 +123,7 @@ impl Kafka {
             .unwrap()
             .remove(0)
             .unwrap();
+        wait_for_partitions(&admin, name, partitions);
     }
 
     /// Changes the settings of an existing topic. Settings that are not listed return to their defaults.
@@ -135,6 +137,11 @@ impl Kafka {
         let results = wait(admin.alter_configs([&altered], &options)).expect("alter a topic");
         for result in results {
             result.unwrap_or_else(|(_, error)| panic!("alter topic {name}: {error}"));
+        }
+        for (config, value) in configs {
+            eventually(DEADLINE, &format!("{config}={value} on the broker"), || {
+                self.topic_config(name, config) == *value
+            });
         }
     }
 
@@ -398,6 +405,18 @@ fn partitions(consumer: &BaseConsumer, topic: &str) -> Vec<i32> {
     topics
         .flat_map(|topic| topic.partitions().iter().map(|partition| partition.id()))
         .collect()
+}
+
+/// The controller confirms a change of a topic a moment before the brokers know of it.
+fn wait_for_partitions(admin: &AdminClient<DefaultClientContext>, topic: &str, count: usize) {
+    eventually(
+        DEADLINE,
+        &format!("{count} partitions of {topic} on the broker"),
+        || {
+            let metadata = admin.inner().fetch_metadata(Some(topic), ANSWER);
+            metadata.is_ok_and(|metadata| metadata.topics().iter().any(|topic| topic.partitions().len() == count))
+        },
+    );
 }
 
 /// The metadata lists a new partition a moment before its broker leads it, so this asks until the leader answers.
