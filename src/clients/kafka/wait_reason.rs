@@ -30,6 +30,11 @@ pub(crate) struct KafkaWaitReason {
 }
 
 impl KafkaWaitReason {
+    /// A broker's answer ends only the wait for an answer. Another obstacle may have replaced that one meanwhile.
+    pub(crate) fn note_answer(&mut self) {
+        self.obstacle.take_if(|obstacle| *obstacle == SinkWaitReason::NoAnswer);
+    }
+
     /// The line for the log and the status; `None` if the sink does not wait.
     pub(crate) fn status_message(&self, brokers: &BootstrapBrokers) -> Option<String> {
         self.cause.clone().or_else(|| match self.obstacle.as_ref()? {
@@ -86,5 +91,25 @@ impl From<KafkaLookupError> for DeliveryError {
             KafkaLookupError::NoAnswer { brokers } => unavailable_error(server_timeout_message(&brokers)),
             KafkaLookupError::Answered(error) => error,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_brokers_answer_ends_the_wait_for_an_answer_but_not_the_wait_for_a_topic() {
+        let after_answer = |obstacle| {
+            let mut waiting = KafkaWaitReason {
+                obstacle: Some(obstacle),
+                ..KafkaWaitReason::default()
+            };
+            waiting.note_answer();
+            waiting.obstacle
+        };
+        let missing_topic = SinkWaitReason::Topic("topic `a` does not exist".to_owned());
+        assert_eq!(after_answer(SinkWaitReason::NoAnswer), None);
+        assert_eq!(after_answer(missing_topic.clone()), Some(missing_topic));
     }
 }

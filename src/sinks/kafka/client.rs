@@ -287,6 +287,10 @@ impl SinkProducerContext {
         self.update_wait_state(|waiting| waiting.obstacle = obstacle);
     }
 
+    pub(super) fn note_answer(&self) {
+        self.update_wait_state(KafkaWaitReason::note_answer);
+    }
+
     /// Sets the diagnosed cause of the wait, which the status shows in place of the obstacle; `None` if no cause is
     /// known.
     pub(super) fn set_diagnosed_wait_cause(&self, cause: Option<String>) {
@@ -434,7 +438,7 @@ impl ProducerContext for SinkProducerContext {
                 self.acks.report_acked(Seq((opaque & SEQ) as u64));
                 let unreachable = &self.activity.unreachable;
                 if unreachable.load(Ordering::Relaxed) && unreachable.swap(false, Ordering::Relaxed) {
-                    self.set_wait_reason(None);
+                    self.note_answer();
                 }
             }
             // The record failed because its transaction failed. The next commit reports the real cause.

@@ -144,7 +144,7 @@ async fn probe_brokers(producer: Weak<Producer>, activity: Arc<ProducerActivity>
             let asking = &context.asking;
             let answered = asking.fetch_metadata(producer.client(), None, PROBE).is_ok();
             match answered {
-                true if unreachable => context.set_wait_reason(None),
+                true if unreachable => context.note_answer(),
                 // Leave the status as it is: it may show another problem.
                 true => {}
                 false => context.set_wait_reason(Some(SinkWaitReason::NoAnswer)),
