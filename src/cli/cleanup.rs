@@ -16,7 +16,7 @@ use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
 use crate::observe::logs::{self, LogFormat};
 use crate::sources::SourceError;
-use crate::sources::cleanup::{CleanupContext, ManualCleanup, ReplayedRowsError, ReplayedRowsFile, ReplayedSink};
+use crate::sources::cleanup::{CleanupContext, ManualCleanup, ReplayedRowsError, ReplayedSink, UnsentRowCounts};
 use crate::supervisor::new_pipeline_status;
 use crate::supervisor::unpublished;
 
@@ -30,11 +30,11 @@ pub(super) struct CleanupArguments {
     /// Only count the rows. This is the default.
     #[arg(long, conflicts_with = "yes")]
     dry_run: bool,
-    /// Delete the rows that `tailpost replay --kept` has sent.
+    /// Delete the rows that a replay has sent, or has found in the target.
     #[arg(long)]
     yes: bool,
-    /// Also take the rows that `tailpost replay --kept` has not sent to every sink. Their events are lost unless the sinks
-    /// have them.
+    /// Also take all other old rows, even those that a filter has dropped. Their events are lost unless the sinks have
+    /// them.
     #[arg(long)]
     also_unsent: bool,
     /// Print one JSON document instead of text.
@@ -121,12 +121,14 @@ impl CleanupArguments {
         for (table, rows) in &counts {
             self.print_unless_json(format!("{table}: {rows} old rows have no note of their delivery\n"));
         }
-        let unsent = self
-            .count_and_warn_of_unsent_rows(&mut manual_cleanup, context, file)
-            .await?;
+        let unsent = self.count_and_warn_of_unsent_rows(&mut manual_cleanup, context).await?;
+        let (filtered, unsent) = (unsent.filtered, unsent.for_any_sink);
         let spared = if self.also_unsent { 0 } else { unsent };
+        if spared > 0 && filtered > 0 {
+            self.print_unless_json(format!("{filtered} rows stay, because a filter has dropped them\n"));
+        }
         let rows = counts.iter().map(|(_, rows)| rows).sum::<u64>() - spared;
-        let mut code = match self.yes && spared > 0 {
+        let mut code = match self.yes && spared > filtered {
             true => ExitCode::from(super::FAILURE),
             false => super::SUCCESS,
         };
@@ -169,21 +171,19 @@ impl CleanupArguments {
         &self,
         cleanup: &mut ManualCleanup,
         mut context: CleanupContext,
-        file: &LoadedPipeline,
-    ) -> Result<u64, CleanupError> {
-        let replayed = ReplayedRowsFile::new(self.pipeline.state_dir(), &file.pipeline.name);
-        let mut sinks = replayed.read_sinks(file)?;
+    ) -> Result<UnsentRowCounts, CleanupError> {
+        let mut sinks = context.replayed.read_sinks()?;
         context.confirm_schemas_of_replays(&mut sinks).await?;
         let replay = self.pipeline.format_tailpost_command("replay");
-        let unsent = cleanup.count_rows_not_replayed(&replayed, &sinks, !self.also_unsent)?;
-        for (ReplayedSink { id, .. }, count) in sinks.iter().zip(unsent.by_sink).filter(|(_, count)| *count > 0) {
+        let unsent = cleanup.count_rows_not_replayed(&context.replayed, &sinks, !self.also_unsent)?;
+        for (ReplayedSink { id, .. }, count) in sinks.iter().zip(&unsent.by_sink).filter(|(_, count)| **count > 0) {
             complain!(
-                "warning: no complete replay with this file has sent {count} rows to sink `{id}`. Remedy: run `{replay} --kept --sink \
-                 {id}`, which repeats those that it has. If it fails for a row, mend that first. \
-                 Only --also-unsent deletes them, and loses those that it lacks"
+                "warning: nothing shows that sink `{id}` has {count} rows. Remedy: run `{replay} --kept --sink {id}`, \
+                 which sends those that it does not find there. Only --also-unsent deletes them without that, and loses \
+                 those that the sink lacks"
             );
         }
-        Ok(unsent.for_any_sink)
+        Ok(unsent)
     }
 
     fn print_unless_json(&self, text: String) {

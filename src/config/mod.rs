@@ -91,10 +91,6 @@ pub struct LoadedPipeline {
 }
 
 impl LoadedPipeline {
-    pub(crate) fn digest_with_placeholder_values(&self) -> u32 {
-        inputs::digest_with_placeholder_values(secrecy::ExposeSecret::expose_secret(&self.text), &ProcessEnvironment)
-    }
-
     /// Builds an error for a file that is valid on its own but conflicts with another pipeline file.
     fn file_conflict_error(&self, place: Option<LineAndColumn>, key: &str, problem: FileProblem) -> ConfigError {
         let violation = Violation {
@@ -368,7 +364,10 @@ pub(crate) fn load_text(
         ..
     } = reader;
     match pipeline {
-        Ok(pipeline) if violations.is_empty() => {
+        Ok(mut pipeline) if violations.is_empty() => {
+            if pipeline.cleanup.is_some() {
+                pipeline.settings_checksum = inputs::digest_with_placeholder_values(text, &ProcessEnvironment);
+            }
             let name_number = facts.name_number;
             let numbers = [name_number].into_iter().chain(notes.iter().map(|note| note.number));
             let places = document::locate_nodes(text, &numbers.take(max_violations_to_locate(text)).collect());

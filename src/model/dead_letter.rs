@@ -6,6 +6,7 @@ use std::time::SystemTime;
 use bytes::Bytes;
 
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
+use crate::model::receipt::RowDigest;
 use crate::model::record::{Header, Record};
 use crate::model::time::calendar::format_rfc3339_millis;
 
@@ -36,8 +37,8 @@ pub struct DeadLetter {
     pub schema_fields: Option<Bytes>,
     /// `Some` if the dead letter lacks the event's value.
     pub stub: Option<OmittedValue>,
-    /// Whether `tailpost dlq replay` can send the event from this dead letter alone.
-    pub can_restore: bool,
+    /// The outbox row that the clean-up keeps until the event has arrived; `None` if there is no such row.
+    pub row: Option<RowDigest>,
 }
 
 /// The origin of an event that never became a record.
@@ -110,6 +111,7 @@ impl DeadLetter {
         notes.extend(id_scope.map(|scope| (ID_SCOPE, scope.to_owned().into())));
         notes.extend(self.context.clone().map(|context| (CONTEXT, context)));
         notes.extend(self.schema_fields.clone().map(|fields| (SCHEMA_FIELDS, fields)));
+        notes.extend(self.row.clone().map(|RowDigest(digest)| (ROW, digest.into())));
         if let Some(OmittedValue { bytes, sha256 }) = &self.stub {
             notes.extend([(STUB, "true".into()), (SIZE, bytes.to_string().into())]);
             notes.extend(sha256.clone().map(|hash| (SHA256, hash)));
@@ -134,6 +136,7 @@ pub(crate) mod dead_letter_headers {
     pub(crate) const TABLE: &str = "tailpost-dlq-table";
     pub(crate) const CONTEXT: &str = "tailpost-dlq-context";
     pub(crate) const SCHEMA_FIELDS: &str = "tailpost-dlq-schema-fields";
+    pub(crate) const ROW: &str = "tailpost-dlq-row";
     pub(crate) const TIME: &str = "tailpost-dlq-time";
     pub(crate) const ATTEMPTS: &str = "tailpost-dlq-attempts";
     pub(crate) const STUB: &str = "tailpost-dlq-stub";

@@ -14,7 +14,6 @@ use crate::config::pipeline::{FieldTest, FilterCondition, FilterLiteral, KeptTab
 use crate::config::{FilterConfig, OutboxConfig, Pipeline, ProcessorConfig};
 use crate::model::event::ChangeEvent;
 use crate::model::position::RowIdentity;
-use crate::model::receipt::DeliveryReceipt;
 use crate::model::record::Record;
 use crate::model::skip::SkipReason;
 
@@ -81,11 +80,6 @@ impl WantedEventIds {
     }
 }
 
-/// Hears of each outbox row whose event a processor drops.
-pub(crate) trait DroppedRowListener: std::fmt::Debug + Send + Sync {
-    fn on_row_dropped(&self, receipt: &DeliveryReceipt);
-}
-
 #[derive(Debug)]
 pub(super) struct ReplayEventFilter {
     conditions: Vec<WhereCondition>,
@@ -96,8 +90,6 @@ pub(super) struct ReplayEventFilter {
     /// The text of the current event's position.
     position: String,
     is_from_row: bool,
-    receipt: Option<Arc<DeliveryReceipt>>,
-    dropped_rows: Option<Arc<dyn DroppedRowListener>>,
 }
 
 /// One `--where`.
@@ -137,7 +129,6 @@ fn field_equals_filter(name: &str, text: &str, outbox: Option<&OutboxConfig>) ->
 impl ReplayEventFilter {
     pub(super) fn begin_event(&mut self, event: &ChangeEvent) {
         (self.position, self.is_from_row) = (event.position.to_string(), event.position.is_backfilled());
-        self.receipt.clone_from(&event.receipt);
         self.conditions.iter_mut().for_each(|wanted| wanted.is_met = false);
     }
 
@@ -168,7 +159,6 @@ impl ProcessorChain {
         conditions: &[(String, String)],
         ids: Option<Arc<WantedEventIds>>,
         refused: Option<Arc<DeadLetteredEvents>>,
-        dropped_rows: Option<Arc<dyn DroppedRowListener>>,
     ) -> Self {
         let wanted = |(name, text): &(String, String)| {
             let outboxes = pipeline
@@ -195,8 +185,6 @@ impl ProcessorChain {
             refused,
             position: String::new(),
             is_from_row: false,
-            receipt: None,
-            dropped_rows,
         }));
         self
     }
@@ -224,11 +212,6 @@ impl ProcessorChain {
         &self,
         result: Result<ProcessOutcome, ProcessError>,
     ) -> Result<ProcessOutcome, ProcessError> {
-        if let (Some(filter), Ok(ProcessOutcome::Skip(_))) = (&self.replay_filter, &result)
-            && let (Some(listener), Some(receipt)) = (&filter.dropped_rows, &filter.receipt)
-        {
-            listener.on_row_dropped(receipt);
-        }
         let outlined;
         let (replay_filter, record) = match (&self.replay_filter, &result) {
             (None, _) | (_, Ok(ProcessOutcome::Skip(_) | ProcessOutcome::Wait)) => return result,

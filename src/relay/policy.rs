@@ -128,17 +128,14 @@ impl RelayErrorPolicies {
         });
     }
 
-    fn log_skipped_event(&mut self, error: &ProcessError, is_row_kept: bool) {
+    fn log_skipped_event(&mut self, error: &ProcessError) {
         let due = match error.is_likely_to_recur() {
             true => self.repeats.suppressed_count_if_may_log(&error.event, Instant::now()),
             false => Some(0),
         };
         if let Some(spared) = due {
             let (reason, spared) = (error.skip_reason().label(), (spared > 0).then_some(spared));
-            let remedy = is_row_kept.then_some(
-                "the row stays unless the application deletes it: remove the cause, and run `tailpost replay --kept`",
-            );
-            tracing::warn!(at = %error.position, reason, error = %error, remedy, spared, "event skipped");
+            tracing::warn!(at = %error.position, reason, error = %error, spared, "event skipped");
         }
     }
 }
@@ -163,8 +160,7 @@ impl<S: Sink> Relay<S> {
                 }
             }
             (ErrorPolicy::Skip, _) => {
-                let is_row_kept = error.may_be_schema_or_mask_fault() && self.gates.exempt_current_row_from_cleanup();
-                self.policy.log_skipped_event(&error, is_row_kept);
+                self.policy.log_skipped_event(&error);
                 self.skip_failed_event(SkippedEvent {
                     next: self.window.next_seq(),
                     reason: error.skip_reason(),

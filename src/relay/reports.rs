@@ -115,7 +115,9 @@ impl<S: Sink> Relay<S> {
                         .append_cause_and_remedy(" ", format!("({said})"))
                         .to_string();
                 }
-                let dead_letter = dead_letters.build_for_record(record, &with_answer, &at, attempts, SystemTime::now());
+                let mut dead_letter =
+                    dead_letters.build_for_record(record, &with_answer, &at, attempts, SystemTime::now());
+                self.gates.keep_row_of_dead_letter(&mut dead_letter, Some(seq));
                 self.policy
                     .log_dead_letter(&at, &dead_letter, Some(attempts), &error, dead_letter.remedy());
                 self.set_refused_record_outcome(RefusedRecord {

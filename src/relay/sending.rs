@@ -89,7 +89,7 @@ impl<S: Sink> Relay<S> {
                             .notify_listeners(&RelayUpdate::Filtered { at, commit_time_us });
                     }
                     if !self.processing.chain.take_was_dropped_for_missing_column() {
-                        self.gates.confirm_filtered_event_receipt();
+                        self.gates.settle_receipt_of_dropped_event(reason);
                     }
                 }
                 Err(error) => self.apply_policy_to_process_error(error, commit_time_us),
@@ -103,7 +103,10 @@ impl<S: Sink> Relay<S> {
     }
 
     /// Sends a record. Returns false if the record must wait for room and was kept for a later try.
-    fn try_send_record(&mut self, unsent: UnsentRecord) -> bool {
+    fn try_send_record(&mut self, mut unsent: UnsentRecord) -> bool {
+        if let OutgoingRecord::DeadLetter(dead_letter) = &mut unsent.outgoing {
+            self.gates.keep_row_of_dead_letter(dead_letter, None);
+        }
         let bytes = (unsent.outgoing.byte_len() + unsent.outgoing.record().unencoded_copies_byte_len()) as u64
             + RECORD_OVERHEAD;
         let grouping = self.search.choose_in_flight_limit(&unsent);

@@ -134,10 +134,7 @@ impl ReplayFilter {
     pub(super) fn should_replay(&mut self, event: &ChangeEvent) -> bool {
         match self {
             Self::Log(span) => span.should_replay(event),
-            Self::Kept(rows) => event
-                .receipt
-                .as_ref()
-                .is_some_and(|receipt| rows.mark_as_replayed_if_kept(receipt)),
+            Self::Kept(rows) => event.receipt.as_ref().is_some_and(|receipt| rows.contains(receipt)),
         }
     }
 }

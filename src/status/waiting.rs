@@ -72,17 +72,14 @@ pub struct PlannedGiveUp {
     pub event: String,
     /// `None` means all sinks.
     pub sink: Option<String>,
-    /// Whether the clean-up must leave the event's row in its table.
-    pub keeps_row: bool,
     position_after_event: Mutex<Option<Position>>,
 }
 
 impl PlannedGiveUp {
-    pub fn new(event: String, sink: Option<String>, keeps_row: bool) -> Self {
+    pub fn new(event: String, sink: Option<String>) -> Self {
         Self {
             event,
             sink,
-            keeps_row,
             position_after_event: Mutex::default(),
         }
     }

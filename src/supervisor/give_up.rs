@@ -27,7 +27,6 @@ pub(super) fn end_stream_after_event(
             if let Some(index) = batch.events.iter().position(|event| plan.is_for_event(&event.position)) {
                 batch.end = batch.end.after_event(&batch.events[index].position);
                 batch.events.truncate(index + 1);
-                batch.events[index].receipt.take_if(|_| plan.keeps_row);
                 (batch.more_follows, is_past_event) = (false, true);
                 *plan.lock_position_after_event() = Some(batch.end.clone());
             }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::parts::PartsFactory;
-use crate::config::{CommitPolicy, Pipeline};
+use crate::config::{CommitPolicy, Pipeline, SinkConfig};
 use crate::model::report::error_text::error_chain;
 use crate::processors::DeadLetterBuilder;
 use crate::relay::window::InFlightWindow;
@@ -35,12 +35,15 @@ impl PipelineSink {
         let required = std::iter::once(true).chain(required);
         let statuses = std::iter::once(status).chain(status.secondary_sink_statuses()).cloned();
         let parts = pipeline.single_sink_pipelines().zip(statuses).zip(required);
-        let all_sign = !counted || pipeline.does_cleanup_wait_for_every_sink();
+        let signing = pipeline
+            .sinks_counted_by_cleanup()
+            .filter(|sink| sink.confirms_arrival());
+        let signing = Vec::from_iter(signing.map(SinkConfig::id));
         let sinks = parts.map(|((pipeline, status), required)| Self {
+            signs_receipts: signing.contains(&pipeline.sink.id()),
             pipeline,
             status,
             is_waited_for: required && counted,
-            signs_receipts: required || all_sign,
         });
         sinks.collect()
     }

@@ -116,6 +116,7 @@ pub(super) fn pipeline_without_side_effects(
         backfill: pipeline.backfill,
         existing_rows: pipeline.existing_rows,
         cleanup: pipeline.cleanup,
+        settings_checksum: pipeline.settings_checksum,
         further_sinks: Vec::new(),
         // A quorum needs the other sinks.
         commit_policy: CommitPolicy::Required,

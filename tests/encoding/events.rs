@@ -243,7 +243,7 @@ spec:
 }
 
 /// Refuses two rows. The first is right, but `mistake` replaces a part of the file. The second does not fit.
-fn assert_right_row_is_kept_and_replayed(policy: &str, mistake: (&str, &str), kept: u64) {
+fn assert_right_row_is_kept_and_replayed(policy: &str, mistake: (&str, &str)) {
     let (bed, registry) = (kept_rows::bed(Db::Postgres), TestRegistry::shared());
     let schema = register_tags(&registry, &bed.fill("<topic>-value"), "int");
     let spec = format!(
@@ -255,9 +255,8 @@ fn assert_right_row_is_kept_and_replayed(policy: &str, mistake: (&str, &str), ke
     relay.start_ready();
     bed.app()
         .run(r#"INSERT INTO events (id, payload) VALUES ('right', '{"tags": [7]}'), ('value', '{"other": 1}')"#);
-    relay.wait_log("tailpost replay --kept");
-    kept_rows::wait_kept(&relay, kept);
-    kept_rows::wait_rows(&bed, "events", kept);
+    kept_rows::wait_kept(&relay, 2);
+    kept_rows::wait_rows(&bed, "events", 2);
     relay.stop();
     bed.app().run("DELETE FROM events WHERE id = 'value'");
     relay.rewrite(&bed.fill(&file));
@@ -277,7 +276,7 @@ const SKIP_INVALID: &str = "  errors: {invalid: skip}";
 
 #[test]
 fn the_clean_up_keeps_a_row_whose_masked_value_does_not_fit() {
-    assert_right_row_is_kept_and_replayed(DEAD_LETTERS, ("processors: [", MASK_TAGS), 1);
+    assert_right_row_is_kept_and_replayed(DEAD_LETTERS, ("processors: [", MASK_TAGS));
 }
 
 #[test]
@@ -307,7 +306,7 @@ fn assert_original_is_replayed_by_id(mask: &str) {
 
 #[test]
 fn the_clean_up_keeps_skipped_rows_whose_schema_is_missing_or_does_not_fit() {
-    assert_right_row_is_kept_and_replayed(SKIP_INVALID, ("type: avro", "type: avro, subject: '${topic}-${id}'"), 2);
+    assert_right_row_is_kept_and_replayed(SKIP_INVALID, ("type: avro", "type: avro, subject: '${topic}-${id}'"));
 }
 
 #[test]
@@ -318,9 +317,9 @@ fn the_clean_up_keeps_rows_that_were_skipped_for_a_wrong_encoding() {
         "type: avro, message: Other",
         "type: avro, subject: '${absent}'",
     ] {
-        assert_right_row_is_kept_and_replayed(SKIP_INVALID, ("type: avro", wrong), 2);
+        assert_right_row_is_kept_and_replayed(SKIP_INVALID, ("type: avro", wrong));
     }
-    assert_right_row_is_kept_and_replayed(SKIP_INVALID, (", raw_payload: true", ""), 2);
+    assert_right_row_is_kept_and_replayed(SKIP_INVALID, (", raw_payload: true", ""));
 }
 
 #[test]

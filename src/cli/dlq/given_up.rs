@@ -10,8 +10,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::cli::position::{PositionError, peek_checkpoint};
 use crate::cli::run::stop_on_signals;
 use crate::config::{
-    CheckpointConfig, DeadLetterConfig, DeadLetterFile, DeadLetterStorage, LoadedPipeline, OversizedDeadLetter,
-    Pipeline,
+    DeadLetterConfig, DeadLetterFile, DeadLetterStorage, LoadedPipeline, OversizedDeadLetter, Pipeline,
 };
 use crate::observe::give_up::{GiveUp, GivenUp};
 use crate::sources::{ReadAhead, RecoveryOverride};
@@ -104,9 +103,7 @@ pub(in crate::cli) async fn run_pipeline_to_give_up_event(
     if is_local && !has_pipeline_used_state_folder(&pipeline.name, state_dir) {
         return Err(StoppedGiveUpError::OtherStateFolder);
     }
-    // A pipeline with its checkpoint on a server goes on without this folder, and would then delete the last copy.
-    let keeps_row = is_local && pipeline.checkpoint != CheckpointConfig::File;
-    let plan = Arc::new(PlannedGiveUp::new(event, sink, keeps_row));
+    let plan = Arc::new(PlannedGiveUp::new(event, sink));
     let (status, stop) = (supervisor::new_pipeline_status(&pipeline), CancellationToken::new());
     status.set_planned_give_up(&plan);
     let _signals = AbortOnDropHandle::new(stop_on_signals(stop.clone()).map_err(StoppedGiveUpError::Signals)?);

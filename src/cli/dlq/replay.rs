@@ -28,10 +28,13 @@ use crate::cli::shared::output;
 use crate::cli::shared::progress::ProgressBar;
 use crate::config::syntax::quantity::{DURATION, parse_duration};
 use crate::config::{DispatchOutputConfig, Pipeline, SchemaRegistration, SinkConfig};
+use crate::model::dead_letter::dead_letter_headers;
+use crate::model::receipt::{RowDigest, SchemaStamps};
 use crate::model::record::{Header, OrderingKey, REPLAYED_AT, Record};
 use crate::model::time::calendar::format_rfc3339_millis;
 use crate::processors::with_remedy_for_masked_event;
 use crate::sinks::read_back::NewerIf;
+use crate::sources::cleanup::{ReplayedRowsFile, ReplayedSink};
 use crate::status::trace::span::ParentSpan;
 use crate::stores::audit::{AuditEntry, AuditOutcome, DispatchLog};
 use crate::stores::dead_letters::{DeadLetterId, ListedDeadLetter, PUBLISHED, StoredDeadLetter, replay_marker_record};
@@ -381,11 +384,29 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
             return self.count_and_print_failure(id, &why);
         }
         self.counts.published += 1;
+        self.release_row_for_cleanup(sink, letter, &record);
         self.print_progress(format!("{id}\tpublished to {}\n", record.topic))?;
         marked.map_err(|error| DlqError::Unmarked {
             id,
             source: Box::new(error),
         })
+    }
+
+    /// Lets the clean-up delete the row of an event that has arrived where it belongs.
+    fn release_row_for_cleanup(&self, sink: usize, letter: &StoredDeadLetter, record: &Record) {
+        let pipeline = &self.sinks[sink].pipeline;
+        let row = letter
+            .annotation_text(dead_letter_headers::ROW)
+            .filter(|_| self.arguments.to.is_none());
+        let Some((row, sink)) = row.zip(ReplayedSink::leading(pipeline)) else {
+            return;
+        };
+        let mut stamps = SchemaStamps::default();
+        stamps.add_schemas_of(record);
+        let file = ReplayedRowsFile::new(self.arguments.target.chosen.state_dir(), pipeline);
+        if let Err(error) = file.add_rows(&sink, [RowDigest(row.to_owned())], [stamps.0.as_slice()]) {
+            complain!("warning: {}", crate::model::report::error_text::error_chain(&error));
+        }
     }
 
     fn count_and_print_failure(&mut self, id: DeadLetterId, why: &str) -> Result<(), DlqError> {

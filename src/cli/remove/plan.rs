@@ -112,7 +112,7 @@ impl<'a> RemovalPlan<'a> {
             ));
         }
         stored.extend(leftovers::find_sqlite_files(
-            &ReplayedRowsFile::new(state_dir, &pipeline.name).path,
+            &ReplayedRowsFile::new(state_dir, pipeline).path,
         ));
         stored.extend(leftovers::find_state_files(&pipeline.name, state_dir));
         stored.extend(
@@ -326,22 +326,21 @@ impl<'a> RemovalPlan<'a> {
             Ok(rows) => rows,
             Err(error) => return Some(unknown(error_chain(&error))),
         };
-        if !rows.is_empty() && !pipeline.has_same_targets_as_last_run(saved) {
+        if rows.count() > 0 && !pipeline.has_same_targets_as_last_run(saved) {
             return Some(unknown(
                 "the pipeline last ran with other brokers or topics than this file has".to_owned(),
             ));
         }
-        let replayed = ReplayedRowsFile::new(chosen.state_dir(), &pipeline.name);
-        let mut sinks = match replayed.read_sinks(self.file) {
+        let mut sinks = match context.replayed.read_sinks() {
             Ok(sinks) => sinks,
             Err(error) => return Some(unknown(error_chain(&error))),
         };
-        if !rows.is_empty()
+        if rows.count() > 0
             && let Err(error) = context.confirm_schemas_of_replays(&mut sinks).await
         {
             return Some(unknown(error_chain(&error)));
         }
-        let (sink, count) = match rows.count_rows_not_replayed(&replayed, &sinks) {
+        let (sink, count) = match rows.count_rows_not_replayed(&context.replayed, &sinks) {
             Ok(unsent) => sinks.iter().zip(unsent.by_sink).find(|(_, count)| *count > 0)?,
             Err(error) => return Some(unknown(error_chain(&error))),
         };

@@ -1,5 +1,6 @@
 //! `tailpost replay`: sends events that a pipeline has published once more, while the pipeline goes on.
 
+mod evidence;
 pub(super) mod gaps;
 pub(super) mod id_list;
 pub(super) mod selection;
@@ -26,13 +27,14 @@ use crate::model::skip::SkipReason;
 use crate::observe::logs::{self, LogFormat};
 use crate::processors::DeadLetteredEvents;
 use crate::sinks::read_back::NewerIf;
-use crate::sources::cleanup::{CleanupContext, KeptRowSet, ReplayedRowsError, ReplayedRowsFile, ReplayedSink};
+use crate::sources::cleanup::{CleanupContext, KeptRowSet, ReplayedRowsError};
 use crate::sources::replay::PublishHistory;
 use crate::sources::{LogEnd, SourceError};
 use crate::status::Totals;
 use crate::supervisor::replay::newer_records::NewerRecordGuard;
-use crate::supervisor::replay::{ReplayProgress, ReplayRequest, replay};
+use crate::supervisor::replay::{PastEventSelection, ReplayProgress, ReplayRequest, replay};
 use crate::supervisor::{PipelineError, new_pipeline_status};
+use evidence::ReplayEvidence;
 use gaps::{CommandVerbForms, RangeCoverageGaps};
 use selection::{EventSelection, ReplayFrom};
 use verdict::ReplaySummary;
@@ -56,11 +58,11 @@ pub(super) struct ReplayArguments {
     /// routing key or EXCHANGE/ROUTING_KEY.
     #[arg(long, value_name = "TARGET", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     to: Option<String>,
-    /// Send only the rows that the clean-up keeps, because nothing shows their delivery. Implies --from rows and
-    /// --before-start. Without --since, all of them are sent.
+    /// Send only the rows that the clean-up keeps, and that the target is not known to have. Implies --from rows
+    /// and --before-start. It needs no --since.
     #[arg(long)]
     kept: bool,
-    /// With --kept: let `tailpost cleanup` also delete the rows that a filter drops. Their events are never sent.
+    /// With --kept: let the clean-up also delete the rows that a filter drops. Their events are never sent.
     #[arg(long, requires = "kept")]
     accept_filtered: bool,
     /// With --id, --ids or --kept: send an event even if it erases a newer record of its key in a compacted topic.
@@ -134,38 +136,44 @@ impl ReplayArguments {
             .resolve_range_and_await_its_end()
             .await
             .map_err(ReplayError::Usage)?;
-        let sink = ReplayedSink::new(file, pipeline.sink.id());
-        let replayed_rows = ReplayedRowsFile::new(self.pipeline.state_dir(), &whole.name);
-        // --where and --id drop events after their rows are marked.
-        let lists_rows =
-            self.kept && !self.dry_run && self.to.is_none() && ids.is_none() && selection.conditions.is_empty();
-        if lists_rows && selection.since.is_none() {
-            // The operator may repeat the replay because the sink has lost the first one.
-            replayed_rows.forget_rows_of_sink(&sink)?;
+        // A range of time is no evidence, because most of its rows have their notes already.
+        let mut evidence = ReplayEvidence::new(&pipeline, self.pipeline.state_dir(), self.dry_run)
+            .filter(|_| self.to.is_none() && (self.kept || ids.is_some()));
+        if let Some(evidence) = &mut evidence {
+            // --where and --id drop events as a filter does.
+            evidence.accepts_filtered = self.accept_filtered && ids.is_none() && selection.conditions.is_empty();
         }
         let published = self.wait_for_checkpoint_to_catch_up(whole).await?;
         let refused = match self.kept {
-            // No dead letter is known to restore a kept row, and `tailpost cleanup` is about to delete it.
+            // The row may have more of the event than its dead letter.
             true => DeadLetteredEvents::default(),
             false => read_dead_lettered_events(whole, pipeline.sink.id(), self.pipeline.state_dir(), ids.is_some())
                 .await
                 .map_err(Box::new)?,
         };
         // A range of time also sends the later events of a key, and single events do not.
-        let is_guarded = (ids.is_some() || self.kept) && !self.overwrite;
+        let has_ids = ids.is_some();
+        let is_guarded = (has_ids || self.kept) && !self.overwrite;
         let mut gaps = RangeCoverageGaps::new(WORDS, times, ids);
         let past = PublishHistory::from_checkpoint(&published, selection.before_start || self.kept);
-        let kept = self.read_rows_kept_by_cleanup(whole).await?;
+        let mut kept = self.read_rows_kept_by_cleanup(whole).await?;
+        let kept_rows = kept.as_ref().map(|(rows, _)| Arc::clone(rows));
         let origin = match place {
-            ReplayFrom::Rows => selection.prepare_replay_from_rows(whole, &published, &past, kept.clone(), &mut gaps),
+            ReplayFrom::Rows => selection.prepare_replay_from_rows(whole, &published, &past, kept_rows, &mut gaps),
             ReplayFrom::Log => {
                 selection
                     .prepare_replay_from_log(whole, &published, &past, &mut gaps)
                     .await?
             }
         };
+        let events = selection.build_past_events_query(origin, published, past, &gaps);
+        if let Some((kept, context)) = &mut kept {
+            self.leave_out_rows_that_sink_has(kept, context, evidence.as_mut(), (&pipeline, &events), &mut gaps)
+                .await?;
+        }
         let request = ReplayRequest {
-            events: selection.build_past_events_query(origin, published, past, &gaps),
+            events,
+            notes: evidence.as_ref().map(|evidence| Arc::clone(&evidence.notes)),
             refused: Arc::new(refused),
             to: self.to.clone(),
             guard: NewerRecordGuard::for_kafka_sink(&pipeline, NewerIf::OtherEvent).filter(|_| is_guarded),
@@ -177,34 +185,83 @@ impl ReplayArguments {
             guard: request.guard.clone(),
             is_dry_run: self.dry_run,
         };
-        let totals = self.send_events(pipeline, request).await?;
-        let code = summary.print(&sink.id, &totals, self.json);
-        if let Some(kept) = kept.filter(|_| lists_rows && code == super::SUCCESS) {
-            kept.save_replayed_rows(&replayed_rows, &sink)?;
-            if let count @ 1.. = totals.skipped.count_for(SkipReason::Filtered) {
-                self.report_filtered_events(count);
-            }
+        let sink = pipeline.sink.id().to_owned();
+        let totals = self.send_events(pipeline, request, evidence.as_mut()).await?;
+        let code = summary.print(&sink, &totals, self.json);
+        let Some(evidence) = evidence.filter(|_| !self.dry_run) else {
+            return Ok(code);
+        };
+        match evidence.saved {
+            Err(error) if self.kept => return Err(error.into()),
+            Err(error) => complain!("warning: {}", error_chain(&error)),
+            Ok(()) => {}
+        }
+        let drops_only_by_filters = self.kept && !has_ids && selection.conditions.is_empty();
+        if let (count @ 1.., true) = (totals.skipped.count_for(SkipReason::Filtered), drops_only_by_filters) {
+            self.report_filtered_events(count);
         }
         Ok(code)
     }
 
+    /// `events` selects the rows of `kept`.
+    async fn leave_out_rows_that_sink_has(
+        &self,
+        kept: &KeptRowSet,
+        context: &mut CleanupContext,
+        evidence: Option<&mut ReplayEvidence>,
+        (pipeline, events): (&Pipeline, &PastEventSelection),
+        gaps: &mut RangeCoverageGaps,
+    ) -> Result<(), ReplayError> {
+        let (Some(evidence), all) = (evidence, kept.count()) else {
+            let text = "this replay cannot show that the target has the events, so their rows stay; `tailpost cleanup \
+                        --also-unsent` deletes them";
+            gaps.print_note(text.to_owned());
+            return Ok(());
+        };
+        // An operator who names events wants them sent.
+        if events.ids.is_none() {
+            evidence.leave_out_listed_rows(kept, context).await?;
+            if kept.count() > 0
+                && let Err(reason) = evidence.leave_out_rows_in_target(kept, pipeline, events.clone()).await
+            {
+                gaps.print_note(format!("the target may get some events twice, because {reason}"));
+            }
+        }
+        if let count @ 1.. = all - kept.count() {
+            gaps.print_note(format!(
+                "{count} rows are left out, because the target has their events"
+            ));
+        }
+        Ok(())
+    }
+
     fn report_filtered_events(&self, count: u64) {
         match self.accept_filtered {
-            true => complain!("note: a filter dropped {count} events, and `tailpost cleanup` may delete their rows"),
+            true => complain!("note: a filter dropped {count} events, and the clean-up may delete their rows"),
             false => complain!(
-                "warning: a filter dropped {count} events, so their rows stay. Remedy: first delete the sent rows with \
-                 `tailpost cleanup --yes`. If the target needs the others, run both commands with a copy of the file whose \
-                 filter lets them through. To give them up, repeat this replay with --accept-filtered"
+                "warning: a filter dropped {count} events, so their rows stay. Remedy: if no other pipeline needs them, \
+                 repeat this replay with --accept-filtered"
             ),
         }
     }
 
-    async fn send_events(&self, pipeline: Pipeline, request: ReplayRequest) -> Result<Totals, ReplayError> {
+    async fn send_events(
+        &self,
+        pipeline: Pipeline,
+        request: ReplayRequest,
+        mut evidence: Option<&mut ReplayEvidence>,
+    ) -> Result<Totals, ReplayError> {
         let mut bar = ProgressBar::new(if self.dry_run { "events counted" } else { "events sent" });
         let stop = CancellationToken::new();
         let signals = super::run::stop_on_signals(stop.clone()).map_err(ReplayError::Signals)?;
         let guard = request.guard.clone();
-        let totals = replay(pipeline, request, stop.clone(), move |mut progress| {
+        let mut save_evidence = || {
+            evidence
+                .iter_mut()
+                .for_each(|evidence| evidence.save_acknowledged_rows())
+        };
+        let totals = replay(pipeline, request, stop.clone(), |mut progress| {
+            save_evidence();
             progress.sent = progress
                 .sent
                 .saturating_sub(guard.as_ref().map_or(0, |guard| guard.held_back_count()));
@@ -212,6 +269,8 @@ impl ReplayArguments {
         })
         .await;
         signals.abort();
+        save_evidence();
+        drop(bar);
         let failed = if self.dry_run {
             ReplayError::DryRun
         } else {
@@ -275,7 +334,10 @@ impl ReplayArguments {
     }
 
     /// `None` without `--kept`.
-    async fn read_rows_kept_by_cleanup(&self, pipeline: &Pipeline) -> Result<Option<Arc<KeptRowSet>>, ReplayError> {
+    async fn read_rows_kept_by_cleanup(
+        &self,
+        pipeline: &Pipeline,
+    ) -> Result<Option<(Arc<KeptRowSet>, CleanupContext)>, ReplayError> {
         let context = CleanupContext::new(pipeline, self.pipeline.state_dir(), &new_pipeline_status(pipeline));
         let Some((context, keeping)) = context.filter(|_| self.kept) else {
             return Ok(None);
@@ -284,9 +346,7 @@ impl ReplayArguments {
         if self.selection.since.is_some() {
             complain!("note: kept rows from before --since are not sent");
         }
-        let mut rows = KeptRowSet::read(context).await?;
-        rows.accepts_filtered = self.accept_filtered;
-        Ok(Some(Arc::new(rows)))
+        Ok(Some((Arc::new(KeptRowSet::read(context.clone()).await?), context)))
     }
 }
 

@@ -26,6 +26,8 @@ use crate::sources::SourceError;
 use crate::supervisor::replay::scan::ScanError;
 use rehearsal::RehearsalArguments;
 
+pub(super) use past::kept_rows::find_kept_rows_in_target;
+
 pub(super) const EXAMPLE: &str = "Example:\n  tailpost verify orders.yaml --since 2h --where aggregate_id=42\n  tailpost \
     verify orders.yaml --follow --for 10m\n\nExit codes: 0 all events have arrived; 1 events are missing or wrong; 2 the \
     options or the file are invalid; 3 tailpost cannot know; 4 nothing is lost, but events wait or are dead letters.";

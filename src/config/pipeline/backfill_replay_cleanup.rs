@@ -66,6 +66,9 @@ keys! {
         /// With `true`, the rows that the tables have at the first start with this key are
         /// [deleted too](../operate/cleanup.md#rows-that-stay), although tailpost did not publish them.
         delete_unpublished: bool = boolean().with_default(false),
+        /// With `true`, the rows that a filter or an error policy skips are deleted too. Do not set it if another pipeline
+        /// delivers those rows.
+        delete_skipped: bool = boolean().with_default(false),
         /// With `true`, rows are deleted although the server replicates from another server.
         on_replica: bool = boolean().with_default(false),
         /// With `true`, rows are deleted although a foreign key then deletes or changes the rows that refer to them.

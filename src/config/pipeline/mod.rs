@@ -100,6 +100,8 @@ pub struct Pipeline {
     /// `None` if the file leaves it to the defaults. With `Publish`, `backfill` is set too.
     pub existing_rows: Option<ExistingRows>,
     pub cleanup: Option<CleanupConfig>,
+    /// Changes with the file's text and with the values of its placeholders. Only a pipeline with `cleanup` has it.
+    pub settings_checksum: u32,
 }
 
 impl Pipeline {
@@ -168,6 +170,14 @@ impl Pipeline {
                 .any(|further| !further.required && further.sink.encoding().is_set()),
             CommitPolicy::Quorum(_) => self.sinks().any(|sink| sink.encoding().is_set()),
         }
+    }
+
+    /// The sinks whose acknowledgements decide whether the clean-up may delete a row.
+    pub(crate) fn sinks_counted_by_cleanup(&self) -> impl Iterator<Item = &SinkConfig> {
+        let counts_all = self.commit_policy != CommitPolicy::Required || self.does_cleanup_wait_for_every_sink();
+        let further = self.further_sinks.iter();
+        let counted = further.filter(move |further| further.required || counts_all && further.sink.confirms_arrival());
+        std::iter::once(&self.sink).chain(counted.map(|further| &further.sink))
     }
 
     /// Changes the effect of `register: true` in all encodings.

@@ -80,6 +80,7 @@ pub(in crate::config) fn read_pipeline(reader: &mut ConfigReader<'_>, root: &Doc
         backfill: spec.backfill,
         existing_rows: spec.existing_rows,
         cleanup: spec.cleanup,
+        settings_checksum: 0,
     })
 }
 

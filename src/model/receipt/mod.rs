@@ -5,7 +5,10 @@ mod schema_stamp;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 use smallvec::SmallVec;
 
 use crate::model::row::CellValue;
@@ -59,11 +62,21 @@ impl RowFingerprint {
         self.0.split_at_checked(size_of::<u32>()).unwrap_or_default()
     }
 
+    /// Names this row of the table `schema.table` without showing its key.
+    pub(crate) fn digest(&self, table: &str) -> RowDigest {
+        let hash = Sha256::new_with_prefix(table).chain_update([0]).chain_update(&self.0);
+        RowDigest(URL_SAFE_NO_PAD.encode(&hash.finalize()[..18]))
+    }
+
     /// The cells of the key.
     pub(crate) fn key_cells(&self) -> impl Iterator<Item = &[u8]> {
         length_prefixed_parts(self.checksum_and_key().1)
     }
 }
+
+/// A hash of a table's name and a [`RowFingerprint`]. Dead letters and the list of replayed rows store it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RowDigest(pub String);
 
 fn length_prefix(part: &[u8]) -> Option<[u8; 2]> {
     u16::try_from(part.len()).ok().map(u16::to_be_bytes)
@@ -95,7 +108,7 @@ pub struct RowTimes {
     pub committed_us: i64,
 }
 
-/// Travels with a row's event to the sinks. Each sink signs it when the event is settled there.
+/// Travels with a row's event to the sinks. Each sink signs it when its target has acknowledged the record.
 #[derive(Debug)]
 pub struct DeliveryReceipt {
     pub(crate) table: Arc<PrintedTable>,

@@ -161,9 +161,6 @@ impl DeadLetterBuilder {
         };
         Ok(DeadLetter {
             origin,
-            can_restore: !error.problem.is_missing_field()
-                && error.progress.suspected_mask.is_none()
-                && context.as_ref().is_some_and(|context| context.damage.is_none()),
             context: context.map(|context| context.to_json().into()),
             stub,
             ..self.build_with_common_fields(record, why, &error.position, now)
@@ -245,7 +242,7 @@ impl DeadLetterBuilder {
             }),
         });
         // A replay cannot use the context without the value.
-        (dead_letter.context, dead_letter.schema_fields, dead_letter.can_restore) = (None, None, false);
+        (dead_letter.context, dead_letter.schema_fields) = (None, None);
         dead_letter.event_id = truncate_bytes(&dead_letter.event_id);
         let DeadLetter {
             pipeline,
@@ -305,7 +302,7 @@ impl DeadLetterBuilder {
             context: None,
             schema_fields: None,
             stub: None,
-            can_restore: true,
+            row: None,
         }
     }
 }

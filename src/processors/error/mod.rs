@@ -122,13 +122,6 @@ impl ProcessError {
         self.progress.unencoded.as_ref()
     }
 
-    /// Whether the event may be right, and its schema, encoding or mask wrong. The row of such an event must outlast a skip.
-    pub(crate) fn may_be_schema_or_mask_fault(&self) -> bool {
-        self.progress.suspected_mask.is_some()
-            || self.problem.lacks_usable_schema()
-            || matches!(*self.problem, EventProblem::NotEncodable { .. })
-    }
-
     /// Whether a dead letter would have null in place of a value that could not be masked.
     pub(crate) fn has_lost_unmaskable_value(&self) -> bool {
         self.progress.mask.has_removed_value

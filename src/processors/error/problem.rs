@@ -248,7 +248,7 @@ impl TopicRemedy {
 impl EventProblem {
     /// Whether the event lacks a field. Its row may have that value: the log can leave a column out, and an operator can
     /// fill it later.
-    pub(in crate::processors) fn is_missing_field(&self) -> bool {
+    pub(super) fn is_missing_field(&self) -> bool {
         matches!(
             self,
             Self::NoPayload { .. }

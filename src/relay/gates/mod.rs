@@ -9,9 +9,12 @@ mod receipts;
 
 use std::sync::Arc;
 
+use crate::model::acks::Seq;
+use crate::model::dead_letter::DeadLetter;
 use crate::model::event::ChangeEvent;
 use crate::model::position::Position;
 use crate::model::progress::WatermarkProgress;
+use crate::model::skip::SkipReason;
 use crate::stores::audit::AuditSender;
 use crate::stores::delivered::DeliveryNotes;
 use crate::stores::sequences::PipelineSequenceNumbers;
@@ -66,18 +69,20 @@ impl Gates {
     }
 
     /// Called when a processor drops the current event.
-    pub(super) fn confirm_filtered_event_receipt(&mut self) {
-        if let Some(receipts) = &mut self.receipts {
-            receipts.confirm_skipped_event_receipt();
+    pub(super) fn settle_receipt_of_dropped_event(&mut self, reason: SkipReason) {
+        match (&mut self.receipts, reason) {
+            (Some(receipts), SkipReason::Filtered) => receipts.sign_as_filtered(),
+            (Some(receipts), _) => receipts.sign_if_skipped_rows_may_go(),
+            (None, _) => {}
         }
     }
 
-    /// Keeps the clean-up from deleting the current event's row. Returns false if it would not have deleted a row.
-    pub(super) fn exempt_current_row_from_cleanup(&mut self) -> bool {
-        self.receipts
-            .as_mut()
-            .and_then(|receipts| receipts.current.take())
-            .is_some()
+    /// Keeps the row of a dead letter from the clean-up, and names the row in the dead letter. `replaced` is the record in
+    /// flight that the dead letter replaces; `None` for the current event.
+    pub(super) fn keep_row_of_dead_letter(&mut self, dead_letter: &mut DeadLetter, replaced: Option<Seq>) {
+        if let Some(row) = self.receipts.as_mut().and_then(|gate| gate.withdraw_receipt(replaced)) {
+            dead_letter.row = Some(row);
+        }
     }
 
     /// Moves the window's watermark, and returns the progress that has passed the gates.

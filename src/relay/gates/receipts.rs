@@ -1,14 +1,12 @@
-//! Signs the receipt of each outbox row whose event is settled, so that the clean-up may delete the row.
-//!
-//! A row must stay if its table has the only usable copy: its dead letter cannot restore it, or the target dropped it.
+//! Signs the receipt of each outbox row whose record the target has acknowledged, so that the clean-up may delete the
+//! row. Any other row stays, because its table may have the only copy.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::model::acks::{Acks, Seq};
 use crate::model::position::Position;
-use crate::model::receipt::DeliveryReceipt;
-use crate::model::record::outgoing::OutgoingRecord;
+use crate::model::receipt::{DeliveryReceipt, RowDigest};
 use crate::relay::news::RelayUpdate;
 use crate::stores::delivered::{DeliveryNotes, PreparedNotes};
 
@@ -37,11 +35,7 @@ impl ReceiptGate {
     pub(super) fn track_receipts_from_update(&mut self, update: &RelayUpdate<'_>) {
         match update {
             RelayUpdate::Sent(sent) => {
-                let is_whole = match sent.outgoing {
-                    OutgoingRecord::Record(_) => true,
-                    OutgoingRecord::DeadLetter(dead_letter) => dead_letter.can_restore,
-                };
-                let receipt = self.current.take().filter(|_| is_whole);
+                let receipt = self.current.take();
                 let record = sent.outgoing.record();
                 if let Some(receipt) = receipt.as_ref().filter(|_| record.encoded_from.is_some()) {
                     receipt.lock_schema_stamps().add_schemas_of(record);
@@ -49,10 +43,12 @@ impl ReceiptGate {
                 self.in_flight.extend(receipt.map(|receipt| (sent.seq, receipt)));
             }
             RelayUpdate::GivenBack(seq) => self.current = self.remove_in_flight_receipt(*seq),
-            RelayUpdate::Skipped(_) => self.confirm_skipped_event_receipt(),
-            // A refused record is skipped by the file's policy, or its dead letter has all of it.
-            RelayUpdate::Refused(_) => {}
-            RelayUpdate::Taken(_)
+            RelayUpdate::Skipped(_) => self.sign_if_skipped_rows_may_go(),
+            RelayUpdate::Refused(refused) if !self.notes.deletes_skipped_rows => {
+                self.remove_in_flight_receipt(refused.seq);
+            }
+            RelayUpdate::Refused(_)
+            | RelayUpdate::Taken(_)
             | RelayUpdate::BatchHandled { .. }
             | RelayUpdate::Filtered { .. }
             | RelayUpdate::Rejected
@@ -62,9 +58,27 @@ impl ReceiptGate {
         }
     }
 
-    /// The pipeline file's own filter or policy has skipped the current event.
-    pub(super) fn confirm_skipped_event_receipt(&mut self) {
-        self.notes.confirm_rows_for_one_sink(self.current.take().into_iter());
+    /// The pipeline file's own policy has skipped the current event.
+    pub(super) fn sign_if_skipped_rows_may_go(&mut self) {
+        let receipt = self.current.take().filter(|_| self.notes.deletes_skipped_rows);
+        self.notes.confirm_rows_for_one_sink(receipt.into_iter());
+    }
+
+    pub(super) fn sign_as_filtered(&mut self) {
+        if self.notes.deletes_skipped_rows {
+            self.sign_if_skipped_rows_may_go();
+        } else if let Some(receipt) = self.current.take() {
+            self.notes.confirm_filtered_row_for_one_sink(&receipt);
+        }
+    }
+
+    /// Leaves the receipt of the record `seq` unsigned, or else that of the current event. Returns the name of its row.
+    pub(super) fn withdraw_receipt(&mut self, seq: Option<Seq>) -> Option<RowDigest> {
+        let receipt = match seq {
+            Some(seq) => self.remove_in_flight_receipt(seq),
+            None => self.current.take(),
+        };
+        receipt.map(|receipt| receipt.print.digest(&receipt.table.name))
     }
 
     fn remove_in_flight_receipt(&mut self, seq: Seq) -> Option<Arc<DeliveryReceipt>> {

@@ -1,6 +1,5 @@
 //! `cleanup.delete_unpublished`: writes a note for each row that the tables have at the first start with that key.
 
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -9,7 +8,7 @@ use tokio::time::timeout;
 
 use super::CleanupContext;
 use super::table::{ScanPosition, TableToClean};
-use crate::model::receipt::{DeliveryReceipt, RowTimes};
+use crate::model::receipt::RowTimes;
 use crate::model::report::error_text::error_chain;
 use crate::sources::table_access::TableConnection;
 use crate::sources::{RecoveryOverride, SourceError};
@@ -73,16 +72,11 @@ async fn mark_all_rows_deletable(context: &CleanupContext) -> Result<usize, Sour
         {
             count += rows.len();
             for row in rows {
-                context.notes.mark_undelivered_row_deletable(&DeliveryReceipt {
-                    table: Arc::clone(&table.prints.named),
-                    print: row.print,
-                    times: RowTimes {
-                        earliest_us: row.time_us.unwrap_or(now_us).min(now_us),
-                        committed_us: now_us,
-                    },
-                    signatures: 0.into(),
-                    schema_stamps: Mutex::default(),
-                });
+                let times = RowTimes {
+                    earliest_us: row.time_us.unwrap_or(now_us).min(now_us),
+                    committed_us: now_us,
+                };
+                context.notes.mark_row_deletable(&table.prints.named, times, &row.print);
             }
             context.notes.flush().await;
         }

@@ -1,8 +1,9 @@
 //! The old rows that have no note: the running pipeline counts them, `tailpost replay --kept` sends them, and
 //! `tailpost cleanup` deletes them.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use jiff::Timestamp;
 use tokio_util::sync::CancellationToken;
 
 use super::replayed_rows::{ReplayedRowsError, ReplayedRowsFile, ReplayedSink, UnsentRowCounts};
@@ -11,8 +12,7 @@ use super::unmarked_rows::RowsNotMarkedDelivered;
 use super::{CleanupContext, OutboxCleaner, table_index, timestamp_ago};
 use crate::model::batch::LogBatch;
 use crate::model::position::{Position, ReaderIdentity};
-use crate::model::receipt::{DeliveryReceipt, SchemaStamps};
-use crate::model::record::Record;
+use crate::model::receipt::{DeliveryReceipt, RowFingerprint, RowTimes};
 use crate::model::report::error_text::error_chain;
 use crate::sources::SourceError;
 use crate::sources::table_access::{TableConnection, TableDescription};
@@ -47,13 +47,50 @@ impl OutboxCleaner {
             }
             unnoted.latest_us = unnoted.latest_us.max(until.as_microsecond());
             unnoted.exclude_delivered_rows(&mut self.context).await?;
+            if unnoted.counts.iter().any(|count| *count > 0) && self.context.replayed.path.exists() {
+                unnoted = self.turn_replayed_rows_into_notes(unnoted, until).await?;
+            }
         }
-        let counts = old_rows.iter().enumerate().map(|(at, old)| match *old > MOST_COMPARED {
-            true => unnoted.counts[at].max(old.saturating_sub(unnoted.noted[at])),
-            false => unnoted.counts[at],
-        });
-        self.report_undeleted_row_counts(&nonzero_counts_by_table(tables, counts));
+        let mut counts = Vec::new();
+        for (at, old) in old_rows.into_iter().enumerate() {
+            let beyond_compared = old.saturating_sub(unnoted.noted[at]) * u64::from(old > MOST_COMPARED);
+            counts.push(unnoted.count_unfiltered(at)?.max(beyond_compared));
+        }
+        self.report_undeleted_row_counts(&nonzero_counts_by_table(tables, counts.into_iter()));
         Ok(())
+    }
+
+    /// Returns the other rows. All rows are older than `until`, or have no time.
+    async fn turn_replayed_rows_into_notes(
+        &mut self,
+        mut rows: RowsNotMarkedDelivered,
+        until: Timestamp,
+    ) -> Result<RowsNotMarkedDelivered, SourceError> {
+        // A command may have locked the file, so it is read on another thread.
+        let file = self.context.replayed.clone();
+        let sinks = run_blocking(move || file.read_sinks()).await;
+        let Ok(mut sinks) = sinks.inspect_err(|error| self.remember_failure(error)) else {
+            return Ok(rows);
+        };
+        self.context.confirm_schemas_of_replays(&mut sinks).await?;
+        let (file, notes) = (self.context.replayed.clone(), Arc::clone(&self.context.notes));
+        let times = RowTimes {
+            earliest_us: until.as_microsecond(),
+            committed_us: Timestamp::now().as_microsecond(),
+        };
+        let (rows, result) = run_blocking(move || {
+            let result = file.retain_rows(&mut rows, &sinks, |row, lacking| {
+                let is_unsent = lacking.contains(&true);
+                if !is_unsent {
+                    notes.mark_row_deletable(&row.table.prints.named, times, row.print);
+                }
+                is_unsent
+            });
+            (rows, result)
+        })
+        .await;
+        let _ = result.inspect_err(|error| self.remember_failure(error));
+        Ok(rows)
     }
 
     fn report_undeleted_row_counts(&self, counts: &[(Arc<str>, u64)]) {
@@ -64,9 +101,9 @@ impl OutboxCleaner {
             .map(|(name, count)| format!("{count} in `{name}`"));
         let text = (rows > 0).then(|| {
             format!(
-                "the clean-up keeps {rows} old rows, because nothing shows that they were delivered ({}). Remedy: if the \
-                 target lacks them or their schema is lost, send them with `tailpost replay {arguments} --kept`. \
-                 Once that succeeds, run `tailpost cleanup {arguments}`, which counts them, and deletes them with --yes",
+                "the clean-up keeps {rows} old rows, because nothing shows that they were delivered ({}). Remedy: replay \
+                 any open dead letters. Then run `tailpost replay {arguments} --kept`, which sends the rows that it does \
+                 not find in the target. `cleanup --also-unsent` gives rows up",
                 tables.collect::<Vec<_>>().join(", ")
             )
         });
@@ -77,6 +114,15 @@ impl OutboxCleaner {
         if let Some(text) = text.filter(|_| before.is_none_or(|before| before.rows == 0)) {
             tracing::warn!("{text}");
         }
+    }
+}
+
+async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match tokio::task::spawn_blocking(work).await {
+        Ok(result) => result,
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        // The runtime is ending.
+        Err(_) => std::future::pending().await,
     }
 }
 
@@ -207,14 +253,9 @@ impl ManualCleanup {
     }
 }
 
-/// The rows without a note, whatever their age.
+/// The rows without a note of their delivery, whatever their age.
 #[derive(Debug)]
-pub(crate) struct KeptRowSet {
-    rows: Mutex<RowsNotMarkedDelivered>,
-    sent_schemas: Mutex<SchemaStamps>,
-    /// Whether a row that a filter drops counts as replayed.
-    pub(crate) accepts_filtered: bool,
-}
+pub(crate) struct KeptRowSet(Mutex<RowsNotMarkedDelivered>);
 
 impl KeptRowSet {
     /// The set also has the rows that the pipeline has still to publish.
@@ -225,11 +266,11 @@ impl KeptRowSet {
         let mut manual_cleanup = ManualCleanup::scan_old_rows(context, |_| true, drop).await?;
         manual_cleanup.count_rows_not_marked_delivered().await?;
         manual_cleanup.connection.close().await;
-        Ok(Self {
-            rows: Mutex::new(manual_cleanup.rows),
-            sent_schemas: Mutex::default(),
-            accepts_filtered: false,
-        })
+        Ok(Self(Mutex::new(manual_cleanup.rows)))
+    }
+
+    fn lock_rows(&self) -> MutexGuard<'_, RowsNotMarkedDelivered> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn count_rows_not_replayed(
@@ -237,51 +278,34 @@ impl KeptRowSet {
         file: &ReplayedRowsFile,
         sinks: &[ReplayedSink],
     ) -> Result<UnsentRowCounts, ReplayedRowsError> {
-        file.count_and_optionally_exclude_unsent_rows(
-            &mut self.rows.lock().unwrap_or_else(PoisonError::into_inner),
-            sinks,
-            false,
-        )
+        file.count_and_optionally_exclude_unsent_rows(&mut self.lock_rows(), sinks, false)
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        let rows = self.rows.lock().unwrap_or_else(PoisonError::into_inner);
-        rows.counts.iter().all(|count| *count == 0)
+    pub(crate) fn count(&self) -> u64 {
+        self.lock_rows().counts.iter().sum()
     }
 
-    /// Call this only if the sink has acknowledged every marked row.
-    pub(crate) fn save_replayed_rows(
+    /// Takes out the rows that all of these sinks are known to have.
+    pub(crate) fn remove_replayed_rows(
         &self,
         file: &ReplayedRowsFile,
-        sink: &ReplayedSink,
+        sinks: &[ReplayedSink],
     ) -> Result<(), ReplayedRowsError> {
-        let schemas = self.sent_schemas.lock().unwrap_or_else(PoisonError::into_inner);
-        file.add_rows(
-            &self.rows.lock().unwrap_or_else(PoisonError::into_inner),
-            sink,
-            &schemas,
-        )
+        file.retain_rows(&mut self.lock_rows(), sinks, |_, lacking| lacking.contains(&true))
     }
 
-    pub(crate) fn remember_schemas_of_sent_record(&self, record: &Record) {
-        self.sent_schemas
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .add_schemas_of(record);
-    }
-
-    pub(crate) fn mark_as_not_replayed(&self, receipt: &DeliveryReceipt) {
-        let mut rows = self.rows.lock().unwrap_or_else(PoisonError::into_inner);
-        let at = table_index(&rows.tables, &receipt.table.name);
-        if at.is_some_and(|at| rows.set_replayed(at, &receipt.print, false).is_err()) {
-            rows.has_wrong_replay_mark = true;
+    /// After a failure the row stays in the set, and is sent once more.
+    pub(crate) fn remove(&self, table: &str, print: &RowFingerprint) {
+        let mut rows = self.lock_rows();
+        if let Some(at) = table_index(&rows.tables, table) {
+            let _ = rows.remove(at, print);
         }
     }
 
     /// In doubt, a row is sent once more.
-    pub(in crate::sources) fn mark_as_replayed_if_kept(&self, receipt: &DeliveryReceipt) -> bool {
-        let rows = self.rows.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(in crate::sources) fn contains(&self, receipt: &DeliveryReceipt) -> bool {
+        let rows = self.lock_rows();
         table_index(&rows.tables, &receipt.table.name)
-            .is_some_and(|at| rows.set_replayed(at, &receipt.print, true).unwrap_or(true))
+            .is_some_and(|at| rows.has_key(at, &receipt.print).unwrap_or(true))
     }
 }

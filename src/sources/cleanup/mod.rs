@@ -38,7 +38,7 @@ pub(crate) use delete_unpublished::DeleteUnpublishedTrigger;
 pub(crate) use kept::{KeptRowSet, ManualCleanup};
 pub(crate) use preflight::check_cleanup;
 pub(super) use receipts::RowFingerprinter;
-pub(crate) use replayed_rows::{ReplayedRowsError, ReplayedRowsFile, ReplayedSink};
+pub(crate) use replayed_rows::{ReplayedRowsError, ReplayedRowsFile, ReplayedSink, UnsentRowCounts};
 
 const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
@@ -60,6 +60,7 @@ pub(crate) struct CleanupContext {
     rows_per_second: u32,
     notes: Arc<DeliveryNotes>,
     schema_ids: SchemaIdConfirmer,
+    pub(crate) replayed: ReplayedRowsFile,
     status: Arc<PipelineStatus>,
 }
 
@@ -79,6 +80,7 @@ impl CleanupContext {
                 cleanup,
                 notes,
                 schema_ids: SchemaIdConfirmer::new(pipeline),
+                replayed: ReplayedRowsFile::new(state_dir, pipeline),
                 status,
             },
             keeping,
@@ -91,7 +93,10 @@ impl CleanupContext {
 
     /// Reads a note. A row whose record has a lost schema id does not count as delivered, so it is left out.
     async fn read_delivered_rows_with_valid_schemas(&mut self, id: NoteId) -> Result<DeliveryNote, TableError> {
-        let note = self.notes.read(id).await.map_err(TableError::Notes)?;
+        let mut note = self.notes.read(id).await.map_err(TableError::Notes)?;
+        if self.cleanup.delete_skipped {
+            note.count_filtered_rows_as_delivered();
+        }
         let mut lost = HashSet::new();
         for bytes in note.distinct_schema_stamps() {
             if !self.are_schemas_still_registered(bytes).await? {

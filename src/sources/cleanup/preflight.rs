@@ -2,7 +2,7 @@
 
 use super::table::TableToClean;
 use super::timestamp_ago;
-use crate::config::{CheckpointConfig, CleanupConfig, CommitPolicy, DeadLetterStorage, Pipeline};
+use crate::config::{CleanupConfig, CommitPolicy, Pipeline, ProcessorConfig};
 use crate::model::report::error_text::error_chain;
 use crate::model::report::finding::Finding;
 use crate::sources::table_access::{TableConnection, TableError};
@@ -19,7 +19,7 @@ pub(crate) async fn check_cleanup(pipeline: &Pipeline) -> Vec<Finding> {
         let mut connection = TableConnection::connect(&pipeline.source).await?;
         let mut findings =
             Vec::from_iter(sinks_may_miss_rows_warning(pipeline).map(|text| Finding::warning(SUBJECT, text)));
-        findings.extend(warning_for_local_dead_letters(pipeline));
+        findings.extend(describe_rows_that_stay(pipeline, cleanup));
         for cleaned in TableToClean::load_all(&mut connection, &pipeline.source, cleanup).await? {
             let cleaned = cleaned?;
             let layout = pipeline
@@ -44,12 +44,23 @@ pub(crate) async fn check_cleanup(pipeline: &Pipeline) -> Vec<Finding> {
     checked.unwrap_or_else(|error| vec![Finding::bad(SUBJECT, error_chain(&error))])
 }
 
-/// A checkpoint on a server suggests a machine whose files do not last.
-fn warning_for_local_dead_letters(pipeline: &Pipeline) -> Option<Finding> {
-    let is_in_file = matches!(pipeline.dead_letter.as_ref()?.place, DeadLetterStorage::File(_));
-    let text = "the row of a dead letter is deleted, and the SQLite file then has the only copy. Remedy: keep that file on storage \
-                that lasts, or keep the dead letters on a server too";
-    (is_in_file && !matches!(pipeline.checkpoint, CheckpointConfig::File)).then(|| Finding::warning(SUBJECT, text))
+/// The settings that make the table grow, although all events flow.
+fn describe_rows_that_stay(pipeline: &Pipeline, cleanup: &CleanupConfig) -> Option<Finding> {
+    if let Some(sink) = pipeline
+        .sinks_counted_by_cleanup()
+        .find(|sink| !sink.confirms_arrival())
+    {
+        let text = format!(
+            "the rows stay that need sink `{}`, because it cannot tell whether an event has arrived. Remedy: use a target \
+             that acknowledges, such as JetStream or a file, or give this sink `required: false`",
+            sink.id()
+        );
+        return Some(Finding::warning(SUBJECT, text));
+    }
+    let is_filter =
+        |processor: &ProcessorConfig| matches!(processor, ProcessorConfig::Filter(filter) if filter.outboxes);
+    let text = "the rows that a filter drops stay, unless you set `delete_skipped: true`";
+    (!cleanup.delete_skipped && pipeline.processors.iter().any(is_filter)).then(|| Finding::good(SUBJECT, text))
 }
 
 /// Says which sinks may lack a deleted row; `None` if all have it.

@@ -1,6 +1,6 @@
-//! Remembers the rows that `tailpost replay --kept` has sent to each sink, so that `tailpost cleanup` deletes no others.
+//! The rows without a note that a sink is known to have: a replay has sent them, or has found them in the target.
 //!
-//! The pipeline can keep further rows between the two commands.
+//! Commands write this file. The running pipeline turns its rows into notes, and `tailpost cleanup` deletes them.
 
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -9,14 +9,15 @@ use std::path::{Path, PathBuf};
 
 use rusqlite::{Connection, params};
 
-use super::unmarked_rows::RowsNotMarkedDelivered;
-use crate::config::LoadedPipeline;
-use crate::model::receipt::SchemaStamps;
+use super::unmarked_rows::{RowsNotMarkedDelivered, UnnotedRow};
+use crate::config::{Pipeline, SinkConfig};
+use crate::model::receipt::{RowDigest, SchemaStamps};
+use crate::stores::delivered::DeliveryNote;
 
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "cannot use `{path}`, the list of the rows that `replay --kept` has sent. Remedy: check --state-dir and its rights. \
-     If the file is damaged, delete it and replay again"
+    "cannot use `{path}`, the list of the rows that replays have sent. Remedy: check --state-dir and its rights. If the \
+     file is damaged, delete it and replay again"
 )]
 pub(crate) struct ReplayedRowsError {
     path: PathBuf,
@@ -24,20 +25,26 @@ pub(crate) struct ReplayedRowsError {
 }
 
 /// A sink with the settings of its file. A replay with other settings may have sent other records, or sent them elsewhere.
+#[derive(Clone)]
 pub(crate) struct ReplayedSink {
     pub(crate) id: String,
     settings_checksum: u32,
     /// The schemas with which the replays encoded their records.
     pub(super) schemas: SchemaStamps,
     /// The listed rows count as sent only if the registry still has those schemas.
-    pub(super) are_schemas_confirmed: bool,
+    pub(crate) are_schemas_confirmed: bool,
 }
 
 impl ReplayedSink {
-    pub(crate) fn new(file: &LoadedPipeline, id: &str) -> Self {
-        let settings = format!("{} {id}", file.digest_with_placeholder_values());
+    /// The pipeline's leading sink; `None` if there is no clean-up, or the sink's acknowledgements prove nothing.
+    pub(crate) fn leading(pipeline: &Pipeline) -> Option<Self> {
+        (pipeline.cleanup.is_some() && pipeline.sink.confirms_arrival()).then(|| Self::new(pipeline, &pipeline.sink))
+    }
+
+    fn new(pipeline: &Pipeline, sink: &SinkConfig) -> Self {
+        let settings = format!("{} {}", pipeline.settings_checksum, sink.id());
         Self {
-            id: id.to_owned(),
+            id: sink.id().to_owned(),
             settings_checksum: crc32fast::hash(settings.as_bytes()),
             schemas: SchemaStamps::default(),
             are_schemas_confirmed: false,
@@ -48,23 +55,31 @@ impl ReplayedSink {
 /// The numbers of rows that no replay has sent.
 pub(crate) struct UnsentRowCounts {
     pub(crate) for_any_sink: u64,
+    /// The part of `for_any_sink` that a filter has dropped.
+    pub(crate) filtered: u64,
+    /// Without the filtered rows.
     pub(crate) by_sink: Vec<u64>,
 }
 
+#[derive(Clone)]
 pub(crate) struct ReplayedRowsFile {
     pub(crate) path: PathBuf,
+    /// The sinks that must have a row before it is deleted.
+    sinks: Vec<ReplayedSink>,
 }
 
 impl ReplayedRowsFile {
-    pub(crate) fn new(state_dir: &Path, pipeline: &str) -> Self {
+    pub(crate) fn new(state_dir: &Path, pipeline: &Pipeline) -> Self {
+        let sinks = pipeline.sinks_counted_by_cleanup();
         Self {
-            path: state_dir.join(format!("{pipeline}.replayed-rows.sqlite")),
+            path: state_dir.join(format!("{}.replayed-rows.sqlite", pipeline.name)),
+            sinks: sinks.map(|sink| ReplayedSink::new(pipeline, sink)).collect(),
         }
     }
 
-    /// Each sink of the pipeline, with the schemas of its replays.
-    pub(crate) fn read_sinks(&self, loaded: &LoadedPipeline) -> Result<Vec<ReplayedSink>, ReplayedRowsError> {
-        let mut sinks = Vec::from_iter(loaded.pipeline.sinks().map(|sink| ReplayedSink::new(loaded, sink.id())));
+    /// Each sink that must have a row, with the schemas of its replays.
+    pub(crate) fn read_sinks(&self) -> Result<Vec<ReplayedSink>, ReplayedRowsError> {
+        let mut sinks = self.sinks.clone();
         if !self.path.exists() {
             return Ok(sinks);
         }
@@ -81,32 +96,46 @@ impl ReplayedRowsFile {
 
     pub(crate) fn forget_rows_of_sink(&self, sink: &ReplayedSink) -> Result<(), ReplayedRowsError> {
         self.in_transaction(|file| {
-            file.execute("DELETE FROM schemas WHERE sink = ?1", [sink.settings_checksum])?;
-            file.execute("DELETE FROM replayed WHERE sink = ?1", [sink.settings_checksum])
+            ["schemas", "replayed", "arrived"].into_iter().try_for_each(|table| {
+                file.execute(
+                    &format!("DELETE FROM {table} WHERE sink = ?1"),
+                    [sink.settings_checksum],
+                )
                 .map(drop)
+            })
         })
     }
 
-    /// Adds the rows that are marked as replayed.
-    pub(super) fn add_rows(
+    /// `stamps` has the stored [`SchemaStamps`] of the rows' records.
+    pub(crate) fn add_rows<'a>(
         &self,
-        rows: &RowsNotMarkedDelivered,
         sink: &ReplayedSink,
-        schemas: &SchemaStamps,
+        rows: impl IntoIterator<Item = RowDigest>,
+        stamps: impl IntoIterator<Item = &'a [u8]>,
     ) -> Result<(), ReplayedRowsError> {
+        let mut rows = rows.into_iter().peekable();
+        if rows.peek().is_none() {
+            return Ok(());
+        }
         self.in_transaction(|file| {
-            file.execute(
-                "INSERT INTO schemas VALUES (?1, ?2)",
-                params![sink.settings_checksum, schemas.0],
-            )?;
-            let mut insert = file.prepare("INSERT OR IGNORE INTO replayed VALUES (?1, ?2, ?3, ?4)")?;
-            rows.for_each_replayed_row(|table, print| {
-                let (checksum, key) = print.checksum_and_key();
-                insert
-                    .execute(params![sink.settings_checksum, table, key, checksum])
-                    .map(drop)
-            })
+            let mut insert = file.prepare("INSERT INTO schemas SELECT ?1, ?2 EXCEPT SELECT * FROM schemas")?;
+            for stamps in stamps {
+                insert.execute(params![sink.settings_checksum, stamps])?;
+            }
+            let mut insert = file.prepare("INSERT OR IGNORE INTO arrived VALUES (?1, ?2)")?;
+            rows.try_for_each(|RowDigest(row)| insert.execute(params![sink.settings_checksum, row]).map(drop))
         })
+    }
+
+    /// Adds the delivered rows of a replay's notes.
+    pub(crate) fn add_notes(&self, sink: &ReplayedSink, notes: &[DeliveryNote]) -> Result<(), ReplayedRowsError> {
+        let sections = notes.iter().flat_map(|note| &note.sections);
+        let rows = sections.flat_map(|section| {
+            section
+                .row_fingerprints()
+                .map(|print| print.digest(&section.table.name))
+        });
+        self.add_rows(sink, rows, notes.iter().flat_map(DeliveryNote::distinct_schema_stamps))
     }
 
     /// With `take_out`, the rows that a sink lacks leave `rows`.
@@ -118,35 +147,55 @@ impl ReplayedRowsFile {
     ) -> Result<UnsentRowCounts, ReplayedRowsError> {
         let mut unsent = UnsentRowCounts {
             for_any_sink: 0,
+            filtered: 0,
             by_sink: vec![0; sinks.len()],
         };
+        self.retain_rows(rows, sinks, |row, lacking| {
+            let is_unsent = lacking.contains(&true);
+            unsent.for_any_sink += u64::from(is_unsent);
+            unsent.filtered += u64::from(is_unsent && row.is_filtered);
+            for (count, lacks_row) in unsent.by_sink.iter_mut().zip(lacking) {
+                *count += u64::from(*lacks_row && !row.is_filtered);
+            }
+            !(is_unsent && take_out)
+        })?;
+        Ok(unsent)
+    }
+
+    /// `keeps` gets each row, and for each of the sinks whether it lacks the row.
+    pub(super) fn retain_rows(
+        &self,
+        rows: &mut RowsNotMarkedDelivered,
+        sinks: &[ReplayedSink],
+        mut keeps: impl FnMut(UnnotedRow<'_>, &[bool]) -> bool,
+    ) -> Result<(), ReplayedRowsError> {
+        // Earlier versions of tailpost wrote the table `replayed`.
+        const FIND: &str = "SELECT 1 FROM arrived WHERE (sink, digest) = (?1, ?2) UNION ALL \
+                            SELECT 1 FROM replayed WHERE (sink, outbox, key, checksum) = (?1, ?3, ?4, ?5)";
         let mut compare = |file: Option<&Connection>| {
-            let query = "SELECT 1 FROM replayed WHERE (sink, outbox, key, checksum) = (?1, ?2, ?3, ?4)";
-            let mut find = file.map(|file| file.prepare(query)).transpose()?;
-            rows.retain(|table, print| {
-                let ((checksum, key), mut is_unsent) = (print.checksum_and_key(), false);
-                for (sink, count) in sinks.iter().zip(&mut unsent.by_sink) {
-                    let row = params![sink.settings_checksum, table, key, checksum];
-                    if !sink.are_schemas_confirmed || !find.as_mut().map_or(Ok(false), |find| find.exists(row))? {
-                        *count += 1;
-                        is_unsent = true;
-                    }
-                }
-                unsent.for_any_sink += u64::from(is_unsent);
-                Ok(!(is_unsent && take_out))
+            let mut find = file.map(|file| file.prepare(FIND)).transpose()?;
+            rows.retain(|row| {
+                let (table, (checksum, key)) = (&*row.table.table.name, row.print.checksum_and_key());
+                let RowDigest(digest) = row.print.digest(table);
+                let lacks_row = |sink: &ReplayedSink| match find.as_mut().filter(|_| sink.are_schemas_confirmed) {
+                    Some(find) => Ok(!find.exists(params![sink.settings_checksum, digest, table, key, checksum])?),
+                    None => Ok(true),
+                };
+                let lacking = sinks.iter().map(lacks_row).collect::<rusqlite::Result<Vec<_>>>()?;
+                Ok(keeps(row, &lacking))
             })
         };
         match self.path.exists() {
-            true => self.in_transaction(|file| compare(Some(file)))?,
-            false => compare(None).map_err(|error| self.to_error(io::Error::other(error)))?,
+            true => self.in_transaction(|file| compare(Some(file))),
+            false => compare(None).map_err(|error| self.to_error(io::Error::other(error))),
         }
-        Ok(unsent)
     }
 
     fn in_transaction<T>(&self, work: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> Result<T, ReplayedRowsError> {
         const BEGIN: &str = "BEGIN IMMEDIATE; CREATE TABLE IF NOT EXISTS replayed (sink INT, outbox TEXT, key BLOB, \
                              checksum BLOB, PRIMARY KEY (sink, outbox, key, checksum)) WITHOUT ROWID; \
-                             CREATE TABLE IF NOT EXISTS schemas (sink INT, stamps BLOB)";
+                             CREATE TABLE IF NOT EXISTS arrived (sink INT, digest TEXT, PRIMARY KEY (sink, digest)) \
+                             WITHOUT ROWID; CREATE TABLE IF NOT EXISTS schemas (sink INT, stamps BLOB)";
         let transact = || {
             let file = Connection::open(&self.path)?;
             file.execute_batch(BEGIN)?;
@@ -166,7 +215,7 @@ impl ReplayedRowsFile {
         }
     }
 
-    /// The keys of the rows are not masked.
+    /// The keys in the table `replayed` are not masked.
     fn create_private_file(&self) -> io::Result<()> {
         self.path.parent().map_or(Ok(()), fs::create_dir_all)?;
         OpenOptions::new()

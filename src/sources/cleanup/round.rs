@@ -28,6 +28,9 @@ const WITHOUT_TABLE: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The time between two looks at rows that wait for the drop of their partition.
 const PARTITION_PAUSE: Duration = Duration::from_secs(3600);
 
+/// The notes of filtered rows are joined up to this size, because they may stay for years.
+const JOINED_BYTES: usize = 16 << 10;
+
 /// A note that this round works on.
 struct ClassifiedDeliveredRows<'a> {
     id: NoteId,
@@ -36,6 +39,10 @@ struct ClassifiedDeliveredRows<'a> {
     old: Vec<RowsToDelete<'a>>,
     /// The rows that still need their note.
     rest: DeliveryNote,
+    /// The filtered rows that their table still has.
+    filtered: DeliveryNote,
+    /// Whether `filtered` has got the rows of another note.
+    has_joined: bool,
     /// When one of those rows needs the next look.
     wait: Duration,
 }
@@ -59,6 +66,30 @@ impl ClassifiedDeliveredRows<'_> {
             self.wait = self.wait.min(wait);
         }
     }
+
+    fn keep_filtered_rows(&mut self, section: &NoteSection, prints: impl Iterator<Item = RowFingerprint>) {
+        prints.for_each(|print| self.filtered.add_filtered_row(&section.table, section.times, &print));
+    }
+}
+
+/// Moves the filtered rows of small notes into the first such note, which is stored before the others are replaced.
+fn join_small_notes_of_filtered_rows(visits: &mut [ClassifiedDeliveredRows<'_>]) {
+    let is_small = |visit: &ClassifiedDeliveredRows<'_>| (1..JOINED_BYTES).contains(&visit.filtered.bytes);
+    let mut first: Option<&mut ClassifiedDeliveredRows<'_>> = None;
+    for visit in visits.iter_mut().filter(|visit| is_small(visit)) {
+        match first.as_mut().filter(|first| is_small(first)) {
+            Some(first) => {
+                first.filtered.merge(&std::mem::take(&mut visit.filtered));
+                first.has_joined = true;
+            }
+            None => first = Some(visit),
+        }
+    }
+}
+
+/// The notes of filtered rows all get their next look at the full hour, so that one round can join them.
+fn time_until_full_hour() -> Duration {
+    Duration::from_secs(3600 - Timestamp::now().as_second().unsigned_abs() % 3600)
 }
 
 impl OutboxCleaner {
@@ -93,21 +124,15 @@ impl OutboxCleaner {
         if visits.iter().any(|visit| !visit.old.is_empty()) && !self.wait_for_checkpoint_at_log_end(connection).await? {
             return Ok(false);
         }
+        join_small_notes_of_filtered_rows(&mut visits);
         for mut visit in visits {
             self.delete_old_rows(connection, &mut visit).await;
-            if visit.rows > 0
-                && visit
-                    .rest
-                    .sections
-                    .iter()
-                    .flat_map(NoteSection::row_fingerprints)
-                    .count()
-                    == visit.rows
-            {
+            let mut rest = visit.rest.with_schema_stamps_from(&visit.note);
+            rest.merge(&visit.filtered);
+            if visit.rows > 0 && rest.row_count() == visit.rows && !visit.has_joined {
                 self.postponed.insert(visit.id, Instant::now() + visit.wait);
             } else {
                 self.postponed.insert(visit.id, Instant::now() + self.pause);
-                let rest = visit.rest.with_schema_stamps_from(&visit.note);
                 if let Err(error) = self.context.notes.replace_with_remaining_rows(visit.id, rest).await {
                     self.postpone_failed_delivered_row_list(visit.id, &TableError::Notes(error));
                 }
@@ -132,13 +157,14 @@ impl OutboxCleaner {
         let mut visit = ClassifiedDeliveredRows {
             id,
             note: DeliveryNote::default(),
-            rows: 0,
+            rows: note.row_count(),
             old: Vec::new(),
             rest: DeliveryNote::default(),
-            wait: PARTITION_PAUSE,
+            filtered: DeliveryNote::default(),
+            has_joined: false,
+            wait: time_until_full_hour(),
         };
         for section in &note.sections {
-            visit.rows += section.row_fingerprints().count();
             let table = table_index(tables, &section.table.name).map(|at| &tables[at]);
             if table.is_none() && connection.as_postgres().is_none() {
                 self.remember_missing_table_error(section);
@@ -146,10 +172,13 @@ impl OutboxCleaner {
             let columns = table
                 .and_then(|table| FingerprintColumns::find_for_stored_fingerprints(&table.table.table, &section.table));
             if let Some((table, columns)) = table.zip(columns) {
-                match self
-                    .classify_rows_as_old_kept_or_gone(connection, table, columns, section, &mut visit)
-                    .await
-                {
+                let classified = async {
+                    let filtered = self.find_filtered_rows(connection, table, &columns, section).await?;
+                    self.classify_rows_as_old_kept_or_gone(connection, table, columns, section, &mut visit)
+                        .await
+                        .map(|()| visit.keep_filtered_rows(section, filtered.into_iter()))
+                };
+                match classified.await {
                     Ok(()) => continue,
                     Err(error) => self.remember_failure(&error),
                 }
@@ -159,6 +188,7 @@ impl OutboxCleaner {
                 continue;
             }
             visit.keep_fingerprints_for_later(section, section.row_fingerprints(), 5 * self.pause);
+            visit.keep_filtered_rows(section, section.filtered_fingerprints());
         }
         Ok(ClassifiedDeliveredRows { note, ..visit })
     }
@@ -177,6 +207,30 @@ impl OutboxCleaner {
         if is_recent && table.split_once('.').is_some_and(is_selected) {
             self.remember_failure(&TableError::Unseen { table });
         }
+    }
+
+    /// The section's filtered rows that need their note. They lose it when the delivered rows need the room.
+    async fn find_filtered_rows(
+        &self,
+        connection: &mut TableConnection,
+        table: &TableToClean,
+        columns: &FingerprintColumns,
+        section: &NoteSection,
+    ) -> Result<Vec<RowFingerprint>, SourceError> {
+        let mut prints = Vec::from_iter(section.filtered_fingerprints());
+        if prints.is_empty() || section.times.committed_us > timestamp_ago(UNSEEN).as_microsecond() {
+            return Ok(prints);
+        }
+        if self.context.is_delivered_row_store_nearly_full() {
+            return Ok(Vec::new());
+        }
+        let mut found = HashSet::new();
+        for keys in prints.chunks(KEYS_IN_QUERY) {
+            let rows = table.find_rows_by_key(connection, columns, keys).await?;
+            found.extend(rows.into_iter().map(|row| row.print));
+        }
+        prints.retain(|print| found.remove(print));
+        Ok(prints)
     }
 
     /// Sorts the section's rows into old ones, ones that keep their note, and ones that are gone.

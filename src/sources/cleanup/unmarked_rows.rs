@@ -1,4 +1,4 @@
-//! Finds the rows that have no note. Their number has no bound, so SQLite keeps them in a temporary file.
+//! Finds the rows that have no note of their delivery. Their number has no bound, so SQLite keeps them in a temporary file.
 //!
 //! The order of the steps matters. The rows are read first. When the checkpoint has passed them, each row that came
 //! through the log has its note. Only then are the notes subtracted.
@@ -23,15 +23,21 @@ pub(super) struct RowsNotMarkedDelivered {
     pub(super) latest_us: i64,
     /// The last commit among the notes that had one of the rows.
     pub(super) last_commit_us: i64,
-    /// Whether the mark of an unsent row could not be removed. No row then counts as replayed.
-    pub(super) has_wrong_replay_mark: bool,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct UnnotedRow<'a> {
+    pub(super) table: &'a TableToClean,
+    pub(super) print: &'a RowFingerprint,
+    /// Whether a note says that a filter has dropped the row.
+    pub(super) is_filtered: bool,
 }
 
 impl RowsNotMarkedDelivered {
     pub(super) fn new(tables: Vec<TableToClean>) -> Result<Self, TableError> {
         // The key comes before the checksum, so that the rows are near the order of their table.
         let columns =
-            "(outbox INT, key BLOB, checksum BLOB, version INT, is_replayed INT, PRIMARY KEY (outbox, key, checksum))";
+            "(outbox INT, key BLOB, checksum BLOB, version INT, is_filtered INT, PRIMARY KEY (outbox, key, checksum))";
         Ok(Self {
             database: open_temporary_database(columns)?,
             counts: vec![0; tables.len()],
@@ -39,7 +45,6 @@ impl RowsNotMarkedDelivered {
             tables,
             latest_us: 0,
             last_commit_us: 0,
-            has_wrong_replay_mark: false,
         })
     }
 
@@ -74,49 +79,37 @@ impl RowsNotMarkedDelivered {
         Ok(())
     }
 
-    /// Returns false if no row has this key.
-    pub(super) fn set_replayed(
-        &self,
-        at: usize,
-        print: &RowFingerprint,
-        is_replayed: bool,
-    ) -> Result<bool, TableError> {
-        let mut mark = self
-            .database
-            .prepare_cached("UPDATE rows SET is_replayed = ?3 WHERE outbox = ?1 AND key = ?2")?;
-        Ok(mark.execute(params![at as i64, print.checksum_and_key().1, is_replayed])? > 0)
+    /// Whether a row has the key of this print.
+    pub(super) fn has_key(&self, at: usize, print: &RowFingerprint) -> Result<bool, TableError> {
+        let query = "SELECT 1 FROM rows WHERE outbox = ?1 AND key = ?2";
+        let mut find = self.database.prepare_cached(query)?;
+        Ok(find.exists(params![at as i64, print.checksum_and_key().1])?)
     }
 
-    /// `visit` gets each row with the name of its table.
-    pub(super) fn for_each_replayed_row(
-        &self,
-        mut visit: impl FnMut(&str, &RowFingerprint) -> rusqlite::Result<()>,
-    ) -> rusqlite::Result<()> {
-        let mut select = self
-            .database
-            .prepare("SELECT checksum, key FROM rows WHERE outbox = ?1 AND is_replayed")?;
-        for (at, cleaned) in (0_i64..).zip(&self.tables).filter(|_| !self.has_wrong_replay_mark) {
-            for print in select.query_map([at], read_fingerprint)? {
-                visit(&cleaned.table.name, &print?)?;
-            }
-        }
-        Ok(())
+    /// The number of a table's rows that no filter has dropped.
+    pub(super) fn count_unfiltered(&self, at: usize) -> Result<u64, TableError> {
+        let query = "SELECT count(*) FROM rows WHERE outbox = ?1 AND NOT is_filtered";
+        let count: i64 = self.database.query_row(query, [at as i64], |row| row.get(0))?;
+        Ok(count.unsigned_abs())
     }
 
-    /// `keeps` gets each row with the name of its table.
     pub(super) fn retain(
         &mut self,
-        mut keeps: impl FnMut(&str, &RowFingerprint) -> rusqlite::Result<bool>,
+        mut keeps: impl FnMut(UnnotedRow<'_>) -> rusqlite::Result<bool>,
     ) -> rusqlite::Result<()> {
         let mut select = self
             .database
-            .prepare("SELECT checksum, key FROM rows WHERE outbox = ?1")?;
-        for (at, cleaned) in self.tables.iter().enumerate() {
-            for print in select.query_map([at as i64], read_fingerprint)? {
-                let print = print?;
+            .prepare("SELECT checksum, key, is_filtered FROM rows WHERE outbox = ?1")?;
+        for (at, table) in self.tables.iter().enumerate() {
+            for row in select.query_map([at as i64], |row| Ok((read_fingerprint(row)?, row.get(2)?)))? {
+                let (print, is_filtered) = &row?;
                 // SQLite allows a running query to lose its current row.
-                if !keeps(&cleaned.table.name, &print)? {
-                    self.counts[at] -= self.delete_row(at, &print)?;
+                if !keeps(UnnotedRow {
+                    table,
+                    print,
+                    is_filtered: *is_filtered,
+                })? {
+                    self.counts[at] -= self.delete_row(at, print)?;
                 }
             }
         }
@@ -155,6 +148,13 @@ impl RowsNotMarkedDelivered {
                     if self.remove(at, &print)? {
                         self.last_commit_us = self.last_commit_us.max(section.times.committed_us);
                     }
+                }
+                let statement = "UPDATE rows SET is_filtered = 1 WHERE outbox = ?1 AND key = ?2 AND checksum = ?3";
+                for print in section.filtered_fingerprints() {
+                    self.noted[at] += 1;
+                    let ((checksum, key), mut mark) =
+                        (print.checksum_and_key(), self.database.prepare_cached(statement)?);
+                    mark.execute(params![at as i64, key, checksum])?;
                 }
             }
         }

@@ -22,7 +22,7 @@ use crate::config::{CheckpointConfig, CleanupConfig, CommitPolicy, Pipeline};
 use crate::model::acks::Acks;
 use crate::model::delivery::DeliveryError;
 use crate::model::position::Position;
-use crate::model::receipt::DeliveryReceipt;
+use crate::model::receipt::{DeliveryReceipt, PrintedTable, RowFingerprint, RowTimes};
 use crate::model::report::finding::Finding;
 use crate::status::PipelineStatus;
 use crate::stores::shared::{DocumentCollection, SharedStoreClient};
@@ -41,6 +41,7 @@ const MOST_UNWRITTEN: usize = (32 << 20) / note::FULL_BYTES;
 pub struct DeliveryNotes {
     /// The number of sinks that must sign a row's receipt.
     signatures: usize,
+    pub(crate) deletes_skipped_rows: bool,
     unwritten: Mutex<UnwrittenNotes>,
     requests: mpsc::Sender<NoteRequest>,
     is_slow: AtomicBool,
@@ -74,9 +75,10 @@ impl UnwrittenNotes {
         self.new_session.take()
     }
 
-    fn add(&mut self, receipt: &DeliveryReceipt) {
+    /// `add_row` is not called if the memory for notes is full.
+    fn add(&mut self, add_row: impl FnOnce(&mut DeliveryNote)) {
         match self.count() < MOST_UNWRITTEN {
-            true => note::append_delivered_row(&mut self.notes, receipt),
+            true => add_row(note::note_with_room(&mut self.notes)),
             false => self.has_overflown = true,
         }
     }
@@ -100,10 +102,10 @@ impl DeliveryNotes {
         let (requests, received) = mpsc::channel(8);
         let notes = Arc::new(Self {
             signatures: match pipeline.commit_policy {
-                _ if pipeline.does_cleanup_wait_for_every_sink() => pipeline.sinks().count(),
-                CommitPolicy::Required => 1 + pipeline.further_sinks.iter().filter(|sink| sink.required).count(),
-                CommitPolicy::Quorum(size) => size,
+                CommitPolicy::Quorum(size) if !pipeline.does_cleanup_wait_for_every_sink() => size,
+                CommitPolicy::Quorum(_) | CommitPolicy::Required => pipeline.sinks_counted_by_cleanup().count(),
             },
+            deletes_skipped_rows: cleanup.delete_skipped,
             unwritten: Mutex::default(),
             requests,
             is_slow: AtomicBool::new(false),
@@ -115,6 +117,21 @@ impl DeliveryNotes {
             warned: None,
         };
         (notes, keeper.run(received))
+    }
+
+    /// The notes of a replay to one sink. They stay in memory until [`Self::take_unwritten`] is called.
+    pub(crate) fn in_memory() -> Self {
+        Self {
+            signatures: 1,
+            deletes_skipped_rows: false,
+            unwritten: Mutex::default(),
+            requests: mpsc::channel(1).0,
+            is_slow: AtomicBool::new(false),
+        }
+    }
+
+    pub(crate) fn take_unwritten(&self) -> Vec<DeliveryNote> {
+        std::mem::take(&mut self.lock_unwritten_notes().notes)
     }
 
     fn lock_unwritten_notes(&self) -> MutexGuard<'_, UnwrittenNotes> {
@@ -132,12 +149,21 @@ impl DeliveryNotes {
     pub(crate) fn confirm_rows_for_one_sink(&self, receipts: impl Iterator<Item = Arc<DeliveryReceipt>>) {
         let mut unwritten = self.lock_unwritten_notes();
         let complete = receipts.filter(|receipt| receipt.increment_confirmation_count() == self.signatures);
-        complete.for_each(|receipt| unwritten.add(&receipt));
+        complete.for_each(|receipt| unwritten.add(|note| note.add_delivered_row(&receipt)));
     }
 
-    /// Notes a row that the operator has given up.
-    pub(crate) fn mark_undelivered_row_deletable(&self, receipt: &DeliveryReceipt) {
-        self.lock_unwritten_notes().add(receipt);
+    /// All sinks have the same filters, so a row is either filtered for all of them or for none.
+    pub(crate) fn confirm_filtered_row_for_one_sink(&self, receipt: &DeliveryReceipt) {
+        if receipt.increment_confirmation_count() == self.signatures {
+            self.lock_unwritten_notes()
+                .add(|note| note.add_filtered_row(&receipt.table, receipt.times, &receipt.print));
+        }
+    }
+
+    /// Notes a row that a replay has sent, or that the operator has given up.
+    pub(crate) fn mark_row_deletable(&self, table: &Arc<PrintedTable>, times: RowTimes, print: &RowFingerprint) {
+        self.lock_unwritten_notes()
+            .add(|note| note.add_row(table, times, print));
     }
 
     /// Waits a short time for the notes so far to be stored.
@@ -164,7 +190,7 @@ impl DeliveryNotes {
         // The commit gives only its own signature.
         receipts
             .filter(|receipt| receipt.signatures.load(Ordering::Relaxed) + 1 >= self.signatures)
-            .for_each(|receipt| note::append_delivered_row(&mut notes, receipt));
+            .for_each(|receipt| note::note_with_room(&mut notes).add_delivered_row(receipt));
         if self.is_slow.load(Ordering::Relaxed)
             || notes.is_empty() && self.lock_unwritten_notes().may_advance_checkpoint()
         {
@@ -264,10 +290,8 @@ mod tests {
     async fn a_checkpoint_waits_until_the_delivered_row_lists_of_the_previous_run_are_read() {
         let (requests, _received) = mpsc::channel(8);
         let notes = DeliveryNotes {
-            signatures: 1,
-            unwritten: Mutex::default(),
             requests,
-            is_slow: AtomicBool::new(false),
+            ..DeliveryNotes::in_memory()
         };
         let must_wait = || notes.flush().now_or_never().is_none();
         assert!(!must_wait());

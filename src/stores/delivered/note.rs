@@ -7,6 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
+use crate::config::{Pipeline, ProcessorConfig};
 use crate::model::receipt::{
     DeliveryReceipt, PrintedTable, RowFingerprint, RowTimes, length_prefixed_parts, push_length_prefixed,
 };
@@ -51,6 +52,8 @@ pub(crate) struct NoteSection {
     prints: Vec<u8>,
     /// The other rows. Each print is followed by the row's schema stamps.
     stamped_prints: Vec<u8>,
+    /// The rows that a filter has dropped. They are not delivered, but they raise no alert.
+    filtered_prints: Vec<u8>,
 }
 
 impl NoteSection {
@@ -59,6 +62,11 @@ impl NoteSection {
         std::iter::from_fn(move || parts.next().zip(parts.next()))
     }
 
+    pub(crate) fn filtered_fingerprints(&self) -> impl Iterator<Item = RowFingerprint> {
+        length_prefixed_parts(&self.filtered_prints).map(|bytes| RowFingerprint(bytes.into()))
+    }
+
+    /// The delivered rows.
     pub(crate) fn row_fingerprints(&self) -> impl Iterator<Item = RowFingerprint> {
         let stamped = self.fingerprints_with_schema_stamps().map(|(print, _)| print);
         length_prefixed_parts(&self.prints)
@@ -72,7 +80,7 @@ pub(crate) struct DeliveryNote {
     pub(crate) sections: Vec<NoteSection>,
     /// The index of each table's section.
     places: HashMap<Arc<PrintedTable>, usize>,
-    pub(super) bytes: usize,
+    pub(crate) bytes: usize,
     /// The position whose commit delivers the rows; `None` if they are delivered.
     pub(super) awaits: Option<String>,
 }
@@ -94,6 +102,28 @@ struct StoredSection {
     /// In the same form. An earlier version of tailpost ignores these rows, and so keeps them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     stamped_prints: Option<String>,
+    /// In the same form, and ignored by earlier versions too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    filtered_prints: Option<String>,
+    /// The filters that have dropped those rows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    filters: Option<FilterChecksum>,
+}
+
+/// Recognises the filters of a pipeline file. A row that other filters have dropped may be one that the file now wants.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct FilterChecksum(u32);
+
+impl FilterChecksum {
+    pub(super) fn of(pipeline: &Pipeline) -> Self {
+        let mut hash = crc32fast::Hasher::new();
+        for processor in &pipeline.processors {
+            if let ProcessorConfig::Filter(filter) = processor {
+                hash.update(filter.describe_choice().as_bytes());
+            }
+        }
+        Self(hash.finalize())
+    }
 }
 
 impl DeliveryNote {
@@ -101,6 +131,33 @@ impl DeliveryNote {
         self.bytes += print.0.len() + size_of::<u16>();
         // A row whose print is too long gets no note, and stays.
         let _ = push_length_prefixed(&mut self.ensure_table_section(table, times).prints, &print.0);
+    }
+
+    pub(super) fn add_delivered_row(&mut self, receipt: &DeliveryReceipt) {
+        let stamps = receipt.lock_schema_stamps();
+        self.add_row_with_schema_stamps(&receipt.table, receipt.times, &receipt.print, &stamps.0);
+    }
+
+    pub(crate) fn add_filtered_row(&mut self, table: &Arc<PrintedTable>, times: RowTimes, print: &RowFingerprint) {
+        self.bytes += print.0.len() + size_of::<u16>();
+        let _ = push_length_prefixed(&mut self.ensure_table_section(table, times).filtered_prints, &print.0);
+    }
+
+    pub(crate) fn count_filtered_rows_as_delivered(&mut self) {
+        for section in &mut self.sections {
+            section.prints.append(&mut section.filtered_prints);
+        }
+    }
+
+    /// The number of delivered and of filtered rows.
+    pub(crate) fn row_count(&self) -> usize {
+        let count = |section: &NoteSection| {
+            section
+                .row_fingerprints()
+                .chain(section.filtered_fingerprints())
+                .count()
+        };
+        self.sections.iter().map(count).sum()
     }
 
     fn add_row_with_schema_stamps(
@@ -143,11 +200,14 @@ impl DeliveryNote {
             for (print, stamps) in unstamped.chain(stamped) {
                 note.add_row_with_schema_stamps(&section.table, section.times, &RowFingerprint(print.into()), stamps);
             }
+            for print in section.filtered_fingerprints() {
+                note.add_filtered_row(&section.table, section.times, &print);
+            }
         }
         note
     }
 
-    /// Gives each row the schema stamps that it has in the note from which it was copied.
+    /// Gives each delivered row the schema stamps that it has in the note from which it was copied.
     pub(crate) fn with_schema_stamps_from(&self, original: &Self) -> Self {
         let mut note = Self::default();
         for section in &self.sections {
@@ -166,7 +226,7 @@ impl DeliveryNote {
         note
     }
 
-    pub(super) fn merge(&mut self, other: &Self) {
+    pub(crate) fn merge(&mut self, other: &Self) {
         other
             .sections
             .iter()
@@ -174,10 +234,11 @@ impl DeliveryNote {
     }
 
     fn add_rows_of_section(&mut self, other: &NoteSection) {
-        self.bytes += other.prints.len() + other.stamped_prints.len();
+        self.bytes += other.prints.len() + other.stamped_prints.len() + other.filtered_prints.len();
         let section = self.ensure_table_section(&other.table, other.times);
         section.prints.extend_from_slice(&other.prints);
         section.stamped_prints.extend_from_slice(&other.stamped_prints);
+        section.filtered_prints.extend_from_slice(&other.filtered_prints);
     }
 
     /// The table's section, widened to these times.
@@ -192,6 +253,7 @@ impl DeliveryNote {
                 times,
                 prints: Vec::new(),
                 stamped_prints: Vec::new(),
+                filtered_prints: Vec::new(),
             });
             self.bytes += SECTION_BYTES;
         }
@@ -209,7 +271,7 @@ impl DeliveryNote {
             .unwrap_or(0)
     }
 
-    pub(super) fn to_text(&self) -> String {
+    pub(super) fn to_text(&self, filters: FilterChecksum) -> String {
         let compress =
             |bytes: &[u8]| STANDARD.encode(zstd::bulk::compress(bytes, 1).expect("any bytes can be compressed"));
         let sections = self.sections.iter().map(|section| StoredSection {
@@ -217,6 +279,8 @@ impl DeliveryNote {
             times: section.times,
             prints: compress(&section.prints),
             stamped_prints: (!section.stamped_prints.is_empty()).then(|| compress(&section.stamped_prints)),
+            filtered_prints: (!section.filtered_prints.is_empty()).then(|| compress(&section.filtered_prints)),
+            filters: (!section.filtered_prints.is_empty()).then_some(filters),
         });
         let stored = StoredNote {
             version: VERSION,
@@ -226,8 +290,8 @@ impl DeliveryNote {
         serde_json::to_string(&stored).expect("texts and numbers can be written as JSON")
     }
 
-    /// `None` if the text is damaged, or has a later version.
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    /// `None` if the text is damaged, or has a later version. Leaves out the rows that other filters have dropped.
+    pub(super) fn parse(text: &str, filters: FilterChecksum) -> Option<Self> {
         let stored = serde_json::from_str(text)
             .ok()
             .filter(|stored: &StoredNote| stored.version == VERSION)?;
@@ -235,38 +299,33 @@ impl DeliveryNote {
             awaits: stored.awaits,
             ..Self::default()
         };
-        let decompress = |text: String, room| zstd::bulk::decompress(&STANDARD.decode(text).ok()?, room).ok();
         for section in stored.sections {
-            let room = (2 * FULL_BYTES).checked_sub(note.bytes)?;
-            let prints = decompress(section.prints, room)?;
-            let stamped_prints = match section.stamped_prints {
-                Some(text) => decompress(text, room.checked_sub(prints.len())?)?,
-                None => Vec::new(),
+            let mut room = (2 * FULL_BYTES).checked_sub(note.bytes)?;
+            let mut decompress = |text: Option<String>| {
+                let Some(text) = text else { return Some(Vec::new()) };
+                let bytes = zstd::bulk::decompress(&STANDARD.decode(text).ok()?, room).ok()?;
+                room = room.checked_sub(bytes.len())?;
+                Some(bytes)
             };
             note.add_rows_of_section(&NoteSection {
                 table: section.table,
                 times: section.times,
-                prints,
-                stamped_prints,
+                prints: decompress(Some(section.prints))?,
+                stamped_prints: decompress(section.stamped_prints)?,
+                filtered_prints: decompress(section.filtered_prints.filter(|_| section.filters == Some(filters)))?,
             });
         }
         Some(note)
     }
 }
 
-/// Adds the row to the last note, or to a new one if that is full.
-pub(crate) fn append_delivered_row(notes: &mut Vec<DeliveryNote>, receipt: &DeliveryReceipt) {
+/// The last note, or a new one if that is full.
+pub(super) fn note_with_room(notes: &mut Vec<DeliveryNote>) -> &mut DeliveryNote {
     if notes.last().is_none_or(|last| last.bytes >= FULL_BYTES) {
         notes.push(DeliveryNote::default());
     }
-    if let Some(last) = notes.last_mut() {
-        last.add_row_with_schema_stamps(
-            &receipt.table,
-            receipt.times,
-            &receipt.print,
-            &receipt.lock_schema_stamps().0,
-        );
-    }
+    let last = notes.len() - 1;
+    &mut notes[last]
 }
 
 #[cfg(test)]
@@ -311,17 +370,20 @@ mod tests {
 
         #[test]
         fn a_list_of_delivered_rows_round_trips_through_text(rows in any::<Vec<(bool, Vec<u8>, i64)>>()) {
-            let note = note_of(&rows);
-            let read = DeliveryNote::parse(&note.to_text()).unwrap();
+            let mut note = note_of(&rows);
+            for section in note.sections.clone() {
+                note.add_filtered_row(&section.table, section.times, &RowFingerprint(b"filtered"[..].into()));
+            }
+            let read = DeliveryNote::parse(&note.to_text(FilterChecksum(1)), FilterChecksum(1)).unwrap();
             prop_assert_eq!(read.sections.iter().flat_map(NoteSection::row_fingerprints).count(), rows.len());
             prop_assert_eq!(read.sections, note.sections);
         }
 
         #[test]
         fn a_corrupted_list_of_delivered_rows_never_parses_to_more_than_the_size_limit(at in any::<prop::sample::Index>(), byte in 0..128_u8) {
-            let mut text = note_of(&[(true, vec![7; 300], 5)]).to_text().into_bytes();
+            let mut text = note_of(&[(true, vec![7; 300], 5)]).to_text(FilterChecksum(1)).into_bytes();
             *at.get_mut(&mut text) = byte;
-            let read = DeliveryNote::parse(str::from_utf8(&text).unwrap());
+            let read = DeliveryNote::parse(str::from_utf8(&text).unwrap(), FilterChecksum(1));
             prop_assert!(read.is_none_or(|read| read.bytes <= 3 * FULL_BYTES));
         }
 

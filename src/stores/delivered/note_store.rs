@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::note::{BLOCK_BYTES, DeliveryNote, NoteId};
+use super::note::{BLOCK_BYTES, DeliveryNote, FilterChecksum, NoteId};
 use super::storage::NoteStorage;
 use crate::config::{CleanupConfig, Pipeline};
 use crate::model::delivery::DeliveryError;
@@ -24,6 +24,7 @@ pub(super) struct DeliveryNoteStore {
     notes: BTreeMap<NoteId, usize>,
     pub(super) bytes: u64,
     max_bytes: u64,
+    filters: FilterChecksum,
     /// A small note that takes further rows, so that a quiet outbox does not make a note each second.
     open: Option<OpenNote>,
     /// How long a note stays open. Rows without a time column are as young as the last row of their note.
@@ -77,6 +78,7 @@ impl DeliveryNoteStore {
             notes: BTreeMap::new(),
             bytes: 0,
             max_bytes: cleanup.max_notes_bytes,
+            filters: FilterChecksum::of(pipeline),
             open: None,
             open_for: (cleanup.after / 10).max(Duration::from_secs(1)),
             began_at: None,
@@ -107,11 +109,14 @@ impl DeliveryNoteStore {
         let place = &mut self.places[at].place;
         let (waiting, mut ids): (Vec<_>, Vec<_>) = place.list_ids().await?.into_iter().partition(|id| id.0 < 0);
         for id in waiting.into_iter().filter(|_| self.has_begun) {
-            let note = place.read(id).await?.and_then(|text| DeliveryNote::parse(&text));
+            let note = place
+                .read(id)
+                .await?
+                .and_then(|text| DeliveryNote::parse(&text, self.filters));
             // The checkpoint proves that the commit has succeeded.
             if let Some(mut note) = note.filter(|note| note.awaits.is_some() && note.awaits == self.began_at) {
                 note.awaits = None;
-                let text = note.to_text();
+                let text = note.to_text(self.filters);
                 let delivered = NoteId::new(note.earliest_row_time_us(), text.len());
                 place.put(delivered, text).await?;
                 ids.push(delivered);
@@ -145,7 +150,7 @@ impl DeliveryNoteStore {
             && let Some(&at) = self.notes.get(&open.id)
         {
             open.note.merge(note);
-            let text = open.note.to_text();
+            let text = open.note.to_text(self.filters);
             if text.len() <= BLOCK_BYTES && self.try_put_in_storage(at, open.id, &text).await {
                 self.open = Some(open);
                 return true;
@@ -171,12 +176,13 @@ impl DeliveryNoteStore {
     pub(super) async fn store_rows_awaiting_commit(&mut self, notes: Vec<DeliveryNote>, position: &str) {
         for (mut note, number) in notes.into_iter().zip(1..) {
             note.awaits = Some(position.to_owned());
-            self.put_in_any_storage(NoteId(-number), &note.to_text()).await;
+            self.put_in_any_storage(NoteId(-number), &note.to_text(self.filters))
+                .await;
         }
     }
 
     async fn store_new_note(&mut self, note: &DeliveryNote) -> Option<NoteId> {
-        let text = note.to_text();
+        let text = note.to_text(self.filters);
         let mut ids = std::iter::repeat_with(|| NoteId::new(note.earliest_row_time_us(), text.len()));
         let id = ids.find(|id| !self.notes.contains_key(id))?;
         let at = self.put_in_any_storage(id, &text).await?;
@@ -221,7 +227,7 @@ impl DeliveryNoteStore {
             None => None,
         };
         let parse = |text: String| {
-            DeliveryNote::parse(&text).unwrap_or_else(|| {
+            DeliveryNote::parse(&text, self.filters).unwrap_or_else(|| {
                 tracing::warn!(
                     note = id.0,
                     "a note of delivered rows is damaged, so the clean-up keeps those rows"

@@ -22,8 +22,7 @@ use crate::config::pipeline::BrokenRuleAction;
 use crate::config::{ErrorPolicy, Pipeline, ProcessorConfig, SchemaRegistration};
 use crate::model::acks::Acks;
 use crate::model::position::{BackfillPosition, Position};
-use crate::model::receipt::DeliveryReceipt;
-use crate::processors::{DeadLetteredEvents, DroppedRowListener, ProcessorChain, WantedEventIds};
+use crate::processors::{DeadLetteredEvents, ProcessorChain, WantedEventIds};
 use crate::sinks::{SinkError, SinkFactory};
 use crate::sources::backfill::{BackfillPurpose, RowReplay};
 use crate::sources::cleanup::KeptRowSet;
@@ -32,6 +31,7 @@ use crate::sources::replay::{PublishHistory, PublishedRange, ReplayFilter, Share
 use crate::sources::{LogChannel, SourceError, SourceOptions, TimeRange};
 use crate::status::{PipelineStatus, Totals};
 use crate::stores::checkpoints::CheckpointError;
+use crate::stores::delivered::DeliveryNotes;
 use newer_records::{NewerRecordGuard, ReplayedTopics, warn_if_newer_records_may_be_erased};
 use sink::{ReplayRecordChanges, ReplaySink};
 
@@ -62,6 +62,8 @@ pub(crate) struct ReplayRequest {
     pub(crate) is_dry_run: bool,
     /// The records that it holds back count as published.
     pub(crate) guard: Option<Arc<NewerRecordGuard>>,
+    /// Gets the rows whose records the target acknowledges; `None` if the replay does not count for the clean-up.
+    pub(crate) notes: Option<Arc<DeliveryNotes>>,
 }
 
 pub(crate) struct ReplayProgress {
@@ -123,6 +125,7 @@ pub(crate) async fn replay(
         events,
         refused: request.refused,
         guard: request.guard,
+        notes: request.notes,
         redirect,
         sink: (!request.is_dry_run).then(|| SinkFactory::new(&pipeline, Path::new(""))),
         mark: ReplayRecordChanges::new(request.to.as_deref(), topics),
@@ -161,22 +164,7 @@ fn backfill_fraction_done(position: &Position) -> Option<f64> {
     Some(backfill.rows as f64 / backfill.total?.max(1) as f64)
 }
 
-impl DroppedRowListener for KeptRowSet {
-    fn on_row_dropped(&self, receipt: &DeliveryReceipt) {
-        if !self.accepts_filtered {
-            self.mark_as_not_replayed(receipt);
-        }
-    }
-}
-
 impl PastEventSelection {
-    fn kept_rows(&self) -> Option<Arc<KeptRowSet>> {
-        match &self.origin {
-            ReplayOrigin::Rows { kept, .. } => kept.clone(),
-            ReplayOrigin::Log(_) => None,
-        }
-    }
-
     fn plan_source(&self, pipeline: &Pipeline) -> SourcePlan {
         let (times, past, tally) = (self.times, self.past.clone(), self.tally.clone());
         match &self.origin {
@@ -220,8 +208,7 @@ impl PastEventSelection {
             .reader_identity()
             .map(|read_by| OnceLock::from(read_by.bare_ids.clone()));
         let chain = ProcessorChain::with_event_metadata(pipeline, Arc::new(bare_ids.unwrap_or_default()));
-        let dropped_rows = self.kept_rows().map(|kept| kept as Arc<dyn DroppedRowListener>);
-        chain.with_replay_filter(pipeline, &self.conditions, self.ids.clone(), refused, dropped_rows)
+        chain.with_replay_filter(pipeline, &self.conditions, self.ids.clone(), refused)
     }
 }
 
@@ -274,6 +261,7 @@ struct ReplayParts {
     sink: Option<SinkFactory>,
     mark: ReplayRecordChanges,
     guard: Option<Arc<NewerRecordGuard>>,
+    notes: Option<Arc<DeliveryNotes>>,
     status: Arc<PipelineStatus>,
 }
 
@@ -295,6 +283,10 @@ impl PartsFactory for ReplayParts {
         chain
     }
 
+    fn delivery_notes(&self) -> Option<Arc<DeliveryNotes>> {
+        self.notes.clone()
+    }
+
     fn create_sink(&self, _sink_index: SinkIndex, acks: Acks) -> Result<ReplaySink, SinkError> {
         let target = self
             .sink
@@ -305,7 +297,6 @@ impl PartsFactory for ReplayParts {
             acks,
             changes: self.mark.clone(),
             guard: self.guard.clone(),
-            kept_rows: self.events.kept_rows(),
         })
     }
 

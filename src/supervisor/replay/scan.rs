@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::{PastEventSelection, backfill_fraction_done, pipeline_for_replay};
+use super::{PastEventSelection, ReplayOrigin, backfill_fraction_done, pipeline_for_replay};
 use crate::clients::schema_registry::{RegistryError, SchemaFetcher};
 use crate::config::{ErrorPolicies, ErrorPolicy, Pipeline, ProcessorConfig};
 use crate::model::event::ChangeEvent;
 use crate::model::position::{EventPosition, Position, RowIdentity};
+use crate::model::receipt::DeliveryReceipt;
 use crate::model::record::Record;
 use crate::model::record::encoded::RecordPart;
 use crate::model::skip::SkipReason;
@@ -43,6 +44,8 @@ pub(crate) struct ScannedEvent {
     /// Whether the event meets `--where` and `--id`.
     pub(crate) is_wanted: bool,
     pub(crate) outcome: ScanOutcome,
+    /// `None` unless only the rows that the clean-up keeps are read.
+    pub(crate) kept_row: Option<Arc<DeliveryReceipt>>,
     /// The event's `message` in the sink's `key_encoding` and `encoding`.
     pub(crate) encoding_messages: [Option<String>; 2],
 }
@@ -185,6 +188,9 @@ impl EventScan {
     async fn run_processors(&mut self, event: ChangeEvent) -> Result<Option<ScannedEvent>, ScanError> {
         let (position, time_us) = (event.position.clone(), event.commit_time_us);
         let is_before_checkpoint = self.is_before_checkpoint(&position);
+        let origin = self.past.as_ref().map(|past| &past.origin);
+        let reads_kept_rows = matches!(origin, Some(ReplayOrigin::Rows { kept: Some(_), .. }));
+        let kept_row = event.receipt.as_ref().filter(|_| reads_kept_rows).cloned();
         let unfiltered = self.has_filters.then(|| event.clone());
         let mut result = Some(self.chain.process(event));
         while let Some(Ok(ProcessOutcome::Wait)) = result {
@@ -232,6 +238,7 @@ impl EventScan {
             is_before_checkpoint,
             is_wanted,
             outcome,
+            kept_row,
             encoding_messages: [RecordPart::Key, RecordPart::Value].map(|part| self.chain.last_message_type_name(part)),
         }))
     }

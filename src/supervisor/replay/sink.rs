@@ -11,7 +11,6 @@ use crate::model::record::outgoing::OutgoingRecord;
 use crate::model::record::{Header, REPLAYED_AT, Record};
 use crate::model::time::calendar::format_rfc3339_millis;
 use crate::sinks::{AnySink, ReturnedRecord, Sink, SinkError};
-use crate::sources::cleanup::KeptRowSet;
 
 /// The changes that a replay makes to each record.
 #[derive(Debug, Clone)]
@@ -51,17 +50,12 @@ pub(super) struct ReplaySink {
     pub(super) acks: Acks,
     pub(super) changes: ReplayRecordChanges,
     pub(super) guard: Option<Arc<NewerRecordGuard>>,
-    /// `None` without `--kept`.
-    pub(super) kept_rows: Option<Arc<KeptRowSet>>,
 }
 
 impl Sink for ReplaySink {
     fn send(&mut self, seq: Seq, mut outgoing: OutgoingRecord) -> Result<(), ReturnedRecord> {
         if let OutgoingRecord::Record(record) = &mut outgoing {
             self.changes.apply(record);
-            if let Some(rows) = &self.kept_rows {
-                rows.remember_schemas_of_sent_record(record);
-            }
         }
         let is_held_back = self
             .guard
@@ -76,6 +70,8 @@ impl Sink for ReplaySink {
         match &mut self.target {
             Some(sink) if !is_held_back => sink.send(seq, outgoing),
             _ => {
+                // The target does not have the record, so its row must stay.
+                self.acks.report_dropped_as_duplicate(seq);
                 self.acks.report_acked(seq);
                 Ok(())
             }

@@ -5,6 +5,7 @@ use crate::support::beds::kept_rows;
 use crate::support::cli::tailpost;
 use crate::support::faults::remedy;
 use crate::support::relay::Relay;
+use crate::support::target::{Answer, Target};
 use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, over_each};
 
 /// Writes one row, and checks that the clean-up deletes it and keeps this many others.
@@ -33,10 +34,10 @@ fn undelivered_old_rows_raise_an_alert_and_can_be_replayed_and_then_deleted(db: 
     let alerts = tailpost(["alert", "check", "--fail-on-alert", "--http", &relay.http()]);
     assert!(alerts.code != 0 && alerts.stdout.contains("kept_rows"), "{alerts:?}");
 
+    relay.stop();
     remedy::run_command(&alerts.stdout, "tailpost replay");
     kept_rows::account(40, bed.reader(&["events"]).all()).assert_exact();
     assert!(relay.command(&["cleanup"], &[]).stdout.contains("would delete 30 rows"));
-    relay.stop();
     kept_rows::insert(&mut bed.app(), 40..42);
     assert_eq!(relay.command(&["cleanup"], &["--yes", "--table", "a.b"]).code, 2);
     let ended = relay.command(&["cleanup"], &["--yes"]);
@@ -96,22 +97,6 @@ fn delete_unpublished_deletes_rows_from_before_the_first_start_but_keeps_rows_mi
     relay.stop();
     relay.start_ready();
     assert_keeps(&bed, &relay, 7);
-}
-
-#[test]
-fn a_dead_lettered_row_is_deleted_unless_its_dead_letter_lacks_the_value() {
-    let bed = bed(Db::Postgres);
-    bed.kafka.alter_topic(&bed.events(), &[("max.message.bytes", "2000")]);
-    let more = format!("{AT_ONCE}\n  dead_letter: {{type: kafka, config: {{topic: '<name>.dead', oversized: stub}}}}");
-    let mut relay = kept_rows::relay(&bed, "earliest, max_message_bytes: 1MiB", &more);
-    relay.start_ready();
-    bed.app().run(
-        "INSERT INTO events (id, payload) VALUES ('stub', repeat('x', 2000000)), \
-         ('whole', (SELECT string_agg(md5(n::text), '') FROM generate_series(1, 500) n))",
-    );
-    bed.reader(&["dead"]).exactly(2);
-    assert_keeps(&bed, &relay, 1);
-    assert_eq!(bed.app().text("SELECT id FROM events"), "stub");
 }
 
 over_each!(the_cleanup_command_refuses_a_table_whose_backfill_has_not_begun: mysql, postgres);
@@ -227,41 +212,39 @@ fn another_event_with_the_same_position_and_id_gets_its_own_dead_letter() {
 }
 
 #[test]
-fn check_warns_if_cleanup_would_leave_a_local_sqlite_dead_letter_as_the_only_copy() {
-    let bed = bed(Db::Postgres);
-    let pipeline = kept_rows::pipeline(&bed, "", AT_ONCE) + kept_rows::IN_A_TOPIC + DEAD_LETTERS;
-    bed.relay(&pipeline)
-        .checked(0, &["the SQLite file then has the only copy"]);
-}
-
-#[test]
 fn after_a_replay_cleanup_spares_newly_kept_rows_and_rows_that_a_sink_has_not_got() {
     let bed = kept_rows::bed(Db::Postgres);
-    let sinks = "'<brokers>'}}, {type: stdout, config: {id: second}}";
-    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "", "cleanup: {after: 0s}").replace("'<brokers>'}}", sinks));
+    let target = Target::new(|_, _| Answer::Status(200));
+    let sinks = format!(
+        "'<brokers>'}}}}, {{type: http, config: {{id: second, url: '{}'}}}}",
+        target.url()
+    );
+    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "", AT_ONCE).replace("'<brokers>'}}", &sinks));
     relay.run_once();
     kept_rows::insert(&mut bed.app(), 0..3);
     kept_rows::skip_the_log(&bed, &relay);
-    relay.start_ready();
-    let replay = |options: &[&str]| assert_eq!(relay.command(&["replay", "--kept"], options).code, 0);
-    let rows_left = || kept_rows::count(&mut bed.app(), "events");
-    assert_eq!((relay.command(&["cleanup"], &["--yes"]).code, rows_left()), (1, 3));
-    replay(&["--sink", "k1"]);
-    replay(&["--sink", "second", "--to", "aside"]);
-    replay(&["--sink", "second", "--id", "e1"]);
-    assert_eq!((relay.command(&["cleanup"], &["--yes"]).code, rows_left()), (1, 3));
-    replay(&["--sink", "second"]);
-    relay.stop();
+    relay.run_once();
+    let run = |command: &str, options: &[&str]| {
+        let code = relay.command(&[command], options).code;
+        (code, kept_rows::count(&mut bed.app(), "events"))
+    };
+    assert_eq!(run("cleanup", &["--yes"]), (1, 3));
+    assert_eq!(run("replay", &["--kept", "--sink", "k1"]), (0, 3));
+    assert_eq!(
+        run("replay", &["--kept", "--sink", "second", "--to", &target.url()]),
+        (0, 3)
+    );
+    assert_eq!(run("cleanup", &["--yes"]), (1, 3));
+    assert_eq!(
+        run("replay", &["--since", "1h", "--sink", "second", "--id", "e1"]),
+        (0, 3)
+    );
+    assert_eq!(run("cleanup", &["--yes"]), (1, 2));
+    assert_eq!(run("replay", &["--kept", "--sink", "second"]), (0, 2));
     kept_rows::insert(&mut bed.app(), 3..5);
     kept_rows::skip_the_log(&bed, &relay);
-    assert_eq!((relay.command(&["cleanup"], &["--yes"]).code, rows_left()), (1, 2));
-    assert_eq!(
-        (
-            relay.command(&["cleanup"], &["--yes", "--also-unsent"]).code,
-            rows_left()
-        ),
-        (0, 0)
-    );
+    assert_eq!(run("cleanup", &["--yes"]), (1, 2));
+    assert_eq!(run("cleanup", &["--yes", "--also-unsent"]), (0, 0));
 }
 
 #[test]
@@ -272,11 +255,9 @@ fn cleanup_trusts_a_replay_only_for_the_same_file_and_not_for_a_filtered_row() {
     let filter = "processors: [{type: filter, outboxes: true, where: {id: {ne: e0}}}, ";
     let pipeline = kept_rows::pipeline(&bed, "latest", AT_ONCE).replace("processors: [", filter);
     let mut relay = bed.relay(&pipeline);
-    relay.start_ready();
-    bed.wait_done_to_the_end(&relay);
+    relay.run_once();
     let ended = relay.command(&["replay"], &["--kept"]);
     assert!(ended.stderr.contains("a filter dropped 1 events"), "{ended:?}");
-    relay.stop();
     for (file, code, rows) in [
         (pipeline.replace("e0", "e9"), 1, 2),
         (pipeline.replace("<topic>", "other"), 1, 2),

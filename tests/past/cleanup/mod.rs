@@ -1,6 +1,7 @@
 //! `cleanup` deletes outbox rows, but only delivered ones.
 
 mod application;
+mod evidence;
 mod kept;
 mod notes;
 mod partitions;
@@ -76,12 +77,13 @@ fn the_clean_up_skips_recent_and_locked_rows(db: Db) {
     assert_eq!(relay.metric("tailpost_cleanup_failures_total", &[]), 0.0);
 }
 
-over_each!(backfilled_and_filtered_rows_are_deleted: postgres, mysql, mariadb);
-fn backfilled_and_filtered_rows_are_deleted(db: Db) {
+over_each!(backfilled_rows_are_deleted_and_filtered_ones_with_delete_skipped: postgres, mysql, mariadb);
+fn backfilled_rows_are_deleted_and_filtered_ones_with_delete_skipped(db: Db) {
     let bed = bed(db);
     kept_rows::insert(&mut bed.app(), 0..300);
     let filter = "processors: [{type: filter, outboxes: true, where: {id: {ne: e299}}}, ";
-    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "{backfill: true}", AT_ONCE).replace("processors: [", filter));
+    let pipeline = kept_rows::pipeline(&bed, "{backfill: true}", "cleanup: {after: 0s, delete_skipped: true}");
+    let mut relay = bed.relay(&pipeline.replace("processors: [", filter));
     relay.start_ready();
     reaches(300, "deleted rows", || cleaned(&relay));
     kept_rows::account(299, bed.reader(&["events"]).all()).assert_exact();

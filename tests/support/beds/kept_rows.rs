@@ -7,6 +7,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use super::app::App;
+use crate::support::cli::Ended;
 use crate::support::kafka::Record;
 use crate::support::load::{Account, Committed, Written};
 use crate::support::mysql::Script;
@@ -111,14 +112,23 @@ pub fn insert(app: &mut App, numbers: Range<u64>) {
     }
 }
 
-/// Sets the checkpoint of a PostgreSQL pipeline to the end of the log.
+/// Sets the checkpoint to the end of the log.
 pub fn skip_the_log(bed: &Bed, relay: &Relay) {
-    // A synchronous commit makes sure that the server has written the log so far.
-    bed.admin()
-        .run("SET synchronous_commit = on; SELECT pg_logical_emit_message(true, 'flush', '')");
-    let end = bed.admin().text("SELECT pg_current_wal_flush_lsn()::text");
-    let ended = relay.command(&["position", "set"], &["--lsn", &end, "--accept-gap"]);
+    let ended = try_to_skip_the_log(bed, relay);
     assert_eq!(ended.code, 0, "{ended:?}");
+}
+
+pub fn try_to_skip_the_log(bed: &Bed, relay: &Relay) -> Ended {
+    let (option, end) = match bed {
+        Bed::Mysql(mysql) => ("--gtid", mysql.gtids().to_string()),
+        Bed::Postgres(_) => {
+            // A synchronous commit makes sure that the server has written the log so far.
+            bed.admin()
+                .run("SET synchronous_commit = on; SELECT pg_logical_emit_message(true, 'flush', '')");
+            ("--lsn", bed.admin().text("SELECT pg_current_wal_flush_lsn()::text"))
+        }
+    };
+    relay.command(&["position", "set"], &[option, &end, "--accept-gap"])
 }
 
 /// Waits until the table has this many rows.

@@ -7,16 +7,17 @@ use super::dead_letters::DeadLetterIndex;
 use super::disk_sort::DiskSort;
 use super::earlier_encodings::EarlierEncodings;
 use super::fate::{self, EventFate, ExplainedFate, MissingRecordEvidence, OrderingKeyHistory};
-use super::labels::{EventLabel, EventLabelFile, EventRefusal};
-use super::matching::{ExpectedRecord, RangeMatches, TargetRecord, id_or_content_hash, match_records};
+use super::labels::{EventLabel, EventLabelFile, EventRefusal, KeptRowLabel};
+use super::matching::{ExpectedRecord, FoundCopies, RangeMatches, TargetRecord, id_or_content_hash, match_records};
 use super::tally::FateTally;
 use crate::cli::replay::id_list::is_valid_in_id_list;
 use crate::cli::shared::progress::ProgressBar;
 use crate::cli::verify::fingerprint::{Fingerprinter, checksum};
 use crate::cli::verify::reencoder::{Reencoder, UnencodedPart};
-use crate::cli::verify::{CLOCK_SKEW_MS, MOST_TOPICS, VerifyArguments};
+use crate::cli::verify::{CLOCK_SKEW_MS, MOST_TOPICS};
 use crate::config::Pipeline;
 use crate::model::delivery::DeliveryError;
+use crate::model::receipt::SchemaStamps;
 use crate::model::record::{OrderingKey, REPLAYED_AT, Record};
 use crate::sinks::read_back::{ReadPurpose, StartTimeByTopic, TargetReader, UnverifiableRange};
 use crate::supervisor::replay::scan::{ScanOutcome, ScannedEvent};
@@ -58,7 +59,7 @@ pub(super) struct PastEventsComparison {
 
 impl PastEventsComparison {
     pub(super) async fn connect(
-        arguments: &VerifyArguments,
+        tally: FateTally,
         pipeline: &Pipeline,
         dead_letters: DeadLetterIndex,
         is_from_rows: bool,
@@ -82,7 +83,7 @@ impl PastEventsComparison {
             last_commit_ms: 0,
             count_without_id: 0,
             labels: EventLabelFile::create()?,
-            tally: FateTally::new(arguments.limit, arguments.show_values),
+            tally,
         })
     }
 
@@ -152,7 +153,42 @@ impl PastEventsComparison {
             topic: None,
             partition: None,
             earliest_ms: self.last_commit_ms,
+            kept_row: event.kept_row.as_ref().map(|receipt| {
+                let mut stamps = SchemaStamps::default();
+                if let ScanOutcome::Record(record) = &event.outcome {
+                    stamps.add_schemas_of(record);
+                }
+                KeptRowLabel {
+                    table: receipt.table.name.clone(),
+                    print: receipt.print.0.to_vec(),
+                    stamps: stamps.0,
+                }
+            }),
         }
+    }
+
+    /// Why a record of the target cannot show that a row was delivered; `None` if it can.
+    pub(super) fn explain_why_records_prove_nothing(&self) -> Option<String> {
+        let has_envelope =
+            || (!self.fingerprinter.compares_values).then_some("a row does not tell all of its envelope");
+        let unreadable = self.target.as_ref().err().map(DeliveryError::to_string);
+        unreadable.or_else(|| has_envelope().map(str::to_owned))
+    }
+
+    /// `take` gets each kept row for which the target has a record with the same id, key and value.
+    pub(super) async fn find_kept_rows(mut self, mut take: impl FnMut(KeptRowLabel)) -> io::Result<()> {
+        let (mut matches, _) = self.match_with_widening_search().await?;
+        let mut matched = matches.events.read_sorted()?;
+        while let Some(event) = matched.next_if(|_| true)? {
+            let differs =
+                |found: &FoundCopies| found.has_other_key || found.has_other_value || found.has_earlier_encoding;
+            // Only a record without an id has `key_and_time`.
+            if event.key_and_time.is_none() && event.copies.is_some_and(|found| !differs(&found)) {
+                self.labels.read(event.label)?.kept_row.into_iter().for_each(&mut take);
+            }
+        }
+        close_in_background(self.target);
+        Ok(())
     }
 
     fn add_expected_record(
@@ -375,11 +411,14 @@ impl PastEventsComparison {
             }
             self.tally.add(event.label, fate);
         }
-        // Closing a Kafka client blocks.
-        let target = self.target;
-        tokio::task::spawn_blocking(move || drop(target));
+        close_in_background(self.target);
         Ok((self.tally, self.labels))
     }
+}
+
+/// Closing a Kafka client blocks.
+fn close_in_background(target: Result<TargetReader, DeliveryError>) {
+    tokio::task::spawn_blocking(move || drop(target));
 }
 
 /// Makes the read of the record's topic start early enough for this event.

@@ -278,6 +278,7 @@ mod tests {
                 topic: None,
                 partition,
                 earliest_ms: hour * HOUR_MS,
+                kept_row: None,
             };
             OrderingKeyHistory::default()
                 .classify_missing_event(&label, &[retention(0, 1), retention(1, 5)], clues)

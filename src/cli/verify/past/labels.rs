@@ -1,4 +1,4 @@
-//! Keeps the facts that a report needs about each event in a temporary file. They include no key and no payload.
+//! Keeps the facts that a report needs about each event in a temporary file. They include no payload.
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Seek, SeekFrom, Write};
@@ -18,6 +18,14 @@ pub(super) struct EventLabel {
     pub(super) partition: Option<i32>,
     /// The earlier of the event's time and its record's timestamp.
     pub(super) earliest_ms: i64,
+    pub(super) kept_row: Option<KeptRowLabel>,
+}
+
+/// A row that the clean-up keeps, and the schemas of its record.
+pub(super) struct KeptRowLabel {
+    pub(super) table: String,
+    pub(super) print: Vec<u8>,
+    pub(super) stamps: Vec<u8>,
 }
 
 /// Why today's pipeline file makes no record of an event.
@@ -27,7 +35,8 @@ pub(super) struct EventRefusal {
 }
 
 struct_as_disk_entry!(EventRefusal: is_skipped, reason);
-struct_as_disk_entry!(EventLabel: id, position, time_us, is_before_checkpoint, dead_letter, refusal, topic, partition, earliest_ms);
+struct_as_disk_entry!(EventLabel: id, position, time_us, is_before_checkpoint, dead_letter, refusal, topic, partition, earliest_ms, kept_row);
+struct_as_disk_entry!(KeptRowLabel: table, print, stamps);
 
 pub(super) struct EventLabelFile {
     file: BufWriter<File>,

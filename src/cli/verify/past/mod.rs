@@ -9,6 +9,7 @@ mod dead_letters;
 mod disk_sort;
 mod earlier_encodings;
 mod fate;
+pub(super) mod kept_rows;
 mod labels;
 mod matching;
 mod report;
@@ -34,6 +35,7 @@ use comparison::PastEventsComparison;
 use dead_letters::DeadLetterIndex;
 use fate::EventFate;
 use report::{PastEventsReport, choose_verdict};
+use tally::FateTally;
 
 const WORDS: CommandVerbForms = CommandVerbForms {
     verb: "verify",
@@ -56,7 +58,8 @@ pub(super) async fn verify_past_time_range(
     let is_from_rows = matches!(events.origin, ReplayOrigin::Rows { .. });
     let letters = DeadLetterIndex::read(&file.pipeline, pipeline.sink.id(), arguments.pipeline.state_dir()).await;
     let letters = letters.map_err(Box::new)?;
-    let mut comparison = PastEventsComparison::connect(arguments, pipeline, letters, is_from_rows)
+    let tally = FateTally::new(arguments.limit, arguments.show_values);
+    let mut comparison = PastEventsComparison::connect(tally, pipeline, letters, is_from_rows)
         .await
         .map_err(VerifyError::TemporaryFile)?;
     let capture_faults =

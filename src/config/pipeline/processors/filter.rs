@@ -36,6 +36,16 @@ pub struct FilterConfig {
     pub demand: MatchMode,
 }
 
+impl FilterConfig {
+    /// A text that changes with each setting that decides which changes are dropped.
+    pub(crate) fn describe_choice(&self) -> String {
+        let patterns = [&self.tables, &self.kept_tables.include, &self.kept_tables.exclude];
+        let patterns = patterns.map(|patterns| Vec::from_iter(patterns.iter().map(OutboxPattern::as_str)));
+        let tests = (self.outboxes, &self.operations, &self.conditions, self.demand);
+        format!("{patterns:?} {tests:?}")
+    }
+}
+
 /// Whether a change must meet all of a filter's conditions, or only one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum MatchMode {

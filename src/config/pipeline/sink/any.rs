@@ -17,6 +17,16 @@ pub enum SinkConfig {
 }
 
 impl SinkConfig {
+    /// Whether an acknowledgement means that the target has the record. stdout and core NATS take a record even if
+    /// nobody reads it.
+    pub(crate) fn confirms_arrival(&self) -> bool {
+        match self {
+            Self::Kafka(_) | Self::Http(_) | Self::File(_) => true,
+            Self::Queue(queue) => !matches!(&queue.target, QueueTarget::Nats(nats) if !nats.jetstream),
+            Self::Stdout(_) => false,
+        }
+    }
+
     /// Returns the sink's name, used in metrics and logs.
     pub fn id(&self) -> &str {
         match self {

@@ -98,9 +98,11 @@ fn omitting_a_key_equals_setting_its_documented_default() {
             mapping_of(&mut without, &entry).remove(entry.key.name);
             let is_seen = seen.entry(entry.at.typed.clone()).or_default();
             // A default can clash with another key of the file.
-            let (Ok(with), Ok(without)) = (load(&with), load(&without)) else {
+            let (Ok(mut with), Ok(without)) = (load(&with), load(&without)) else {
                 continue;
             };
+            // The checksum covers the file's text, which differs.
+            with.pipeline.settings_checksum = without.pipeline.settings_checksum;
             *is_seen = true;
             if format!("{:?}", with.pipeline) != format!("{:?}", without.pipeline) {
                 faults.insert(format!("`{}` is not {default} by default", entry.at.typed));

@@ -5,13 +5,15 @@
 //! The first rule: each committed event arrives, or lies in a gap that tailpost named beforehand.
 //!
 //! A second play, [`tables`], has a backfill and a clean-up, and people work on the outbox tables. It adds the second rule:
-//! each row that tailpost deleted is in the target, or was skipped by the file's filter.
+//! each row that tailpost deleted is in the target, or was skipped by the file's filter. In a third play,
+//! [`split_table`], the filter's rows belong to another pipeline.
 //!
 //! `make test` plays two seeds of each. `make chaos RUN=people SEED=n SEEDS=200` plays 200 seeds from `n` on each database.
 
 mod deeds;
 mod ledger;
 mod remedies;
+mod split_table;
 mod stage;
 mod table_deeds;
 mod tables;
@@ -58,6 +60,11 @@ fn after_random_operator_actions_each_event_arrives_or_is_in_a_reported_gap(db: 
 over_each!(after_random_operator_actions_each_deleted_row_was_delivered: postgres, mariadb, mysql);
 fn after_random_operator_actions_each_deleted_row_was_delivered(db: Db) {
     play_seeds(db, tables::play);
+}
+
+over_each!(two_filtered_pipelines_delete_only_rows_that_one_of_them_has_delivered: postgres, mariadb, mysql);
+fn two_filtered_pipelines_delete_only_rows_that_one_of_them_has_delivered(db: Db) {
+    play_seeds(db, split_table::play);
 }
 
 fn play_seeds(db: Db, play: fn(&Servers, u64)) {

@@ -75,7 +75,7 @@ impl TableStage {
         bed.kafka.create_topic(&bed.events(), 1, &[]);
         kept_rows::allow_deletes(&bed);
         let more = format!(
-            "cleanup: {{after: {}s}}\n  checkpoint: {}\n  delivery: {{max_in_flight_events: 50}}",
+            "cleanup: {{after: {}s, delete_skipped: true}}\n  checkpoint: {}\n  delivery: {{max_in_flight_events: 50}}",
             random.random_range(0..3),
             store.settings(&bed)
         );
@@ -208,7 +208,6 @@ impl TableStage {
         self.rescued += self.last as usize - self.delivered().len();
         let mut replayed = self.relay.command(&["replay"], &["--kept"]);
         if replayed.code == 0 && replayed.stderr.contains("--accept-filtered") {
-            self.relay.command(&["cleanup"], &["--yes"]);
             replayed = self.relay.command(&["replay"], &["--kept", "--accept-filtered"]);
         }
         assert_eq!(replayed.code, 0, "{replayed:?}");
