@@ -37,7 +37,7 @@ pub use error::{
 };
 pub(crate) use error::{was_refused_after_masking, with_remedy_for_masked_event};
 pub use outbox::OutboxProcessor;
-pub(crate) use replay_filter::{DeadLetteredEvents, WantedEventIds};
+pub(crate) use replay_filter::{DeadLetteredEvents, SharedEventId, WantedEventIds};
 pub(crate) use unknown_columns::UnknownColumn;
 
 use crate::clients::schema_registry::{RegistryAndFormat, RegistryAnswer, SchemaRequest};

@@ -3,8 +3,8 @@
 //! Every event goes through all processors first, because the rules `sequence` and `unique` must see its neighbours.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
@@ -12,7 +12,7 @@ use super::filter::FilterProcessor;
 use super::{EventProblem, ProcessError, ProcessOutcome, ProcessorChain};
 use crate::config::pipeline::{FieldTest, FilterCondition, FilterLiteral, KeptTables, MatchMode};
 use crate::config::{FilterConfig, OutboxConfig, Pipeline, ProcessorConfig};
-use crate::model::event::ChangeEvent;
+use crate::model::event::{Change, ChangeEvent};
 use crate::model::position::RowIdentity;
 use crate::model::record::Record;
 use crate::model::skip::SkipReason;
@@ -55,25 +55,51 @@ impl DeadLetteredEvents {
     }
 }
 
-/// The events that an operator has listed, each by its id or its position. Remembers which of them were met.
+/// The events that an operator has listed, each by its id, by `OUTBOX:ID` or by its position. Remembers which of them
+/// were met.
 #[derive(Debug)]
-pub(crate) struct WantedEventIds(HashMap<Box<[u8]>, AtomicBool>);
+pub(crate) struct WantedEventIds {
+    /// The outbox of the first event that each id has matched.
+    met_in: HashMap<Box<[u8]>, OnceLock<Box<str>>>,
+    shared: OnceLock<SharedEventId>,
+}
+
+/// A wanted id that events of two outboxes have.
+#[derive(Debug, Clone)]
+pub(crate) struct SharedEventId {
+    pub(crate) id: String,
+    pub(crate) outboxes: [String; 2],
+}
 
 impl WantedEventIds {
     pub(crate) fn new<'a>(ids: impl Iterator<Item = &'a str>) -> Self {
-        Self(ids.map(|id| (id.as_bytes().into(), AtomicBool::new(false))).collect())
+        Self {
+            met_in: ids.map(|id| (id.as_bytes().into(), OnceLock::new())).collect(),
+            shared: OnceLock::new(),
+        }
     }
 
-    fn mark_found_if_wanted(&self, id: &[u8]) -> bool {
-        self.0
-            .get(id)
-            .inspect(|is_met| is_met.store(true, Ordering::Relaxed))
-            .is_some()
+    fn mark_found_if_wanted(&self, id: &[u8], outbox: &str) -> bool {
+        let Some(met_in) = self.met_in.get(id) else {
+            return false;
+        };
+        let first = met_in.get_or_init(|| outbox.into());
+        if **first != *outbox {
+            self.shared.get_or_init(|| SharedEventId {
+                id: String::from_utf8_lossy(id).into_owned(),
+                outboxes: [first.to_string(), outbox.to_owned()],
+            });
+        }
+        true
+    }
+
+    pub(crate) fn first_shared_id(&self) -> Option<SharedEventId> {
+        self.shared.get().cloned()
     }
 
     /// The ids that no event had, sorted.
     pub(crate) fn ids_not_found(&self) -> Vec<String> {
-        let unmet = self.0.iter().filter(|(_, is_met)| !is_met.load(Ordering::Relaxed));
+        let unmet = self.met_in.iter().filter(|(_, outbox)| outbox.get().is_none());
         let mut ids = Vec::from_iter(unmet.map(|(id, _)| String::from_utf8_lossy(id).into_owned()));
         ids.sort_unstable();
         ids
@@ -89,6 +115,8 @@ pub(super) struct ReplayEventFilter {
     refused: Option<Arc<DeadLetteredEvents>>,
     /// The text of the current event's position.
     position: String,
+    /// The current event's prefix, or its table as `schema.table`.
+    outbox: String,
     is_from_row: bool,
 }
 
@@ -129,6 +157,12 @@ fn field_equals_filter(name: &str, text: &str, outbox: Option<&OutboxConfig>) ->
 impl ReplayEventFilter {
     pub(super) fn begin_event(&mut self, event: &ChangeEvent) {
         (self.position, self.is_from_row) = (event.position.to_string(), event.position.is_backfilled());
+        self.outbox = match event.change.underlying_change() {
+            Change::Message(message) => message.prefix.to_string(),
+            Change::Row(row) => format!("{}.{}", row.table.schema, row.table.name),
+            Change::Oversized(oversized) => oversized.origin.name().to_owned(),
+            Change::Unreadable(_) => String::new(),
+        };
         self.conditions.iter_mut().for_each(|wanted| wanted.is_met = false);
     }
 
@@ -184,6 +218,7 @@ impl ProcessorChain {
             ids,
             refused,
             position: String::new(),
+            outbox: String::new(),
             is_from_row: false,
         }));
         self
@@ -200,7 +235,12 @@ impl ProcessorChain {
         // An oversized event has no fields, so it may be a wanted one.
         let is_oversized = error.is_some_and(|error| matches!(*error.problem, EventProblem::Oversized { .. }));
         let is_listed = |ids: &WantedEventIds| {
-            ids.mark_found_if_wanted(id) | ids.mark_found_if_wanted(replay_filter.position.as_bytes())
+            let ReplayEventFilter { position, outbox, .. } = &**replay_filter;
+            let in_outbox = [outbox.as_bytes(), b":", id].concat();
+            // Each name must be marked as met, so none is skipped.
+            [id, &in_outbox, position.as_bytes()]
+                .map(|name| ids.mark_found_if_wanted(name, outbox))
+                .contains(&true)
         };
         (is_oversized || replay_filter.conditions.iter().all(is_met))
             && replay_filter.ids.as_deref().is_none_or(is_listed)

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 
-use crate::processors::WantedEventIds;
+use crate::processors::{SharedEventId, WantedEventIds};
 use crate::sources::TimeRange;
 use crate::sources::replay::SharedReplayFindings;
 
@@ -25,8 +25,8 @@ pub(in crate::cli) struct RangeCoverageGaps {
     pub(super) tally: SharedReplayFindings,
     failures: Vec<String>,
     notes: Vec<String>,
-    /// Says that the oldest events of the range may be gone.
-    late_start: Option<String>,
+    /// The reasons why events of the range may be gone. They do not matter if each wanted id is found.
+    doubts: Vec<String>,
 }
 
 pub(in crate::cli) struct CoverageReport {
@@ -45,7 +45,7 @@ impl RangeCoverageGaps {
             tally: SharedReplayFindings::default(),
             failures: Vec::new(),
             notes: Vec::new(),
-            late_start: None,
+            doubts: Vec::new(),
         }
     }
 
@@ -55,6 +55,10 @@ impl RangeCoverageGaps {
 
     pub(in crate::cli) fn add_failure(&mut self, text: String) {
         self.failures.push(text);
+    }
+
+    pub(super) fn fail_unless_all_ids_are_met(&mut self, text: String) {
+        self.doubts.push(text);
     }
 
     pub(super) fn print_note(&mut self, text: String) {
@@ -72,7 +76,7 @@ impl RangeCoverageGaps {
         if self.overlaps_requested_range(first_us.unwrap_or(0), begins_us) {
             let done = self.words.done;
             let begins = Timestamp::from_microsecond(begins_us).unwrap_or_default();
-            self.late_start = Some(format!(
+            self.fail_unless_all_ids_are_met(format!(
                 "the events before {begins} may be gone, and were then not {done}: {cause}"
             ));
         }
@@ -91,8 +95,19 @@ impl RangeCoverageGaps {
         let unmet = self.ids_not_found();
         let has_met_all_ids = self.ids.is_some() && unmet.is_empty();
         self.report_source_read_problems(has_met_all_ids);
-        if let Some(text) = self.late_start.take().filter(|_| !has_met_all_ids) {
-            self.failures.insert(0, text);
+        if !has_met_all_ids {
+            self.failures.splice(..0, std::mem::take(&mut self.doubts));
+        }
+        if let Some(SharedEventId {
+            id,
+            outboxes: [one, other],
+        }) = self.ids.as_ref().and_then(|ids| ids.first_shared_id())
+        {
+            let (id, done) = (id.escape_debug().to_string(), self.words.done);
+            self.print_note(format!(
+                "`{one}` and `{other}` both have the id `{id:.80}`, and the events of both are {done}. To choose one, put \
+                 its outbox before the id, as in `{one}:{id:.80}`"
+            ));
         }
         if let count @ 1.. = unmet.len() {
             let named = Vec::from_iter(
@@ -102,7 +117,7 @@ impl RangeCoverageGaps {
                     .map(|id| format!("`{:.80}`", id.escape_debug().to_string())),
             );
             self.add_failure(format!(
-                "{count} of the given ids match no event to {} in the range, such as {}: check the ids, or give an earlier --since. \
+                "{count} of the given ids match no event to {} in the range, such as {}: check the ids and the filters, or give an earlier --since. \
                  For an id that a mask changes, give --where event_id=ID",
                 self.words.verb, named.join(", ")
             ));

@@ -37,7 +37,7 @@ pub(in crate::cli) struct EventSelection {
     /// Take only the events whose field has this value, such as aggregate_id=42. Can be given more than once.
     #[arg(long = "where", value_name = "FIELD=VALUE", value_parser = parse_field_condition)]
     pub(in crate::cli) conditions: Vec<(String, String)>,
-    /// Take only the event with this id or position. Can be given more than once.
+    /// Take only the event with this id or position. OUTBOX:ID chooses one outbox. Can be given more than once.
     #[arg(long = "id", value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     ids: Vec<String>,
     /// Like --id, for each line of this file. Give - for stdin.
@@ -58,6 +58,10 @@ pub(in crate::cli) struct EventSelection {
     /// Also take the events from before the pipeline's first start, or from before it selected their table or prefix.
     #[arg(long)]
     pub(in crate::cli) before_start: bool,
+    /// With rows: state that nobody has deleted rows of an accepted gap. A range with such a gap then takes every row,
+    /// whatever its time.
+    #[arg(long)]
+    no_rows_deleted: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -112,7 +116,12 @@ impl EventSelection {
             .into_iter()
             .chain(conditions)
             .filter_map(|(name, value)| Some(format_shell_option(name, &value?)));
-        String::from_iter(options) + if self.before_start { " --before-start" } else { "" }
+        let switches = [
+            (self.before_start, " --before-start"),
+            (self.no_rows_deleted, " --no-rows-deleted"),
+        ];
+        let switches = switches.into_iter().filter(|(is_given, _)| *is_given);
+        options.chain(switches.map(|(_, switch)| switch.to_owned())).collect()
     }
 
     /// The given options for ids, for a later command.
@@ -183,8 +192,13 @@ impl EventSelection {
             ReplayFrom::Rows if !pipeline.source.selects_outbox_tables() => {
                 "--from rows needs an outbox table, and the source has none: give --from log"
             }
-            ReplayFrom::Log if self.time_column.is_some() || !self.order_by.is_empty() || wants_kept_rows => {
-                "--time-column, --order-by and --kept have no effect on the log: give --from rows"
+            ReplayFrom::Log
+                if self.time_column.is_some()
+                    || !self.order_by.is_empty()
+                    || self.no_rows_deleted
+                    || wants_kept_rows =>
+            {
+                "--time-column, --order-by, --no-rows-deleted and --kept have no effect on the log: give --from rows"
             }
             _ if wants_kept_rows && pipeline.cleanup.is_none() => {
                 "--kept needs `cleanup` in the pipeline file: give --from rows instead"
@@ -204,20 +218,22 @@ impl EventSelection {
         gaps: &mut RangeCoverageGaps,
     ) -> ReplayOrigin {
         let (source, done) = (&pipeline.source, gaps.words.done);
+        // The clean-up has deleted no row from this time on.
+        let mut cleaned_until_us = if kept.is_some() { i64::MAX } else { i64::MIN };
         if let (Some(cleanup), None) = (&pipeline.cleanup, &kept) {
             let (now_us, earlier) = (
                 Timestamp::now().as_microsecond(),
                 published.reader_identity().and_then(|read_by| read_by.uncleaned),
             );
-            let begins_us = RetentionWindow::from_previous_and_retention_time(earlier, cleanup.after, now_us)
+            cleaned_until_us = RetentionWindow::from_previous_and_retention_time(earlier, cleanup.after, now_us)
                 .retention_start_us(now_us);
             let cause = format!(
                 "the clean-up deletes older rows (`cleanup.after` is {}). `replay --kept` sends the undelivered rows that it \
-                 has kept, but a row that the file has skipped may be gone",
+                 has kept",
                 format_duration(cleanup.after)
             );
             gaps.fail_if_range_starts_too_early(
-                begins_us,
+                cleaned_until_us,
                 past.first_run_as_lower_bound().map(FirstRun::row_time_lower_bound_us),
                 &cause,
             );
@@ -240,8 +256,37 @@ impl EventSelection {
         ReplayOrigin::Rows {
             time_column: self.time_column.clone(),
             order_by,
+            cleaned_until_us,
+            takes_every_row: self.judge_accepted_gap(published, kept.is_some(), gaps),
             kept,
         }
+    }
+
+    /// Rows cannot show that they hold all events of an accepted gap. Returns true if the operator has stated that.
+    fn judge_accepted_gap(&self, published: &Position, wants_kept_rows: bool, gaps: &mut RangeCoverageGaps) -> bool {
+        let now_us = Timestamp::now().as_microsecond();
+        let ended_us = published
+            .reader_identity()
+            .and_then(|read_by| read_by.end_of_gaps_us(now_us));
+        let Some(ended_us) = ended_us.filter(|ended_us| *ended_us > gaps.range_start_us()) else {
+            return false;
+        };
+        let ended = Timestamp::from_microsecond(ended_us).unwrap_or_default();
+        let gap = format!("an operator has accepted a gap before {ended:.0}");
+        if self.no_rows_deleted {
+            gaps.print_note(format!(
+                "{gap}, and any row may belong to it, so every row is {}, even one from before the first start",
+                gaps.words.done
+            ));
+        } else if wants_kept_rows && self.since.is_none() {
+            gaps.print_note(format!("{gap}; its events are lost if somebody has deleted their rows"));
+        } else {
+            gaps.fail_unless_all_ids_are_met(format!(
+                "{gap}, and the rows cannot show that they hold all of its events. Remedy: if nobody has deleted rows of \
+                 that gap, run `verify` with --no-rows-deleted, which names the replay of the missing events"
+            ));
+        }
+        self.no_rows_deleted
     }
 
     /// Finds the start in the log, and notes which of the wanted events lie before it.

@@ -30,6 +30,9 @@ pub struct ReaderIdentity {
     /// Whether an operator has set the position at any time, which may have skipped events.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub was_ever_set_by_hand: bool,
+    /// When the pipeline last started after an accepted gap, in microseconds since 1970.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gap_ended_us: Option<i64>,
     /// Whether an event of an unconfirmed pattern has been skipped.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_left_out: bool,
@@ -141,6 +144,13 @@ impl ReaderIdentity {
 
     pub fn has_operator_accepted_a_gap(&self) -> bool {
         self.flags.count > 0 || self.was_ever_set_by_hand
+    }
+
+    /// A time before which all accepted gaps lie; `None` if there was no gap. An earlier version of tailpost has not saved
+    /// that time, and `position set` leaves it to the next start.
+    pub fn end_of_gaps_us(&self, now_us: i64) -> Option<i64> {
+        let saved = self.gap_ended_us.filter(|_| !self.is_set_by_hand);
+        self.has_operator_accepted_a_gap().then(|| saved.unwrap_or(now_us))
     }
 
     /// Whether this reader sends to each destination of an `earlier` one, through a server that the earlier one had too.

@@ -32,8 +32,10 @@ pub(crate) struct RowReplay {
     /// Empty to let tailpost choose.
     pub(crate) order_by: Vec<String>,
     pub(crate) past: PublishHistory,
-    /// Whether the clean-up deletes the oldest rows. The command then knows how far back the rows reach.
-    pub(crate) is_cleaned: bool,
+    /// The clean-up may have deleted the rows before this time, in microseconds since 1970. The command reports that.
+    pub(crate) cleaned_until_us: i64,
+    /// Whether the rows are wanted whatever their time, because each may belong to a gap.
+    pub(crate) takes_every_row: bool,
     /// The pipeline file's backfill.
     pub(crate) backfill: Option<BackfillConfig>,
     pub(crate) tally: SharedReplayFindings,
@@ -108,11 +110,15 @@ impl RowReplay {
             // A name with a dot is a path into a JSON column.
             table.column_index(id.split_once('.').map_or(id, |(column, _)| column), remedy)?;
         }
-        let (in_range, now) = (table.time_condition(time, self.times), Timestamp::now());
-        let (history, earlier) = (
-            self.table_history(table),
-            self.unpublished_old_rows_sql_filter(table, fields, time),
-        );
+        let (history, now) = (self.table_history(table), Timestamp::now());
+        let (in_range, earlier) = match self.takes_every_row {
+            true => ("TRUE".to_owned(), "FALSE".to_owned()),
+            false => (
+                table.time_condition(time, self.times),
+                self.unpublished_old_rows_sql_filter(table, fields, time),
+            ),
+        };
+        let outside_range = |times| format!("({}) AND ({in_range}) IS NOT TRUE", table.time_condition(time, times));
         let future = TimeRange {
             since: Some(self.times.until.max(now + CLOCK_SKEW)),
             until: now + EASTMOST,
@@ -136,8 +142,8 @@ impl RowReplay {
         let conditions = [
             format!("({in_range}) AND ({earlier})"),
             is_unset,
-            table.time_condition(time, future),
-            table.time_condition(time, ahead_of_clock),
+            outside_range(future),
+            outside_range(ahead_of_clock),
             spent.map_or("FALSE".to_owned(), |spent| format!("{wanted} AND {spent}")),
         ];
         let [before_start, timeless, future, ahead_of_clock, spent] =
@@ -155,7 +161,9 @@ impl RowReplay {
                 && self.has_fewer_rows_than_backfill_sent(connection, table, time).await?,
             has_backfill_selection_changed: before_start > 0 && self.has_backfill_selection_changed(),
             lacks_zone: table.lacks_time_zone(time),
-            is_behind_commits: !self.past.wants_earlier && lag_suggests_time_zone_offset(&history),
+            is_behind_commits: !self.past.wants_earlier
+                && !self.takes_every_row
+                && lag_suggests_time_zone_offset(&history),
         };
         let mut findings = self.tally.lock_findings();
         if before_start > 0 && history.backfilled.is_none() && self.past.table_added_at_us(&table.table).is_some() {
@@ -206,8 +214,9 @@ impl RowReplay {
         fields: &TableFields<'_>,
         unpublished: &str,
     ) -> Result<bool, SourceError> {
-        let history = Some(self.table_history(table))
-            .filter(|history| !self.is_cleaned && self.overlaps_outbox_time_range(history));
+        let history = Some(self.table_history(table)).filter(|history| {
+            history.oldest_row_us >= Some(self.cleaned_until_us) && self.overlaps_outbox_time_range(history)
+        });
         let oldest = history.and_then(|history| Timestamp::from_microsecond(history.oldest_row_us?).ok());
         let (Some(oldest), Ok(time)) = (
             oldest,

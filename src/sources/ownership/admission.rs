@@ -189,6 +189,7 @@ impl PipelineIdentity {
             is_past_backfill,
             has_left_out: continued.has_left_out,
             was_ever_set_by_hand: continued.was_ever_set_by_hand,
+            gap_ended_us: continued.end_of_gaps_us(started_us),
             bare_ids: continued.bare_ids.clone(),
             flags,
             ..own
@@ -335,6 +336,11 @@ impl ApprovedStart {
         let read_by = self.read_by.map(|read_by| ReaderIdentity {
             selected: read_by.selected.union(&self.left_out),
             has_left_out,
+            // The gap lasts until now, because a new slot waits for the open transactions.
+            gap_ended_us: match self.recovery {
+                RecoveryOverride::Nothing => read_by.gap_ended_us,
+                RecoveryOverride::AcceptGap | RecoveryOverride::FromSlot => Some(Timestamp::now().as_microsecond()),
+            },
             bare_ids: self.bare_ids.get_or_init(|| read_by.bare_ids).clone(),
             ..read_by
         });

@@ -20,8 +20,8 @@ pub enum PostgresError {
     #[error(transparent)]
     Client(#[from] PostgresClientError),
     #[error(
-        "slot `{slot}` does not exist, so its log cannot be read. Remedy: run `tailpost check`. Once the pipeline runs \
-         again, `--from rows` reads the rows of a gap"
+        "slot `{slot}` does not exist or is invalid, so its log cannot be read. Remedy: run `tailpost check`. Once the \
+         pipeline runs again, `--from rows` reads the rows of a gap"
     )]
     NothingKept { slot: String },
     #[error(

@@ -84,6 +84,9 @@ pub(crate) enum ReplayOrigin {
     Rows {
         time_column: Option<String>,
         order_by: Vec<String>,
+        /// See [`RowReplay`] for these two.
+        cleaned_until_us: i64,
+        takes_every_row: bool,
         /// `None` unless only the rows that the clean-up keeps are wanted.
         kept: Option<Arc<KeptRowSet>>,
     },
@@ -171,6 +174,8 @@ impl PastEventSelection {
             ReplayOrigin::Rows {
                 time_column,
                 order_by,
+                cleaned_until_us,
+                takes_every_row,
                 kept,
             } => {
                 // A backfill leaves out the rows that the log has after its position, and those are the unpublished ones.
@@ -180,7 +185,8 @@ impl PastEventSelection {
                     time_column: time_column.clone(),
                     order_by: order_by.clone(),
                     past,
-                    is_cleaned: pipeline.cleanup.is_some(),
+                    cleaned_until_us: *cleaned_until_us,
+                    takes_every_row: *takes_every_row,
                     backfill: pipeline.backfill.clone(),
                     tally,
                 };

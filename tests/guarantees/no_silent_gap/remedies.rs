@@ -69,7 +69,10 @@ fn rows_skipped_with_the_accept_gap_flag_can_be_replayed(db: Db) {
     insert(&bed, 2);
     relay.start_ready();
     let replayed = relay.command(&["replay"], &["--since", "1h", "--from", "rows"]);
-    assert_eq!(replayed.code, 0, "{replayed:?}");
+    assert!(
+        replayed.code == 1 && replayed.stderr.contains("--no-rows-deleted"),
+        "{replayed:?}"
+    );
     assert_arrived(&bed, 1..=2);
 }
 

@@ -36,7 +36,8 @@ fn find_and_fill_gap(db: Db, from: &str, events: u64) -> u64 {
     assert_eq!(relay.wait_exit(deadline), 0);
     let (drained, checkpoint) = (begun.elapsed(), relay.checkpoint());
 
-    let (options, begun) = ([&RANGE[..], &["--from", from]].concat(), Instant::now());
+    let statement: &[&str] = if from == "rows" { &["--no-rows-deleted"] } else { &[] };
+    let (options, begun) = ([&RANGE[..], &["--from", from], statement].concat(), Instant::now());
     let mut first = RunningVerify::start(&relay, &options);
     let report = first.wait_for_report(1, deadline);
     let (verified, megabytes) = (begun.elapsed(), first.peak_bytes / 1_000_000);
@@ -139,4 +140,66 @@ fn verify_matches_changes_of_a_non_outbox_table_to_records_without_an_id_header(
     bed.app().run("DELETE FROM events");
     relay.run_once();
     verify(&relay, &[], 1, &[("found", 2), ("missing", 2)]);
+}
+
+over_each!(rows_cannot_show_that_a_gap_is_complete_unless_the_operator_says_that_none_were_deleted: postgres + mysql, mariadb);
+fn rows_cannot_show_that_a_gap_is_complete_unless_the_operator_says_that_none_were_deleted(db: Db) {
+    let bed = kept_rows::bed(db);
+    let mut relay = kept_rows::relay(&bed, "", "cleanup: {after: 7d}");
+    relay.run_once();
+    kept_rows::insert(&mut bed.app(), 0..2);
+    relay.run_once();
+    bed.app()
+        .run("INSERT INTO events (id, aggregate_id, payload, created_at) VALUES ('late', '1', '1', '2020-01-01')");
+    accept_gap(&bed, &relay);
+    relay.run_once();
+    let after_gap = jiff::Timestamp::now().to_string();
+
+    let report = verify(&relay, &["--from", "rows"], 3, &[("found", 2)]);
+    assert!(
+        report["doubts"][0].to_string().contains("--no-rows-deleted"),
+        "{report}"
+    );
+    let ended = relay.command(&["replay", "--from", "rows", "--dry-run"], &RANGE);
+    assert!(ended.code == 1 && ended.stdout.contains("2 events"), "{ended:?}");
+    let stated = ["--from", "rows", "--no-rows-deleted"];
+    let ended = relay.command(&["verify", "--json"], &[&RANGE[..], &stated].concat());
+    assert!(ended.code != 0 && ended.stdout.contains("\"late\""), "{ended:?}");
+    let ended = relay.command(&["replay", "--id", "late"], &[&RANGE[..], &stated].concat());
+    assert_eq!(ended.code, 0, "{ended:?}");
+    verify(&relay, &stated, 0, &[("found", 3)]);
+    let ended = relay.command(&["verify"], &["--from", "rows", "--since", &after_gap]);
+    assert_eq!(ended.code, 0, "{ended:?}");
+}
+
+#[test]
+fn verify_notices_rows_that_another_job_has_deleted_long_before_the_clean_up_would() {
+    let bed = kept_rows::bed(Db::Postgres);
+    let mut relay = kept_rows::relay(&bed, "", "cleanup: {after: 7d}");
+    relay.run_once();
+    kept_rows::insert(&mut bed.app(), 0..2);
+    relay.run_once();
+    bed.app().run("DELETE FROM events");
+    verify(&relay, &[], 3, &[]);
+}
+
+#[test]
+fn a_replay_by_an_id_that_two_outboxes_have_says_so_and_can_choose_one() {
+    let bed = kept_rows::bed(Db::Postgres);
+    bed.create_like("more", "events");
+    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "", "").replace(".events]", ".events, <schema>.more]"));
+    relay.run_once();
+    bed.app()
+        .run("INSERT INTO events (id, payload) VALUES ('2', '1'); INSERT INTO more (id, payload) VALUES ('2', '2')");
+    relay.run_once();
+    let replay = |id: &str| relay.command(&["replay", "--dry-run", "--id", id], &RANGE);
+    let (both, one) = (replay("2"), replay("public.more:2"));
+    assert!(
+        both.stdout.contains("2 events") && both.stderr.contains("`public.events:2`"),
+        "{both:?}"
+    );
+    assert!(
+        one.code == 0 && one.stdout.contains("1 events") && !one.stderr.contains("both"),
+        "{one:?}"
+    );
 }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use crate::support::beds::kept_rows;
+use crate::support::beds::kept_rows::skip_the_log as accept_gap;
 use crate::support::faults::remedy::run_command;
 use crate::support::relay::Relay;
 use crate::support::verify::RunningVerify;
@@ -55,18 +55,6 @@ fn replay_warns_of_erasing(relay: &Relay, options: &[&str]) -> bool {
     let ended = relay.command(&["replay"], &[&RANGE, options].concat());
     assert_eq!(ended.code, 0, "{ended:?}");
     ended.stderr.contains("can erase a newer record")
-}
-
-/// Moves the checkpoint past the events that wait.
-fn accept_gap(bed: &Bed, relay: &Relay) {
-    let Bed::Mysql(mysql) = bed else {
-        return kept_rows::skip_the_log(bed, relay);
-    };
-    let ended = relay.command(
-        &["position", "set"],
-        &["--gtid", &mysql.gtids().to_string(), "--accept-gap"],
-    );
-    assert_eq!(ended.code, 0, "{ended:?}");
 }
 
 /// Writes an event for each id. The first letter of the id is its key.

@@ -96,14 +96,6 @@ pub(super) async fn verify_past_time_range(
         tally.counts.insert(EventFate::Waiting, count);
         notes.push("the waiting events have no rows in the range; `tailpost tail --pending` shows them".to_owned());
     }
-    if is_from_rows
-        && checkpoint
-            .reader_identity()
-            .is_some_and(|read_by| read_by.has_operator_accepted_a_gap())
-    {
-        notes
-            .push("an operator has accepted a gap; its events are not seen here if their rows were deleted".to_owned());
-    }
     if is_from_rows && tally.counts[&EventFate::Skipped] > 0 {
         match arguments.selection.from {
             Some(_) => notes.push(SKIPPED_ROWS_MAY_HAVE_CHANGED.to_owned()),

@@ -58,7 +58,8 @@ pub(crate) async fn copy_slot(
     original: &str,
     name: &str,
 ) -> Result<Option<SlotFacts>, PostgresError> {
-    if control.query_slot(original).await?.is_none() {
+    let slot = control.query_slot(original).await?;
+    if slot.is_none_or(|slot| slot.invalidation_cause().is_some()) {
         let slot = original.to_owned();
         return Err(PostgresError::NothingKept { slot });
     }
