@@ -48,7 +48,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The clean-up of pipeline {{ $labels.pipeline }} keeps rows that may not have been delivered"
-          description: "tailpost status names the tables. tailpost replay --kept sends the rows, and tailpost cleanup deletes them after a dry run."
+          description: "tailpost status names the tables. tailpost replay --kept sends the rows that the target lacks, and the clean-up then deletes them."
       - alert: TailpostGroup
         expr: tailpost_group_ready == 0
         for: 5m
@@ -69,11 +69,11 @@ groups:
           summary: A deleted pipeline file has left its slot behind
           description: "The slot makes PostgreSQL keep its log until the disk is full. tailpost status names the slot and the remedy."
       - alert: TailpostDeadLetters
-        expr: sum by (pipeline) (increase(tailpost_events_dead_lettered_total[15m])) >= 1
+        expr: (sum by (pipeline) (tailpost_dead_letters_stored{state="open"}) > 0 or sum by (pipeline) (increase(tailpost_events_dead_lettered_total[15m]))) >= 1
         labels: {severity: warning}
         annotations:
-          summary: "Pipeline {{ $labels.pipeline }} has new dead letters"
-          description: "{{ $value | humanize }} events were dead-lettered in the last 15 minutes."
+          summary: "Pipeline {{ $labels.pipeline }} has dead letters"
+          description: "{{ $value | humanize }} dead letters are open, or were stored in the last 15 minutes."
       - alert: TailpostSkipped
         expr: sum by (pipeline) (increase(tailpost_events_skipped_by_policy_total[15m])) >= 1
         labels: {severity: warning}

@@ -66,7 +66,9 @@ pub struct PipelineReport {
     /// `None` without a clean-up, and before its first count. Older versions omit this field.
     #[serde(default)]
     pub kept_rows: Option<KeptRows>,
-    /// Number of dead letters that are open after `give-up --stopped`. Older versions omit this field.
+    /// Number of stored dead letters that no replay has delivered, at the last count. Older versions omit this field.
+    pub open_dead_letters: u64,
+    /// The earlier name of `open_dead_letters`.
     pub open_after_give_up: u64,
     /// Whether an operator has paused the pipeline, regardless of its state.
     pub paused: bool,
@@ -310,9 +312,9 @@ impl Report {
 }
 
 impl PipelineReport {
-    pub(super) fn describe_given_up_dead_letters(&self) -> Option<String> {
-        let count = self.open_after_give_up;
-        (count > 0).then(|| format!("{count} dead letters are open after `give-up --stopped`. Remedy: replay or purge them with `tailpost dlq`"))
+    pub(super) fn describe_open_dead_letters(&self) -> Option<String> {
+        let count = self.open_dead_letters.max(self.open_after_give_up);
+        (count > 0).then(|| format!("{count} dead letters are open. Remedy: replay or purge them with `tailpost dlq`"))
     }
 
     /// Removes the keys of events, for a reader without the token.
@@ -375,7 +377,8 @@ impl PipelineReport {
             left_out: s.left_out,
             left_out_earlier: s.left_out_earlier,
             kept_rows: s.kept_rows,
-            open_after_give_up: s.open_after_give_up,
+            open_dead_letters: s.open_dead_letters,
+            open_after_give_up: s.open_dead_letters,
             paused: s.paused,
             at_rest: s.paused && s.rests && s.sinks.iter().all(|sink| sink.in_flight_records == 0),
             last_error_at: s.last_error_at.map(unix_seconds),

@@ -58,7 +58,7 @@ pub(super) fn status_detail_lines(pipeline: &PipelineReport) -> Vec<StatusLine> 
     let claimed = format!("{claimed} in flight; with the sink: {records}, {bytes}");
     say("claimed", Some(claimed));
     say("dead", Some(format_counts_by_reason(&p.events.dead_lettered)));
-    say("given up", p.describe_given_up_dead_letters());
+    say("dead letters", p.describe_open_dead_letters());
     say("skipped", Some(format_counts_by_reason(&p.events.skipped)));
     say("left out", p.left_out.clone());
     say("kept rows", p.describe_rows_kept_by_cleanup());

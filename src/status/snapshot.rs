@@ -76,7 +76,7 @@ pub struct StatusSnapshot {
     pub retry_delays: Histogram,
     pub stored_dead_letters: Option<DeadLetterCounts>,
     /// Number of dead letters that are open after `give-up --stopped`.
-    pub open_after_give_up: u64,
+    pub open_dead_letters: u64,
     pub outbox_sizes: Vec<OutboxSize>,
     /// Bytes of log that PostgreSQL keeps for `replay.keep`.
     pub replay_kept_bytes: Option<u64>,
@@ -317,7 +317,7 @@ impl PipelineStatus {
             end_to_end: inner.end_to_end.clone(),
             retry_delays: all_sinks.retry_delays,
             stored_dead_letters: inner.stored_dead_letters,
-            open_after_give_up: inner.open_after_give_up,
+            open_dead_letters: inner.open_dead_letters,
             outbox_sizes: inner.outbox_sizes.clone(),
             replay_kept_bytes: inner.replay_kept_bytes,
             kept_rows: inner.kept_rows.clone(),

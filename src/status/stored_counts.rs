@@ -48,14 +48,11 @@ impl PipelineStatus {
         self.scrapes.subscribe()
     }
 
-    /// Sets the counts of stored dead letters; `None` if counting failed.
+    /// Sets the counts of stored dead letters; `None` if counting failed. A failure does not end the alert.
     pub fn set_dead_letter_counts(&self, letters: Option<DeadLetterCounts>) {
-        self.lock_fields().stored_dead_letters = letters;
-    }
-
-    /// Sets the number of dead letters that are open after `give-up --stopped`.
-    pub(crate) fn set_open_dead_letters_after_give_up(&self, count: u64) {
-        self.lock_fields().open_after_give_up = count;
+        let mut fields = self.lock_fields();
+        fields.stored_dead_letters = letters;
+        fields.open_dead_letters = letters.map_or(fields.open_dead_letters, |letters| letters.open);
     }
 
     pub fn set_outbox_sizes(&self, sizes: Vec<OutboxSize>) {

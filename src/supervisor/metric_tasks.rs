@@ -1,7 +1,7 @@
-//! Background tasks that count stored dead letters and outbox rows for the metrics.
+//! Background tasks that count stored dead letters and outbox rows.
 //!
-//! The tasks count only after a metrics scrape, so an unmonitored process queries no server. If a count fails, its
-//! metric is absent and nothing else is affected. Only after `give-up --stopped` are dead letters counted without a scrape.
+//! Dead letters are counted at the start, and again while some are open. Any other count follows a metrics scrape, so an
+//! unmonitored process queries no server. If a count fails, its metric is absent and nothing else is affected.
 
 use std::error::Error;
 use std::path::Path;
@@ -10,16 +10,15 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_blocking};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tracing::Instrument;
 
 use crate::config::{Pipeline, SourceConfig};
 use crate::model::report::error_text::error_chain;
 use crate::model::report::shell::pipeline_arguments;
 use crate::sources::database;
-use crate::status::{PipelineStatus, State};
+use crate::status::{DeadLetterCounts, PipelineStatus, State};
 use crate::stores::dead_letters::DeadLetterCounter;
-use crate::stores::marks::{OneLineStateFile, StateFileKind};
 
 /// Minimum time between two counts of a local file. `REMOTE_PACE` applies to counts that query a server.
 const LOCAL_PACE: Duration = Duration::from_secs(1);
@@ -37,18 +36,13 @@ pub(super) fn start_metric_tasks(
     if let Some(census) = given_up() {
         tasks.spawn(warn_of_given_up_events(census, pipeline_arguments(file, state_dir)).in_current_span());
     }
-    if let Some(census) = DeadLetterCounter::new(pipeline, state_dir).or_else(given_up) {
-        tasks.spawn(count_dead_letters(census, MetricTaskState::new(status)).in_current_span());
-    }
-    let note = OneLineStateFile::new(state_dir, &pipeline.name, StateFileKind::GivenUp);
-    if note.read().is_some() {
-        let stores = DeadLetterCounter::new(pipeline, state_dir)
+    let stores = Vec::from_iter(
+        DeadLetterCounter::new(pipeline, state_dir)
             .into_iter()
-            .chain(given_up())
-            .collect();
-        tasks.spawn(
-            update_open_dead_letter_count_until_zero(stores, note, MetricTaskState::new(status)).in_current_span(),
-        );
+            .chain(given_up()),
+    );
+    if !stores.is_empty() {
+        tasks.spawn(count_dead_letters(stores, MetricTaskState::new(status)).in_current_span());
     }
     if pipeline.source.selects_outbox_tables() {
         tasks.spawn(measure_outbox_tables(pipeline.source.clone(), MetricTaskState::new(status)).in_current_span());
@@ -67,47 +61,38 @@ async fn warn_of_given_up_events(mut census: DeadLetterCounter, arguments: Strin
     }
 }
 
-/// The counters of this process lack an event that another process has given up. Deletes the `note` at the end.
-async fn update_open_dead_letter_count_until_zero(
-    mut stores: Vec<DeadLetterCounter>,
-    note: OneLineStateFile,
-    mut counter: MetricTaskState,
-) {
-    let pace = if stores.iter().any(DeadLetterCounter::is_remote) {
-        REMOTE_PACE
-    } else {
-        LOCAL_PACE
-    };
+/// The counters of this process lack the dead letters of earlier runs and of other instances.
+async fn count_dead_letters(mut stores: Vec<DeadLetterCounter>, mut counter: MetricTaskState) {
+    let is_remote = stores.iter().any(DeadLetterCounter::is_remote);
+    let pace = if is_remote { REMOTE_PACE } else { LOCAL_PACE };
+    // The number of stream starts at which no letter was open. A later start may follow another instance's run.
+    let mut none_open_at = None;
     loop {
+        let is_due = |status: &PipelineStatus| none_open_at != Some(status.stream_start_count());
+        while !(counter.is_active() && is_due(&counter.status)) {
+            let patience = if is_due(&counter.status) {
+                LOCAL_PACE
+            } else {
+                REMOTE_PACE
+            };
+            if timeout(patience, counter.wait_for_scrape()).await == Ok(true) {
+                break;
+            }
+        }
+        let starts = counter.status.stream_start_count();
         let counting = spawn_blocking(move || {
-            let open: Result<u64, _> = stores
-                .iter_mut()
-                .map(|store| store.count().map(|counts| counts.open))
-                .sum();
-            (open, stores)
+            let counts: Result<Vec<_>, _> = stores.iter_mut().map(DeadLetterCounter::count).collect();
+            (counts, stores)
         });
         let Ok((counted, same)) = counting.await else { return };
         stores = same;
-        if let Some(open) = counter.ok_or_log_once("dead letters", counted) {
-            counter.status.set_open_dead_letters_after_give_up(open);
-            if open == 0 {
-                // If the note stays, the next start only counts once more.
-                let _ = std::fs::remove_file(&note.path);
-                return;
-            }
-        }
-        sleep(pace).await;
-    }
-}
-
-async fn count_dead_letters(mut census: DeadLetterCounter, mut counter: MetricTaskState) {
-    let pace = if census.is_remote() { REMOTE_PACE } else { LOCAL_PACE };
-    while counter.wait_for_scrape().await {
-        let Ok((counted, same)) = spawn_blocking(move || (census.count(), census)).await else {
-            return counter.status.set_dead_letter_counts(None);
-        };
-        census = same;
-        let letters = counter.ok_or_log_once("dead letters", counted);
+        let letters = counter
+            .ok_or_log_once("dead letters", counted)
+            .map(|counts| DeadLetterCounts {
+                open: counts.iter().map(|count| count.open).sum(),
+                replayed: counts.iter().map(|count| count.replayed).sum(),
+            });
+        none_open_at = letters.filter(|letters| letters.open == 0).map(|_| starts);
         counter.status.set_dead_letter_counts(letters);
         sleep(pace).await;
     }
@@ -138,10 +123,15 @@ impl MetricTaskState {
         }
     }
 
-    /// Waits for the next metrics scrape. A stand-by ignores scrapes and leaves the counting to the active instance.
+    /// A stand-by leaves the counting to the active instance.
+    fn is_active(&self) -> bool {
+        !matches!(self.status.state(), State::Starting | State::StandBy { .. })
+    }
+
+    /// Waits for the next metrics scrape of an active instance. Cancel safe.
     async fn wait_for_scrape(&mut self) -> bool {
         while self.scrapes.changed().await.is_ok() {
-            if !matches!(self.status.state(), State::Starting | State::StandBy { .. }) {
+            if self.is_active() {
                 return true;
             }
         }
@@ -151,7 +141,7 @@ impl MetricTaskState {
     /// Logs the first of several failures in a row.
     fn ok_or_log_once<T>(&mut self, what: &str, result: Result<T, impl Error>) -> Option<T> {
         if let (false, Err(error)) = (std::mem::replace(&mut self.is_failing, result.is_err()), &result) {
-            tracing::info!(cause = %error_chain(error), "cannot count {what} for the metrics; events are not affected");
+            tracing::info!(cause = %error_chain(error), "cannot count {what}; events are not affected");
         }
         result.ok()
     }

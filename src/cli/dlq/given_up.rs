@@ -17,7 +17,7 @@ use crate::sources::{ReadAhead, RecoveryOverride};
 use crate::status::{PipelineStatus, PlannedGiveUp, State};
 use crate::stores::dead_letters::given_up_events_file_name;
 use crate::stores::leftovers::has_pipeline_used_state_folder;
-use crate::stores::marks::{OneLineStateFile, PipelinePresence, StateFileKind};
+use crate::stores::marks::PipelinePresence;
 use crate::supervisor::{self, RunOptions};
 
 const STATE_POLL: Duration = Duration::from_millis(50);
@@ -138,7 +138,6 @@ pub(in crate::cli) async fn run_pipeline_to_give_up_event(
     if given_up.is_empty() {
         Err(StoppedGiveUpError::Skipped)
     } else {
-        OneLineStateFile::new(state_dir, &status.name, StateFileKind::GivenUp).write_best_effort(&plan.event);
         Ok(given_up)
     }
 }

@@ -235,8 +235,8 @@ fn find_pipeline_alerts(p: &PipelineReport, now: u64, thresholds: &AlertThreshol
     if let Some(limit) = t.dead_letters.limit_if_reached(p.states.dead) {
         let text = counted(p.states.dead, "dead letters since the process started", limit);
         alert(AlertKind::DeadLetters, text);
-    } else if t.dead_letters.limit_if_reached(p.open_after_give_up).is_some()
-        && let Some(text) = p.describe_given_up_dead_letters()
+    } else if t.dead_letters.limit_if_reached(p.open_dead_letters).is_some()
+        && let Some(text) = p.describe_open_dead_letters()
     {
         alert(AlertKind::DeadLetters, text);
     }

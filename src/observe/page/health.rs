@@ -108,7 +108,7 @@ impl Health {
         }
         warnings.extend(
             pipeline
-                .describe_given_up_dead_letters()
+                .describe_open_dead_letters()
                 .map(|cause| ("dead letters", cause)),
         );
         let (level, word) = match warnings.first() {

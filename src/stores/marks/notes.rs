@@ -23,7 +23,7 @@ pub(crate) enum StateFileKind {
     Failover,
     /// The absolute path of the file that the pipeline last ran from.
     PipelineFile,
-    /// The position of an event that was given up while the pipeline was stopped.
+    /// Only earlier versions of tailpost write this file. `tailpost remove` deletes it.
     GivenUp,
     /// The registry's ids of the schemas that the pipeline has encoded by.
     SchemaIds,

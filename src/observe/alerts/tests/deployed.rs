@@ -105,7 +105,7 @@ fn every_promql_expression_uses_only_existing_metrics_and_labels() {
                     "{name} has no label {}: {text}",
                     matcher.name
                 );
-                if matcher.name == "state" {
+                if matcher.name == "state" && name != "tailpost_dead_letters_stored" {
                     let mut states = matcher.value.split('|');
                     assert!(states.all(|state| State::NAMES.contains(&state)), "{text}");
                 }
