@@ -170,10 +170,12 @@ pub(crate) fn not_ready_reasons(
     );
     let of_parts = [
         (PipelinePart::Source, troubles.start_obstacle),
-        // The source's problem survives reconnects, but is reported only while the source is streaming.
+        // The source's problem survives reconnects, but is reported only while the source is connected.
         (
             PipelinePart::Source,
-            troubles.source.filter(|_| *state == State::Streaming),
+            troubles
+                .source
+                .filter(|_| matches!(state, State::Starting | State::Streaming)),
         ),
         (PipelinePart::Sink, troubles.sink),
         (PipelinePart::Checkpoint, troubles.checkpoint),

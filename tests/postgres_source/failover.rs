@@ -69,12 +69,16 @@ impl Pair {
     /// Waits until the slot is usable after a promotion. For that, the primary's slot must have moved past what the
     /// standby needs.
     fn wait_in_step(&self) {
-        let (mut primary, mut standby) = (self.bed.admin(), connect(&self.other().admin_url));
+        self.wait_until_synchronised(self.bed.admin(), || connect(&self.other().admin_url));
+    }
+
+    fn wait_until_synchronised(&self, mut primary: Client, connect_to_standby: impl Fn() -> Client) {
         let ready = "SELECT synced AND NOT temporary AND invalidation_reason IS NULL FROM pg_replication_slots WHERE slot_name = $1";
         eventually(DEADLINE, "the slot in step on the standby", || {
             primary.emit("noise", "moves the slot");
             primary.execute("SELECT pg_log_standby_snapshot()", &[]).unwrap();
-            let row = standby.query_opt(ready, &[&self.bed.slot]).unwrap();
+            // A new connection wakes the server, which otherwise restarts a failed synchronisation only after a minute.
+            let row = connect_to_standby().query_opt(ready, &[&self.bed.slot]).unwrap();
             row.is_some_and(|row| row.get(0))
         });
     }
@@ -98,6 +102,29 @@ impl Pair {
         assert!(promoted);
         connect(&self.other().app_url)
     }
+}
+
+/// A planned switch-over: a clean stop and a promotion. Then the old primary follows the new one.
+fn switch_over(old: &OwnServer, new: &OwnServer) {
+    let (mut on_old, mut on_new) = (connect(&old.addresses().admin_url), connect(&new.addresses().admin_url));
+    let folder: String = on_old.query_one("SHOW data_directory", &[]).unwrap().get(0);
+    let slot: String = on_new.query_one("SHOW primary_slot_name", &[]).unwrap().get(0);
+    let port = new.variable("TAILPOST_TEST_PG_PORT");
+    for setting in [
+        format!("primary_conninfo = 'host=127.0.0.1 port={port} user=postgres password=postgres-pw dbname=outbox'"),
+        format!("primary_slot_name = '{slot}'"),
+    ] {
+        on_old.batch_execute(&format!("ALTER SYSTEM SET {setting}")).unwrap();
+    }
+    old.down();
+    on_new.execute("SELECT pg_promote()", &[]).unwrap();
+    on_new
+        .execute("SELECT pg_create_physical_replication_slot($1, true)", &[&slot])
+        .unwrap();
+    std::fs::write(format!("{folder}/standby.signal"), "").unwrap();
+    old.up();
+    let mut on_old = connect(&old.addresses().admin_url);
+    on_old.execute("SELECT pg_drop_replication_slot($1)", &[&slot]).unwrap();
 }
 
 fn payload(connection: u64, number: u64) -> String {
@@ -195,6 +222,58 @@ fn a_promotion_under_load_with_a_synchronised_slot_delivers_each_event_once() {
         relay.wait_halted(&["timeline 1, older than", "on timeline 2"]);
     }
     reader.exactly(expected.len() + 1);
+}
+
+#[test]
+fn after_a_switch_over_the_slot_of_the_former_primary_is_named_and_never_read() {
+    let kind = std::env::var("TAILPOST_TEST_PG_FAILOVER_KIND").unwrap_or_else(|_| "pg17".to_owned());
+    let pair = Pair::of(OwnServer::start(&kind, &[("OPTS", STANDBY)]), STANDBY);
+    let (bed, second) = (&pair.bed, pair.other());
+    let mut relay = bed.relay(&(pair.pipeline() + "  restart: {max_delay: 1s}\n"));
+    relay.start_ready();
+    pair.wait_in_step();
+    let drop_slot = format!("SELECT pg_drop_replication_slot('{}')", bed.slot);
+    let publish = |url: &str, number: usize| {
+        connect(url).emit("outbox", &payload(0, number as u64));
+        bed.reader(&["events"]).exactly(number);
+    };
+
+    switch_over(&pair.primary, &pair.standby);
+    publish(&second.app_url, 1);
+    relay.checked(0, &["warn  failover", &drop_slot]);
+    pair.standby.down();
+    relay.wait_not_ready(&drop_slot);
+    pair.standby.up();
+    publish(&second.app_url, 2);
+
+    bed.admin().batch_execute(&drop_slot).unwrap();
+    pair.wait_until_synchronised(connect(&second.admin_url), || bed.admin());
+    relay.checked(0, &["is synchronised to this standby"]);
+    switch_over(&pair.standby, &pair.primary);
+    publish(&bed.postgres.app_url, 3);
+    assert_eq!(relay.metric("tailpost_accepted_gaps_total", &[]), 0.0);
+}
+
+#[test]
+fn a_promoted_standby_that_waits_for_a_missing_slot_is_named_by_check_and_by_the_start() {
+    let pair = Pair::in_step();
+    let mut relay = pair.started();
+    pair.relay_what_the_standby_has();
+    pair.wait_in_step();
+    pair.bed.app().emit("outbox", &payload(0, 0));
+    relay.wait_settled(1);
+    let mut admin = connect(&pair.other().admin_url);
+    let mut set_awaited_slots = |slots: &str| {
+        let statement = format!("ALTER SYSTEM SET synchronized_standby_slots = '{slots}'");
+        admin.batch_execute(&statement).unwrap();
+        admin.execute("SELECT pg_reload_conf()", &[]).unwrap();
+    };
+    set_awaited_slots(&pair.standby.standby_slot());
+    pair.fail_over().emit("outbox", &payload(0, 1));
+    relay.wait_not_ready("synchronized_standby_slots");
+    relay.checked(1, &["FAIL  failover", "which does not exist"]);
+    set_awaited_slots("");
+    pair.bed.reader(&["events"]).exactly(2);
 }
 
 #[test]

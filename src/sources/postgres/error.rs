@@ -292,6 +292,12 @@ pub enum PostgresError {
     )]
     SlotOfPrimary { slot: String, address: String },
     #[error(
+        "replication slot `{slot}` on the standby at {address} seems to be left from its time as the primary: waiting \
+         until a primary of the DSN answers. Remedy: if that primary has the slot too, run SELECT \
+         pg_drop_replication_slot('{slot}') on the standby. To read a slot that was made on a standby, add target_session_attrs=standby to the DSN"
+    )]
+    SlotOfFormerPrimary { slot: String, address: String },
+    #[error(
         "the server at {address} is a standby: waiting until this address points to the primary, or the standby is \
          promoted. If you want to read from this standby, fix this error"
     )]
@@ -352,6 +358,7 @@ impl PostgresError {
             | Self::SlotNotOnStandby { .. }
             | Self::OnStandby { .. }
             | Self::SlotOfPrimary { .. }
+            | Self::SlotOfFormerPrimary { .. }
             | Self::SlotCreatedMeanwhile { .. }
             | Self::SessionAttributes { .. }
             // Reconnecting makes the server describe every table again. PostgreSQL 14 omits the description when a

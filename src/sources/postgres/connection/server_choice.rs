@@ -33,6 +33,8 @@ pub(crate) struct UsableServerSearch<'a> {
     tls: Arc<ClientConfig>,
     /// The DSN has more than one server.
     several: bool,
+    /// The DSN has more than one server, and does not ask for a standby.
+    prefers_primary: bool,
     untried: VecDeque<CandidateServer>,
     /// The error to report if no server is usable.
     failure: Option<PostgresError>,
@@ -66,6 +68,7 @@ impl<'a> UsableServerSearch<'a> {
             config,
             tls: tls::client_config(&config.dsn.ssl, tls::LIBPQ)?,
             several: endpoints.len() > 1,
+            prefers_primary: endpoints.len() > 1 && prefers_primary(&config.dsn),
             untried: session_attrs_to_try(&config.dsn).into_iter().flat_map(round).collect(),
             failure: None,
         })
@@ -95,7 +98,9 @@ impl<'a> UsableServerSearch<'a> {
         }
         tracing::debug!(error = %error_chain(&error), "cannot use this PostgreSQL server; trying the next server in the DSN");
         // Prefer a temporary error, so that the pipeline retries whatever is wrong with the other servers.
-        if self.failure.is_none() || error.recovery_action() == RecoveryAction::Retry {
+        // A slot that must be dropped says more than a later server's error.
+        let names_stale_slot = matches!(self.failure, Some(PostgresError::SlotOfFormerPrimary { .. }));
+        if self.failure.is_none() || error.recovery_action() == RecoveryAction::Retry && !names_stale_slot {
             self.failure = Some(error);
         }
         Ok(())
@@ -143,6 +148,12 @@ impl<'a> UsableServerSearch<'a> {
                     address: endpoint.address(),
                 });
             }
+            Some(slot) if in_recovery && is_slot_of_former_primary(slot, &server, self.prefers_primary) => {
+                return Err(PostgresError::SlotOfFormerPrimary {
+                    slot: config.slot.clone(),
+                    address: endpoint.address(),
+                });
+            }
             _ => {}
         }
         let reached = ConnectedServer {
@@ -161,6 +172,16 @@ impl<'a> UsableServerSearch<'a> {
         };
         Ok((reached, client))
     }
+}
+
+fn prefers_primary(dsn: &config::PostgresDsn) -> bool {
+    session_attrs_to_try(dsn).first() == Some(&TargetSessionAttrs::ReadWrite)
+}
+
+/// Judges a standby's own slot. Only a primary can create a failover slot. Without that mark, any slot may be from before
+/// a promotion. Reading it would leave the slot on today's primary behind, which then keeps the log for ever.
+fn is_slot_of_former_primary(slot: &SlotFacts, server: &ClusterFacts, prefers_primary: bool) -> bool {
+    slot.failover || prefers_primary && server.timeline > 1
 }
 
 pub(crate) async fn identify_system(client: &mut ReplicationClient) -> Result<ClusterFacts, PostgresError> {

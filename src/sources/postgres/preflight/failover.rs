@@ -2,7 +2,9 @@
 
 use crate::config;
 use crate::model::report::finding::Finding;
-use crate::sources::postgres::connection::control::{ControlConnection, SLOTS_FOLLOW, SlotFacts, quote_identifier};
+use crate::sources::postgres::connection::control::{
+    ControlConnection, SLOTS_FOLLOW, SlotFacts, column_value, quote_identifier,
+};
 use crate::sources::postgres::error::PostgresError;
 
 const SUBJECT: &str = "failover";
@@ -30,6 +32,9 @@ pub(super) async fn check_primary_failover_settings(
             _ => Finding::warning(SUBJECT, text),
         });
         return Ok(());
+    }
+    if slot.map_or(config.failover, |slot| slot.failover) {
+        findings.extend(check_awaited_standbys(control).await?);
     }
     let Some(slot) = slot.filter(|_| standbys > 0) else {
         return Ok(());
@@ -69,19 +74,52 @@ pub(super) async fn check_primary_failover_settings(
     Ok(())
 }
 
+/// Finds a slot in `synchronized_standby_slots` that confirms nothing. A standby gets that setting with its base backup,
+/// so after a promotion it names a slot of the old primary.
+async fn check_awaited_standbys(control: &ControlConnection) -> Result<Option<Finding>, PostgresError> {
+    const ACTION: &str = "read the slots in synchronized_standby_slots";
+    let sql = "SELECT name, slot_name IS NULL FROM ( \
+               SELECT lower(btrim(part, ' \"')) AS name \
+               FROM unnest(string_to_array(current_setting('synchronized_standby_slots'), ',')) AS part) AS named \
+               LEFT JOIN pg_replication_slots ON slot_name = name WHERE active IS NOT TRUE ORDER BY 2 DESC LIMIT 1";
+    let rows = control.query_rows(ACTION, sql, &[]).await?;
+    let Some(row) = rows.first() else { return Ok(None) };
+    let name: String = column_value(row, 0, ACTION)?;
+    let text = |state: &str| {
+        format!(
+            "the server sends tailpost no changes, because synchronized_standby_slots names the slot `{name}`, which \
+             {state}. Remedy: start that standby, or remove its slot from the setting"
+        )
+    };
+    Ok(Some(match column_value(row, 1, ACTION)? {
+        true => Finding::bad(SUBJECT, text("does not exist")),
+        false => Finding::warning(SUBJECT, text("no standby uses now")),
+    }))
+}
+
 /// Checks that a standby in the DSN has a usable copy of the slot.
 pub(super) async fn check_standby_slot_copy(
     control: &ControlConnection,
     config: &config::PostgresSourceConfig,
     findings: &mut Vec<Finding>,
 ) -> Result<(), PostgresError> {
-    if control.version() < SLOTS_FOLLOW {
-        return Ok(());
-    }
     let name = &config.slot;
     let slot = control.query_slot(name).await?;
+    if control.version() < SLOTS_FOLLOW && slot.is_none() {
+        return Ok(());
+    }
     let invalidation = slot.as_ref().and_then(SlotFacts::invalidation_cause);
     findings.push(match slot {
+        // A slot without failover may be one that the pipeline reads on this standby.
+        Some(slot) if !slot.synced && (slot.failover || slot.active_pid.is_none()) => Finding::warning(
+            SUBJECT,
+            format!(
+                "slot `{name}` on this standby is not synchronised with the primary's slot, and makes the standby keep \
+                 its log. Remedy: if it is left from this server's time as the primary, run SELECT \
+                 pg_drop_replication_slot('{name}') on this standby"
+            ),
+        ),
+        Some(slot) if !slot.synced => Finding::good(SUBJECT, format!("slot `{name}` is read on this standby")),
         Some(_) if invalidation.is_some() => Finding::warning(
             SUBJECT,
             format!(

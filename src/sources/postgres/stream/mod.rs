@@ -344,7 +344,10 @@ impl WalStream {
             return Err(PostgresError::Silent { silence });
         }
         let stalled = self.progress.stall_duration();
-        if let Some(stalled) = stalled.filter(|stalled| *stalled >= options.progress_timeout) {
+        // A start that is held back has nothing to show but its cause.
+        let is_held_at_start =
+            !self.is_announced && matches!(observed.borrow().walsender, Some(WalsenderState::HeldBack(_)));
+        if let Some(stalled) = stalled.filter(|stalled| *stalled >= options.progress_timeout || is_held_at_start) {
             self.report_stall_reason_or_fail(stalled, &observed.borrow(), log)?;
         }
         // Request a keep-alive to learn how far the server has read. The server may stay silent while it has no events
