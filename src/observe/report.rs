@@ -553,7 +553,9 @@ pub(super) mod tests {
         })]);
         for _ in 0..2 {
             status.record_component_retry(PipelinePart::Source, Duration::from_secs(30));
-            view.set_waiting("connect to <PostgreSQL> & fail".to_owned());
+            status.enter_state(State::Waiting {
+                reason: "connect to <PostgreSQL> & fail".to_owned(),
+            });
         }
         status
     }

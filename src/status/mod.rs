@@ -149,6 +149,8 @@ pub(crate) struct StatusFields {
     retry_delays: Histogram,
     stored_dead_letters: Option<DeadLetterCounts>,
     open_dead_letters: u64,
+    /// Whether the state is `Waiting` only because the relay takes no events.
+    is_source_waiting_for_room: bool,
     outbox_sizes: Vec<OutboxSize>,
     replay_kept_bytes: Option<u64>,
     kept_rows: Option<KeptRows>,
@@ -285,6 +287,7 @@ impl PipelineStatus {
                 retry_delays: Histogram::default(),
                 stored_dead_letters: None,
                 open_dead_letters: 0,
+                is_source_waiting_for_room: false,
                 outbox_sizes: Vec::new(),
                 replay_kept_bytes: None,
                 kept_rows: None,
@@ -467,6 +470,7 @@ impl PipelineStatus {
         if state.is_stopped_or_failed() {
             inner.retry = None;
         }
+        inner.is_source_waiting_for_room &= inner.state == state;
         inner.state = state;
     }
 

@@ -75,7 +75,7 @@ pub struct StatusSnapshot {
     /// Histogram of the retry delays of all sinks and the source.
     pub retry_delays: Histogram,
     pub stored_dead_letters: Option<DeadLetterCounts>,
-    /// Number of dead letters that are open after `give-up --stopped`.
+    /// Number of stored dead letters that no replay has delivered.
     pub open_dead_letters: u64,
     pub outbox_sizes: Vec<OutboxSize>,
     /// Bytes of log that PostgreSQL keeps for `replay.keep`.
@@ -262,6 +262,7 @@ impl PipelineStatus {
         }
         let troubles = PartProblems {
             source: inner.source_trouble.as_deref(),
+            is_source_waiting_for_room: inner.is_source_waiting_for_room,
             start_obstacle: inner.start_obstacle.as_deref(),
             not_captured: &inner.not_captured,
             sink: trouble_of_sinks.as_deref(),

@@ -73,9 +73,10 @@ impl SourceStatus {
         StartObstacle(self)
     }
 
-    /// Notes that the source has closed its connection for now.
+    /// Notes that the source has closed its connection until the relay has room.
     pub fn set_waiting(&self, reason: String) {
         self.0.enter_state(State::Waiting { reason });
+        self.0.lock_fields().is_source_waiting_for_room = true;
     }
 
     /// Sets or clears the reason why no events arrive although the log advances. The reason survives reconnects.

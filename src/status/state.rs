@@ -137,6 +137,7 @@ pub struct SinkRetry {
 pub(crate) struct PartProblems<'a> {
     /// Why no events arrive although the source is streaming.
     pub(crate) source: Option<&'a str>,
+    pub(crate) is_source_waiting_for_room: bool,
     pub(crate) start_obstacle: Option<&'a str>,
     pub(crate) not_captured: &'a [String],
     pub(crate) sink: Option<&'a str>,
@@ -146,13 +147,26 @@ pub(crate) struct PartProblems<'a> {
 }
 
 /// Lists the reasons why a pipeline is not ready: first a pause, then its state, then the problems of its parts.
+/// A wait for room comes last, because it is only their result.
 pub(crate) fn not_ready_reasons(
     state: &State,
     is_paused: bool,
     retry: Option<&RestartWait>,
     troubles: &PartProblems<'_>,
 ) -> Vec<NotReady> {
-    let waiting_part = retry.map_or(PipelinePart::Source, |retry| retry.part);
+    // The source is well if it waits for room. The part that takes no events has the fault.
+    let blocked_parts = [
+        (PipelinePart::Sink, troubles.sink),
+        (PipelinePart::Registry, troubles.registry),
+        (PipelinePart::Audit, troubles.audit),
+    ];
+    let blocking = blocked_parts
+        .into_iter()
+        .find_map(|(part, trouble)| trouble.map(|_| part));
+    let waiting_part = match troubles.is_source_waiting_for_room {
+        true => blocking.unwrap_or(PipelinePart::Sink),
+        false => retry.map_or(PipelinePart::Source, |retry| retry.part),
+    };
     let of_state = match state {
         State::Streaming | State::Paused => None,
         State::Starting => Some((PipelinePart::Source, "starting".to_owned())),
@@ -188,7 +202,11 @@ pub(crate) fn not_ready_reasons(
         .map(|line| (PipelinePart::Source, Some(line.as_str())));
     let of_parts = not_captured.chain(of_parts).filter(|_| is_at_work);
     let of_parts = of_parts.filter_map(|(part, trouble)| Some((part, trouble?.to_owned())));
-    let all = paused.into_iter().chain(of_state).chain(of_parts);
+    let (before, after) = match troubles.is_source_waiting_for_room {
+        true => (None, of_state),
+        false => (of_state, None),
+    };
+    let all = paused.into_iter().chain(before).chain(of_parts).chain(after);
     all.map(|(part, reason)| NotReady::new(part, reason)).collect()
 }
 

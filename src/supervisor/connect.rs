@@ -103,7 +103,13 @@ impl<P: PartsFactory> SourceConnector<P> {
             match error.recovery_action() {
                 RecoveryAction::StandBy => enter_stand_by(&self.status, reason),
                 RecoveryAction::WaitForReader => enter_waiting_for_other_reader(&self.status, reason),
-                _ => report_restart(&self.status, PipelinePart::Source, &reason, wait),
+                RecoveryAction::RetryWhenThereIsRoom => {
+                    report_restart(&self.status, PipelinePart::Source, &reason, wait);
+                    log.source_status.set_waiting(reason);
+                }
+                RecoveryAction::Retry | RecoveryAction::Halt => {
+                    report_restart(&self.status, PipelinePart::Source, &reason, wait)
+                }
             }
             tokio::select! {
                 biased; // a stop request ends the wait

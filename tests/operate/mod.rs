@@ -19,3 +19,4 @@ mod staged_faults;
 mod status;
 mod stock_metrics;
 mod tail;
+mod true_causes;

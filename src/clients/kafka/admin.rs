@@ -27,6 +27,7 @@ use super::login::TokenRenewingClient;
 use super::metadata::{REQUEST, contains_topic, first_broker_id, unavailable_error};
 use super::provider::KafkaProvider;
 use super::wait_reason::KafkaLookupError;
+use super::wanted_security::WantedSecurity;
 
 /// How long the admin client is kept after its last use. Topic lookups tend to come in bursts.
 const KEPT: Duration = Duration::from_secs(10);
@@ -41,6 +42,7 @@ type AdminCache = Mutex<Option<CachedAdmin>>;
 pub(crate) struct KafkaAdmin {
     pub(crate) client: TokenRenewingClient<AdminClient<DefaultClientContext>>,
     asking: BootstrapState,
+    config: Box<config::KafkaConfig>,
 }
 
 impl KafkaAdmin {
@@ -52,6 +54,7 @@ impl KafkaAdmin {
         Ok(Self {
             client: TokenRenewingClient::new(AdminClient::from_config(&client_config(kafka))?, kafka),
             asking: BootstrapState::new(kafka),
+            config: Box::new(kafka.clone()),
         })
     }
 
@@ -70,7 +73,10 @@ impl KafkaAdmin {
     /// When no broker answers.
     pub(crate) fn fetch_metadata(&self, topic: Option<&str>) -> Result<Metadata, KafkaLookupError> {
         let answer = self.asking.fetch_metadata(self.client.inner(), topic, REQUEST);
-        answer.map_err(|_| KafkaLookupError::no_answer(self.brokers()))
+        answer.map_err(|_| {
+            WantedSecurity::look(&self.config);
+            KafkaLookupError::no_answer(self.brokers())
+        })
     }
 
     /// Whether the topic exists and is visible to the Kafka user. Fetches all topics, because asking for one may create

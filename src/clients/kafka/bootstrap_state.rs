@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use rdkafka::client::{Client, ClientContext};
 use rdkafka::error::KafkaResult;
-use rdkafka::metadata::Metadata;
+use rdkafka::metadata::{Metadata, MetadataBroker};
 
 use super::provider::KafkaProvider;
+use super::wanted_security::WantedSecurity;
 use crate::clients::kafka::brokers::BootstrapBrokers;
 
 /// A client's configured brokers, and how many of its metadata requests in a row have failed.
@@ -20,7 +21,7 @@ use crate::clients::kafka::brokers::BootstrapBrokers;
 pub(crate) struct BootstrapState {
     brokers: BootstrapBrokers,
     failures: AtomicU32,
-    broker_count: AtomicU32,
+    broker_ids: Mutex<Vec<i32>>,
     service: Mutex<KafkaProvider>,
 }
 
@@ -29,7 +30,7 @@ impl BootstrapState {
         Self {
             brokers: BootstrapBrokers::from_config(kafka),
             failures: AtomicU32::new(0),
-            broker_count: AtomicU32::new(0),
+            broker_ids: Mutex::default(),
             service: Mutex::new(KafkaProvider::from_addresses(&kafka.brokers)),
         }
     }
@@ -39,9 +40,9 @@ impl BootstrapState {
         &self.brokers
     }
 
-    /// The number of brokers in the last metadata.
-    pub(crate) fn broker_count(&self) -> u32 {
-        self.broker_count.load(Ordering::Relaxed)
+    /// The brokers in the last metadata.
+    pub(crate) fn broker_ids(&self) -> Vec<i32> {
+        self.broker_ids.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// The Kafka service, recognised by the names that the brokers last advertised, or by the configured names until
@@ -70,8 +71,9 @@ impl BootstrapState {
             if let Some(service) = KafkaProvider::from_metadata(metadata) {
                 self.set_provider(service);
             }
-            self.broker_count
-                .store(metadata.brokers().len() as u32, Ordering::Relaxed);
+            *self.broker_ids.lock().unwrap_or_else(PoisonError::into_inner) =
+                metadata.brokers().iter().map(MetadataBroker::id).collect();
+            WantedSecurity::forget(&self.brokers);
             self.reset_failure_count();
             return answer;
         }

@@ -7,6 +7,7 @@ use secrecy::ExposeSecret;
 use crate::clients::kafka::brokers::BootstrapBrokers;
 use crate::clients::kafka::login;
 use crate::clients::kafka::provider::KafkaProvider;
+use crate::clients::kafka::wanted_security::WantedSecurity;
 use crate::config;
 use crate::model::delivery::DeliveryErrorKind;
 
@@ -97,6 +98,9 @@ pub(crate) fn server_timeout_message(brokers: &BootstrapBrokers) -> String {
     // A client without a token does not connect.
     if let Some(error) = login::token_fetch_error(brokers) {
         return error.text;
+    }
+    if let Some(WantedSecurity(text)) = WantedSecurity::last_seen(brokers) {
+        return text;
     }
     format!(
         "no Kafka broker answers at {brokers}, expected at least one. Remedy: start the brokers, or check `brokers` \

@@ -8,6 +8,7 @@ use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::metadata::{Metadata, MetadataBroker, MetadataTopic};
 
 use crate::clients::kafka::brokers::BootstrapBrokers;
+use crate::clients::kafka::native::describe::{PendingAdminRequest, request_topic_partitions};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
 
 pub(crate) const REQUEST: Duration = Duration::from_secs(10);
@@ -28,6 +29,26 @@ impl From<&MetadataTopic> for TopicPartitions {
                 .iter()
                 .any(|partition| partition.replicas().len() > 1),
         }
+    }
+}
+
+/// A small request for metadata, to each broker. Each answer also tells a client which brokers the cluster has now.
+///
+/// A broker that dies without closing its connections holds its records until the client learns that it has left the
+/// cluster. Left alone, librdkafka would ask the broker that it has used last, which is often that one.
+pub(crate) struct BrokerQuestion {
+    pub(crate) brokers: Vec<i32>,
+    pub(crate) topic: String,
+}
+
+impl BrokerQuestion {
+    /// The client reads the answers even if nobody waits for them.
+    pub(crate) fn ask<'a>(
+        &self,
+        client: &'a Client<impl ClientContext>,
+    ) -> Vec<PendingAdminRequest<'a, TopicPartitions>> {
+        let ask_one = |broker: &i32| request_topic_partitions(client, *broker, &[&self.topic]);
+        self.brokers.iter().map(ask_one).collect()
     }
 }
 

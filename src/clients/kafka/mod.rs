@@ -16,3 +16,4 @@ pub mod replicas;
 pub mod settings;
 pub mod transaction;
 pub mod wait_reason;
+pub(crate) mod wanted_security;

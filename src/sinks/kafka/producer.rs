@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::client::{SinkProducerContext, is_linger_configured, producer_config};
 use super::diagnosis::producer_activity::ProducerActivity;
+use super::diagnosis::reachability::fetch_cluster_metadata;
 use super::error::{KafkaSinkError, producer_creation_error};
 use super::partition_queues::PartitionQueues;
 use super::pipelining::in_flight_limit_overrides;
@@ -117,17 +118,19 @@ impl ProducerSettings {
     /// Spawns a task that probes the brokers and diagnoses stalls until the producer is dropped. Must be called within
     /// a runtime.
     pub(super) fn spawn_broker_probe(&self, producer: &SharedProducer, admin: &LazyKafkaAdmin) -> JoinHandle<()> {
-        let probe = probe_brokers(Arc::downgrade(producer), Arc::clone(&producer.context().activity));
+        let activity = Arc::clone(&producer.context().activity);
+        let probe = probe_brokers(Arc::downgrade(producer), activity, Arc::clone(&self.config));
+        let questions = diagnosis::ask_each_broker_while_stalled(Arc::downgrade(producer));
         let diagnosis = diagnosis::watch_for_stalls(Arc::downgrade(producer), Arc::clone(&self.config), admin.clone());
         tokio::spawn(async move {
-            tokio::join!(probe, diagnosis);
+            tokio::join!(probe, diagnosis, questions);
         })
     }
 }
 
 /// Sends metadata requests while the brokers seem unreachable or no reports arrive. librdkafka does not report that
 /// brokers are back, and does not always notice that they are gone.
-async fn probe_brokers(producer: Weak<Producer>, activity: Arc<ProducerActivity>) {
+async fn probe_brokers(producer: Weak<Producer>, activity: Arc<ProducerActivity>, kafka: Arc<config::KafkaConfig>) {
     let mut silence = DeliveryReportTimer::default();
     loop {
         sleep(RETRY).await;
@@ -139,10 +142,13 @@ async fn probe_brokers(producer: Weak<Producer>, activity: Arc<ProducerActivity>
             continue;
         }
         let Some(producer) = producer.upgrade() else { return };
+        let kafka = Arc::clone(&kafka);
         let asked = tokio::task::spawn_blocking(move || {
             let context = producer.context();
             let asking = &context.asking;
-            let answered = asking.fetch_metadata(producer.client(), None, PROBE).is_ok();
+            // The producer's request waits behind its records, or at a frozen broker. A new client's request does not.
+            let answered = asking.fetch_metadata(producer.client(), None, PROBE).is_ok()
+                || !unreachable && fetch_cluster_metadata(&kafka, PROBE).is_ok();
             match answered {
                 true if unreachable => context.note_answer(),
                 // Leave the status as it is: it may show another problem.

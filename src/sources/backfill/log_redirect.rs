@@ -15,15 +15,7 @@ use crate::sources::{BatchSender, LogChannel, RecoveryOverride, StartPositionSou
 #[derive(Debug)]
 pub struct BackfillRedirectRequest {
     pub(in crate::sources) plan: Arc<BackfillPlan>,
-    to: oneshot::Sender<StartOutcome>,
-}
-
-/// What the start of a stream means for the rows that the tables already have.
-#[derive(Debug)]
-pub(super) enum StartOutcome {
-    Backfill(Box<BackfillChannels>),
-    /// A first start leaves the rows out, and the pipeline file has not asked for that.
-    RowsLeftOut,
+    to: oneshot::Sender<Box<BackfillChannels>>,
 }
 
 /// The channels on both sides of a backfill.
@@ -49,7 +41,7 @@ pub(super) struct RedirectedLogStream {
 }
 
 impl BackfillRedirectRequest {
-    pub(super) fn new(plan: Arc<BackfillPlan>) -> (Self, oneshot::Receiver<StartOutcome>) {
+    pub(super) fn new(plan: Arc<BackfillPlan>) -> (Self, oneshot::Receiver<Box<BackfillChannels>>) {
         let (to, diverted) = oneshot::channel();
         (Self { plan, to }, diverted)
     }
@@ -74,12 +66,7 @@ impl BackfillRedirectRequest {
                 log: start.clone(),
                 ..saved
             },
-            None if next.is_none() => {
-                if log.batches.last_sent_position().is_none() && old_rows.lacks_existing_rows_setting() {
-                    let _ = self.to.send(StartOutcome::RowsLeftOut);
-                }
-                return false;
-            }
+            None if next.is_none() => return false,
             None => BackfillPosition {
                 scope: next.take(),
                 ..BackfillPosition::before_first_row(start.clone())
@@ -111,7 +98,7 @@ impl BackfillRedirectRequest {
             next,
             recovery,
         };
-        if let Err(StartOutcome::Backfill(unwanted)) = self.to.send(StartOutcome::Backfill(Box::new(diverted))) {
+        if let Err(unwanted) = self.to.send(Box::new(diverted)) {
             *log = unwanted.log;
             return false;
         }

@@ -34,18 +34,19 @@ use crate::model::batch::LogBatch;
 use crate::model::position::{BackfillPosition, Position};
 use crate::model::skip::SkipCounts;
 
+use log_redirect::BackfillChannels;
 pub use log_redirect::BackfillRedirectRequest;
-use log_redirect::{BackfillChannels, StartOutcome};
 pub(crate) use plan::{BackfillPlan, BackfillPurpose};
 pub(crate) use preflight::check_new_tables;
 pub(crate) use replay::RowReplay;
 pub(super) use start_decision::ExistingRowsDecision;
+pub(super) use unsent::warn_of_unsent_rows;
 
 /// A backfill that waits for one connection of the source to start streaming.
 pub(crate) struct Backfill {
     plan: Arc<BackfillPlan>,
     stall_timeout: Duration,
-    diverted: oneshot::Receiver<StartOutcome>,
+    diverted: oneshot::Receiver<Box<BackfillChannels>>,
 }
 
 /// How a backfill ended.
@@ -74,12 +75,7 @@ impl Backfill {
 
     /// Runs beside the source's connection, and ends that connection when the backfill ends.
     pub(crate) async fn run(self) -> BackfillEnd {
-        let outcome = self.diverted.await;
-        if let Ok(StartOutcome::RowsLeftOut) = outcome {
-            // A short run with `--once` must warn too, so a stop does not cancel the count.
-            unsent::warn_of_unsent_rows(&self.plan.source).await;
-        }
-        let Ok(StartOutcome::Backfill(mut diverted)) = outcome else {
+        let Ok(mut diverted) = self.diverted.await else {
             return BackfillEnd {
                 log: None,
                 result: Ok(false),

@@ -4,17 +4,20 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use crate::config::SourceConfig;
+use crate::config::{Pipeline, SourceConfig};
 use crate::model::event::SelectedAs;
 use crate::sources::SourceError;
 use crate::sources::table_access::TableConnection;
 
-/// The source's next connection waits for the count.
+/// The start waits for the count.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Ignores failures, because a pipeline without a backfill needs no access to the rows.
-pub(super) async fn warn_of_unsent_rows(source: &SourceConfig) {
-    let _ = timeout(PATIENCE, Box::pin(count_unsent_rows_and_warn(source))).await;
+/// Must be called before the start position is chosen, so that it counts no row that the log will bring. Ignores
+/// failures, because a pipeline without a backfill needs no access to the rows.
+pub(in crate::sources) async fn warn_of_unsent_rows(pipeline: &Pipeline) {
+    if pipeline.existing_rows.is_none() && pipeline.backfill.is_none() && pipeline.source.selects_outbox_tables() {
+        let _ = timeout(PATIENCE, Box::pin(count_unsent_rows_and_warn(&pipeline.source))).await;
+    }
 }
 
 async fn count_unsent_rows_and_warn(source: &SourceConfig) -> Result<(), SourceError> {

@@ -10,12 +10,13 @@ mod recovery_flag;
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use tokio::time::timeout;
 
+use super::backfill::warn_of_unsent_rows;
 use super::cleanup::DeleteUnpublishedTrigger;
 use super::{LogChannel, RecoveryAction, RecoveryOverride, SourceError};
 use crate::config::Pipeline;
@@ -51,6 +52,7 @@ pub struct PipelineIdentity {
     next_use: Mutex<Option<u32>>,
     /// Whether the log has said that the last checkpoint had other destinations.
     has_told_destination: AtomicBool,
+    has_counted_old_rows: AtomicBool,
     /// `None` without a clean-up, and after the first connection that may read.
     give_up: Mutex<Option<DeleteUnpublishedTrigger>>,
 }
@@ -140,6 +142,7 @@ impl PipelineIdentity {
             bare_ids: Arc::default(),
             next_use: Mutex::default(),
             has_told_destination: AtomicBool::new(false),
+            has_counted_old_rows: AtomicBool::new(false),
             give_up: Mutex::default(),
         }
     }
@@ -213,6 +216,13 @@ impl PipelineIdentity {
         self.glanced.get() == Some(&true)
     }
 
+    /// Whether a reader with this name and a similar file is known to be this pipeline. `check` tries an edited file
+    /// beside the running pipeline, whose checkpoint it has read.
+    pub(super) fn owns_similar_reader(&self, has_checkpoint: bool) -> bool {
+        let only_checks = self.home.as_ref().is_some_and(|home| home.only_checks);
+        self.is_remote_checkpoint_verified_as_own() || only_checks && has_checkpoint
+    }
+
     /// Whether the pipeline is known to have a checkpoint.
     pub(super) fn has_checkpoint(&self, log: &LogChannel) -> bool {
         log.batches.last_sent_position().is_some() || self.is_remote_checkpoint_verified_as_own()
@@ -228,6 +238,11 @@ impl PipelineIdentity {
                 place,
                 "the pipeline has no checkpoint, and a place that could show an earlier start cannot be read"
             );
+        }
+        if let (None, Some(home)) = (&beginning.from, &self.home)
+            && !self.has_counted_old_rows.swap(true, Ordering::Relaxed)
+        {
+            warn_of_unsent_rows(&home.marks.pipeline).await;
         }
         Ok(beginning)
     }

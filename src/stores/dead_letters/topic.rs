@@ -16,10 +16,9 @@ use rdkafka::message::Message;
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 
 use super::{DeadLetterId, LastReplay, ListedDeadLetter, StoredDeadLetter};
-use crate::clients::kafka::brokers::BootstrapBrokers;
-use crate::clients::kafka::connection::server_timeout_message;
 use crate::clients::kafka::consumer::{create_consumer, is_transient, record_from_message};
 use crate::clients::kafka::metadata::fetch_start_and_end_offsets;
+use crate::clients::kafka::wanted_security::explain_missing_answer;
 use crate::config::pipeline::{HeaderEncoding, HeaderNames, ProcessorConfig};
 use crate::config::{self, Pipeline};
 use crate::json::strip_connect_schema;
@@ -284,7 +283,7 @@ fn to_topic_error(kafka: &config::KafkaConfig, topic: &str, error: &KafkaError) 
     match error.rdkafka_error_code().unwrap_or(Code::Unknown) {
         Code::BrokerTransportFailure | Code::AllBrokersDown | Code::OperationTimedOut => {
             DeadLetterTopicError::Unavailable {
-                reason: server_timeout_message(&BootstrapBrokers::from_config(kafka)),
+                reason: explain_missing_answer(kafka),
             }
         }
         code => DeadLetterTopicError::Refused {

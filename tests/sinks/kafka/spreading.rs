@@ -258,6 +258,24 @@ fn all_producers_leave_a_frozen_broker_without_a_restart() {
 
 #[test]
 #[ignore = "make test-all"]
+fn a_single_producer_leaves_a_frozen_leader_before_its_request_times_out_and_calls_no_broker_dead() {
+    let _heavy = heavy();
+    let cluster = Cluster::with_session_timeout_ms(6000);
+    let mut pipeline = cluster.pipeline("client_conf: {max.in.flight: 5, socket.timeout.ms: 300000},");
+    pipeline.relay.expect_error("librdkafka");
+    pipeline.write_until("both brokers have records", || pipeline.relay.published() > 200);
+    let frozen = cluster.servers[1].freeze();
+    let events = Vec::from_iter((0..100).map(|key| Event::of("1").key(key.to_string())));
+    pipeline.bed.app().emit_all(&events).unwrap();
+    let committed = pipeline.load.stop();
+    pipeline.relay.wait_published(committed.count() + 100);
+    assert_eq!(pipeline.relay.count_log("no Kafka broker answers"), 0);
+    pipeline.relay.stop();
+    frozen.thaw();
+}
+
+#[test]
+#[ignore = "make test-all"]
 fn the_sink_restarts_if_a_connection_gets_no_answer_and_no_cause_is_known() {
     let _heavy = heavy();
     let cluster = Cluster::start();

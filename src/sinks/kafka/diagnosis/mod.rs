@@ -4,6 +4,7 @@ pub(super) mod producer_activity;
 pub(super) mod reachability;
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use super::producer::Producer;
 use super::request_limit;
 use crate::clients::kafka::admin::LazyKafkaAdmin;
 use crate::clients::kafka::connection::RENEWED;
+use crate::clients::kafka::metadata::BrokerQuestion;
 use crate::clients::kafka::native::calls::has_received_metadata;
 use crate::clients::kafka::provider::KafkaProvider;
 use crate::clients::kafka::replicas;
@@ -70,6 +72,7 @@ pub(super) async fn watch_for_stalls(
             };
             let obstacle = context.wait_reason();
             let is_stalled = looks > 0 || matches!(obstacle, Some(SinkWaitReason::SlowCall(_)));
+            context.activity.stalled.store(is_stalled, Ordering::Relaxed);
             if !is_stalled && obstacle != Some(SinkWaitReason::NoAnswer) && !context.has_diagnosed_wait_cause() {
                 continue;
             }
@@ -92,6 +95,23 @@ pub(super) async fn watch_for_stalls(
                  again"
             )),
             Ok(ClusterFinding::NoAnswer) | Err(_) => producer.context().clear_diagnosed_wait_cause(),
+        }
+    }
+}
+
+/// Lets a stalled producer learn of a new leader within seconds, although the old one is frozen.
+pub(super) async fn ask_each_broker_while_stalled(producer: Weak<Producer>) {
+    loop {
+        sleep(LOOK).await;
+        let Some(producer) = producer.upgrade() else { return };
+        let context = producer.context();
+        let topic = context.lock_destinations().topics.first().map(ToString::to_string);
+        if let Some(topic) = topic.filter(|_| context.activity.stalled.load(Ordering::Relaxed)) {
+            let brokers = context.asking.broker_ids();
+            // A single broker has no successor.
+            if brokers.len() > 1 {
+                BrokerQuestion { brokers, topic }.ask(producer.client());
+            }
         }
     }
 }

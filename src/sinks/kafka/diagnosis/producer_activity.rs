@@ -25,6 +25,8 @@ pub(crate) struct ProducerActivity {
     pub(crate) unreachable: AtomicBool,
     /// Set when a transaction call is slow, so that the probe checks whether the brokers answer.
     pub(crate) doubted: AtomicBool,
+    /// Whether a record or a transaction call has waited for seconds.
+    pub(crate) stalled: AtomicBool,
 }
 
 #[derive(Debug, Default)]

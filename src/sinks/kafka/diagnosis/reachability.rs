@@ -12,10 +12,11 @@ use rdkafka::producer::{BaseProducer, DeliveryResult, Producer as _, ProducerCon
 use rdkafka::{ClientContext, Statistics};
 
 use crate::clients::kafka::brokers::BootstrapBrokers;
-use crate::clients::kafka::connection::{ConnectionProblem, client_config, server_timeout_message};
+use crate::clients::kafka::connection::{ConnectionProblem, client_config};
 use crate::clients::kafka::login::TokenRenewingClient;
 use crate::clients::kafka::native::queue::NativeQueue;
 use crate::clients::kafka::provider::KafkaProvider;
+use crate::clients::kafka::wanted_security::explain_missing_answer;
 use crate::config;
 use crate::sinks::kafka::error::producer_creation_error;
 
@@ -104,9 +105,7 @@ pub(crate) fn fetch_cluster_metadata(
         check_advertised_addresses(learned, &kafka.brokers)?;
         limit = deadline.saturating_duration_since(Instant::now());
     }
-    Err(UnreachableReason::NoAnswer(server_timeout_message(
-        &BootstrapBrokers::from_config(kafka),
-    )))
+    Err(UnreachableReason::NoAnswer(explain_missing_answer(kafka)))
 }
 
 /// Fails if there are advertised addresses, and none accepts a connection.

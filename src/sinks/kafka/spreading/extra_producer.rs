@@ -15,8 +15,7 @@ use rdkafka::producer::{DeliveryResult, Producer as _, ProducerContext, PurgeCon
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use crate::clients::kafka::metadata::{REQUEST, TopicPartitions, repeat_until_advertised_broker_answers};
-use crate::clients::kafka::native::describe::{PendingAdminRequest, request_topic_partitions};
+use crate::clients::kafka::metadata::{BrokerQuestion, REQUEST, repeat_until_advertised_broker_answers};
 use crate::clients::kafka::native::queue::{NativeQueue, SignalPipe, SignallingQueue};
 use crate::clients::kafka::native::topic_handle::TopicHandle;
 use crate::clients::kafka::native::tuning::ThrottleListener;
@@ -48,23 +47,6 @@ pub(super) struct ExtraProducer {
     needs_flush: bool,
     flush: FlushTrigger,
     _threads: OwnedSemaphorePermit,
-}
-
-/// A small request for metadata, to each broker. Each answer also tells a client which brokers the cluster has now.
-pub(super) struct BrokerQuestion {
-    brokers: Vec<i32>,
-    topic: String,
-}
-
-impl BrokerQuestion {
-    /// The client reads the answers even if nobody waits for them.
-    pub(super) fn ask<'a>(
-        &self,
-        client: &'a Client<impl ClientContext>,
-    ) -> Vec<PendingAdminRequest<'a, TopicPartitions>> {
-        let ask_one = |broker: &i32| request_topic_partitions(client, *broker, &[&self.topic]);
-        self.brokers.iter().map(ask_one).collect()
-    }
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -17,13 +17,11 @@ mod extra_producer;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rdkafka::producer::Producer as _;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::client::configured_client_property;
-use super::producer::Producer;
 use crate::clients::kafka::native::topic_handle::TopicHandle;
 use connections::ConnectionLoads;
 pub(super) use connections::{Connection, ProducerRange};
@@ -129,7 +127,7 @@ impl ExtraProducers {
     }
 
     /// Handles the waiting reports, and adds or closes producers. Must be called each second, within a runtime.
-    pub(super) fn poll(&mut self, main: &Producer) {
+    pub(super) fn poll(&mut self) {
         let now = Instant::now();
         self.add_connected_producer(now);
         self.producers.iter().for_each(ExtraProducer::handle_reports);
@@ -137,7 +135,7 @@ impl ExtraProducers {
             self.looked_at = now;
             self.close_unneeded_producers(now);
             let silent_looks = self.loads.look_for_silent_connection();
-            self.ask_brokers_if_silent(silent_looks, main);
+            self.ask_brokers_if_silent(silent_looks);
             self.restart_sink_if_silent(silent_looks);
         }
     }
@@ -154,7 +152,7 @@ impl ExtraProducers {
     }
 
     fn start_connecting(&mut self, topic: &Arc<str>) {
-        let threads = self.parts.main.asking.broker_count() + OWN_THREADS;
+        let threads = self.parts.main.asking.broker_ids().len() as u32 + OWN_THREADS;
         let Ok(threads) = Arc::clone(&self.threads).try_acquire_many_owned(threads) else {
             return;
         };
@@ -197,14 +195,12 @@ impl ExtraProducers {
         }
     }
 
-    /// A broker that dies without closing its connections holds its groups until each producer learns that it has left
-    /// the cluster. Left alone, librdkafka would ask the broker that it has used last, which is often that one.
-    fn ask_brokers_if_silent(&self, silent_looks: u32, main: &Producer) {
+    /// The main producer's probe does the same for that producer.
+    fn ask_brokers_if_silent(&self, silent_looks: u32) {
         if let Some(newest) = self.producers.last()
             && silent_looks > 0
             && silent_looks.is_multiple_of(LOOKS_BETWEEN_QUESTIONS)
         {
-            newest.brokers.ask(main.client());
             for producer in &self.producers {
                 newest.brokers.ask(producer.client());
             }

@@ -148,9 +148,7 @@ impl PipelineLock {
         }
         Ok(found.map(|(connection, holder)| match holder {
             LockHolder::Unknown if !has_checkpoint => MysqlError::LockBusy { connection },
-            LockHolder::Similar if !identity.is_remote_checkpoint_verified_as_own() => {
-                MysqlError::LockBusy { connection }
-            }
+            LockHolder::Similar if !identity.owns_similar_reader(has_checkpoint) => MysqlError::LockBusy { connection },
             LockHolder::SamePipeline | LockHolder::Similar | LockHolder::Unknown => MysqlError::InUse { connection },
             LockHolder::OtherName | LockHolder::OtherScope => MysqlError::from(Box::new(OwnershipError::LockOfOther {
                 name: identity.name().to_owned(),

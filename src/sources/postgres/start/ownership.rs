@@ -325,7 +325,7 @@ impl SlotOwnershipCheck<'_> {
             holder = LockHolder::OtherScope;
         }
         let is_vouched_for = match holder {
-            LockHolder::Similar => self.identity.is_remote_checkpoint_verified_as_own(),
+            LockHolder::Similar => self.identity.owns_similar_reader(has_checkpoint),
             _ => is_older_self,
         };
         let other = match (holder, application) {

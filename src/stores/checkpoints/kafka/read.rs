@@ -21,12 +21,12 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 use rdkafka::types::RDKafkaRespErr;
 
-use crate::clients::kafka::brokers::BootstrapBrokers;
-use crate::clients::kafka::connection::{client_config, server_timeout_message};
+use crate::clients::kafka::connection::client_config;
 use crate::clients::kafka::login::TokenRenewingClient;
 use crate::clients::kafka::metadata::repeat_until_advertised_broker_answers;
 use crate::clients::kafka::provider::KafkaProvider;
 use crate::clients::kafka::remedies::{advice_for_rejection, explain_client_error};
+use crate::clients::kafka::wanted_security::explain_missing_answer;
 use crate::config;
 
 use super::KafkaStoreError;
@@ -324,7 +324,7 @@ fn store_error_from_code(kafka: &config::KafkaConfig, topic: &str, code: RDKafka
     use RDKafkaErrorCode as Code;
     match code {
         Code::BrokerTransportFailure | Code::AllBrokersDown | Code::OperationTimedOut => KafkaStoreError::Unavailable {
-            reason: server_timeout_message(&BootstrapBrokers::from_config(kafka)),
+            reason: explain_missing_answer(kafka),
         },
         // librdkafka also reports a partition as unknown when the partition has no leader.
         Code::UnknownTopicOrPartition
