@@ -13,7 +13,7 @@ use std::fmt;
 
 use crate::config::SchemaFormat;
 
-pub(crate) use json_schema::compile_json_schema;
+pub(crate) use json_schema::{compile_json_schema, is_named_by_schema};
 
 /// The first byte of a value in Confluent's wire format.
 const MAGIC_BYTE: u8 = 0;

@@ -6,5 +6,6 @@ mod events;
 mod example;
 mod kills;
 mod registry;
+mod registry_answers;
 mod registry_changes;
 mod verify;

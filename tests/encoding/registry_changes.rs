@@ -18,8 +18,8 @@ const SUBJECT_A: &str = "/subjects/a/versions/latest";
 const SUBJECT_B: &str = "/subjects/b/versions/latest";
 
 /// Makes the server a registry with this body for each path. It shows states that the real registry cannot have.
-fn serve_answers(registry: &Target, mut bodies: Value) {
-    bodies["/schemas/types"] = json!(["AVRO"]);
+pub(super) fn serve_answers(registry: &Target, mut bodies: Value) {
+    bodies["/schemas/types"] = json!(["AVRO", "JSON"]);
     registry.behave(move |request, _| {
         let body = bodies
             .get(&request.path)
@@ -143,6 +143,11 @@ fn the_clean_up_keeps_only_the_rows_whose_schema_id_was_deleted_between_two_runs
         );
     }
     let new = register("lost", " again");
+    relay.start_ready();
+    relay.wait_log("the clean-up keeps their rows");
+    kept_rows::wait_kept(&relay, 1);
+    kept_rows::wait_rows(&bed, "events", 1);
+    relay.stop();
     assert!(
         relay
             .command(&["replay"], &["--kept"])
@@ -155,13 +160,8 @@ fn the_clean_up_keeps_only_the_rows_whose_schema_id_was_deleted_between_two_runs
             .iter()
             .any(|record| record.value == Some(new.with_wire_prefix(&[])))
     );
-    relay.start_ready();
-    relay.wait_log("the clean-up keeps their rows");
-    kept_rows::wait_kept(&relay, 1);
-    kept_rows::wait_rows(&bed, "events", 1);
 
     // The registry also loses the id that the replay has used.
-    relay.stop();
     for path in ["/subjects/<name>-lost", "/subjects/<name>-lost?permanent=true"] {
         assert_eq!(registry.request("DELETE", &bed.fill(path), "").code, 200);
     }

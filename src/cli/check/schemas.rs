@@ -81,7 +81,7 @@ impl ReadOnlySchemaFetcher {
                     text,
                     register: SchemaRegistration::On,
                 },
-            ) => RegistryAnswer::compile_with_dummy_id(request.query.format, text),
+            ) => RegistryAnswer::compile_with_dummy_id(request.query.format, request.query.purpose, text),
             (answer, _) => answer,
         })
     }

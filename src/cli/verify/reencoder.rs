@@ -35,6 +35,8 @@ pub(super) enum ReencodeError {
 
 pub(super) struct Reencoder {
     encoding: SinkEncoding,
+    /// A subject of today's records. Its context in the registry also has the ids of the earlier ones.
+    subject: String,
     /// `None` for an unknown schema.
     schemas: HashMap<(RegistrySchemaId, SchemaFormat), Option<Arc<FetchedSchema>>>,
     failed_requests: usize,
@@ -46,6 +48,7 @@ impl Reencoder {
         let encoding = pipeline.sink.encoding();
         encoding.is_set().then(|| Self {
             encoding: encoding.clone(),
+            subject: String::new(),
             schemas: HashMap::new(),
             failed_requests: 0,
         })
@@ -56,6 +59,16 @@ impl Reencoder {
         match part {
             RecordPart::Key => self.encoding.key.as_ref(),
             RecordPart::Value => self.encoding.value.as_ref(),
+        }
+    }
+
+    /// Takes a record that today's pipeline file has built.
+    pub(super) fn learn_registry_context_from(&mut self, built: &Record) {
+        let part = built
+            .encoded_part(RecordPart::Value)
+            .or(built.encoded_part(RecordPart::Key));
+        if let Some(part) = part.filter(|_| self.subject.is_empty()) {
+            self.subject.clone_from(&part.schema.subject);
         }
     }
 
@@ -87,6 +100,7 @@ impl Reencoder {
 
     /// Whether `found` has the value of `built`, by a schema that may have been `latest` for its writer.
     pub(super) async fn is_same_value_in_other_schema(&mut self, built: &Record, found: &Record) -> bool {
+        self.learn_registry_context_from(built);
         let choice = self
             .encoding_config_of(RecordPart::Value)
             .map(|settings| &settings.schema);
@@ -112,7 +126,7 @@ impl Reencoder {
         {
             let request = async {
                 RegistryClient::new(&settings.registry)?
-                    .fetch_schema_by_id(id, settings.format)
+                    .fetch_schema_by_id(id, &self.subject, settings.format)
                     .await
             };
             match Box::pin(request).await {

@@ -148,7 +148,7 @@ impl SchemaCache {
             self.may_last_answer_be_outdated = can_answer_become_stale(&self.last_query, &answer);
             return Some(answer);
         }
-        if !self.last_query.has_valid_subject() {
+        if !super::is_valid_subject(&self.last_query.subject) {
             return Some(RegistryAnswer::Missing);
         }
         self.queue_last_query_as_request();
@@ -204,7 +204,7 @@ mod tests {
         let (mut cache, now) = (new_cache(), Instant::now());
         assert!(cache.cached_answer_or_queue_request("orders", &LATEST).is_none());
         let SchemaRequest { registry, query } = cache.pending.unwrap();
-        let schema = RegistryAnswer::compile_with_dummy_id(SchemaFormat::Avro, "\"int\"");
+        let schema = RegistryAnswer::compile_with_dummy_id(SchemaFormat::Avro, SchemaPurpose::Encoding, "\"int\"");
         cache.known.remember(&query, schema, now + Duration::from_secs(1));
         cache.known.remember(&query, RegistryAnswer::Missing, now);
         let answer = SchemaCache::new(&registry, SchemaFormat::Avro).cached_answer_or_queue_request("orders", &LATEST);

@@ -2,7 +2,7 @@
 //! https://docs.confluent.io/platform/current/schema-registry/develop/api.html
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant, SystemTime};
 
 use percent_encoding::{AsciiSet, utf8_percent_encode};
 use reqwest::{Client, Response, StatusCode, Url};
@@ -36,7 +36,16 @@ pub(super) enum RegistryRequestKind<'a> {
     /// Has the name and the value of a query parameter.
     ReadWith(&'a str, &'a str),
     LookUp(&'a Value),
+    /// Finds a text that was registered with `normalize=true`.
+    NormalizedLookUp(&'a Value),
     Register(&'a Value),
+}
+
+/// An answer with `Retry-After`. Until that time, each request gets the same error without being sent.
+#[derive(Clone)]
+struct BusyRegistry {
+    error: RegistryError,
+    until: Instant,
 }
 
 /// The body of an error response from the registry.
@@ -96,6 +105,14 @@ impl RegistryClient {
         path: &[&str],
         call: RegistryRequestKind<'_>,
     ) -> Result<Option<T>, RegistryError> {
+        if let Some(BusyRegistry { error, until }) = self
+            .config
+            .memory
+            .with_private_cache(|busy: &mut Option<_>| busy.clone())
+            && Instant::now() < until
+        {
+            return Err(error);
+        }
         let mut response = self.send(path, call).await?;
         if matches!(
             (&self.config.auth, response.status().as_u16()),
@@ -104,7 +121,10 @@ impl RegistryClient {
             token::clear_cached_token(&self.config.memory);
             response = self.send(path, call).await?;
         }
-        let code = response.status();
+        let (code, retry_after) = (
+            response.status(),
+            http::parse_retry_after(response.headers(), SystemTime::now()),
+        );
         let body = self.read_bounded_body(response).await?;
         if code.is_success() {
             return serde_json::from_slice::<T>(&body)
@@ -126,7 +146,7 @@ impl RegistryClient {
                 details: describe_denial(path, fault.ok().filter(|_| code == 403)),
             }),
             (code @ (409 | 422), Ok(fault))
-                if matches!(call, RegistryRequestKind::LookUp(_) | RegistryRequestKind::Register(_)) =>
+                if !matches!(call, RegistryRequestKind::Read | RegistryRequestKind::ReadWith(..)) =>
             {
                 Err(RegistryError::RejectedText {
                     url: self.endpoint(path).to_string(),
@@ -134,22 +154,36 @@ impl RegistryClient {
                     reason: one_line_excerpt(fault.message.unwrap_or_default().as_bytes()),
                 })
             }
-            (408 | 429 | 500..=599, _) => Err(self.busy_error(path, code)),
+            (408 | 429 | 500..=599, _) => {
+                let error = self.busy_error(path, code);
+                if let Some(until) = retry_after.map(|wait| Instant::now() + wait) {
+                    let error = error.clone();
+                    self.config
+                        .memory
+                        .with_private_cache(|busy| *busy = Some(BusyRegistry { error, until }));
+                }
+                Err(error)
+            }
             _ => Err(self.not_a_registry_error(code)),
         }
     }
 
     async fn send(&self, path: &[&str], call: RegistryRequestKind<'_>) -> Result<Response, RegistryError> {
-        let mut request = match call {
-            RegistryRequestKind::Read => self.http.get(self.endpoint(path)),
-            RegistryRequestKind::ReadWith(name, value) => {
-                let mut url = self.endpoint(path);
-                url.query_pairs_mut().append_pair(name, value);
-                self.http.get(url)
-            }
-            RegistryRequestKind::LookUp(body) | RegistryRequestKind::Register(body) => self
+        let (parameter, body) = match call {
+            RegistryRequestKind::Read => (None, None),
+            RegistryRequestKind::ReadWith(name, value) => (Some((name, value)), None),
+            RegistryRequestKind::LookUp(body) | RegistryRequestKind::Register(body) => (None, Some(body)),
+            RegistryRequestKind::NormalizedLookUp(body) => (Some(("normalize", "true")), Some(body)),
+        };
+        let mut url = self.endpoint(path);
+        if let Some((name, value)) = parameter {
+            url.query_pairs_mut().append_pair(name, value);
+        }
+        let mut request = match body {
+            None => self.http.get(url),
+            Some(body) => self
                 .http
-                .post(self.endpoint(path))
+                .post(url)
                 .header("content-type", "application/vnd.schemaregistry.v1+json")
                 .json(body),
         };

@@ -7,11 +7,13 @@ use tokio::time::Instant;
 
 use super::client::{RegistryClient, RegistryRequestKind};
 use super::resolve::{
-    MOST_REFERENCED, SchemasByVersion, StoredSchema, SubjectVersion, schema_type_name, too_many_references_error,
+    MOST_REFERENCED, SchemaName, SchemasByVersion, StoredSchema, SubjectVersion, schema_type_name,
+    too_many_references_error,
 };
 use super::rules::SchemaRuleSet;
 use super::{
     RegistryAnswer, RegistryAnswerCache, RegistryError, SchemaPurpose, SchemaQuery, SchemaSelector, UNKNOWN_VERSION,
+    is_valid_subject,
 };
 use crate::config::syntax::schema_version::SchemaVersion;
 use crate::config::{SchemaFormat, SchemaRegistration};
@@ -20,15 +22,29 @@ use crate::encoding::RegistrySchemaId;
 const LISTED_BUT_NOT_FOUND: &str =
     "is registered, but the registry does not find it: check that each subject and version in its references exists";
 
+const NAME_REFUSED: &str = "has a subject that the registry refuses for its length or its characters";
+
 /// One version of a subject.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct RegisteredVersion {
     pub(super) id: u32,
     pub(super) version: u32,
+    /// The registry may serve a plain subject or an alias from another context.
+    subject: Option<String>,
     rule_set: Option<SchemaRuleSet>,
     #[serde(flatten)]
     pub(super) schema: StoredSchema,
+}
+
+impl RegisteredVersion {
+    /// The subject for all further requests about this schema, because each context has its own subjects and ids.
+    pub(super) fn subject_with_context<'a>(&'a self, asked: &'a str) -> &'a str {
+        let served = self.subject.as_deref();
+        served
+            .filter(|served| served.starts_with(":.") && is_valid_subject(served))
+            .unwrap_or(asked)
+    }
 }
 
 #[derive(Deserialize)]
@@ -80,12 +96,19 @@ impl RegistryClient {
         query: &SchemaQuery,
         may_register: bool,
     ) -> Result<RegistryAnswer, RegistryError> {
-        if !query.has_valid_subject() {
+        if !is_valid_subject(&query.subject) {
             return Ok(RegistryAnswer::Missing);
         }
         let (asked_at, known) = (Instant::now(), RegistryAnswerCache::shared_for_registry(&self.config));
         let is_for_encoding = query.purpose == SchemaPurpose::Encoding;
-        let mut found = self.find_version(query, may_register).await?;
+        let mut found = match self.find_version(query, may_register).await {
+            Err(error) if self.refuses_only_this_subject(query, &error).await => {
+                let answer = RegistryAnswer::Unusable(NAME_REFUSED.to_owned());
+                known.remember(query, answer.clone(), asked_at);
+                return Ok(answer);
+            }
+            found => found?,
+        };
         let is_listed = is_for_encoding && found.is_none() && self.is_version_listed(query).await;
         if is_listed {
             // The version may have been registered between the two requests.
@@ -116,12 +139,18 @@ impl RegistryClient {
         let answer = match (found, &query.selector) {
             _ if references.len() > MOST_REFERENCED => RegistryAnswer::Unusable(too_many_references_error().0),
             (Some(found), selector) => {
+                let subject = found.subject_with_context(&query.subject).to_owned();
                 let schema = match selector {
                     // Apicurio leaves the schema's type out of the answer to a look-up.
                     SchemaSelector::Text { .. } => found.schema.with_format(query.format),
                     SchemaSelector::Version(_) => found.schema,
                 };
-                schema.compile(query.format, RegistrySchemaId(found.id), found.version, &references)
+                let name = SchemaName {
+                    id: RegistrySchemaId(found.id),
+                    version: found.version,
+                    subject: Some(subject),
+                };
+                schema.compile(query.format, query.purpose, name, &references)
             }
             (
                 None,
@@ -129,7 +158,7 @@ impl RegistryClient {
                     register: SchemaRegistration::Simulated,
                     text,
                 },
-            ) => RegistryAnswer::compile_with_dummy_id(query.format, text),
+            ) => RegistryAnswer::compile_with_dummy_id(query.format, query.purpose, text),
             (
                 None,
                 SchemaSelector::Text {
@@ -146,6 +175,23 @@ impl RegistryClient {
         };
         known.remember(query, answer.clone(), asked_at);
         Ok(answer)
+    }
+
+    /// A registry's web server answers 400 or 414 for a path that it does not accept. A proxy can give the same answers
+    /// for all paths, or for a moment, and that is an outage.
+    async fn refuses_only_this_subject(&self, query: &SchemaQuery, error: &RegistryError) -> bool {
+        let is_refusal = |error: &RegistryError| matches!(error, RegistryError::Foreign { code: 400 | 414, .. });
+        let has_unusual_name = query.subject.len() > 100
+            || query
+                .subject
+                .contains(|found: char| !found.is_ascii_alphanumeric() && !"._-:".contains(found));
+        is_refusal(error)
+            && has_unusual_name
+            && self.check_format_is_supported(query.format).await.is_ok()
+            && self
+                .find_version(query, false)
+                .await
+                .is_err_and(|error| is_refusal(&error))
     }
 
     async fn find_version(
@@ -177,7 +223,11 @@ impl RegistryClient {
         found: &mut RegisteredVersion,
     ) -> Result<(), RegistryError> {
         match self
-            .fetch_version(subject, version_or_latest(found.version), RegistryRequestKind::Read)
+            .fetch_version(
+                found.subject_with_context(subject),
+                version_or_latest(found.version),
+                RegistryRequestKind::Read,
+            )
             .await
         {
             Ok(Some(served)) if served.id == found.id => found.schema = served.schema,
@@ -203,31 +253,54 @@ impl RegistryClient {
         }
     }
 
+    /// `subject` selects the context, if it names one.
     pub(crate) async fn fetch_schema_by_id(
         &self,
         id: RegistrySchemaId,
+        subject: &str,
         format: SchemaFormat,
     ) -> Result<RegistryAnswer, RegistryError> {
         // An id has 31 bits. A registry would answer a larger number as it answers a wrong URL.
         if i32::try_from(id.0).is_err() {
             return Ok(RegistryAnswer::Missing);
         }
-        match self.fetch_stored_schema_by_id(id.0, RegistryRequestKind::Read).await? {
-            Some(schema) => Ok(schema.compile(format, id, UNKNOWN_VERSION, &self.fetch_references(&schema).await?)),
-            None => Ok(RegistryAnswer::Missing),
-        }
+        let Some(schema) = self.fetch_stored_schema_by_id(id.0, subject).await? else {
+            return Ok(RegistryAnswer::Missing);
+        };
+        let name = SchemaName {
+            id,
+            ..SchemaName::made_up(UNKNOWN_VERSION)
+        };
+        Ok(schema.compile(
+            format,
+            SchemaPurpose::Encoding,
+            name,
+            &self.fetch_references(&schema).await?,
+        ))
     }
 
-    /// `None` if the registry lacks the id, or has deleted it permanently.
+    /// `None` if the registry lacks the id, or has deleted it permanently. Each context has its own ids, and `subject`
+    /// selects the context.
     pub(super) async fn fetch_stored_schema_by_id(
         &self,
         id: u32,
-        kind: RegistryRequestKind<'_>,
+        subject: &str,
     ) -> Result<Option<StoredSchema>, RegistryError> {
-        let is_default_context = matches!(kind, RegistryRequestKind::Read);
-        match self.request_json(&["schemas", "ids", &id.to_string()], kind).await? {
-            Some(_) if is_default_context && self.is_id_listed_in_a_subject(id).await? == Some(false) => Ok(None),
-            stored => Ok(stored),
+        let has_context = subject.starts_with(":.");
+        let kind = match has_context {
+            true => RegistryRequestKind::ReadWith("subject", subject),
+            false => RegistryRequestKind::Read,
+        };
+        match self
+            .request_json::<StoredSchema>(&["schemas", "ids", &id.to_string()], kind)
+            .await?
+        {
+            Some(_) if !has_context && self.is_id_listed_in_a_subject(id).await? == Some(false) => Ok(None),
+            Some(mut stored) => {
+                stored.add_subject_context_to_references(subject);
+                Ok(Some(stored))
+            }
+            None => Ok(None),
         }
     }
 
@@ -273,7 +346,8 @@ impl RegistryClient {
         let path = ["subjects", subject, "versions", &version.to_string()];
         let mut found = self.request_json::<RegisteredVersion>(&path, call).await?;
         if let Some(found) = &mut found {
-            found.schema.add_subject_context_to_references(subject);
+            let subject = found.subject_with_context(subject).to_owned();
+            found.schema.add_subject_context_to_references(&subject);
         }
         Ok(found)
     }
@@ -285,14 +359,20 @@ impl RegistryClient {
         text: &str,
         register: bool,
     ) -> Result<Option<RegisteredVersion>, RegistryError> {
-        if let RegistryAnswer::Unusable(fault) = RegistryAnswer::compile_with_dummy_id(query.format, text) {
+        if let RegistryAnswer::Unusable(fault) =
+            RegistryAnswer::compile_with_dummy_id(query.format, query.purpose, text)
+        {
             return Err(RegistryError::UnusableText { fault });
         }
         let subject = query.subject.as_str();
         let body = json!({"schemaType": schema_type_name(query.format), "schema": text});
-        let found = self
+        let mut found = self
             .request_json::<RegisteredVersion>(&["subjects", subject], RegistryRequestKind::LookUp(&body))
             .await?;
+        if found.is_none() {
+            let normalized = RegistryRequestKind::NormalizedLookUp(&body);
+            found = self.request_json(&["subjects", subject], normalized).await?;
+        }
         if found.is_some() || !register {
             return Ok(found);
         }
@@ -311,6 +391,7 @@ impl RegistryClient {
         Ok(found.or(Some(RegisteredVersion {
             id,
             version: UNKNOWN_VERSION,
+            subject: None,
             rule_set,
             schema,
         })))

@@ -3,8 +3,8 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use super::resolve::{SchemasByVersion, StoredSchema, SubjectVersion};
-use super::{MADE_UP_ID, RegistryAnswer, SchemaQuery, SchemaSelector};
+use super::resolve::{SchemaName, SchemasByVersion, StoredSchema, SubjectVersion};
+use super::{RegistryAnswer, SchemaPurpose, SchemaQuery, SchemaSelector};
 use crate::config::SchemaFormat;
 use crate::config::payload_schemas::{SchemaFault, list_visible_entries, read_bytes};
 use crate::config::syntax::schema_version::SchemaVersion;
@@ -57,9 +57,15 @@ impl RegistryFolder {
                 ));
             }
         }
-        for SchemaFile { path, name, format } in &files {
-            if let RegistryAnswer::Unusable(fault) = schemas[name].compile(*format, MADE_UP_ID, name.version, &schemas)
-            {
+        // An imported file may be no schema on its own, such as one with only enums. Its importer compiles it.
+        let imported = Vec::from_iter(schemas.values().flat_map(StoredSchema::referenced_versions));
+        for SchemaFile { path, name, format } in files.iter().filter(|file| !imported.contains(&file.name)) {
+            if let RegistryAnswer::Unusable(fault) = schemas[name].compile(
+                *format,
+                SchemaPurpose::Encoding,
+                SchemaName::made_up(name.version),
+                &schemas,
+            ) {
                 return Err(RegistryFolderError::new(path, fault));
             }
         }
@@ -69,14 +75,21 @@ impl RegistryFolder {
     pub(crate) fn answer_query(&self, query: &SchemaQuery) -> RegistryAnswer {
         let mut versions = self.schemas.iter().filter(|(name, _)| name.subject == query.subject);
         let found = match &query.selector {
-            SchemaSelector::Text { text, .. } => return RegistryAnswer::compile_with_dummy_id(query.format, text),
+            SchemaSelector::Text { text, .. } => {
+                return RegistryAnswer::compile_with_dummy_id(query.format, query.purpose, text);
+            }
             SchemaSelector::Version(SchemaVersion::Latest) => versions.next_back(),
             SchemaSelector::Version(SchemaVersion::Number(number)) => {
                 versions.find(|(name, _)| name.version == *number)
             }
         };
         found.map_or(RegistryAnswer::Missing, |(name, schema)| {
-            schema.compile(query.format, MADE_UP_ID, name.version, &self.schemas)
+            schema.compile(
+                query.format,
+                query.purpose,
+                SchemaName::made_up(name.version),
+                &self.schemas,
+            )
         })
     }
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::cache::MOST_ANSWERS;
-use super::client::{RegistryClient, RegistryRequestKind};
+use super::client::RegistryClient;
 use super::fetch::RegisteredVersion;
 use super::resolve::SchemasByVersion;
 use super::{RegistryAnswerCache, RegistryError, SchemaQuery, SchemaSelector};
@@ -26,6 +26,8 @@ struct SchemaIdHistory {
 #[derive(Clone)]
 struct ConfirmedId {
     id: u32,
+    /// The subject with the context that has this id.
+    subject: String,
     version: u32,
     checksum: u32,
     asked_at: Instant,
@@ -86,6 +88,7 @@ impl RegistryClient {
     ) -> Result<(), RegistryError> {
         let new = found.map(|found| ConfirmedId {
             id: found.id,
+            subject: found.subject_with_context(&query.subject).to_owned(),
             version: found.version,
             checksum: found.schema.checksum_with_references(references),
             asked_at,
@@ -127,7 +130,7 @@ impl RegistryClient {
             Some(_) if !query.selects_latest_version() => return Ok(true),
             _ => {}
         }
-        match self.fetch_checksum_by_id(old.id, &query.subject).await {
+        match self.fetch_checksum_by_id(old.id, &old.subject).await {
             Ok(checksum) => Ok(checksum != Some(old.checksum)),
             // A higher version is the usual reason for a new id.
             Err(_) if found.is_none_or(|new| new.version > old.version) => Ok(false),
@@ -139,15 +142,9 @@ impl RegistryClient {
 
     /// `None` if the registry lacks the id.
     pub(super) async fn fetch_checksum_by_id(&self, id: u32, subject: &str) -> Result<Option<u32>, RegistryError> {
-        // Each context has its own ids, and the subject selects the context.
-        let kind = match subject.starts_with(":.") {
-            true => RegistryRequestKind::ReadWith("subject", subject),
-            false => RegistryRequestKind::Read,
-        };
-        let Some(mut stored) = self.fetch_stored_schema_by_id(id, kind).await? else {
+        let Some(stored) = self.fetch_stored_schema_by_id(id, subject).await? else {
             return Ok(None);
         };
-        stored.add_subject_context_to_references(subject);
         self.fetch_checksum_with_references(&stored).await.map(Some)
     }
 }

@@ -28,7 +28,7 @@ use jsonschema::Validator;
 use crate::config::syntax::schema_version::SchemaVersion;
 use crate::config::{SchemaFormat, SchemaRegistration, SchemaRegistry};
 use crate::encoding::{Encoder, RegistrySchemaId};
-use resolve::{SchemasByVersion, StoredSchema};
+use resolve::{SchemaName, SchemasByVersion, StoredSchema};
 
 pub(crate) use cache::{RegistryAnswerCache, SchemaCache};
 pub(crate) use client::RegistryClient;
@@ -170,16 +170,15 @@ impl SchemaQuery {
     fn selects_latest_version(&self) -> bool {
         self.selector == SchemaSelector::Version(SchemaVersion::Latest)
     }
+}
 
-    /// An event can choose its subject. A URL drops `.` and `..`, and servers refuse control characters.
-    fn has_valid_subject(&self) -> bool {
-        // Apicurio answers a longer subject with a plain 400, for which the event would wait for ever.
-        const MAX_CHARACTERS: usize = 512;
-        let subject = self.subject.as_str();
-        !matches!(subject, "" | "." | "..")
-            && subject.chars().count() <= MAX_CHARACTERS
-            && !subject.contains(char::is_control)
-    }
+/// An event can choose its subject. A URL drops `.` and `..`, and servers refuse control characters.
+fn is_valid_subject(subject: &str) -> bool {
+    // The clean-up's notes store the subject, so its length needs a bound.
+    const MAX_CHARACTERS: usize = 512;
+    !matches!(subject, "" | "." | "..")
+        && subject.chars().count() <= MAX_CHARACTERS
+        && !subject.contains(char::is_control)
 }
 
 /// A request for the schema that an event is waiting for.
@@ -201,8 +200,13 @@ pub(crate) enum RegistryAnswer {
 
 impl RegistryAnswer {
     /// Compiles a schema and gives it a made-up id. This is only for commands that send nothing.
-    pub(crate) fn compile_with_dummy_id(format: SchemaFormat, text: &str) -> Self {
-        StoredSchema::new(format, text).compile(format, MADE_UP_ID, UNKNOWN_VERSION, &SchemasByVersion::new())
+    pub(crate) fn compile_with_dummy_id(format: SchemaFormat, purpose: SchemaPurpose, text: &str) -> Self {
+        StoredSchema::new(format, text).compile(
+            format,
+            purpose,
+            SchemaName::made_up(UNKNOWN_VERSION),
+            &SchemasByVersion::new(),
+        )
     }
 }
 
@@ -211,9 +215,11 @@ impl RegistryAnswer {
 pub(crate) struct FetchedSchema {
     pub(crate) id: RegistrySchemaId,
     pub(crate) version: u32,
+    /// The subject with the context that has this id; `None` if no registry has named one.
+    pub(crate) subject: Option<String>,
     pub(crate) checksum: u32,
     pub(crate) encoder: Box<dyn Encoder>,
-    /// `None` unless the schema is a JSON Schema.
+    /// `None` unless the schema is a JSON Schema for the `validate` processor.
     pub(crate) validator: Option<Arc<Validator>>,
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, de};
 
-use super::{FetchedSchema, RegistryAnswer, UNKNOWN_VERSION};
+use super::{FetchedSchema, MADE_UP_ID, RegistryAnswer, SchemaPurpose, UNKNOWN_VERSION};
 use crate::config::SchemaFormat;
 use crate::encoding::{
     RegistrySchemaId, SchemaDefinition, SchemaReference, UnusableSchema, compile_encoder, compile_json_schema,
@@ -48,6 +48,24 @@ fn read_referenced_version<'de, D: Deserializer<'de>>(input: D) -> Result<u32, D
 }
 
 pub(super) type SchemasByVersion = BTreeMap<SubjectVersion, StoredSchema>;
+
+/// The fields of [`FetchedSchema`] by which a registry knows it.
+pub(super) struct SchemaName {
+    pub(super) id: RegistrySchemaId,
+    pub(super) version: u32,
+    pub(super) subject: Option<String>,
+}
+
+impl SchemaName {
+    /// For a schema that comes from no registry.
+    pub(super) fn made_up(version: u32) -> Self {
+        Self {
+            id: MADE_UP_ID,
+            version,
+            subject: None,
+        }
+    }
+}
 
 /// The format's name in the registry's API.
 pub(super) fn schema_type_name(format: SchemaFormat) -> &'static str {
@@ -123,8 +141,8 @@ impl StoredSchema {
     pub(super) fn compile(
         &self,
         format: SchemaFormat,
-        id: RegistrySchemaId,
-        version: u32,
+        purpose: SchemaPurpose,
+        SchemaName { id, version, subject }: SchemaName,
         others: &SchemasByVersion,
     ) -> RegistryAnswer {
         let mut linker = ReferenceLinker {
@@ -133,13 +151,15 @@ impl StoredSchema {
             linked: BTreeMap::new(),
         };
         let compiled = linker.resolve_schema_with_references(self).and_then(|definition| {
-            let validator = (format == SchemaFormat::JsonSchema)
+            // Only the encoder repairs a schema, so the stricter validator must not decide for it.
+            let validator = (format == SchemaFormat::JsonSchema && purpose == SchemaPurpose::Validation)
                 .then(|| compile_json_schema(&definition))
                 .transpose()?;
             let encoder = compile_encoder(format, &definition)?;
             Ok(FetchedSchema {
                 id,
                 version,
+                subject,
                 checksum: self.checksum_with_references(others),
                 encoder,
                 validator: validator.map(Arc::new),
@@ -237,7 +257,12 @@ mod tests {
         let others = others
             .iter()
             .map(|&(subject, schema)| (first_version(subject), schema.clone()));
-        root.compile(SchemaFormat::JsonSchema, RegistrySchemaId(1), 1, &others.collect())
+        root.compile(
+            SchemaFormat::JsonSchema,
+            SchemaPurpose::Validation,
+            SchemaName::made_up(1),
+            &others.collect(),
+        )
     }
 
     #[test]

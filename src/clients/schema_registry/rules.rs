@@ -10,6 +10,8 @@ use crate::model::report::error_text::one_line_excerpt;
 pub(super) struct SchemaRuleSet {
     domain_rules: Option<Vec<SchemaRule>>,
     encoding_rules: Option<Vec<SchemaRule>>,
+    /// Who applies the rules. By default all do.
+    enable_at: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -23,6 +25,9 @@ struct SchemaRule {
 impl SchemaRuleSet {
     /// The name and type of the first rule that a writer must apply. A rule with an unknown mode counts too.
     pub(super) fn describe_first_write_rule(&self) -> Option<String> {
+        if matches!(self.enable_at.as_deref(), Some("GATEWAY" | "SERVER" | "NONE")) {
+            return None;
+        }
         let mut rules = self.domain_rules.iter().chain(&self.encoding_rules).flatten();
         let rule = rules.find(|rule| rule.disabled != Some(true) && rule.mode.as_deref() != Some("READ"))?;
         let [name, rule_type] =

@@ -111,11 +111,18 @@ fn violation_to_mismatch(violation: &ValidationError<'_>, document: &Value) -> V
     while let Some((parent, step)) = pointer.rsplit_once('/') {
         misfit = match (document.pointer(parent), step.parse()) {
             (Some(Value::Array(_)), Ok(index)) => misfit.prepend_index_to_path(index),
+            _ if !is_named_by_schema(violation, step) => misfit.prepend_wildcard_to_path(),
             _ => misfit.prepend_member_to_path(&step.replace("~1", "/").replace("~0", "~")),
         };
         pointer = parent;
     }
     misfit
+}
+
+/// Whether a step of the violation's path is one of the schema's `properties`. Any other member's name is the key of a
+/// map, which can be personal data.
+pub(crate) fn is_named_by_schema(violation: &ValidationError<'_>, step: &str) -> bool {
+    format!("{}/", violation.evaluation_path()).contains(&format!("/properties/{step}/"))
 }
 
 fn describe_json_type(value: Option<&Value>) -> &'static str {
@@ -245,8 +252,13 @@ mod tests {
     #[test]
     fn a_mismatch_has_the_path_and_quotes_no_value() {
         let line = json!({"properties": {"n": {"type": "integer"}}, "required": ["n"], "additionalProperties": false});
-        let schema = json!({"properties": {"lines": {"items": line}}});
+        let by_user = json!({"additionalProperties": {"$ref": "#/properties/lines/items"}});
+        let schema = json!({"properties": {"lines": {"items": line}, "by_user": by_user}});
         for (json, start) in [
+            (
+                r#"{"by_user": {"secret": {"n": "1"}}}"#,
+                "at $.by_user.*.n: found a string",
+            ),
             (
                 r#"{"lines": [{"n": 1}, {"n": "secret"}]}"#,
                 "at $.lines[1].n: found a string",

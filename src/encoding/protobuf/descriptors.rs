@@ -7,6 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use prost::Message;
 use prost_reflect::DescriptorPool;
+use prost_reflect::prost_types::field_descriptor_proto::Type;
 use prost_reflect::prost_types::{
     DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto, UninterpretedOption,
 };
@@ -33,6 +34,8 @@ pub(super) struct IndexedMessage {
     pub(super) full_name: String,
     /// `[2, 0]` is the first message inside the third message of the file.
     pub(super) indexes: Vec<usize>,
+    /// Whether consumers disagree about the indexes, because only some of them count the type of a proto2 group.
+    pub(super) follows_group: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -47,7 +50,7 @@ pub(super) fn parse_schema(schema: &SchemaDefinition) -> Result<ParsedSchema, Un
     if let Some(import) = sole_reexported_import(&root) {
         (root, notation) = parse_imported_file(import, &references)?;
     }
-    let own_messages = assign_message_indexes(&root.message_type, root.package(), &[], notation);
+    let own_messages = assign_message_indexes(&root.message_type, &root.extension, root.package(), &[], notation);
     let mut parsed = ParsedSchema {
         pool: DescriptorPool::new(),
         own_messages,
@@ -208,6 +211,7 @@ fn remove_non_wire_options(
 /// descriptor lists a message for the entries of each `map` field, and a text does not.
 fn assign_message_indexes(
     messages: &[DescriptorProto],
+    fields: &[FieldDescriptorProto],
     scope: &str,
     scope_indexes: &[usize],
     notation: SchemaNotation,
@@ -216,15 +220,24 @@ fn assign_message_indexes(
         notation == SchemaNotation::Base64Descriptor
             || !message.options.as_ref().is_some_and(|options| options.map_entry())
     };
-    let mut indexed = Vec::new();
+    let groups = fields.iter().filter(|field| field.r#type() == Type::Group);
+    let groups = Vec::from_iter(groups.filter_map(|field| field.type_name().rsplit('.').next()));
+    let (mut indexed, mut follows_group) = (Vec::new(), false);
     for (index, message) in messages.iter().filter(is_listed).enumerate() {
         let full_name = match scope {
             "" => message.name().to_owned(),
             _ => format!("{scope}.{}", message.name()),
         };
         let indexes = [scope_indexes, &[index]].concat();
-        let nested = assign_message_indexes(&message.nested_type, &full_name, &indexes, notation);
-        indexed.push(IndexedMessage { full_name, indexes });
+        let fields = [&message.field[..], &message.extension].concat();
+        let mut nested = assign_message_indexes(&message.nested_type, &fields, &full_name, &indexes, notation);
+        follows_group |= notation == SchemaNotation::ProtoText && groups.contains(&message.name());
+        nested.iter_mut().for_each(|inner| inner.follows_group |= follows_group);
+        indexed.push(IndexedMessage {
+            full_name,
+            indexes,
+            follows_group,
+        });
         indexed.extend(nested);
     }
     indexed

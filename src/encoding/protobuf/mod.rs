@@ -37,7 +37,8 @@ pub(super) struct ProtobufEncoder {
 struct SelectableMessage {
     full_name: String,
     name_in_package: String,
-    encoded_indexes: Vec<u8>,
+    /// `None` if consumers would read different types by these indexes.
+    encoded_indexes: Option<Vec<u8>>,
     layout: MessageLayoutId,
 }
 
@@ -61,7 +62,7 @@ impl ProtobufEncoder {
             let name_in_package = message.full_name.strip_prefix(descriptor.package_name())?;
             Some(SelectableMessage {
                 name_in_package: name_in_package.trim_start_matches('.').to_owned(),
-                encoded_indexes: wire::encode_message_indexes(&message.indexes),
+                encoded_indexes: (!message.follows_group).then(|| wire::encode_message_indexes(&message.indexes)),
                 layout: layouts.layout_id_by_name(&message.full_name)?,
                 full_name: message.full_name,
             })
@@ -111,7 +112,13 @@ impl Encoder for ProtobufEncoder {
         out: &mut Vec<u8>,
     ) -> Result<(), SchemaMismatch> {
         let message = self.select_message_type(type_name)?;
-        out.extend_from_slice(&message.encoded_indexes);
+        out.extend_from_slice(message.encoded_indexes.as_ref().ok_or_else(|| {
+            let found = format!(
+                "the message `{}` after a `group`, which consumers number differently",
+                message.full_name
+            );
+            ValueMismatch::new(found, "a schema that declares the message before the group")
+        })?);
         let layout = &self.layouts[message.layout];
         match input {
             EncoderInput::Json(document) => read_json_document(document, |json| {

@@ -219,7 +219,7 @@ impl PartEncoder {
 
     fn add_recent_schema(&mut self, schema: Arc<FetchedSchema>) -> Arc<UsedSchema> {
         let description = Arc::new(UsedSchema {
-            subject: self.subject.text.clone(),
+            subject: schema.subject.clone().unwrap_or_else(|| self.subject.text.clone()),
             version: schema.version,
             id: schema.id.0,
             checksum: schema.checksum,

@@ -3,6 +3,8 @@
 use jsonschema::error::ValidationErrorKind;
 use jsonschema::{ErrorIterator, ValidationError};
 
+use crate::encoding::is_named_by_schema;
+
 /// The maximum number of schema violations in one message. A list can have a violation for each of its items.
 const MAX_FAULTS: usize = 3;
 /// The maximum number of characters of a name or path in a message.
@@ -25,7 +27,13 @@ pub(super) fn describe_violations(mut faults: ErrorIterator<'_>) -> String {
 fn describe_violation(fault: &ValidationError<'_>) -> String {
     let place = match fault.instance_path().as_str() {
         "" => "it".to_owned(),
-        place => quote_name(place),
+        place => {
+            let hide_key = |step| match is_list_index(step) || is_named_by_schema(fault, step) {
+                true => format!("/{step}"),
+                false => "/*".to_owned(),
+            };
+            quote_name(&place.split('/').skip(1).map(hide_key).collect::<String>())
+        }
     };
     let rule = quote_name(fault.schema_path().as_str());
     match fault.kind() {
@@ -36,6 +44,11 @@ fn describe_violation(fault: &ValidationError<'_>) -> String {
         }
         _ => format!("{place} does not meet the schema rule {rule}"),
     }
+}
+
+/// A longer number is more likely the key of a map, such as a phone number.
+fn is_list_index(step: &str) -> bool {
+    step.parse::<u16>().is_ok()
 }
 
 /// Describes where parsing of a payload failed, without quoting the payload.

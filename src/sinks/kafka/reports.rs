@@ -52,7 +52,7 @@ impl DeliveryReportQueue {
         }
         let mut queues = self.lock_partition_queues();
         if let Some(extras) = &mut queues.extras {
-            extras.poll(&self.producer);
+            extras.poll();
         }
         queues.send_ready_record_groups(self.producer.context());
     }

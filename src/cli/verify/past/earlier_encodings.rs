@@ -101,6 +101,7 @@ impl EarlierEncodings {
         [key, value]: [Option<UnencodedPart>; 2],
     ) -> io::Result<()> {
         self.event_count += 1;
+        self.reencoder.learn_registry_context_from(record);
         let today_schemas = checksum(schema_ids_of(record));
         UnencodedEvent {
             label,

@@ -140,6 +140,16 @@ fn proto3_defaults_are_left_out_but_negative_zero_is_written() {
 }
 
 #[test]
+fn a_message_after_a_group_is_refused_because_consumers_number_it_differently() {
+    let schema = TestSchema::new("message M { message A {} optional group G = 1 {} message B { message C {} } }");
+    let encode = |name| schema.encode_as(Some(name), EncoderInput::Json(b"{}"));
+    assert_eq!(encode("M.A").unwrap(), [4, 0, 0]);
+    for name in ["M.B", "M.B.C"] {
+        assert!(encode(name).unwrap_err().found.contains("after a `group`"));
+    }
+}
+
+#[test]
 fn proto2_has_required_fields_groups_extensions_and_packing_on_request() {
     let schema = TestSchema::new(
         "message A { required int32 id = 1 [default = 5]; optional group G = 2 { repeated int32 n = 1; }

@@ -4,7 +4,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::*;
-use crate::clients::schema_registry::{RegistryAnswer, RegistryAnswerCache, SchemaSelector};
+use crate::clients::schema_registry::{RegistryAnswer, RegistryAnswerCache, SchemaPurpose, SchemaSelector};
 use crate::config::SchemaFormat;
 use crate::config::pipeline::{self, OnMissingSchema, SchemaRegistry, SchemaStorage};
 use crate::config::syntax::template::Template;
@@ -38,8 +38,11 @@ fn validate(subject: Option<&str>, on_missing: OnMissingSchema) -> ValidateProce
 
 /// A schema that accepts only this number.
 fn only(version: u32, number: i64) -> RegistryAnswer {
-    let mut answer =
-        RegistryAnswer::compile_with_dummy_id(SchemaFormat::JsonSchema, &json!({"const": number}).to_string());
+    let mut answer = RegistryAnswer::compile_with_dummy_id(
+        SchemaFormat::JsonSchema,
+        SchemaPurpose::Validation,
+        &json!({"const": number}).to_string(),
+    );
     if let RegistryAnswer::Schema(schema) = &mut answer {
         Arc::get_mut(schema).unwrap().version = version;
     }
