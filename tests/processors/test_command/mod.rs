@@ -2,6 +2,7 @@
 
 mod encodings;
 mod real_databases;
+mod schema_kinds;
 mod without_servers;
 
 use std::fs;
