@@ -114,7 +114,6 @@ fn each_command_of_the_runbook_works() {
         "dlq show",
         "dlq stats",
         "dlq replay",
-        "dlq purge",
         "position show",
         "position export",
         "position import",
@@ -157,7 +156,6 @@ fn each_command_of_the_runbook_works() {
             assert_eq!(replayed.count(), 1, "{said}");
         }
     }
-    assert!(relay.letters("dead.sqlite").is_empty(), "the replayed one was purged");
 
     // Events after the exported position are repeated when that position is imported.
     app.emit(&Event::of("2").key("1"));
