@@ -27,9 +27,9 @@ const PATIENCE: Duration = Duration::from_secs(10);
 
 /// The source of a bed's pipeline, run alone. It must ask the test for its checkpoint.
 struct Bench {
-    bed: MysqlBed,
-    /// A real instance of the same pipeline, which starts second.
+    /// A real instance of the same pipeline, which starts second. It must be dropped before the bed drops its database.
     second: Relay,
+    bed: MysqlBed,
     runtime: Runtime,
     source: JoinHandle<Result<(), SourceError>>,
     answer: Option<CheckpointResponder>,
@@ -79,8 +79,8 @@ impl Bench {
         let asked = runtime.block_on(async { tokio::time::timeout(DEADLINE, answer.wait_until_asked()).await });
         assert!(asked.expect("a question"), "the source ended before it asked");
         Self {
-            bed,
             second,
+            bed,
             runtime,
             source,
             answer: Some(answer),
