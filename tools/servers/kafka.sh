@@ -127,7 +127,10 @@ kafka_join() {
 }
 
 kafka_settings() {
-  local listeners l m
+  # The controller drops a broker whose heartbeats pause for this long, and on a busy machine they pause for seconds.
+  local listeners l m session_ms=600000
+  # A restart needs a short time, because the controller refuses a killed broker until that time is over.
+  [ ! -s "$dir/data/meta.properties" ] || session_ms=3000
   listeners=PLAINTEXT://127.0.0.1:$(port),SSL://127.0.0.1:$(port ssl)
   listeners+=,SASL_SSL://127.0.0.1:$(port sasl_ssl),SASL_PLAINTEXT://127.0.0.1:$(port sasl)
   cat <<SETTINGS
@@ -163,8 +166,7 @@ num.network.threads=2
 num.io.threads=4
 group.initial.rebalance.delay.ms=0
 group.min.session.timeout.ms=1000
-# A killed broker's registration is refused until its old session is over, 9 s by default.
-broker.session.timeout.ms=1500
+broker.session.timeout.ms=$session_ms
 broker.heartbeat.interval.ms=300
 # Transactions over their timeout are looked for each 10 s by default.
 transaction.abort.timed.out.transaction.cleanup.interval.ms=500
