@@ -257,7 +257,10 @@ fn after_a_switch_over_the_slot_of_the_former_primary_is_named_and_never_read() 
 #[test]
 fn a_promoted_standby_that_waits_for_a_missing_slot_is_named_by_check_and_by_the_start() {
     let pair = Pair::in_step();
-    let mut relay = pair.started();
+    // If the server sends something before it begins to wait, the cause is reported only after this timeout.
+    let pipeline = pair.pipeline() + "  delivery: {progress_timeout: 5s}\n";
+    let mut relay = pair.bed.relay(&pipeline);
+    relay.start_ready();
     pair.relay_what_the_standby_has();
     pair.wait_in_step();
     pair.bed.app().emit("outbox", &payload(0, 0));
