@@ -4,13 +4,13 @@ use async_nats::jetstream::{self, consumer, stream};
 use async_nats::{Client, Message};
 use futures_util::StreamExt;
 use rustix::process::{Pid, Signal, kill_process};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{Queue, record, wait_for};
 use crate::support::kafka::Record;
 use crate::support::relay::free_address;
 use crate::support::server::OwnServer;
-use crate::support::{DEADLINE, eventually};
+use crate::support::{DEADLINE, eventually, found};
 
 pub struct Nats(OwnServer);
 
@@ -20,8 +20,27 @@ impl Nats {
         Self(OwnServer::start("nats", &[("OPTS", settings)]))
     }
 
-    /// Three servers with these settings.
+    /// Three servers with these settings, which can keep three replicas of a stream.
     pub fn cluster(settings: &str) -> [Self; 3] {
+        // In about one start of twenty, the elected leader of NATS 2.10 does not accept one server as a place for replicas,
+        // and waiting does not help.
+        found(DEADLINE * 5, "a cluster that uses its three servers", || {
+            let servers = Self::start_three(settings);
+            servers[0].can_place_three_replicas().then_some(servers)
+        })
+    }
+
+    fn can_place_three_replicas(&self) -> bool {
+        const NO_SUITABLE_PEERS: u32 = 10005;
+        let probe = json!({"name": "probe", "num_replicas": 3});
+        found(DEADLINE, "an answer of the cluster's leader", || {
+            let answer = self.ask("STREAM.CREATE.probe", &probe);
+            let is_created = answer["config"].is_object();
+            (is_created || answer["error"]["err_code"] == NO_SUITABLE_PEERS).then_some(is_created)
+        })
+    }
+
+    fn start_three(settings: &str) -> [Self; 3] {
         let addresses = [(); 3].map(|()| free_address());
         let routes = addresses.map(|address| format!("nats://{address}"));
         addresses.map(|address| {
@@ -40,7 +59,7 @@ impl Nats {
     /// Creates a stream for the subject of its name. `settings` are those of the server's API.
     pub fn create_with(&self, name: &str, mut settings: Value) {
         settings["name"] = name.into();
-        // A new cluster first elects its leader.
+        // A busy cluster may not answer at once.
         eventually(DEADLINE, "the stream is created", || {
             self.ask(&format!("STREAM.CREATE.{name}"), &settings)["config"].is_object()
         });
