@@ -151,8 +151,6 @@ fn the_page_of_a_pipeline_shows_where_its_events_wait_and_why() {
     );
     assert_eq!(browser.texts(".box.trouble h4"), ["Sink hook ✕ fails"]);
     assert_eq!(browser.texts(".reasons li"), ["poison_message 1"]);
-    let rows = browser.texts("tr");
-    assert!(rows.contains(&"dead 1 (poison_message 1)".to_owned()), "{rows:?}");
     assert_eq!(
         browser.texts(".events[aria-label^=Last] .fate"),
         ["waiting", "dead letter: poison_message", "published", "published"]

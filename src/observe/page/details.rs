@@ -1,4 +1,4 @@
-//! The details of one pipeline: its problems, its event flow, its events, its graphs, and the lines of `tailpost status`.
+//! The details of one pipeline: its problems, its event flow, its events, its graphs, and the remaining facts of its status.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -9,9 +9,28 @@ use super::number_format::format_count;
 use super::{PipelineView, errors, events, flow, graph};
 use crate::model::dead_letter::DeadLetterReason;
 use crate::observe::report::PipelineReport;
-use crate::observe::status_lines::{StatusLine, describe_state_and_age, format_age, status_detail_lines};
+use crate::observe::status_lines::{StatusLine, describe_state_and_age, status_detail_lines};
 use crate::status::State;
 use crate::status::events::PipelineOutline;
+
+/// The lines of `tailpost status` that the badge, the errors, the event flow or the bar charts show.
+const SHOWN_ABOVE: &[&str] = &[
+    "ready",
+    "likely cause",
+    "published",
+    "pending",
+    "claimed",
+    "dead",
+    "skipped",
+    "oldest unpublished",
+    "lag",
+    "read",
+    "acked",
+    "saved",
+    "confirmed",
+    "sink",
+    "server keeps",
+];
 
 /// `now` is in seconds since 1970. An overview above the details has shown the causes already.
 pub(super) fn render(view: &PipelineView<'_>, now: u64, is_below_overview: bool) -> String {
@@ -32,26 +51,35 @@ pub(super) fn render(view: &PipelineView<'_>, now: u64, is_below_overview: bool)
             )
         }
     };
-    let rows = non_error_status_lines(view).into_iter().map(|fact| {
+    let rows = remaining_status_lines(view).into_iter().map(|fact| {
         let (about, text) = (HtmlEscaped(fact.about), escape_with_code_spans(&fact.text));
         format!("<tr><th scope=\"row\">{about}</th><td>{text}</td></tr>\n")
     });
+    let figures = [
+        graph::render(view),
+        render_dead_letters(pipeline).unwrap_or_default(),
+        render_skipped_counts(pipeline).unwrap_or_default(),
+    ];
+    let history = render_unless_empty("History", "div", "graphs", &figures.concat());
+    let facts = render_unless_empty("Other facts", "table", "facts", &String::from_iter(rows));
     format!(
         "<section class=\"{class}\" aria-label=\"{name}\">\n\
          <header><h2>{name}</h2>{badge}{}<span class=\"dim since\">{}</span></header>\n\
-         {alarm}{}<h3>Event flow</h3>\n{}{}{}<h3>History</h3>\n<div class=\"graphs\">\n{}{}{}</div>\n\
-         <h3>Status details</h3>\n<table class=\"facts\">\n{}</table>\n</section>\n",
+         {alarm}{}<h3>Event flow</h3>\n{}{}{}{history}{facts}</section>\n",
         render_labels(pipeline),
         HtmlEscaped(&headline),
         errors::render_secondary_errors(view, now),
         render_config_summary(&view.events.outline),
         flow::render(view),
         events::render(view),
-        graph::render(view),
-        render_dead_letters(pipeline),
-        render_skipped_counts(pipeline).unwrap_or_default(),
-        rows.collect::<String>(),
     )
+}
+
+fn render_unless_empty(heading: &str, tag: &str, class: &str, content: &str) -> String {
+    if content.is_empty() {
+        return String::new();
+    }
+    format!("<h3>{heading}</h3>\n<{tag} class=\"{class}\">\n{content}</{tag}>\n")
 }
 
 fn render_labels(pipeline: &PipelineReport) -> String {
@@ -73,14 +101,11 @@ fn headline_text(view: &PipelineView<'_>, now: u64) -> String {
     if view.health.level != Urgency::Trouble || pipeline.source != State::Streaming {
         return describe_state_and_age(pipeline, now);
     }
-    match pipeline.oldest_unpublished_seconds as u64 {
-        0 => "connected to the database".to_owned(),
-        seconds => format!("an event has waited {}", format_age(seconds)),
-    }
+    "connected to the database".to_owned()
 }
 
-/// The lines of `tailpost status`, without the errors that stand above them. Keys need the token.
-fn non_error_status_lines(view: &PipelineView<'_>) -> Vec<StatusLine> {
+/// The lines of `tailpost status` whose facts the page has not shown yet. Keys need the token.
+fn remaining_status_lines(view: &PipelineView<'_>) -> Vec<StatusLine> {
     let mut pipeline = view.report.clone();
     if !view.shows_keys {
         pipeline.hide_event_keys();
@@ -89,23 +114,14 @@ fn non_error_status_lines(view: &PipelineView<'_>) -> Vec<StatusLine> {
     if let Some(event) = &mut pipeline.oldest_event {
         event.last_error = None;
     }
-    for sink in &mut pipeline.sinks {
-        sink.trouble = None;
-    }
-    let lines = status_detail_lines(&pipeline)
-        .into_iter()
-        .filter_map(|line| match line.about {
-            "ready" if !pipeline.ready => Some(StatusLine {
-                text: "no".to_owned(),
-                ..line
-            }),
-            "likely cause" => None,
-            "left out" | "kept rows" | "given up" if errors::is_cause_in_messages(&line.text, &view.health.causes) => {
-                None
-            }
-            _ => Some(line),
-        });
-    lines.collect()
+    let mut lines = status_detail_lines(&pipeline);
+    lines.retain(|line| match line.about {
+        about if SHOWN_ABOVE.contains(&about) => false,
+        "restarts" => pipeline.restarts > 0,
+        "left out" | "kept rows" | "dead letters" => !errors::is_cause_in_messages(&line.text, &view.health.causes),
+        _ => true,
+    });
+    lines
 }
 
 fn render_config_summary(outline: &PipelineOutline) -> String {
@@ -131,15 +147,13 @@ fn render_config_summary(outline: &PipelineOutline) -> String {
     format!("<ul class=\"outline\">{}</ul>\n", String::from_iter(entries))
 }
 
-/// The dead letters by reason, and the remedy for the most frequent reason.
-fn render_dead_letters(pipeline: &PipelineReport) -> String {
+/// The dead letters by reason, and the remedy for the most frequent reason. `None` if there is no dead letter.
+fn render_dead_letters(pipeline: &PipelineReport) -> Option<String> {
     let reasons = most_frequent_first(&pipeline.events.dead_lettered);
-    let most = reasons.first().map(|(label, _)| *label);
-    let most = DeadLetterReason::ALL
-        .into_iter()
-        .find(|reason| Some(reason.label()) == most);
-    let note = most.map_or("none since the process started", DeadLetterReason::remedy);
-    render_bar_chart("Dead letters by reason", &reasons, note)
+    let most = reasons.first().map(|(label, _)| *label)?;
+    let most = DeadLetterReason::ALL.into_iter().find(|reason| reason.label() == most);
+    let note = most.map_or("since the process started", DeadLetterReason::remedy);
+    Some(render_bar_chart("Dead letters by reason", &reasons, note))
 }
 
 /// `None` if nothing was skipped.

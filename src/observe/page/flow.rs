@@ -10,7 +10,7 @@ use crate::status::{PipelinePart, RetainedLog, State};
 struct DiagramBox {
     title: String,
     figure: String,
-    /// The words after the figure, such as "pending" or "published".
+    /// The words after the figure, such as "published".
     unit: &'static str,
     notes: Vec<String>,
     /// A word or two that mark the box as the place of a fault.
@@ -72,16 +72,26 @@ fn database_log_diagram_box(pipeline: &PipelineReport, fault: Option<&'static st
         Some(RetainedLog::Binlog { .. }) => "Binlog",
         None => "Database log",
     };
-    let (figure, unit) = match pipeline.states.pending.bytes {
-        Some(pending) => (format_bytes(pending as f64), "pending"),
+    let (figure, unit) = match pipeline.lag_bytes {
+        Some(lag) => (format_bytes(lag as f64), "not delivered yet"),
         None => ("?".to_owned(), "not known yet"),
     };
-    let kept = kept.and_then(RetainedLog::bytes);
+    let notes = [
+        kept.and_then(RetainedLog::bytes)
+            .map(|kept| format!("the server keeps {}", format_bytes(kept as f64))),
+        match kept {
+            Some(RetainedLog::Slot { wal_status, .. }) => wal_status
+                .as_ref()
+                .filter(|status| *status != "reserved")
+                .map(|status| format!("wal_status {status}")),
+            _ => None,
+        },
+    ];
     DiagramBox {
         title: title.to_owned(),
         figure,
         unit,
-        notes: Vec::from_iter(kept.map(|kept| format!("the server keeps {}", format_bytes(kept as f64)))),
+        notes: notes.into_iter().flatten().collect(),
         fault,
     }
 }
@@ -89,11 +99,14 @@ fn database_log_diagram_box(pipeline: &PipelineReport, fault: Option<&'static st
 fn queue_diagram_box(pipeline: &PipelineReport) -> DiagramBox {
     let events = &pipeline.events;
     let mut notes = vec![format!("{} received", format_count(events.received))];
-    let skipped: u64 = events.skipped.values().sum();
-    notes.extend((skipped > 0).then(|| format!("{} skipped", format_count(skipped))));
+    let pending = &pipeline.states.pending;
+    // A full queue stops the source, and events that it has not read cannot be counted.
+    if pending.events_read > 0 && pending.bytes.is_some_and(|bytes| bytes > 0) {
+        notes.push("more may wait in the log".to_owned());
+    }
     DiagramBox {
         title: "Read".to_owned(),
-        figure: format_count(pipeline.states.pending.events_read),
+        figure: format_count(pending.events_read),
         unit: "waiting to be sent",
         notes,
         fault: None,
@@ -102,7 +115,8 @@ fn queue_diagram_box(pipeline: &PipelineReport) -> DiagramBox {
 
 fn in_flight_diagram_box(pipeline: &PipelineReport, fault: Option<&'static str>) -> DiagramBox {
     let mut notes = vec![format_bytes(pipeline.in_flight_bytes as f64)];
-    notes.extend((pipeline.lag_seconds > 0.0).then(|| format!("oldest {}", format_duration(pipeline.lag_seconds))));
+    let age = pipeline.oldest_unpublished_seconds;
+    notes.extend((age > 0.0).then(|| format!("oldest {}", format_duration(age))));
     DiagramBox {
         title: "In flight".to_owned(),
         figure: format_count(pipeline.states.claimed),
@@ -117,6 +131,7 @@ fn sink_diagram_box(sink: &SinkReport) -> DiagramBox {
         Some(format!("{} in flight", format_count(sink.in_flight_records))),
         (sink.retry.as_ref()).map(|retry| format!("tried {}", format_count_with_noun(retry.attempt.into(), "time"))),
         (sink.dead > 0).then(|| format_count_with_noun(sink.dead, "dead letter")),
+        (sink.skipped_by_policy > 0).then(|| format!("{} skipped", format_count(sink.skipped_by_policy))),
         (sink.lost > 0).then(|| format!("{} lost", format_count(sink.lost))),
         (!sink.required).then(|| "not required".to_owned()),
     ];

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::PipelineView;
 use super::number_format::{format_bytes, format_count, format_duration, format_rate};
-use crate::observe::history::{SPAN, STEP, TrendPoint};
+use crate::observe::history::{SPAN, TrendPoint};
 
 /// The size of a graph in its own coordinates.
 const WIDTH: f64 = 720.0;
@@ -114,22 +114,23 @@ fn round_up_to_time_axis_limit(seconds: f64) -> f64 {
     )
 }
 
-/// All graphs of a pipeline.
+/// The graphs of a pipeline that have a value above zero.
 pub(super) fn render(view: &PipelineView<'_>) -> String {
     let age = view.trend.points.front().map(|first| view.now - first.at);
     let span = SPANS.into_iter().find(|span| Some(*span) >= age).unwrap_or(SPAN);
-    GRAPHS.iter().map(|graph| graph.render(view, span)).collect()
+    GRAPHS.iter().filter_map(|graph| graph.render(view, span)).collect()
 }
 
 impl TrendGraph {
-    fn render(&self, view: &PipelineView<'_>, span: Duration) -> String {
+    fn render(&self, view: &PipelineView<'_>, span: Duration) -> Option<String> {
         let points = &view.trend.points;
         let values = self
             .curves
             .iter()
             .flat_map(|curve| points.iter().filter_map(curve.value));
         let highest = values.reduce(f32::max).map(f64::from);
-        let top = (self.top)(highest.unwrap_or(0.0));
+        let highest = highest.filter(|highest| *highest > 0.0)?;
+        let top = (self.top)(highest);
         let (mut paths, mut legend) = (String::new(), String::new());
         for curve in self.curves {
             let places = points.iter().map(|point| {
@@ -147,17 +148,13 @@ impl TrendGraph {
             };
         }
         let (title, span) = (self.title, format_duration(span.as_secs_f64()));
-        let (label, described) = match highest {
-            Some(highest) => ((self.show)(top), format!("at most {}", (self.show)(highest))),
-            None if points.is_empty() => (format!("first point after {} s", STEP.as_secs()), "no data".to_owned()),
-            None => ("no data".to_owned(), "no data".to_owned()),
-        };
-        format!(
+        let (label, highest) = ((self.show)(top), (self.show)(highest));
+        Some(format!(
             "<figure><figcaption><h4>{title}</h4>{legend}</figcaption><small>{label}</small>\
              <svg viewBox=\"0 0 {WIDTH} {HEIGHT}\" preserveAspectRatio=\"none\" role=\"img\" \
-             aria-label=\"{title}, last {span}: {described}\">{paths}</svg>\
+             aria-label=\"{title}, last {span}: at most {highest}\">{paths}</svg>\
              <small class=\"axis\"><span>{span} ago</span><span>now</span></small></figure>\n"
-        )
+        ))
     }
 }
 

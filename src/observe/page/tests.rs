@@ -3,7 +3,6 @@ use super::*;
 use crate::observe::history::{STEP, TrendPoint};
 use crate::observe::ready::ReadinessLimits;
 use crate::observe::report::tests::eventful;
-use crate::observe::status_lines::status_detail_lines;
 use crate::status::{BusyKey, PipelineStatus, RetainedLog, SourceStatus, State};
 
 /// The report of a pipeline that streams, after this change to its status.
@@ -86,27 +85,16 @@ fn all_untrusted_text_on_the_page_is_html_escaped() {
 }
 
 #[test]
-fn the_details_show_status_lines_the_failing_stage_and_dead_letters() {
+fn the_details_show_the_lag_the_failing_stage_and_dead_letters() {
     let pipeline = Report::from_pipelines([&*eventful()], &ReadinessLimits::default())
         .pipelines
         .remove(0);
-    let page = page(vec![pipeline.clone()], &full_hour(), "");
-    let has_error = |about| ["ready", "last error", "oldest event"].contains(&about);
-    for fact in status_detail_lines(&pipeline)
-        .into_iter()
-        .filter(|fact| !has_error(fact.about))
-    {
-        let row = format!(
-            "<th scope=\"row\">{}</th><td>{}</td>",
-            fact.about,
-            html::escape_with_code_spans(&fact.text)
-        );
-        assert!(page.contains(&row), "{fact:?}");
-    }
+    let page = page(vec![pipeline], &full_hour(), "");
     for part in [
         "<title>tailpost: 0 of 1 ready</title>",
         r#"<div class="box trouble"><h4>PostgreSQL log"#,
-        "<b>32 KiB</b> pending",
+        "<b>28 KiB</b> not delivered yet",
+        "<th scope=\"row\">oldest event</th>",
         "<b>3</b> not finished yet",
         r#"<div class="box trouble"><h4>Sink k1"#,
         "saved <code>0/1800</code>",
@@ -117,6 +105,24 @@ fn the_details_show_status_lines_the_failing_stage_and_dead_letters() {
         assert!(page.contains(part), "{part} is not in\n{page}");
     }
     assert!(!page.contains("{{") && !page.contains("NaN"), "{page}");
+}
+
+#[test]
+fn the_page_repeats_no_fact_and_draws_only_graphs_with_values() {
+    let mut trend = full_hour();
+    for point in &mut trend.points {
+        (point.dead_letters, point.latency) = (0, None);
+    }
+    let busy = page(vec![streaming("p", |_| {})], &trend, "");
+    assert_eq!(busy.matches("<figure>").count(), 3, "{busy}");
+    assert!(!busy.contains("Latency") && !busy.contains("ead letters"), "{busy}");
+
+    let idle = page(vec![streaming("p", |_| {})], &Trend::default(), "");
+    assert_eq!(
+        Vec::from_iter(idle.matches("<h3>")).len(),
+        1,
+        "only the event flow: {idle}"
+    );
 }
 
 #[test]
