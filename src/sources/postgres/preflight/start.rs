@@ -137,10 +137,7 @@ async fn check_checkpoint_is_resumable(
 fn check_slot_state(slot: Option<&SlotFacts>, wanted: StartSettings<'_>) -> Result<Finding, PostgresError> {
     let name = wanted.slot;
     let Some(slot) = slot else {
-        let text = format!(
-            "`{name}` does not exist; tailpost creates it at the pipeline's first start, but halts if the pipeline has \
-             run before"
-        );
+        let text = format!("`{name}` does not exist; tailpost creates it at the pipeline's first start");
         let missing = PostgresError::SlotMissing { slot: name.to_owned() };
         return wanted.create.then(|| Finding::good("slot", text)).ok_or(missing);
     };

@@ -171,7 +171,7 @@ pub(super) async fn check_publication(
         findings.push(Finding::good(
             "new tables",
             "a running pipeline adds each new matching table to the publication within 10 seconds, and publishes the \
-             table's existing rows; rows that were deleted before that are lost",
+             rows that the table has at that moment",
         ));
     }
     findings.extend(coverage.selected_table_findings().into_findings(is_first_start));
