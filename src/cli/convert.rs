@@ -3,14 +3,15 @@
 //! The file goes to stdout. A report on stderr lists the settings that were converted, are not needed, behave
 //! differently, or need manual work.
 
-use std::fs::{File, OpenOptions};
-use std::io::{self, Read, Write};
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
 
+use super::shared::new_file::{NewFileError, write_new_file};
 use super::shared::output;
 use crate::convert::{self, Conversion, debezium};
 use crate::model::report::error_text::error_chain;
@@ -78,20 +79,12 @@ enum ConvertCommandError {
     #[error("cannot write to stdout")]
     Output(#[source] io::Error),
     #[error(
-        "cannot write {file}: the file already exists and is not overwritten: delete it first, or choose another name"
-    )]
-    Occupied { file: String },
-    #[error(
         "the file {file} has more than {MAX_BYTES} bytes: expected the configuration of one connector or of its \
          Kafka Connect worker"
     )]
     TooLarge { file: String },
-    #[error("cannot write {file}")]
-    Write {
-        file: String,
-        #[source]
-        error: io::Error,
-    },
+    #[error(transparent)]
+    Write(#[from] NewFileError),
 }
 
 pub(super) fn run(arguments: &ConvertArguments) -> ExitCode {
@@ -176,19 +169,6 @@ fn read_file_or_stdin(path: &Path) -> Result<String, ConvertCommandError> {
         true => Err(ConvertCommandError::TooLarge { file: path_text(path) }),
         false => Ok(text),
     }
-}
-
-/// Writes a new pipeline file. It never overwrites an existing file, which may contain manual edits.
-fn write_new_file(path: &Path, text: &str) -> Result<(), ConvertCommandError> {
-    let file = OpenOptions::new().write(true).create_new(true).open(path);
-    file.and_then(|mut file| file.write_all(text.as_bytes()))
-        .map_err(|error| match error.kind() {
-            io::ErrorKind::AlreadyExists => ConvertCommandError::Occupied { file: path_text(path) },
-            _ => ConvertCommandError::Write {
-                file: path_text(path),
-                error,
-            },
-        })
 }
 
 fn path_text(path: &Path) -> String {

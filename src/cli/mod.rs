@@ -16,6 +16,7 @@ mod cleanup;
 mod convert;
 mod demo;
 mod dlq;
+mod help;
 mod init;
 mod manual;
 mod position;
@@ -33,7 +34,7 @@ mod verify;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use tokio::runtime::Runtime;
 
 use crate::config::{self, LoadedPipeline, ProcessEnvironment};
@@ -48,8 +49,8 @@ const BAD_CONFIG: u8 = 2;
     name = "tailpost",
     version,
     about = "Relays transactional outbox events from the log of PostgreSQL, MySQL or MariaDB to Kafka, queues and HTTP",
-    after_help = "Example:\n  tailpost run pipelines/orders-postgres.yaml --state-dir /var/lib/tailpost\n\nThe environment \
-         variable TAILPOST_LOG sets the log filter, such as debug or tailpost::sources=trace."
+    after_help = "After a command, -h shows its usual options, and --help shows all.\nThe environment variable \
+         TAILPOST_LOG sets the log filter, such as debug or tailpost::sources=trace."
 )]
 struct Arguments {
     #[command(subcommand)]
@@ -58,7 +59,9 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Find the outbox in a database, and print a pipeline file and the SQL that it needs. Changes nothing.
+    /// Write a pipeline file for the outbox of a database, and the SQL that it needs.
+    ///
+    /// The command changes nothing in the database.
     #[command(after_help = init::EXAMPLE)]
     Init(init::InitArguments),
     /// Run pipelines until the process is stopped.
@@ -68,13 +71,13 @@ enum Command {
              A second signal stops it at once. On SIGHUP, it reads the pipeline files again."
     )]
     Run(run::RunArguments),
-    /// Report every error in pipeline files with its line number, without connecting to a server.
+    /// Find the errors in pipeline files, without any server.
     #[command(
         after_help = "Example:\n  tailpost validate --no-secrets pipelines/\n\nExit codes: 0 the files are valid; 2 the files have errors, \
              which are printed on stderr, one per line."
     )]
     Validate(validate::ValidateArguments),
-    /// Run sample events through a pipeline file and compare the records, without servers or secrets.
+    /// Compare the records for sample events with the expected ones, without any server.
     #[command(
         after_help = "Example:\n  tailpost test orders.test.yaml\n\nThis file tests orders.yaml, once --update has added the \
              expected record:\n  tests:\n    - name: an order is published\n      events:\n        - message: {prefix: outbox, \
@@ -82,7 +85,7 @@ enum Command {
              failed; 2 a file is invalid, or cannot be updated."
     )]
     Test(test::TestArguments),
-    /// Check the servers, privileges, settings and local paths that pipelines need, and show how to fix each problem.
+    /// Try the servers and rights that pipelines need, and show how to fix each problem.
     #[command(
         after_help = "Example:\n  tailpost check pipelines/orders-postgres.yaml\n\nExit codes: 0 the pipelines can run; 1 a \
              check failed; 2 the configuration is invalid."
@@ -94,7 +97,9 @@ enum Command {
              is not ready, or the process does not answer. With --group, only the state of the group counts."
     )]
     Status(remote::status::StatusArguments),
-    /// Pause pipelines of a running process. They keep their position in the database's log, and publish nothing.
+    /// Pause pipelines of a running process.
+    ///
+    /// They keep their position in the database's log, and publish nothing.
     #[command(
         after_help = "Example:\n  tailpost pause order-events\n\nThe pipeline finishes the events in flight and saves its \
              checkpoint. The pause lasts until `tailpost resume`, or until the process ends."
@@ -102,19 +107,23 @@ enum Command {
     Pause(remote::pause::PauseArguments),
     /// Resume paused pipelines.
     Resume(remote::pause::PauseArguments),
-    /// Make a running process read its pipeline files again and start its failed pipelines, as SIGHUP does.
+    /// Make a running process read its files again and start its failed pipelines.
+    ///
+    /// SIGHUP does the same.
     #[command(
         after_help = "Example:\n  kubectl exec tailpost-0 -- tailpost reload\n\nExit codes: 0 all files are valid; 1 the \
          process does not answer, or refuses; 2 a file is invalid, so its change has no effect."
     )]
     Reload(remote::reload::ReloadArguments),
-    /// Turn one waiting or halting event into a dead letter, so that the events after it can continue.
+    /// Turn one stuck event into a dead letter, so that the events after it can continue.
     #[command(
         after_help = "Example:\n  tailpost give-up order-events 7f3a9c\n\n`tailpost status` shows the oldest waiting event. \
              `tailpost dlq replay` can send the dead letter later."
     )]
     GiveUp(remote::give_up::GiveUpArguments),
-    /// Print the records that a pipeline would publish, as JSON lines, without sending them or moving the checkpoint.
+    /// Print the records of new events as JSON lines, without sending them.
+    ///
+    /// The checkpoint does not move.
     #[command(
         after_help = "Example:\n  tailpost tail pipelines/orders-postgres.yaml | jq .value\n\nThe command starts at the \
              current end of the database's log, and can run while the pipeline runs. It ends on SIGINT, or when its \
@@ -122,7 +131,9 @@ enum Command {
              also a temporary publication."
     )]
     Tail(tail::TailArguments),
-    /// Send events that a pipeline has published once more, with the same ids. The pipeline may be running.
+    /// Send published events again, with the same ids.
+    ///
+    /// The pipeline may be running.
     #[command(
         after_help = "Example:\n  tailpost replay orders.yaml --since 2h --where aggregate_id=42 --to orders-again \
              --dry-run\n\nEach record gets the header tailpost-replayed-at. The checkpoint does not move.\n\nExit \
@@ -130,16 +141,20 @@ enum Command {
              stopped; 2 the options or the file are invalid."
     )]
     Replay(replay::ReplayArguments),
-    /// Look for the database's events in the target, or compare them with a running Debezium. Changes nothing.
+    /// Find out whether events have arrived in the target.
+    ///
+    /// With --follow, compare them with the records of a running Debezium. The command changes nothing.
     #[command(after_help = verify::EXAMPLE)]
     Verify(verify::VerifyArguments),
-    /// Count or delete the old outbox rows that the clean-up keeps, because nothing shows their delivery.
+    /// Count or delete the old outbox rows that the clean-up has left.
+    ///
+    /// The clean-up leaves a row if nothing shows its delivery.
     #[command(
         after_help = "Example:\n  tailpost cleanup orders.yaml\n  tailpost cleanup orders.yaml --yes\n\nExit codes: 0 \
              done; 1 the command failed, or some rows were not deleted; 2 the options or the file are invalid."
     )]
     Cleanup(cleanup::CleanupArguments),
-    /// List the slots, publication, checkpoint and files that a stopped pipeline has left, or remove them.
+    /// List or remove the slots, publication, checkpoint and files of a stopped pipeline.
     #[command(
         after_help = "Example:\n  tailpost remove orders.yaml\n  tailpost remove orders.yaml --yes\n\nExit codes: 0 listed \
              or removed; 1 the removal was refused or failed; 2 the options or the file are invalid; 3 removed, except \
@@ -154,16 +169,16 @@ enum Command {
              file:\n  # yaml-language-server: $schema=tailpost.schema.json"
     )]
     Schema,
-    /// Show, export, import or set a pipeline's checkpoint: the saved position from which it continues.
+    /// Show, export, import or set the saved position from which a pipeline continues.
     Position(position::PositionArguments),
     /// List, show, replay, purge, count or export a pipeline's dead letters.
     Dlq(dlq::DlqArguments),
     /// Verify the audit log of a pipeline.
-    #[command(visible_alias = "ledger")]
+    #[command(alias = "ledger")]
     Audit(audit::AuditArguments),
     /// Convert the configuration of a Debezium connector to a pipeline file.
     Convert(convert::ConvertArguments),
-    /// Run a demo on this machine, with a temporary database server and an in-process Kafka broker.
+    /// Watch events being relayed from a temporary database to a built-in Kafka broker.
     #[command(
         after_help = "Example:\n  tailpost demo --db mysql\n\nThe programs of the database server must be installed. The demo \
              deletes its files when it ends."
@@ -175,6 +190,8 @@ enum Command {
     /// Print the script with which a shell completes commands and options.
     #[command(after_help = "Example:\n  tailpost completions bash > /etc/bash_completion.d/tailpost")]
     Completions(manual::CompletionsArguments),
+    /// Print the version.
+    Version,
 }
 
 /// Parses the command line, runs the command, and returns its exit code.
@@ -182,7 +199,7 @@ pub fn main() -> ExitCode {
     // If librdkafka started OpenSSL, OpenSSL would free its state at exit. A Kafka thread that is still in a handshake then
     // crashes the process or makes it hang. Started from here, OpenSSL registers no such clean-up.
     openssl::init();
-    let arguments = match Arguments::try_parse() {
+    let arguments = match parse_arguments() {
         Ok(arguments) => arguments,
         Err(error) => {
             // clap also returns --help and --version as errors. They exit with 0, and wrong usage exits with 2. A
@@ -220,7 +237,15 @@ pub fn main() -> ExitCode {
         Command::Demo(arguments) => demo::run(&arguments),
         Command::Manual(arguments) => manual::write_man_pages(&arguments),
         Command::Completions(arguments) => manual::print_completions(&arguments),
+        Command::Version => shared::output::print_and_return_exit_code(Arguments::command().render_version()),
     }
+}
+
+fn parse_arguments() -> Result<Arguments, clap::Error> {
+    let matches = help::group_commands_by_task(Arguments::command())
+        .try_get_matches()
+        .map_err(help::explain_backfill_as_command)?;
+    Arguments::from_arg_matches(&matches)
 }
 
 /// Creates the Tokio runtime for a command, and reports a failure on standard error.

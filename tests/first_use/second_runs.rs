@@ -24,6 +24,22 @@ fn init_generates_a_distinct_pipeline_name_for_each_table_and_target() {
 }
 
 #[test]
+fn init_writes_the_output_file_but_never_overwrites_it() {
+    let user = Newcomer::with_tables(Db::Postgres, TABLE);
+    let options = ["--output", &user.path("orders.yaml")];
+    let first = user.init(&options);
+    assert_eq!((first.code, first.stdout.as_str()), (0, ""), "{first:?}");
+    assert_eq!(user.read("orders.yaml"), user.init(&[]).stdout);
+    std::fs::write(user.path("orders.yaml"), "edited").unwrap();
+    let second = user.init(&options);
+    assert!(
+        second.code == 1 && second.stderr.contains("already exists"),
+        "{second:?}"
+    );
+    assert_eq!(user.read("orders.yaml"), "edited");
+}
+
+#[test]
 fn a_second_init_warns_of_the_used_slot_and_backfill_and_republishes_a_recreated_table() {
     let user = Newcomer::with_tables(Db::Postgres, TABLE);
     user.set_up(&[]).run_once();

@@ -533,6 +533,31 @@ spec:
     }
 
     #[test]
+    fn the_overview_groups_the_commands_and_the_short_help_leaves_out_rare_options() {
+        let overview = tailpost(["--help"]).stdout;
+        let headings = Vec::from_iter(overview.lines().filter(|line| line.ends_with(':')));
+        assert_eq!(headings, ["Begin:", "Watch:", "Repair:", "Other:", "Options:"]);
+        assert!(overview.contains("\n  give-up ") && !overview.contains("ledger"));
+        let [short, long] = ["-h", "--help"].map(|flag| tailpost(["dlq", "replay", flag]).stdout);
+        assert!(
+            short.contains("--dry-run") && !short.contains("--set-header"),
+            "{short}"
+        );
+        assert!(long.contains("--dry-run") && long.contains("--set-header"), "{long}");
+    }
+
+    #[test]
+    fn version_is_a_command_and_backfill_names_its_key() {
+        let version = tailpost(["version"]);
+        assert_eq!((version.code, version.stdout), (0, tailpost(["--version"]).stdout));
+        let backfill = tailpost(["backfill", "orders.yaml"]);
+        assert!(
+            backfill.code == 2 && backfill.stderr.contains("`start.backfill`"),
+            "{backfill:?}"
+        );
+    }
+
+    #[test]
     fn the_example_in_the_help_of_validate_exits_0() {
         let help = crate::support::cli::tailpost(["validate", "--help"]).stdout;
         let example = help.lines().find_map(|line| line.strip_prefix("  tailpost ")).unwrap();

@@ -42,8 +42,8 @@ pub(super) struct CheckArguments {
     #[arg(long)]
     json: bool,
     /// Also show the value of the example record, and the whole URL for an HTTP sink. Both can be confidential.
-    #[arg(long)]
-    show_value: bool,
+    #[arg(long, alias = "show-value")]
+    show_values: bool,
     #[command(flatten)]
     group: GroupArguments,
 }
@@ -62,7 +62,7 @@ pub(super) fn run(arguments: &CheckArguments) -> ExitCode {
         Ok(place) => place,
         Err(code) => return code,
     };
-    let mut report = CheckReport::new(arguments.json, arguments.show_value);
+    let mut report = CheckReport::new(arguments.json, arguments.show_values);
     let neighbours: Arc<[String]> = loaded.iter().map(|file| file.pipeline.name.clone()).collect();
     for file in &loaded {
         report.print_line(&format!("{} ({})", file.pipeline.name, file.path.display()));

@@ -192,7 +192,7 @@ impl CheckReport {
             Some(value) if !self.shows_values => print(
                 "value",
                 &format!(
-                    "{}; --show-value prints it",
+                    "{}; --show-values prints it",
                     format_count_with_noun(value.len(), "byte")
                 ),
             ),

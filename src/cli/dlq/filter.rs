@@ -17,7 +17,7 @@ pub(super) struct DlqFilterArguments {
     #[arg(long, value_name = "TIME", value_parser = parse_time_argument)]
     pub(super) since: Option<SystemTime>,
     /// Select dead letters stored before this time.
-    #[arg(long, value_name = "TIME", value_parser = parse_time_argument)]
+    #[arg(long, value_name = "TIME", value_parser = parse_time_argument, hide_short_help = true)]
     pub(super) until: Option<SystemTime>,
     /// Select dead letters with this reason, such as permanent_failure.
     #[arg(long)]
@@ -26,22 +26,22 @@ pub(super) struct DlqFilterArguments {
     #[arg(long, value_name = "ID")]
     pub(super) event_id: Option<String>,
     /// Select dead letters with this aggregate type.
-    #[arg(long, value_name = "TYPE")]
+    #[arg(long, value_name = "TYPE", hide_short_help = true)]
     pub(super) aggregate_type: Option<String>,
     /// Select dead letters with this aggregate id.
-    #[arg(long, value_name = "ID")]
+    #[arg(long, value_name = "ID", hide_short_help = true)]
     pub(super) aggregate_id: Option<String>,
     /// Select dead letters with this event type.
-    #[arg(long, value_name = "TYPE")]
+    #[arg(long, value_name = "TYPE", hide_short_help = true)]
     pub(super) event_type: Option<String>,
     /// Select the dead letters for the sink with this id.
-    #[arg(long, value_name = "ID")]
+    #[arg(long, value_name = "ID", hide_short_help = true)]
     pub(super) sink: Option<String>,
     /// Select dead letters that a replay has delivered (yes), or has not delivered (no).
     #[arg(long, value_enum)]
     pub(super) replayed: Option<YesNo>,
     /// Select only the first COUNT matching dead letters.
-    #[arg(long, value_name = "COUNT")]
+    #[arg(long, value_name = "COUNT", hide_short_help = true)]
     pub(super) limit: Option<usize>,
 }
 

@@ -85,11 +85,11 @@ struct DlqStoreArguments {
     chosen: OnePipelineArguments,
     /// Work on the dead letters that were stored under this name, such as the pipeline's name before a renaming. The
     /// default is the name in the pipeline file.
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", hide_short_help = true)]
     pipeline: Option<String>,
     /// Work on the events that `give-up --stopped` has put aside while the pipeline file had no `spec.dead_letter`. This is
     /// the default until the file has that key.
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     given_up: bool,
 }
 

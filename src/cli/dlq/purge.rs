@@ -26,7 +26,7 @@ pub(super) struct PurgeArguments {
     #[arg(long)]
     all: bool,
     /// In a Kafka topic, also delete the dead letters of other pipelines.
-    #[arg(long, conflicts_with = "pipeline")]
+    #[arg(long, conflicts_with = "pipeline", hide_short_help = true)]
     all_pipelines: bool,
     /// Do not ask for confirmation.
     #[arg(long)]

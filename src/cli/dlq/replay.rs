@@ -60,30 +60,36 @@ pub(super) struct DlqReplayArguments {
     to: Option<String>,
     /// For an event that never became a record, send the whole stored message or row, without running the processors.
     /// The sink's encoding is not applied.
-    #[arg(long, requires = "to")]
+    #[arg(long, requires = "to", hide_short_help = true)]
     as_is: bool,
     /// Whether the mask rules of the pipeline file were already applied. Only for dead letters from earlier versions of
     /// tailpost, which do not record this.
-    #[arg(long, value_name = "YES|NO", hide_possible_values = true, conflicts_with = "as_is")]
+    #[arg(
+        long,
+        value_name = "YES|NO",
+        hide_possible_values = true,
+        conflicts_with = "as_is",
+        hide_short_help = true
+    )]
     masked: Option<YesNo>,
     /// Add a header, or replace the header with this name. Can be given more than once.
-    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_header_argument)]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_header_argument, hide_short_help = true)]
     set_header: Vec<(String, String)>,
     /// Send at most this many dead letters per second.
-    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=1_000_000), hide_short_help = true)]
     rate: Option<u32>,
     /// Time limit for the delivery of each dead letter.
-    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = parse_timeout)]
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = parse_timeout, hide_short_help = true)]
     timeout: Duration,
     /// URL of the OpenTelemetry collector for dispatch records, if `spec.dispatches` has type otlp and no endpoint. The
     /// default is OTEL_EXPORTER_OTLP_ENDPOINT.
-    #[arg(long, value_name = "URL")]
+    #[arg(long, value_name = "URL", hide_short_help = true)]
     otlp: Option<String>,
     /// Also send dead letters that an earlier replay has already published.
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     again: bool,
     /// Send an event even if it erases a newer record of its key in a compacted topic.
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     overwrite: bool,
     /// Only show which dead letters would be sent.
     #[arg(long)]

@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use crate::cli::shared::new_file::NewFileError;
 use crate::cli::{BAD_CONFIG, FAILURE};
 use crate::config::dsn::DsnError;
 use crate::sources::SourceError;
@@ -40,6 +41,8 @@ pub(super) enum InitError {
     LargeObject { column: String },
     #[error("cannot write {}", path.display())]
     Write { path: PathBuf, source: io::Error },
+    #[error(transparent)]
+    Output(#[from] NewFileError),
 }
 
 impl InitError {
@@ -50,7 +53,8 @@ impl InitError {
             | Self::Unanswered { .. }
             | Self::Hidden
             | Self::LargeObject { .. }
-            | Self::Write { .. } => FAILURE,
+            | Self::Write { .. }
+            | Self::Output(_) => FAILURE,
         })
     }
 }

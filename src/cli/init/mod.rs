@@ -23,6 +23,8 @@ use std::process::ExitCode;
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 
+use super::shared::new_file::write_new_file;
+use super::shared::output::print_and_return_exit_code;
 use crate::config::dsn::DatabaseDsn;
 use crate::config::{ProcessEnvironment, TableLayout};
 use crate::model::report::error_text::error_chain;
@@ -36,7 +38,7 @@ use target::SinkTarget;
 use variable::SecretVariable;
 
 pub(super) const EXAMPLE: &str = "Example:\n  tailpost init \"$POSTGRES_DSN\" --to kafka://localhost:9092 --sql \
-    setup.sql > orders.yaml\n\nExit codes: 0 the file was printed; 1 an answer or a privilege is missing, or the database cannot be \
+    setup.sql > orders.yaml\n\nExit codes: 0 the file was written; 1 an answer or a privilege is missing, or the database cannot be \
     used; 2 the options are invalid.";
 
 /// The answer for "no column" and "no layout".
@@ -56,31 +58,34 @@ pub(super) struct InitArguments {
     #[arg(long = "column", value_name = "FIELD=COLUMN")]
     columns: Vec<ColumnChoice>,
     /// The library that made the table.
-    #[arg(long, conflicts_with = "columns", value_parser = layout_name_parser())]
+    #[arg(long, conflicts_with = "columns", value_parser = layout_name_parser(), hide_short_help = true)]
     layout: Option<String>,
     /// Offer a new outbox, whatever tables the database has.
     #[arg(long, conflicts_with_all = ["table", "columns", "layout", "backfill"])]
     new_outbox: bool,
     /// The role that may write to the new outbox. In PostgreSQL, the default is the database's owner.
-    #[arg(long, value_name = "ROLE", requires = "new_outbox")]
+    #[arg(long, value_name = "ROLE", requires = "new_outbox", hide_short_help = true)]
     app_role: Option<String>,
     /// The topic, subject, stream or routing key. It can have columns, as in 'shop.${event_type}'.
     #[arg(long, value_name = "TEMPLATE")]
     topic: Option<String>,
     /// The exchange in RabbitMQ.
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     exchange: Option<String>,
     /// Also send the table's present rows that meet this SQL condition, such as 'sent_at IS NULL' or 'true'.
     #[arg(long, value_name = "CONDITION")]
     backfill: Option<String>,
     /// The pipeline's name, which also gives the names of its slot and publication. The default differs for each table and target.
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     name: Option<String>,
+    /// Write the pipeline to this file instead of stdout. The file must not exist yet.
+    #[arg(long, value_name = "FILE")]
+    output: Option<PathBuf>,
     /// Also write the administrator's SQL to this file.
     #[arg(long, value_name = "FILE")]
     sql: Option<PathBuf>,
     /// Print the pipeline file, the SQL and the notes as one JSON document.
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     json: bool,
 }
 
@@ -151,10 +156,17 @@ async fn generate_pipeline_file_and_sql(arguments: &InitArguments) -> Result<Exi
     database.close().await;
     report::save_setup_sql(&setup, arguments.sql.as_deref())?;
     let text = dialogue.warnings_as_yaml_comments() + &text;
-    let code = super::shared::output::print_and_return_exit_code(match arguments.json {
-        true => format!("{:#}\n", report::json_report(&text, &draft, &setup, &dialogue)),
-        false => text,
-    });
+    if let Some(path) = &arguments.output {
+        write_new_file(path, &text)?;
+    }
+    let code = if arguments.json {
+        let report = report::json_report(&text, &draft, &setup, &dialogue);
+        print_and_return_exit_code(format!("{report:#}\n"))
+    } else if arguments.output.is_none() {
+        print_and_return_exit_code(text)
+    } else {
+        super::SUCCESS
+    };
     report::print_notes_and_warnings(&dialogue);
     report::print_database_setup_steps(&setup);
     report::print_next_steps(&draft);

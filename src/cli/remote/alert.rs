@@ -53,26 +53,26 @@ struct AlertCheckArguments {
     #[arg(long, value_name = "FILE", env = "TAILPOST_ALERT_CONFIG")]
     config: Option<PathBuf>,
     /// Alert at this number of dead letters [default: 1]
-    #[arg(long, value_name = "COUNT", env = "TAILPOST_ALERT_DEAD_LETTERS", value_parser = parse_count_limit)]
+    #[arg(long, value_name = "COUNT", env = "TAILPOST_ALERT_DEAD_LETTERS", value_parser = parse_count_limit, hide_short_help = true)]
     dead_letters: Option<AlertLimit<u64>>,
     /// Alert at this number of events that an error policy skipped [default: 1]
-    #[arg(long, value_name = "COUNT", env = "TAILPOST_ALERT_SKIPPED", value_parser = parse_count_limit)]
+    #[arg(long, value_name = "COUNT", env = "TAILPOST_ALERT_SKIPPED", value_parser = parse_count_limit, hide_short_help = true)]
     skipped: Option<AlertLimit<u64>>,
     /// Alert at this number of restarts of a source or sink [default: 50]
-    #[arg(long, value_name = "COUNT", env = "TAILPOST_ALERT_RESTARTS", value_parser = parse_count_limit)]
+    #[arg(long, value_name = "COUNT", env = "TAILPOST_ALERT_RESTARTS", value_parser = parse_count_limit, hide_short_help = true)]
     restarts: Option<AlertLimit<u64>>,
     /// Alert at this number of events that were read and are waiting to be published [default: 200]
-    #[arg(long, value_name = "COUNT", env = "TAILPOST_ALERT_PENDING_EVENTS", value_parser = parse_count_limit)]
+    #[arg(long, value_name = "COUNT", env = "TAILPOST_ALERT_PENDING_EVENTS", value_parser = parse_count_limit, hide_short_help = true)]
     pending_events: Option<AlertLimit<u64>>,
     /// Alert when the oldest event that was read but not published is this old [default: 15m]
-    #[arg(long, value_name = "AGE", env = "TAILPOST_ALERT_OLDEST_UNPUBLISHED", value_parser = parse_duration_limit)]
+    #[arg(long, value_name = "AGE", env = "TAILPOST_ALERT_OLDEST_UNPUBLISHED", value_parser = parse_duration_limit, hide_short_help = true)]
     oldest_unpublished: Option<AlertLimit<Duration>>,
     /// Alert when events have waited this long without progress, or the source has not streamed for this long
     /// [default: 10m]
-    #[arg(long, value_name = "TIME", env = "TAILPOST_ALERT_STALLED", value_parser = parse_duration_limit)]
+    #[arg(long, value_name = "TIME", env = "TAILPOST_ALERT_STALLED", value_parser = parse_duration_limit, hide_short_help = true)]
     stalled: Option<AlertLimit<Duration>>,
     /// Alert when this much of the database's log is not acknowledged [default: 1GiB]
-    #[arg(long, value_name = "SIZE", env = "TAILPOST_ALERT_LAG", value_parser = parse_size_limit)]
+    #[arg(long, value_name = "SIZE", env = "TAILPOST_ALERT_LAG", value_parser = parse_size_limit, hide_short_help = true)]
     lag: Option<AlertLimit<u64>>,
     /// Send all alerts to this URL, as JSON in one POST request.
     #[arg(long, value_name = "URL", env = "TAILPOST_ALERT_WEBHOOK", hide_env_values = true)]

@@ -34,10 +34,10 @@ pub(crate) struct StatusArguments {
     #[arg(long, conflicts_with_all = ["json", "alive", "group"])]
     long: bool,
     /// Print nothing, and exit with 0 if the process is alive, even if a pipeline is not ready. For health checks.
-    #[arg(long, conflicts_with_all = ["json", "files_or_names"])]
+    #[arg(long, conflicts_with_all = ["json", "files_or_names"], hide_short_help = true)]
     alive: bool,
     /// Show only which machine of this group has which pipelines. Any machine of the group can be asked.
-    #[arg(long, value_name = "NAME", conflicts_with_all = ["alive", "files_or_names"])]
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["alive", "files_or_names"], hide_short_help = true)]
     group: Option<GroupName>,
 }
 

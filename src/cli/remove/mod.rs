@@ -29,14 +29,14 @@ pub(super) struct RemoveArguments {
     yes: bool,
     /// Go on although events or dead letters wait or may wait, or the state may be another file's. Waiting events are
     /// lost. A running pipeline is refused even so.
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     force: bool,
     /// Go on although the events of an earlier gap or of an optional sink, or rows that the clean-up keeps, may be unsent.
     /// All other checks apply.
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     accept_gap: bool,
     /// Also delete the pipeline's control topic in this group.
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", hide_short_help = true)]
     group: Option<GroupName>,
     /// Print one JSON document instead of text.
     #[arg(long)]

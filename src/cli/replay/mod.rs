@@ -63,10 +63,10 @@ pub(super) struct ReplayArguments {
     #[arg(long)]
     kept: bool,
     /// With --kept: let the clean-up also delete the rows that a filter drops. Their events are never sent.
-    #[arg(long, requires = "kept")]
+    #[arg(long, requires = "kept", hide_short_help = true)]
     accept_filtered: bool,
     /// With --id, --ids or --kept: send an event even if it erases a newer record of its key in a compacted topic.
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     overwrite: bool,
     /// Only count the events.
     #[arg(long)]

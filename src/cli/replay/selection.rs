@@ -38,29 +38,29 @@ pub(in crate::cli) struct EventSelection {
     #[arg(long = "where", value_name = "FIELD=VALUE", value_parser = parse_field_condition)]
     pub(in crate::cli) conditions: Vec<(String, String)>,
     /// Take only the event with this id or position. OUTBOX:ID chooses one outbox. Can be given more than once.
-    #[arg(long = "id", value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    #[arg(long = "id", alias = "event-id", value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     ids: Vec<String>,
     /// Like --id, for each line of this file. Give - for stdin.
-    #[arg(long = "ids", value_name = "FILE")]
+    #[arg(long = "ids", value_name = "FILE", hide_short_help = true)]
     id_file: Option<PathBuf>,
     /// The id of the sink. The default is the pipeline's leading sink.
     #[arg(long, value_name = "ID")]
     pub(in crate::cli) sink: Option<String>,
     /// Where to find the events. The default is the log, except on PostgreSQL without `replay.keep`.
-    #[arg(long, value_enum, value_name = "PLACE")]
+    #[arg(long, value_enum, value_name = "PLACE", hide_short_help = true)]
     pub(in crate::cli) from: Option<ReplayFrom>,
     /// With rows: the column with a row's time. The default is the outbox processor's `columns.timestamp`, or created_at.
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", hide_short_help = true)]
     time_column: Option<String>,
     /// With rows: the columns that give their order. The default is the order of a backfill.
-    #[arg(long, value_name = "COLUMNS", value_delimiter = ',')]
+    #[arg(long, value_name = "COLUMNS", value_delimiter = ',', hide_short_help = true)]
     order_by: Vec<String>,
     /// Also take the events from before the pipeline's first start, or from before it selected their table or prefix.
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     pub(in crate::cli) before_start: bool,
     /// With rows: state that nobody has deleted rows of an accepted gap. A range with such a gap then takes every row,
     /// whatever its time.
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     no_rows_deleted: bool,
 }
 

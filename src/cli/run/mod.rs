@@ -48,19 +48,19 @@ pub(super) struct RunArguments {
     #[arg(long, value_name = "TOKEN", env = "TAILPOST_HTTP_TOKEN", hide_env_values = true, value_parser = parse_token)]
     http_token: Option<SecretString>,
     /// Prefix of all metric names.
-    #[arg(long, value_name = "NAME", default_value = "tailpost")]
+    #[arg(long, value_name = "NAME", default_value = "tailpost", hide_short_help = true)]
     metrics_prefix: MetricPrefix,
     /// Report a pipeline as not ready above this lag: a size of the database's log, such as 64MiB, or an age of the
     /// oldest unpublished event, such as 5m. The default is no limit.
-    #[arg(long, value_name = "LAG")]
+    #[arg(long, value_name = "LAG", hide_short_help = true)]
     ready_max_lag: Option<MaxLag>,
     /// Keep a pipeline ready for up to this many failed attempts of a delivery, if the sink can connect to its target.
     /// The default is 0, or no limit for a sink that the checkpoint does not wait for.
-    #[arg(long, value_name = "COUNT")]
+    #[arg(long, value_name = "COUNT", hide_short_help = true)]
     ready_max_attempts: Option<u32>,
     /// Report a pipeline as not ready above this number of dead letters in a period, such as 10/15m. The default is no
     /// limit.
-    #[arg(long, value_name = "COUNT/TIME")]
+    #[arg(long, value_name = "COUNT/TIME", hide_short_help = true)]
     ready_max_dead_letters: Option<MaxDeadLetters>,
     /// Read the database's log up to the end that it had at startup, then exit.
     #[arg(long, conflicts_with = "group")]
@@ -72,14 +72,14 @@ pub(super) struct RunArguments {
     #[command(flatten)]
     group: GroupArguments,
     /// This machine's name in the group's status. The default is the host name.
-    #[arg(long, value_name = "NAME", requires = "group")]
+    #[arg(long, value_name = "NAME", requires = "group", hide_short_help = true)]
     group_member: Option<String>,
     /// Format of the log lines on stderr.
     #[arg(long, value_enum, default_value = "text")]
     log_format: LogFormat,
     /// URL of an OpenTelemetry collector (OTLP over HTTP). It receives spans for batches and for events with a trace
     /// context, and dispatch records of type otlp. The default is OTEL_EXPORTER_OTLP_ENDPOINT, if that is set.
-    #[arg(long, value_name = "URL")]
+    #[arg(long, value_name = "URL", hide_short_help = true)]
     otlp: Option<String>,
     /// For this start only: continue although events may be missing, and log the positions of the gap. In a binlog, also
     /// skip unreadable changes up to the binlog's current end, such as rows that were logged as statements. As with
@@ -88,7 +88,13 @@ pub(super) struct RunArguments {
     accept_gap: Option<Option<u32>>,
     /// For this start only: ignore the checkpoint. Continue at the position of the PostgreSQL slot, or begin in the
     /// binlog where `start` in the pipeline file says. The flag takes effect again as --accept-gap does.
-    #[arg(long, value_name = "NUMBER", require_equals = true, conflicts_with = "group")]
+    #[arg(
+        long,
+        value_name = "NUMBER",
+        require_equals = true,
+        conflicts_with = "group",
+        hide_short_help = true
+    )]
     from_slot: Option<Option<u32>>,
 }
 

@@ -17,11 +17,11 @@ use crate::status::group_view::{FileSummaries, FileSummary};
 #[derive(Debug, Args)]
 pub(in crate::cli) struct GroupArguments {
     /// Share the pipelines with the other machines of this group. Kafka gives each pipeline to one machine.
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", hide_short_help = true)]
     group: Option<GroupName>,
     /// The Kafka cluster that coordinates the group, if the pipelines use several. Give the `brokers` of one sink; the
     /// group logs in as that sink does.
-    #[arg(long, value_name = "BROKERS", requires = "group")]
+    #[arg(long, value_name = "BROKERS", requires = "group", hide_short_help = true)]
     group_brokers: Option<String>,
 }
 

@@ -45,7 +45,13 @@ pub(super) struct VerifyArguments {
     #[command(flatten)]
     selection: EventSelection,
     /// List all events if there are at most this many. Otherwise list this many for each kind of problem.
-    #[arg(long, value_name = "COUNT", default_value_t = 20, conflicts_with = "follow")]
+    #[arg(
+        long,
+        value_name = "COUNT",
+        default_value_t = 20,
+        conflicts_with = "follow",
+        hide_short_help = true
+    )]
     limit: usize,
     /// Print only the ids of the missing events that `tailpost replay --ids` can safely send.
     #[arg(long, conflicts_with_all = ["json", "follow", "show_values"])]

@@ -69,7 +69,7 @@ fn check_fails_for_a_large_object_payload_column_until_the_suggested_sql_is_run(
     let relay = bed.relay(&pipeline("").replace("<schema>.o", r#"public."Event""#));
     let output = relay.checked(1, &["`payload` of type `oid`", "each value is only a number"]);
     run_printed_sql(&bed, &output, "FAIL");
-    let ended = relay.command(&["check"], &["--show-value"]);
+    let ended = relay.command(&["check"], &["--show-values"]);
     assert!(ended.code == 0 && ended.stdout.contains("value   [99]"), "{ended:?}");
 }
 

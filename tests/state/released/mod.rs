@@ -131,9 +131,11 @@ mod without_servers {
         let lists = RELEASES.map(|release| release.text("flags.txt"));
         for line in lists.iter().flat_map(|list| list.lines()) {
             let (flags, command): (Vec<_>, Vec<_>) = line.split(' ').partition(|word| word.starts_with("--"));
-            let help = tailpost(command.into_iter().chain(["--help"]));
-            let is_listed = |flag: &&str| help.stdout.split_whitespace().any(|word| word == *flag);
-            assert!(help.code == 0 && flags.iter().all(is_listed), "{line}: {help:?}");
+            let help = tailpost(command.iter().chain(&["--help"]));
+            let is_listed = |flag: &str| help.stdout.split_whitespace().any(|word| word == flag);
+            let is_hidden_alias = |flag: &str| tailpost(command.iter().chain(&[flag, "--help"])).code == 0;
+            let exists = |flag: &&str| is_listed(flag) || is_hidden_alias(flag);
+            assert!(help.code == 0 && flags.iter().all(exists), "{line}: {help:?}");
         }
     }
 

@@ -41,17 +41,17 @@ pub(super) struct RehearsalArguments {
     #[arg(long, conflicts_with_all = ["since", "until", "conditions", "ids", "id_file", "from", "time_column", "order_by", "before_start"])]
     pub(super) follow: bool,
     /// End after this time, such as 10m.
-    #[arg(long = "for", value_name = "DURATION", value_parser = parse_duration_argument, conflicts_with = "since")]
+    #[arg(long = "for", value_name = "DURATION", value_parser = parse_duration_argument, conflicts_with = "since", hide_short_help = true)]
     duration: Option<Duration>,
     /// End after this many events.
-    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..), conflicts_with = "since")]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..), conflicts_with = "since", hide_short_help = true)]
     events: Option<u64>,
     /// How long an event's record may take to arrive.
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration_argument, default_value = "30s", conflicts_with = "since")]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration_argument, default_value = "30s", conflicts_with = "since", hide_short_help = true)]
     wait: Duration,
     /// Also look into these topics, to find records that go elsewhere. For Kafka, a name may have wildcards, such as
     /// 'outbox.event.*'.
-    #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = parse_topic_pattern, conflicts_with = "since")]
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = parse_topic_pattern, conflicts_with = "since", hide_short_help = true)]
     topics: Vec<GlobMatcher>,
 }
 

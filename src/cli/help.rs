@@ -1,0 +1,77 @@
+//! The overview of `tailpost --help`, which groups the commands by task, and the hints for words that are no commands.
+
+use clap::Command;
+use clap::error::{ContextKind, ContextValue, Error, ErrorKind};
+
+/// Each task with its commands, in the order in which a user meets them.
+const TASKS: [(&str, &[&str]); 4] = [
+    ("Begin", &["demo", "init", "check", "run"]),
+    ("Watch", &["status", "alert", "tail", "verify"]),
+    (
+        "Repair",
+        &[
+            "dlq", "give-up", "replay", "cleanup", "position", "pause", "resume", "reload", "remove",
+        ],
+    ),
+    (
+        "Other",
+        &[
+            "validate",
+            "test",
+            "convert",
+            "schema",
+            "audit",
+            "manual",
+            "completions",
+            "version",
+        ],
+    ),
+];
+
+/// Replaces clap's flat list of commands.
+pub(super) fn group_commands_by_task(program: Command) -> Command {
+    let heading = *program.get_styles().get_header();
+    let literal = *program.get_styles().get_literal();
+    let mut overview = String::new();
+    for (task, names) in TASKS {
+        overview += &format!("{heading}{task}:{heading:#}\n");
+        for command in names.iter().filter_map(|name| program.find_subcommand(name)) {
+            let (name, about) = (command.get_name(), command.get_about().cloned().unwrap_or_default());
+            overview += &format!("  {literal}{name:12}{literal:#} {about}\n");
+        }
+        overview += "\n";
+    }
+    program.help_template(format!(
+        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{overview}{heading}Options:{heading:#}\n{{options}}{{after-help}}"
+    ))
+}
+
+/// A backfill is a key of the pipeline file. For the word as a command, clap would suggest `tail`.
+pub(super) fn explain_backfill_as_command(error: Error) -> Error {
+    match error.get(ContextKind::InvalidSubcommand) {
+        Some(ContextValue::String(word)) if word == "backfill" => Error::raw(
+            ErrorKind::InvalidSubcommand,
+            "`backfill` is not a command. Remedy: set `start.backfill` in the pipeline file before its first start, as \
+             `tailpost init --backfill` does; docs/operate/backfill.md has the steps\n",
+        ),
+        _ => error,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+    use crate::cli::Arguments;
+
+    #[test]
+    fn each_command_belongs_to_one_task() {
+        let program = Arguments::command();
+        let mut commands = Vec::from_iter(program.get_subcommands().map(Command::get_name));
+        let mut grouped = TASKS.map(|(_, names)| names).concat();
+        commands.sort_unstable();
+        grouped.sort_unstable();
+        assert_eq!(grouped, commands);
+    }
+}
