@@ -15,8 +15,7 @@ pub const METRICS: &[Metric] = &[
         name: "events_received",
         unit: "events",
         labels: &[],
-        help: "Changes that the source received. In a binlog, each row of a selected table counts as one, and so does \
-             each rows event of another table",
+        help: "Changes that the source received, including those that it skips",
         reading: MetricReading::Counter(|_, s, add| add(&[], s.totals.received)),
     },
     Metric {
@@ -30,14 +29,14 @@ pub const METRICS: &[Metric] = &[
         name: "events_dropped_as_repeats",
         unit: "events",
         labels: &["sink"],
-        help: "Published events that the target dropped because it had seen their ids. Only JetStream reports them",
+        help: "Published events that JetStream dropped because it had seen their ids",
         reading: MetricReading::Counter(|_, s, add| add_sink_counters(s, add, |sink| sink.dropped_repeats)),
     },
     Metric {
         name: "events_skipped",
         unit: "events",
         labels: &["reason"],
-        help: "Changes that were received but skipped, by reason",
+        help: "Changes that were received but skipped",
         reading: MetricReading::Counter(|_, s, add| {
             let mut skipped = s.totals.skipped.iter();
             skipped.try_for_each(|(reason, count)| add(&[("reason", reason.label())], count))
@@ -47,15 +46,14 @@ pub const METRICS: &[Metric] = &[
         name: "events_skipped_by_policy",
         unit: "events",
         labels: &["sink"],
-        help: "Events that could not be delivered to the sink, and whose error policy is `skip`. Use increase() to \
-             alert on them",
+        help: "Undelivered events whose error policy is `skip`",
         reading: MetricReading::Counter(|_, s, add| add_sink_counters(s, add, |sink| sink.skipped_by_policy)),
     },
     Metric {
         name: "events_dead_lettered",
         unit: "events",
         labels: &["reason"],
-        help: "Events that were stored as dead letters, by reason. Use increase() to alert on new dead letters",
+        help: "Events that were stored as dead letters",
         // Export every reason from 0 on, because Prometheus' `increase` misses the first value of a new series.
         reading: MetricReading::Counter(|_, s, add| {
             DeadLetterReason::ALL.into_iter().try_for_each(|reason| {
@@ -68,8 +66,7 @@ pub const METRICS: &[Metric] = &[
         name: "dead_letter_notices",
         unit: "requests",
         labels: &["outcome"],
-        help: "Notifications about dead letters to the webhook in `dead_letter.notify`: `taken` (accepted), or \
-             `failed` (repeated in the next notification)",
+        help: "Notifications to `dead_letter.notify`: `taken` or `failed`",
         reading: MetricReading::Counter(|_, s, add| {
             add(&[("outcome", "taken")], s.totals.notices_taken)?;
             add(&[("outcome", "failed")], s.totals.notices_failed)
@@ -79,7 +76,7 @@ pub const METRICS: &[Metric] = &[
         name: "events_processed",
         unit: "events",
         labels: &["processor"],
-        help: "Events that a processor accepted or filtered out, including events that were processed more than once",
+        help: "Events that a processor accepted or filtered out, including repeats",
         reading: MetricReading::Counter(|_, s, add| {
             let mut processed = s.totals.processed.iter();
             processed.try_for_each(|(processor, count)| add(&[("processor", processor)], *count))
@@ -89,8 +86,7 @@ pub const METRICS: &[Metric] = &[
         name: "sequence_faults",
         unit: "events",
         labels: &["kind"],
-        help: "Events with an unexpected sequence number in their aggregate (`validate.sequence`), published or not. \
-             The kind is repeat, gap or backwards",
+        help: "Events that fail `validate.sequence`: `repeat`, `gap` or `backwards`",
         reading: MetricReading::Counter(|_, s, add| {
             SequenceFault::ALL.into_iter().try_for_each(|fault| {
                 let count = s.sequence_faults.get(&fault);
@@ -102,36 +98,35 @@ pub const METRICS: &[Metric] = &[
         name: "idempotency_conflicts",
         unit: "events",
         labels: &[],
-        help: "Events that reused an idempotency key with a different payload (`validate.unique`), published or not",
+        help: "Events that fail `validate.unique`",
         reading: MetricReading::Counter(|_, s, add| add(&[], s.key_conflicts)),
     },
     Metric {
         name: "events_failed",
         unit: "deliveries",
         labels: &["sink"],
-        help: "Deliveries that the sink reported as failed, counted before any retry or error policy applies",
+        help: "Failed deliveries, counted before any retry or error policy",
         reading: MetricReading::Counter(|_, s, add| add_sink_counters(s, add, |sink| sink.failed)),
     },
     Metric {
         name: "network_errors",
         unit: "errors",
         labels: &["sink"],
-        help: "Connections to the sink's target that could not be opened, or that broke",
+        help: "Connections to the target that failed or broke",
         reading: MetricReading::Counter(|_, s, add| add_sink_counters(s, add, |sink| sink.network_errors)),
     },
     Metric {
         name: "timeouts",
         unit: "errors",
         labels: &["sink"],
-        help: "Timeouts while waiting for an answer from the sink's target",
+        help: "Requests that the target did not answer in time",
         reading: MetricReading::Counter(|_, s, add| add_sink_counters(s, add, |sink| sink.timeouts)),
     },
     Metric {
         name: "events_lost",
         unit: "events",
         labels: &["sink"],
-        help: "Events that were not sent to a sink, or may not have reached it, because the checkpoint does not wait \
-             for that sink",
+        help: "Events that a sink may have missed, because the checkpoint does not wait for it",
         reading: MetricReading::Counter(|_, s, add| add_sink_counters(s, add, |sink| sink.lost)),
     },
     Metric {
@@ -145,59 +140,56 @@ pub const METRICS: &[Metric] = &[
         name: "accepted_gaps",
         unit: "gaps",
         labels: &[],
-        help: "Gaps in the database's log, with possibly missing events, that an operator accepted",
+        help: "Gaps in the database's log that an operator accepted",
         reading: MetricReading::Counter(|_, s, add| add(&[], s.totals.accepted_gaps)),
     },
     Metric {
         name: "pending_bytes",
         unit: "bytes",
         labels: &[],
-        help: "Bytes of the database's log after the events in flight, up to the last known end of the log. Absent \
-             until that end is known",
+        help: "Size of the database's log after the events in flight",
         reading: MetricReading::Gauge(|s| s.pending_bytes.map(|bytes| bytes as f64)),
     },
     Metric {
         name: "pending_events",
         unit: "events",
         labels: &[],
-        help: "Events that were read from the database's log and are waiting to be sent. Unread events are not counted",
+        help: "Events that were read and wait to be sent. Unread events are not counted",
         reading: MetricReading::Gauge(|s| Some(s.pending_events as f64)),
     },
     Metric {
         name: "in_flight_events",
         unit: "events",
         labels: &[],
-        help: "Events in flight: received, but not yet published, skipped or dead-lettered",
+        help: "Events received, but not yet published, skipped or dead-lettered",
         reading: MetricReading::Gauge(|s| Some(s.totals.in_flight_count() as f64)),
     },
     Metric {
         name: "in_flight_records",
         unit: "records",
         labels: &[],
-        help: "Records that were sent to the sink and have no final result yet. A pause or a stop waits for these \
-             records",
+        help: "Sent records without a final result",
         reading: MetricReading::Gauge(|s| Some(s.in_flight_records as f64)),
     },
     Metric {
         name: "in_flight_bytes",
         unit: "bytes",
         labels: &[],
-        help: "Bytes of records that were sent but not acknowledged, including queue overhead",
+        help: "Size of the unacknowledged records, including queue overhead",
         reading: MetricReading::Gauge(|s| Some(s.in_flight_bytes as f64)),
     },
     Metric {
         name: "dead_letters",
         unit: "events",
         labels: &[],
-        help: "Dead letters that this process has stored since it started, for all reasons together",
+        help: "Dead letters stored since the process started",
         reading: MetricReading::Gauge(|s| Some(s.dead_lettered.values().sum::<u64>() as f64)),
     },
     Metric {
         name: "dead_letters_stored",
         unit: "events",
         labels: &["state"],
-        help: "Dead letters of the pipeline that are now in its dead-letter file or topic: `open`, or successfully \
-             `replayed`. Absent until they are counted",
+        help: "Dead letters in the store: `open` or `replayed`",
         reading: MetricReading::Gauges(|s, add| {
             let Some(letters) = s.stored_dead_letters else {
                 return Ok(());
@@ -210,104 +202,98 @@ pub const METRICS: &[Metric] = &[
         name: "outbox_table_rows",
         unit: "rows",
         labels: &["table"],
-        help: "Rows in an outbox table, estimated from the database's statistics. Absent until the statistics are read",
+        help: "Estimated rows of an outbox table",
         reading: MetricReading::Gauges(|s, add| add_table_gauges(s, add, |size| size.rows)),
     },
     Metric {
         name: "outbox_table_bytes",
         unit: "bytes",
         labels: &["table"],
-        help: "Size of an outbox table, including its indexes and partitions. Absent until the size is read",
+        help: "Size of an outbox table, with indexes and partitions",
         reading: MetricReading::Gauges(|s, add| add_table_gauges(s, add, |size| size.bytes)),
     },
     Metric {
         name: "oldest_unpublished_seconds",
         unit: "seconds",
         labels: &[],
-        help: "Age of the oldest event that was read but not yet published, skipped or dead-lettered; 0 if there is no \
-             such event",
+        help: "Age of the oldest event that was read and is not finished, or 0",
         reading: MetricReading::Gauge(|s| Some(s.oldest_unpublished_seconds)),
     },
     Metric {
         name: "source_lag_bytes",
         unit: "bytes",
         labels: &[],
-        help: "Bytes between the acknowledged position and the end of the database's log, across all binlog files in \
-             between",
+        help: "Size of the database's log after the acknowledged position",
         reading: MetricReading::Gauge(|s| s.lag_bytes.map(|bytes| bytes as f64)),
     },
     Metric {
         name: "source_lag_seconds",
         unit: "seconds",
         labels: &[],
-        help: "Age of the oldest event in flight; 0 if no event is in flight",
+        help: "Age of the oldest event in flight, or 0",
         reading: MetricReading::Gauge(|s| Some(s.lag_seconds)),
     },
     Metric {
         name: "stalled_seconds",
         unit: "seconds",
         labels: &[],
-        help: "Time without any acknowledgement while events are pending or in flight; otherwise 0",
+        help: "Time without an acknowledgement while events wait, or 0",
         reading: MetricReading::Gauge(|s| Some(s.stalled.as_secs_f64())),
     },
     Metric {
         name: "retained_bytes",
         unit: "bytes",
         labels: &[],
-        help: "Size of the log that the database server retains: the WAL for the slot, or all binlog files. Absent \
-             until the size is known",
+        help: "Size of the slot's WAL, or of all binlog files",
         reading: MetricReading::Gauge(|s| s.kept.as_ref().and_then(RetainedLog::bytes).map(|bytes| bytes as f64)),
     },
     Metric {
         name: "checkpoint_age_seconds",
         unit: "seconds",
         labels: &[],
-        help: "Seconds since the checkpoint was last saved",
+        help: "Time since the checkpoint was saved",
         reading: MetricReading::Gauge(|s| s.checkpoint_age_seconds),
     },
     Metric {
         name: "confirmed_age_seconds",
         unit: "seconds",
         labels: &[],
-        help: "Seconds since a position was last confirmed to PostgreSQL. Positions are not confirmed to MySQL and \
-             MariaDB",
+        help: "Time since a position was confirmed to PostgreSQL",
         reading: MetricReading::Gauge(|s| s.confirmed_age_seconds),
     },
     Metric {
         name: "up",
         unit: "0 or 1",
         labels: &[],
-        help: "1 while the pipeline is streaming from the database",
+        help: "1 while the pipeline streams",
         reading: MetricReading::Gauge(|s| Some(bool_as_gauge(s.state == State::Streaming))),
     },
     Metric {
         name: "ready",
         unit: "0 or 1",
         labels: &[],
-        help: "1 while the pipeline is streaming and its sink and checkpoint store work. The --ready-max flags do not \
-             affect this metric",
+        help: "1 while the pipeline streams and its sink and checkpoint store work. Ignores the --ready-max flags",
         reading: MetricReading::Gauge(|s| Some(bool_as_gauge(s.ready.is_ok()))),
     },
     Metric {
         name: "access_denied",
         unit: "0 or 1",
         labels: &[],
-        help: "1 while the pipeline waits for a login, a right or a certificate that has worked before",
+        help: "1 while the pipeline waits for a refused login, right or certificate",
         reading: MetricReading::Gauge(|s| Some(bool_as_gauge(!s.denied.is_empty()))),
     },
     Metric {
         name: "not_captured",
         unit: "0 or 1",
         labels: &[],
-        help: "1 while changes of a selected table do not reach tailpost in the way that the pipeline file requires",
+        help: "1 while changes of a selected table do not arrive",
         reading: MetricReading::Gauge(|s| Some(bool_as_gauge(!s.not_captured.is_empty()))),
     },
     Metric {
         name: "left_out_events",
         unit: "events",
         labels: &[],
-        help: "Events that were skipped because the pipeline file selects less than the checkpoint did; at least 1 if an \
-               earlier run skipped some; 0 once an operator has confirmed that change",
+        help: "Events skipped because the pipeline file selects less than before; 0 once that is confirmed",
         reading: MetricReading::Gauge(|s| {
             let count = s
                 .left_out
@@ -320,29 +306,28 @@ pub const METRICS: &[Metric] = &[
         name: "sink_up",
         unit: "0 or 1",
         labels: &["sink"],
-        help: "1 while the sink has no known problem that keeps it from accepting events",
+        help: "1 while the sink has no known problem",
         reading: MetricReading::Gauges(|s, add| add_sink_gauges(s, add, |sink| bool_as_gauge(sink.trouble.is_none()))),
     },
     Metric {
         name: "sink_oldest_unpublished_seconds",
         unit: "seconds",
         labels: &["sink"],
-        help: "Age of the oldest event that was sent to the sink and has no final result yet; 0 if there is no such \
-             event",
+        help: "Age of the sink's oldest event in flight, or 0",
         reading: MetricReading::Gauges(|s, add| add_sink_gauges(s, add, |sink| sink.oldest_unpublished_seconds)),
     },
     Metric {
         name: "paused",
         unit: "0 or 1",
         labels: &[],
-        help: "1 while the pipeline is paused by an operator",
+        help: "1 while the pipeline is paused",
         reading: MetricReading::Gauge(|s| Some(bool_as_gauge(s.paused))),
     },
     Metric {
         name: "state",
         unit: "0 or 1",
         labels: &["state"],
-        help: "1 for the current state of the pipeline, 0 for the other states",
+        help: "1 for the current state, 0 for the others",
         reading: MetricReading::Gauges(|s, add| {
             let mut names = State::NAMES.iter();
             names.try_for_each(|name| add(&[("state", *name)], bool_as_gauge(*name == s.state.name())))
@@ -352,14 +337,14 @@ pub const METRICS: &[Metric] = &[
         name: "backfill_rows_done",
         unit: "rows",
         labels: &[],
-        help: "Rows of the backfill that are before the checkpoint. Absent unless a backfill is running",
+        help: "Rows that a running backfill has finished",
         reading: MetricReading::Gauge(|s| Some(s.saved.as_ref()?.backfill_position()?.rows as f64)),
     },
     Metric {
         name: "backfill_rows_expected",
         unit: "rows",
         labels: &[],
-        help: "Rows that the backfill counted at its start. Absent unless a backfill is running",
+        help: "Rows that a running backfill counted at its start",
         reading: MetricReading::Gauge(|s| Some(s.saved.as_ref()?.backfill_position()?.total? as f64)),
     },
     Metric {
@@ -387,50 +372,49 @@ pub const METRICS: &[Metric] = &[
         name: "cleanup_kept_rows",
         unit: "rows",
         labels: &[],
-        help: "Old outbox rows that the clean-up keeps, because nothing shows that they were delivered",
+        help: "Old outbox rows that stay, because nothing shows their delivery",
         reading: MetricReading::Gauge(|s| Some(s.kept_rows.as_ref()?.rows as f64)),
     },
     Metric {
         name: "cleanup_notes_bytes",
         unit: "bytes",
         labels: &[],
-        help: "Size of the notes of delivered rows, as it counts for `cleanup.max_notes_bytes`",
+        help: "Size of the list of delivered rows, which `cleanup.max_notes_bytes` limits",
         reading: MetricReading::Gauge(|s| Some(s.notes_bytes? as f64)),
     },
     Metric {
         name: "cleanup_failures",
         unit: "errors",
         labels: &[],
-        help: "Clean-up runs that failed. The log has the cause",
+        help: "Clean-up runs that failed",
         reading: MetricReading::Counter(|_, s, add| add(&[], s.totals.cleanup_failures)),
     },
     Metric {
         name: "delivery_seconds",
         unit: "seconds",
         labels: &[],
-        help: "Time from sending a record to the sink until the record is acknowledged",
+        help: "Time from sending a record to its acknowledgement",
         reading: MetricReading::Histogram(|s| &s.delivery),
     },
     Metric {
         name: "end_to_end_seconds",
         unit: "seconds",
         labels: &[],
-        help: "Time from the commit in the database until the sink acknowledges the event",
+        help: "Time from the commit to the sink's acknowledgement",
         reading: MetricReading::Histogram(|s| &s.end_to_end),
     },
     Metric {
         name: "retry_delay_seconds",
         unit: "seconds",
         labels: &[],
-        help: "Delays before an HTTP delivery is retried, or before a source or sink is restarted",
+        help: "Delays before an HTTP retry, or before a restart of a source or sink",
         reading: MetricReading::Histogram(|s| &s.retry_delays),
     },
     Metric {
         name: "spans_dropped",
         unit: "spans",
         labels: &[],
-        help: "Trace spans that were dropped because the OpenTelemetry collector (--otlp) did not accept them, or the \
-             export queue was full",
+        help: "Spans that did not reach the OpenTelemetry collector",
         reading: MetricReading::Counter(|status, _, add| {
             add(&[], status.tracer().map_or(0, |tracer| tracer.dropped_count()))
         }),
@@ -439,8 +423,7 @@ pub const METRICS: &[Metric] = &[
         name: "dispatch_records_dropped",
         unit: "records",
         labels: &[],
-        help: "Dispatch records that were dropped because the OpenTelemetry collector did not accept them, or the \
-             export queue was full",
+        help: "Dispatch records that did not reach the OpenTelemetry collector",
         reading: MetricReading::Counter(|status, _, add| {
             add(&[], status.dispatch_queue().map_or(0, |queue| queue.dropped_count()))
         }),
@@ -449,7 +432,7 @@ pub const METRICS: &[Metric] = &[
         name: "pipeline_info",
         unit: "1",
         labels: &["tenant", "label_...", "annotation_..."],
-        help: "Always 1. The metric's labels hold the tenant, labels and annotations from the pipeline file",
+        help: "Always 1; carries the pipeline's tenant, labels and annotations",
         reading: MetricReading::Info,
     },
 ];
