@@ -1,4 +1,4 @@
-//! Encodes JSON as an Avro datum. `docs/encoding/avro.md` lists the JSON that each type accepts.
+//! Encodes JSON as an Avro datum. `docs/reference/encodings.md` lists the JSON that each type accepts.
 //!
 //! A schema is compiled into a plan once. The writer then walks the plan and the JSON text together.
 

@@ -1,4 +1,4 @@
-//! Encodes JSON as a Protobuf message. `docs/encoding/protobuf.md` says what each type accepts.
+//! Encodes JSON as a Protobuf message. `docs/reference/encodings.md` says what each type accepts.
 //!
 //! `prost-reflect` only describes the schema. Its own JSON reader rounds numbers, keeps the last of two equal members,
 //! and writes maps in a random order.
