@@ -23,8 +23,8 @@ listenAddress: "[::]"
 # With true, a second pod takes over each pipeline that the first loses. Each pipeline then needs a checkpoint that is not a file.
 standby: false
 
-# With a name, Kafka spreads the pipelines over this many pods: see docs/operate/groups.md. `standby` must then be false. Each pipeline
-# needs a checkpoint that is not a file.
+# With a name, Kafka spreads the pipelines over this many pods: see docs/operate/several-machines.md.
+# `standby` must then be false. Each pipeline needs a checkpoint that is not a file.
 group: {name: "", replicas: 3}
 
 # The state directory. Without it, a checkpoint in a file, dead letters in SQLite and an audit log end with the pod.
