@@ -295,7 +295,7 @@ mod tests {
         let AlertLimit::At(lag) = default.lag else {
             panic!("off")
         };
-        let document = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/operate/alerts.md");
+        let document = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/operate/watch.md");
         let document = std::fs::read_to_string(document).unwrap();
         for (flag, text) in [
             ("dead-letters", count(default.dead_letters)),
@@ -309,7 +309,7 @@ mod tests {
             let help = help(flag);
             assert!(help.ends_with(&format!("[default: {text}]")), "{help}");
             let row = format!("| `--{flag}`, `{}` | {text} |", flag.replace('-', "_"));
-            assert!(document.contains(&row), "{row} is not in docs/operate/alerts.md");
+            assert!(document.contains(&row), "{row} is not in docs/operate/watch.md");
         }
     }
 }
