@@ -1,7 +1,4 @@
 //! One round of the clean-up: finds the rows of the earliest notes, and deletes those that are old enough.
-//!
-//! A round reads the rows by key, and then waits until the checkpoint has passed the end of the log, because the
-//! application may have used a key again. It deletes only the rows that are unchanged.
 
 use std::collections::HashSet;
 use std::time::Duration;
