@@ -4,6 +4,9 @@
 //! payload's real size. [`wire`](wire) parses the enclosing frames; [`decode_relation`](relation) and
 //! [`tuple`](mod@tuple) build tables and rows. See "Logical Replication Message Formats" in PostgreSQL's
 //! documentation. `tests/data/golden/pgoutput` has real streams.
+//!
+//! tailpost does not ask for unfinished transactions (`streaming`). It could not recognise a logical message that a
+//! savepoint has rolled back.
 
 pub(super) mod bytea;
 pub(super) mod encoding;
