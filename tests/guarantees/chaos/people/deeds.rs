@@ -202,7 +202,7 @@ fn copy_or_restore_database(stage: &mut Stage<'_>, random: &mut StdRng) {
 fn drop_log(stage: &mut Stage<'_>, random: &mut StdRng) {
     stop(stage, random);
     // After a restore, the purged GTIDs could equal the checkpoint's by chance. No evidence of the gap would be left: see
-    // "A restored database" in docs/no-silent-gap.md. So move past every GTID from before a restore.
+    // "Limits" in docs/operate/gaps.md. So move past every GTID from before a restore.
     if let Bed::Mysql(bed) = &stage.bed {
         let fillers = "INSERT INTO filler VALUES (1);".repeat(2 * stage.ledger.last() as usize + 20);
         bed.run(&format!("CREATE TABLE IF NOT EXISTS filler (n int); {fillers}"));
