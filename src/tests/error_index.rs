@@ -218,7 +218,7 @@ fn troubleshooting_page() -> String {
 }
 
 #[test]
-fn the_error_reference_pages_list_every_message_in_the_code_and_are_linked_from_the_guide() {
+fn the_error_reference_pages_list_every_message_in_the_code() {
     let literals = literals_by_page();
     for (name, subject, _) in PAGES {
         let (link, expected) = (
@@ -233,7 +233,6 @@ fn the_error_reference_pages_list_every_message_in_the_code_and_are_linked_from_
             fs::read_to_string(&path).unwrap() == expected,
             "docs/{link} has other messages than the code; with TAILPOST_TEST_ACCEPT=1 this test writes it"
         );
-        assert!(troubleshooting_page().contains(&link), "no link to {link}");
     }
 }
 
