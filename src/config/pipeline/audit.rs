@@ -21,15 +21,13 @@ keys! {
     /// The settings of the audit log (`spec.audit`), a file that records the outcome of each event.
     #[derive(Debug, Clone, PartialEq)]
     pub struct AuditConfig from AuditKeys {
-        /// The file that lines are appended to. A relative path starts at the state directory. tailpost creates the
-        /// file and its folder if they are missing.
+        /// The file to append to, relative to the state folder.
         path: PathBuf = file_path().with_missing_key_hint("the path of the file to append lines to").required(),
-        /// Additional members of each line, filled from the event's columns or message members as in a processor's
-        /// templates. A member is null if its field has no text.
+        /// More members of each line, filled from the event's fields.
         fields: Vec<(String, Template)> = free_form_mapping("`{name: template}`", template_with_metadata_parser()).or_empty(),
         /// Renames the standard members of each line.
         names: AuditFieldNames = audit_field_renames_parser().or_empty_mapping(),
-        /// The size at which the file is rotated. The full file is renamed to `PATH.000001`, `PATH.000002` and so on.
+        /// The size at which the file is renamed to `PATH.000001`, `PATH.000002` and so on.
         max_size: u64 = byte_size(64 << 10..=1 << 40).with_default("64MiB"),
         /// The number of rotated files to keep.
         keep: Option<usize> = integer(1..=100_000).optional().with_documented_default("all"),
@@ -61,25 +59,25 @@ keys! {
     /// The JSON member names used in each line of the audit log.
     #[derive(Debug, Clone, PartialEq, Eq)]
     pub struct AuditFieldNames from AuditNameKeys {
-        /// The name of the member with the event's id.
+        /// The event's id.
         outbox_id: String = audit_field_name_parser().with_default("outbox_id"),
-        /// The name of the member with the event's type.
+        /// The event's type.
         event_name: String = audit_field_name_parser().with_default("event_name"),
-        /// The name of the member with the sink's id.
+        /// The sink's id.
         sink: String = audit_field_name_parser().with_default("sink"),
-        /// The name of the member with the outcome: `published`, `dead_letter` or `skipped`.
+        /// The outcome: `published`, `dead_letter` or `skipped`.
         status: String = audit_field_name_parser().with_default("status"),
-        /// The name of the member that says why the event was dead-lettered or skipped.
+        /// Why the event was not published.
         reason: String = audit_field_name_parser().with_default("reason"),
-        /// The name of the member with the number of delivery attempts.
+        /// The number of attempts.
         attempt: String = audit_field_name_parser().with_default("attempt"),
-        /// The name of the member with the error of the last failed attempt.
+        /// The last attempt's error.
         last_error: String = audit_field_name_parser().with_default("last_error"),
-        /// The name of the member with the event's position in the database's log.
+        /// The position in the database's log.
         position: String = audit_field_name_parser().with_default("position"),
-        /// The name of the member that says whether the event already had an outcome before.
+        /// Whether the event had an earlier outcome.
         duplicate: String = audit_field_name_parser().with_default("duplicate"),
-        /// The name of the member with the time of the outcome.
+        /// The time of the outcome.
         time: String = audit_field_name_parser().with_default("time"),
     }
 }
@@ -103,15 +101,14 @@ impl AuditFieldNames {
 
 keys! {
     struct DispatchFileKeys {
-        /// The file that dispatch records are appended to. A relative path starts at the state directory. tailpost
-        /// creates the file and its folder if they are missing.
+        /// The file to append to, relative to the state folder.
         path: PathBuf = file_path().with_missing_key_hint("the path of the file to append dispatch records to").required(),
     }
 }
 
 keys! {
     struct DispatchOtlpKeys {
-        /// The `http` or `https` URL of a collector that accepts OTLP over HTTP. tailpost appends `/v1/logs` to it.
+        /// The collector's URL for OTLP over HTTP, without `/v1/logs`.
         endpoint: Option<Url> =
             otlp_endpoint_parser().optional().with_documented_default("the value of `--otlp`, or else of `OTEL_EXPORTER_OTLP_ENDPOINT`"),
     }
@@ -186,9 +183,8 @@ pub(super) fn dispatch_output_parser() -> ConfigValueParser<DispatchOutputConfig
         });
     let types = TypeTagKey {
         what: "type of dispatch records",
-        meaning: "Where dispatch records go: to a file, to standard output, or as [OTLP \
-                  logs](../operate/telemetry.md#dispatch-records-as-logs) to an OpenTelemetry collector. `otlp` needs \
-                  a build with the cargo feature `otlp`.",
+        meaning: "Where the records go. `otlp` sends them as logs to an OpenTelemetry collector, and needs a build \
+                  with that feature.",
         choices: vec![
             TypeTagVariant::new(&["file"], nest_under_required_config_key(file, "a mapping with a path")),
             TypeTagVariant::new(&["stdout"], constant_section(DispatchOutputConfig::Stdout)),

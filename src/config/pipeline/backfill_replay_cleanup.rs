@@ -24,11 +24,11 @@ keys! {
     /// Publishes the rows that the selected tables have at the first start.
     #[derive(Debug, Clone, Default)]
     pub struct BackfillConfig from BackfillKeys {
-        /// The tables to backfill, among those that the source selects.
+        /// The source's tables to backfill.
         tables: Vec<NamePattern> = name_pattern_list(NamePattern::parse).or_empty().with_documented_default("all"),
-        /// An SQL condition that a row must meet, such as `sent_at IS NULL`. It does not apply to the log.
+        /// An SQL condition for the old rows, such as `sent_at IS NULL`.
         condition: Option<String> = non_empty_text().optional().named("where"),
-        /// The columns that give the order of the rows. The primary key follows them.
+        /// The columns that order the rows, before the primary key.
         order_by: Vec<String> = list("list of columns", non_empty_text())
             .or_empty()
             .with_documented_default("[see Order](../operate/backfill.md#order)"),
@@ -37,8 +37,7 @@ keys! {
 
 keys! {
     struct ReplayKeys {
-        /// How long PostgreSQL keeps published events in its log for `tailpost replay`. tailpost keeps a second slot
-        /// this far behind.
+        /// How far a second slot stays behind, so that `tailpost replay` finds the events in the log.
         keep: Duration = duration(SECOND..=LONGEST).required(),
     }
 }
@@ -47,12 +46,12 @@ keys! {
     /// Deletes delivered rows from the outbox tables.
     #[derive(Debug, Clone)]
     pub struct CleanupConfig from CleanupKeys {
-        /// How long a delivered row is kept, by its time column or else by its commit.
+        /// How long a delivered row stays, by its time column or else its commit.
         after: Duration = duration(Duration::ZERO..=LONGEST).required(),
         /// The column with a row's time.
         column: Option<String> = non_empty_text().optional()
             .with_documented_default("[the time column](../operate/cleanup.md#the-time-column)"),
-        /// The unit of that column, if it is an integer that counts from 1970. `drop_partitions` needs it for such a column.
+        /// The column's unit, if it counts from 1970. `drop_partitions` then needs this key.
         unit: Option<TimeUnit> = keyword_enum(TimeUnit::NAMED).optional().with_documented_default("guessed from the size of the number"),
         /// The most rows that one statement deletes.
         batch_size: u32 = integer(1..=10_000).with_default(500),
@@ -60,20 +59,18 @@ keys! {
         rows_per_second: Option<u32> = integer(1..=1_000_000)
             .optional()
             .with_documented_default("`5000`, unless events come at more than half that rate: then twice their rate, up to `20000`"),
-        /// With `true`, a PostgreSQL table that is partitioned by its time column loses
-        /// [whole partitions](../operate/cleanup.md#partitions) instead of rows.
+        /// Drops [whole partitions](../operate/cleanup.md#partitions) of a PostgreSQL table instead of rows.
         drop_partitions: bool = boolean().with_default(false),
-        /// With `true`, the rows that the tables have at the first start with this key are
-        /// [deleted too](../operate/cleanup.md#rows-that-stay), although tailpost did not publish them.
+        /// Also deletes the [unsent rows](../operate/cleanup.md#rows-that-stay) that the tables have at the first start
+        /// with this key.
         delete_unpublished: bool = boolean().with_default(false),
-        /// With `true`, the rows that a filter or an error policy skips are deleted too. Do not set it if another pipeline
-        /// delivers those rows.
+        /// Also deletes rows that a filter or an error policy skips. Do not set it if another pipeline delivers them.
         delete_skipped: bool = boolean().with_default(false),
-        /// With `true`, rows are deleted although the server replicates from another server.
+        /// Deletes even if the server replicates from another server.
         on_replica: bool = boolean().with_default(false),
-        /// With `true`, rows are deleted although a foreign key then deletes or changes the rows that refer to them.
+        /// Deletes even if a foreign key then deletes or changes other rows.
         cascade: bool = boolean().with_default(false),
-        /// The most space that the [notes of delivered rows](../operate/cleanup.md#the-notes) take.
+        /// The most disk space for tailpost's list of delivered rows.
         max_notes_bytes: u64 = byte_size(1 << 16..=64 << 30).with_default("1GiB"),
     }
 }

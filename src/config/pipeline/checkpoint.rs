@@ -15,12 +15,11 @@ keys! {
     /// The Kafka topic that stores checkpoints. Any number of pipelines can share the topic.
     #[derive(Debug, Clone, PartialEq, Eq)]
     pub struct CheckpointTopic from CheckpointTopicKeys {
-        /// The topic that stores the checkpoint. Any number of pipelines can share it.
+        /// The topic, which pipelines can share.
         name: String = topic_name_parser().with_default("tailpost-checkpoints").named("topic"),
         // The topic's replication factor: at least 1, or -1 for the broker's default.
         replication_factor: i32 = define_replication_factor_key(),
-        /// Whether tailpost creates the topic if it is missing. With `false`, the topic must exist and have
-        /// `cleanup.policy=compact`.
+        /// With `false`, the topic must exist and have `cleanup.policy=compact`.
         create: bool = boolean().with_default(true),
     }
 }
@@ -64,10 +63,8 @@ pub(super) fn checkpoint_parser() -> ConfigValueParser<ParsedCheckpointConfig> {
     }));
     let types = TypeTagKey {
         what: "checkpoint type",
-        meaning: "`file` stores the checkpoint in the folder of `--state-dir`. With the other types, any machine can \
-                  continue the pipeline: `kafka` uses a compacted topic in the sink's cluster, and the rest are [shared \
-                  stores](../connect/shared-stores.md). `exactly_once` needs the type of its sink. See [how to move a \
-                  checkpoint](../operate/checkpoints.md#moving-a-position).",
+        meaning: "The store: the state folder, a compacted topic in the sink's cluster, or a [shared \
+                  store](../operate/several-machines.md#shared-stores). `exactly_once` needs the type of its sink.",
         choices,
         unsupported: &[],
         guess: |_| Some("kafka"),

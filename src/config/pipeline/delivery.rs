@@ -12,22 +12,19 @@ keys! {
     /// Limits and timeouts for delivering events from the source to the sink.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
     pub struct DeliveryConfig from DeliveryKeys {
-        /// The maximum number of events that were sent and are not acknowledged yet. With `exactly_once`, an
-        /// acknowledged event waits for its commit and no longer counts. Up to ten times this number of events can wait.
+        /// The most events that wait for an acknowledgement. With `exactly_once`, ten times as many can wait for their
+        /// commit.
         max_in_flight_events: usize = integer(1..=10_000_000).with_default(20_000),
-        /// The maximum size of the events that were sent and are not acknowledged yet, including the queue's overhead.
-        /// A larger event is sent alone.
+        /// The most bytes that wait for an acknowledgement; a larger event is sent alone.
         max_in_flight_bytes: u64 = byte_size(64 << 10..=1 << 40).with_default("8MiB"),
-        /// How long a shutdown waits for outstanding acknowledgements.
+        /// How long a shutdown waits for acknowledgements.
         drain_timeout: Duration = duration(Duration::ZERO..=DAY).with_default("30s"),
         /// How long the connection to the database stays open while the sink is stuck.
         stall_timeout: Duration = duration(SECOND..=DAY).with_default("1m"),
-        /// tailpost reconnects if the database's log advances but nothing arrives for this long, without a known
-        /// reason.
+        /// tailpost reconnects if the log advances but nothing arrives for this long.
         progress_timeout: Duration = duration(5 * SECOND..=DAY).with_default("1m"),
-        /// How long a Kafka transaction collects records under load. With a [backlog](../delivery.md#exactly-once), it
-        /// collects for up to 1 s. If no more records are pending, it commits at once, or after 10 ms if the events are
-        /// older than this interval. Needs `exactly_once`, and must be at most half of `transaction.timeout.ms`.
+        /// How long a Kafka transaction of `exactly_once` collects records under load (up to 1 s with a backlog). It
+        /// must be at most half of `transaction.timeout.ms`.
         transaction_interval: Duration = duration(MILLISECOND..=60 * SECOND).with_default("100ms"),
     }
 }
@@ -39,13 +36,13 @@ keys! {
     /// `jitter`.
     #[derive(Debug, Clone, Copy, PartialEq)]
     pub struct BackoffConfig from BackoffKeys(base_delay: &str, max_delay: &str, factors: [f64; 2]) {
-        /// The first wait. It must not be longer than `max_delay`.
+        /// The first wait, at most `max_delay`.
         base_delay: Duration = duration(MILLISECOND..=HOUR).with_default(base_delay),
-        /// The longest wait, before `jitter` is applied.
+        /// The longest wait, before `jitter`.
         max_delay: Duration = duration(MILLISECOND..=DAY).with_default(max_delay),
-        /// The factor by which each wait is longer than the previous wait.
+        /// The factor by which the waits grow.
         multiplier: f64 = number(1.0..=100.0).with_default(2.0),
-        /// Each wait is multiplied by a random factor between these two numbers. Both must be above 0 and at most 10.
+        /// The range of a random factor for each wait, above 0 and at most 10.
         jitter: (f64, f64) = jitter_parser().with_default(factors),
     }
 }

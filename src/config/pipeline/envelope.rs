@@ -49,7 +49,7 @@ pub enum ChangeTypeFormat {
 
 keys! {
     struct DebeziumKeys {
-        /// `omit` leaves out the wrapper with `schema` and `payload`, so that the value is only the payload.
+        /// `omit` leaves out the wrapper with `schema` and `payload`.
         schema: DebeziumSchema = debezium_schema_parser().with_default(Value::Null),
     }
 }
@@ -58,8 +58,7 @@ keys! {
     /// An envelope of type `cloudevents`.
     #[derive(Debug, Clone, PartialEq, Eq)]
     pub struct CloudEvents from CloudEventsKeys {
-        /// In the `structured` mode, the record's value is the whole CloudEvent as a JSON object. In the `binary` mode,
-        /// the attributes are headers, and the value is unchanged.
+        /// `structured` puts the whole CloudEvent into the value, and `binary` puts its attributes into headers.
         mode: CloudEventsMode =
             keyword_enum([("structured", CloudEventsMode::Structured), ("binary", CloudEventsMode::Binary)])
                 .with_default("structured"),
@@ -85,7 +84,7 @@ fn envelope_type_key() -> TypeTagKey<Envelope> {
         DebeziumKeys::section().and_then(|_, _, keys| keys.schema.value.map(|schema| Envelope::Debezium { schema }));
     TypeTagKey {
         what: "envelope",
-        meaning: "The [envelope format](envelopes.md). If you need no other key, write just `envelope: NAME`.",
+        meaning: "The format.",
         choices: vec![
             TypeTagVariant::new(&["native"], constant_section(Envelope::Native)),
             TypeTagVariant::new(&["debezium"], debezium),

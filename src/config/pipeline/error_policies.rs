@@ -77,12 +77,11 @@ pub enum OversizedDeadLetter {
 
 keys! {
     pub(super) struct ErrorPolicyKeys {
-        /// The policy for an event in which a value that a processor needs is missing or malformed.
+        /// The policy for an event with a missing or malformed value.
         invalid: Option<ErrorPolicy> = define_error_policy_key(),
-        /// The policy for an event that has no topic or URL, whose topic name Kafka does not allow, or that no
-        /// processor takes.
+        /// The policy for an event that has no valid topic or URL, or that no processor takes.
         unroutable: Option<ErrorPolicy> = define_error_policy_key(),
-        /// The policy for an event that exceeds a limit, or that the target refuses permanently or in all attempts.
+        /// The policy for an event that exceeds a limit, or that the target refuses.
         rejected: Option<ErrorPolicy> = define_error_policy_key(),
     }
 }
@@ -98,9 +97,8 @@ keys! {
 keys! {
     struct DeadLetterConfigKeys(place: Section<DeadLetterStorage>) {
         place: DeadLetterStorage = place,
-        /// This key applies when a dead letter is too large for its topic, or when the source had to discard the
-        /// event's content. `halt` stops the pipeline. `stub` stores the dead letter without its value, and adds the
-        /// value's size and, if known, its hash.
+        /// The action if a dead letter is too large, or the source had to discard its content. `stub` stores it without
+        /// its value.
         oversized: OversizedDeadLetter =
             keyword_enum([("halt", OversizedDeadLetter::Halt), ("stub", OversizedDeadLetter::Stub)]).with_default("halt"),
     }
@@ -108,7 +106,7 @@ keys! {
 
 keys! {
     struct DeadLetterTopicKeys {
-        /// The topic for dead letters, in the sink's cluster. It must not be the checkpoint topic.
+        /// A topic in the sink's cluster, other than the checkpoint topic.
         topic: String = non_checkpoint_topic_parser().with_missing_key_hint("the topic for dead letters").required(),
     }
 }
@@ -117,10 +115,9 @@ keys! {
     /// `spec.dead_letter` of type `sqlite`.
     #[derive(Debug, Clone, PartialEq, Eq)]
     pub struct DeadLetterFile from DeadLetterFileKeys {
-        /// The SQLite file for dead letters. A relative path starts at the state directory.
+        /// The SQLite file, relative to the state folder.
         path: PathBuf = file_path().with_missing_key_hint("the path of the SQLite file for dead letters").required(),
-        /// Dead letters older than this are deleted. tailpost looks for them once an hour, while the pipeline is
-        /// storing dead letters.
+        /// Older dead letters are deleted once an hour, while the pipeline stores new ones.
         retention: Option<Duration> = duration(HOUR..=3650 * DAY).optional().with_documented_default("until you purge them"),
     }
 }
@@ -139,10 +136,9 @@ keys! {
     /// The webhook that is notified about dead letters.
     #[derive(Debug, Clone)]
     pub struct WebhookConfig from NotifyKeys {
-        /// The `http` or `https` URL that receives the notifications as JSON. If it contains a secret, take it from the
-        /// environment or a file.
+        /// The URL that receives the notifications as JSON.
         webhook: SecretString = webhook_url_parser().required(),
-        /// Headers to send with each notification.
+        /// The headers of each notification.
         headers: Vec<(String, SecretString)> = headers_parser().or_empty(),
         /// The minimum time between two notifications.
         interval: Duration = duration(SECOND..=HOUR).with_default("1m"),
@@ -199,8 +195,8 @@ pub(super) fn dead_letter_parser() -> ConfigValueParser<DeadLetterConfig> {
     }));
     let types = TypeTagKey {
         what: "dead letter type",
-        meaning: "Where dead letters are stored: in a Kafka topic, in a local SQLite file, or in a [shared \
-                  store](../connect/shared-stores.md).",
+        meaning: "The store: a Kafka topic, a local SQLite file or a [shared \
+                  store](../operate/several-machines.md#shared-stores).",
         choices,
         unsupported: &[],
         guess: |_| Some("kafka"),

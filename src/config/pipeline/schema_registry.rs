@@ -26,7 +26,7 @@ keys! {
         url: Url = registry_url_parser().required(),
         auth: Option<RegistryLogin> = define_registry_login_key(),
         tls: TlsSettings = define_tls_key(),
-        /// Headers to send with each request, such as Confluent Cloud's `target-sr-cluster`.
+        /// The headers of each request, such as Confluent Cloud's `target-sr-cluster`.
         headers: Vec<(String, SecretString)> = headers_parser().or_empty(),
         timing: RegistryTiming = TimingKeys::section().map_to_settings(),
         /// The schemas for `tailpost test`. Only `spec.schema_registry` has this key.
@@ -41,7 +41,7 @@ keys! {
     pub struct RegistryTiming from TimingKeys {
         /// How long one request may take.
         timeout: Duration = duration(SHORTEST_TIME..=HOUR).with_default("10s"),
-        /// After this time, tailpost asks again for a `latest` version, a missing schema, or the schema of an encoding.
+        /// How soon tailpost asks again for a `latest` version, a missing schema, or an encoding's schema.
         refresh_interval: Duration = duration(SHORTEST_TIME..=HOUR).with_default("1m"),
     }
 }
@@ -49,8 +49,8 @@ keys! {
 keys! {
     struct PipelineRegistryKeys {
         registry: SchemaRegistry = registry_section("schema_registry.url", "schema_registry.auth"),
-        /// [The schemas](../encoding/registry.md#tests-without-a-registry) that `tailpost test` uses instead of the
-        /// registry. A relative path starts at the folder of the pipeline file.
+        /// The [schemas](../connect/schema-registry.md#tests-without-a-registry) that `tailpost test` uses instead of
+        /// the registry, relative to the pipeline file.
         folder: Option<PathBuf> = schema_folder_parser().optional(),
     }
 }

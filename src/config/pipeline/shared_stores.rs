@@ -111,8 +111,7 @@ keys! {
 keys! {
     #[derive(Debug, Clone, PartialEq, Eq)]
     pub struct NatsBucket from BucketKeys {
-        /// The bucket on the servers of the first sink of type `nats`. tailpost creates it if it is missing. Any number
-        /// of pipelines can share it.
+        /// The bucket on the servers of the first `nats` sink, which tailpost creates and pipelines can share.
         name: String = validated_text(describe_text_format("text", "^[a-zA-Z0-9_-]{1,200}$"), BUCKET, is_valid_bucket_name)
             .with_default("tailpost")
             .named("bucket"),
@@ -220,10 +219,9 @@ fn define_state_table_key() -> ConfigKey<StateTable> {
             })
         },
     );
-    table.with_default(DEFAULT_TABLE).with_description(
-        "The [table](../connect/shared-stores.md#a-table), which tailpost creates if it is missing. Any number of \
-         pipelines can share it.",
-    )
+    table
+        .with_default(DEFAULT_TABLE)
+        .with_description("The table, which tailpost creates and pipelines can share.")
 }
 
 impl Default for StateTable {

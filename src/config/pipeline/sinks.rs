@@ -30,20 +30,18 @@ const MOST_SINKS: u8 = 16;
 
 keys! {
     struct SinksKeys {
-        /// The [targets](sinks.md) that records are sent to.
+        /// The [targets](sinks.md) of the records.
         sinks: Vec<ParsedSink> = sink_list_parser().required(),
-        /// [Which of several sinks](sinks.md#several-sinks) must acknowledge an event before the checkpoint moves past
-        /// it.
+        /// [Which sinks](sinks.md#several-sinks) must acknowledge an event.
         commit_policy: CommitPolicyMode = commit_policy_parser().with_computed_default(|_| CommitPolicyMode::Required).with_documented_default("all required sinks"),
     }
 }
 
 keys! {
     struct CommitPolicyKeys {
-        /// `all` waits for every sink. `required` waits for every sink without `required: false`. `quorum` waits for
-        /// any `quorum` sinks.
+        /// The checkpoint waits for every sink, for those without `required: false`, or for any `quorum` of them.
         mode: CommitPolicyMode = keyword_enum([("all", CommitPolicyMode::All), ("required", CommitPolicyMode::Required), ("quorum", CommitPolicyMode::Quorum(0))]).required(),
-        /// The number of sinks that must acknowledge an event, at most the number of sinks. Needs `mode: quorum`.
+        /// The number of sinks, for `mode: quorum`.
         quorum: Option<usize> = integer(1..=MOST_SINKS.into()).optional(),
     }
 }

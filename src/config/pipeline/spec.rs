@@ -24,38 +24,37 @@ use crate::config::reader::{ConfigReader, KeyLocation, ReadResult};
 
 keys! {
     struct SpecKeys {
-        /// The [database](source.md) whose log the pipeline reads.
+        /// The [database](source.md) to read.
         source: SourceConfig = source::source_parser().required(),
-        /// The [schema registry](../encoding/registry.md) for the sinks' encodings and for `validate`.
+        /// The [schema registry](#schema_registry) for encodings and validation.
         schema_registry: Option<()> = schema_registry::pipeline_registry_parser().optional().only_in_tailpost_files(),
-        /// The [steps](processors.md) that filter, mask or validate events, and that turn outbox events into records.
-        /// An event passes through them in order, until an outbox processor takes it.
+        /// The [steps](processors.md) that an event passes in order, until an outbox processor takes it.
         processors: Vec<ProcessorConfig> = processors::processors_parser().or_empty(),
         sinks: ParsedSinks = sinks::sinks_section(),
-        /// [The policies](#specerrors) for an event that cannot be delivered.
+        /// The [policies](#errors) for an event that cannot be delivered.
         errors: ErrorPolicyKeys = error_policies::error_policies_parser().or_empty_mapping(),
-        /// [Where dead letters are stored](#specdead_letter).
+        /// Where [dead letters](#dead_letter) are stored.
         dead_letter: Option<DeadLetterConfig> = error_policies::dead_letter_parser().optional(),
-        /// The [audit log](#specaudit), a file with one line for each event. A chain of hashes links the lines.
+        /// The [audit log](#audit), with one line for each event.
         audit: Option<AuditConfig> = audit::audit_parser().optional(),
-        /// Where to write [dispatch records](#specdispatches), which describe each delivery.
+        /// Where to write [dispatch records](#dispatches), which describe each delivery.
         dispatches: Option<DispatchOutputConfig> = audit::dispatch_output_parser().optional(),
-        /// [Where the checkpoint is stored](#speccheckpoint). The checkpoint is the saved position in the database's
-        /// log.
+        /// Where the [checkpoint](#checkpoint), the saved position in the database's log, is stored.
         checkpoint: Option<ParsedCheckpointConfig> =
             checkpoint::checkpoint_parser().optional().with_documented_default("`file`, or the sink's type with `exactly_once`"),
-        /// [Limits and timeouts](#specdelivery) for the delivery from the database to the sinks.
+        /// The [limits and timeouts](#delivery) of the delivery.
         delivery: DeliveryConfig = mapping(delivery::delivery_section()).or_empty_mapping(),
-        /// [How long to wait](#specrestart) before a source or sink is restarted after a temporary failure.
+        /// The [waits](#restart) before a failed source or sink restarts.
         restart: BackoffConfig = mapping(delivery::restart_section()).or_empty_mapping(),
-        /// Whether the rows are sent that a table already has, at the first start or when you add it to the file later.
+        /// Whether the rows that a table already has are sent, at the first start or when you add the table later.
+        /// `publish` sends them again if you select a table again or under a new name, even with `exactly_once`.
         existing_rows: Option<ExistingRows> = backfill_replay_cleanup::existing_rows_policy_parser()
             .optional()
             .only_in_tailpost_files()
-            .with_documented_default("[see Backfill](../operate/backfill.md#the-rows-that-a-table-already-has)"),
-        /// [How long PostgreSQL keeps published events](#specreplay) for `tailpost replay`.
+            .with_documented_default("[see Backfill](../operate/backfill.md)"),
+        /// Keeps published events in PostgreSQL's log for a [replay](#replay).
         replay: Option<Duration> = backfill_replay_cleanup::replay_retention_parser().optional().only_in_tailpost_files(),
-        /// [Deletes delivered rows](#speccleanup) from the outbox tables.
+        /// [Deletes delivered rows](#cleanup) from the outbox tables.
         cleanup: Option<CleanupConfig> = backfill_replay_cleanup::cleanup_parser().optional().only_in_tailpost_files(),
     }
 }

@@ -15,27 +15,26 @@ use crate::config::reader::{ApiVersion, ConfigField, ConfigReader, ReadResult};
 
 keys! {
     struct FileKeys {
-        /// The format of the file. With `deltaforge/v1`, tailpost reads a file that was written for DeltaForge.
+        /// The file's format; `deltaforge/v1` reads a file that was written for DeltaForge.
         api_version: () = api_version_parser().required().named("apiVersion"),
-        /// The kind of the file. It is always `Pipeline`.
+        /// The kind of the file.
         kind: () = keyword_enum([("Pipeline", ())]).required(),
-        /// The pipeline's [name and labels](#metadata).
+        /// The pipeline's name and labels.
         metadata: PipelineMetadata = mapping(MetadataKeys::section().map_to_settings()).with_missing_key_hint("a mapping with a name").required(),
-        /// The pipeline's [source, processors, sinks and other settings](#spec).
+        /// The pipeline's settings.
         spec: PipelineSpec = mapping(spec::spec_section()).with_missing_key_hint("a mapping with source and sinks").required(),
     }
 }
 
 keys! {
     struct PipelineMetadata from MetadataKeys {
-        /// The pipeline's name in its checkpoint, logs and metrics. It has at most 63 characters from `a-z 0-9 . _ -`.
-        /// Two pipelines with the same name are refused.
+        /// The pipeline's unique name in its checkpoint, logs and metrics: at most 63 characters from `a-z 0-9 . _ -`.
         name: String = pipeline_name_parser().required(),
-        /// The owner of the pipeline. It appears in each log line and in the metric `tailpost_pipeline_info`.
+        /// The pipeline's owner, shown in each log line and in `tailpost_pipeline_info`.
         tenant: Option<String> = non_empty_text().optional(),
-        /// Names and values of your choice. They appear in the first log line and in the metrics.
+        /// Your own names and values, shown in the first log line and in the metrics.
         labels: BTreeMap<String, String> = text_map_parser().or_empty(),
-        /// More names and values of your choice. They appear in the same places as `labels`.
+        /// More names and values, shown like `labels`.
         annotations: BTreeMap<String, String> = text_map_parser().or_empty(),
     }
 }

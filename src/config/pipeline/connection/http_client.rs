@@ -21,14 +21,14 @@ keys! {
     struct BasicAuthKeys {
         /// The user name.
         username: String = username_parser().required(),
-        /// The password. Take it from the environment or a file.
+        /// The password.
         password: SecretString = secret("text").map(SecretString::from).with_missing_key_hint("the password").required(),
     }
 }
 
 keys! {
     struct BearerAuthKeys {
-        /// The token. Take it from the environment or a file.
+        /// The token.
         token: SecretString = bearer_token_parser().required(),
     }
 }
@@ -62,7 +62,7 @@ pub(in crate::config::pipeline) fn define_auth_key_with_extra_type<T: 'static>(
     types
         .into_mapping_parser()
         .optional()
-        .with_description("The credentials to send with each request.")
+        .with_description("The credentials of each request.")
 }
 
 fn username_parser() -> ConfigValueParser<String> {

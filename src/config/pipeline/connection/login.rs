@@ -24,7 +24,7 @@ keys! {
     pub struct AwsIdentity from AwsIdentityKeys {
         /// The AWS region.
         region: Option<String> = aws_region_parser().optional().with_documented_default("`AWS_REGION`, or the profile's region"),
-        /// The profile in the AWS configuration files. See [credentials](../connect/logins.md#aws-credentials).
+        /// The profile with the [credentials](../connect/managed-services.md#aws-credentials).
         profile: Option<String> = non_empty_text().optional().with_documented_default("`AWS_PROFILE`, or `default`"),
         memory: ClientCache = client_cache_section(),
     }
@@ -89,7 +89,7 @@ fn aws_region_parser() -> ConfigValueParser<String> {
 
 keys! {
     struct PasswordFileKeys {
-        /// The file with the password. A line break at its end is not a part of the password.
+        /// The file with the password; a final line break is ignored.
         path: PathBuf = file_path().required(),
     }
 }
@@ -120,8 +120,8 @@ fn define_password_source_key() -> ConfigKey<Option<PasswordSource>> {
         unsupported: &[],
         guess: |_| None,
     };
-    let meaning = "Fetches the [password or token](../connect/logins.md#databases) for each connection. `dsn` then has \
-                   no password.";
+    let meaning = "Fetches a password or [token](../connect/managed-services.md#tokens) for each connection, instead \
+                   of the one in `dsn`.";
     types.into_mapping_parser().optional().with_description(meaning)
 }
 
@@ -172,14 +172,14 @@ keys! {
         token_url: Url = base_url_parser("an http or https URL", "the URL contains credentials: use `client_secret`").required(),
         /// The client's id.
         client_id: String = non_empty_text().required(),
-        /// The client's secret. Take it from the environment or a file.
+        /// The client's secret.
         client_secret: SecretString = secret("text").map(SecretString::from).with_missing_key_hint("the secret").required(),
         /// The scopes to ask for, separated by spaces.
         scope: Option<String> = non_empty_text().optional(),
-        /// More parameters of the request for a token, such as `audience`.
+        /// More parameters of the token request, such as `audience`.
         parameters: Vec<(String, String)> = free_form_mapping("`{name: text}`", text()).or_empty(),
         extensions: Vec<(String, String)> = sasl_extensions,
-        tls: TlsSettings = define_tls_key().with_description("Certificate files in PEM format, used if `token_url` is an `https` URL."),
+        tls: TlsSettings = define_tls_key(),
     }
 }
 
@@ -216,9 +216,7 @@ pub(in crate::config::pipeline) fn define_kafka_login_key() -> ConfigKey<Option<
     let extensions = sasl_extensions_parser()
         .or_empty()
         .named("extensions")
-        .with_description(
-            "SASL extensions for the brokers, such as Confluent Cloud's `logicalCluster` and `identityPoolId`.",
-        );
+        .with_description("SASL extensions, such as Confluent Cloud's `logicalCluster` and `identityPoolId`.");
     let oauth = OauthKeys::section(Section::from_key(extensions))
         .map_to_settings()
         .map(Box::new)
@@ -233,7 +231,6 @@ pub(in crate::config::pipeline) fn define_kafka_login_key() -> ConfigKey<Option<
         unsupported: &[],
         guess: |_| None,
     };
-    let meaning = "Logs in with [tokens](../connect/logins.md#kafka), by SASL `OAUTHBEARER`. `security.protocol` is \
-                   then `SASL_SSL` by default.";
+    let meaning = "Logs in with [tokens](../connect/kafka.md#tokens), by default over `SASL_SSL`.";
     types.into_mapping_parser().optional().with_description(meaning)
 }

@@ -9,12 +9,12 @@ keys! {
     #[derive(Debug, Clone, PartialEq, Eq)]
     pub struct TlsSettings from TlsKeys {
         mode: SslMode = constant_section(SslMode::VerifyFull),
-        /// The file with the certificates of trusted certificate authorities.
+        /// The trusted certificate authorities.
         root_cert: Option<PathBuf> = file_path().optional().named("ca").with_documented_default("the system's certificates"),
         // It is always set together with `client_key`.
-        /// The file with the client certificate. Needs `key`.
+        /// The client certificate, which needs `key`.
         client_cert: Option<PathBuf> = file_path().optional().named("cert"),
-        /// The file with the private key of the client certificate.
+        /// The client certificate's private key.
         client_key: Option<PathBuf> = file_path().optional().named("key"),
     }
 }
@@ -71,5 +71,5 @@ pub(in crate::config::pipeline) fn define_tls_key() -> ConfigKey<TlsSettings> {
         }
     });
     tls.or_empty_mapping()
-        .with_description("Certificate files in PEM format, used if `url` is an `https` URL.")
+        .with_description("Certificate files in PEM format, for a URL that uses TLS.")
 }

@@ -98,14 +98,13 @@ pub enum FilterLiteral {
 keys! {
     struct FilterKeys {
         id: String = define_processor_id_key("filter"),
-        /// The tables that the filter applies to, each as `table` or `schema.table`. Changes of other tables pass.
+        /// The tables to filter; others pass.
         tables: Vec<OutboxPattern> = name_pattern_list(OutboxPattern::parse).or_empty().with_documented_default("all").only_in_tailpost_files(),
         /// The operations to keep: `insert`, `update`, `delete` or `truncate`.
         ops: Option<Vec<Operation>> = change_operations_parser().optional().with_documented_default("all").only_in_tailpost_files(),
-        /// The [tests](#filters) that a change must pass.
+        /// The [tests](../operate/filters.md#filters) that a change must pass.
         conditions: Vec<Vec<FilterCondition>> = conditions_parser().or_empty().named("where").only_in_tailpost_files(),
-        /// With `true`, the filter also applies to outbox events, if it comes before the outbox processor that takes
-        /// them. `tables` may then also name message prefixes.
+        /// Also filters outbox events. `tables` may then name message prefixes.
         outboxes: bool = boolean().with_default(false).only_in_tailpost_files(),
         /// The tables whose changes a filter keeps.
         kept_tables: KeptTables =

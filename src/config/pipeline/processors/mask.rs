@@ -19,18 +19,16 @@ keys! {
     #[derive(Debug, Clone)]
     pub struct MaskConfig from MaskKeys {
         id: String = define_processor_id_key("mask"),
-        /// The outboxes (message prefixes or tables) and ordinary tables whose events are masked. Other events pass
-        /// unchanged.
+        /// The tables and message prefixes to mask; others pass unchanged.
         tables: Vec<OutboxPattern> = name_pattern_list(OutboxPattern::parse).or_empty().with_documented_default("all"),
         // No two rules have the same path, and no rule points inside a value that another rule removes or replaces.
-        /// Which values are [masked](#masking), and how.
+        /// The values to [mask](../operate/filters.md#masking).
         rules: Vec<MaskRule> = list("list of rules", mapping(MaskRuleKeys::section().and_then(build_mask_rule)))
             .reject_empty_list("at least one rule")
             .and_then(refuse_shadowed_rules)
             .with_missing_key_hint("a list of rules such as {path: payload.email, action: remove}")
             .required(),
-        /// This key applies when a rule does not fit a value, for example when `round` gets a text. `reject` makes the
-        /// event `invalid`. `ignore` leaves the value unmasked.
+        /// If a rule does not fit a value, `reject` makes the event `invalid`, and `ignore` leaves the value unmasked.
         on_mismatch: OnMismatch =
             keyword_enum([("reject", OnMismatch::Reject), ("ignore", OnMismatch::Ignore)]).with_default("reject"),
     }
@@ -83,10 +81,9 @@ pub enum OnMismatch {
 
 keys! {
     struct MaskRuleKeys {
-        /// The path of the value. It starts at a member of a message or at a column of a row.
+        /// The value's path, from a column or a message's member.
         path: EventPath = event_path_parser().required(),
-        /// How the value is masked. `remove` deletes a member, or sets a column to null. `replace` needs `value`,
-        /// `hash` needs `key`, and `round` needs `digits`.
+        /// How the value is masked. `remove` deletes a member, or sets a column to null.
         action: ActionKind = keyword_enum([
             ("remove", ActionKind::Remove),
             ("replace", ActionKind::Replace),
@@ -94,11 +91,11 @@ keys! {
             ("round", ActionKind::Round),
         ])
         .required(),
-        /// The replacement value, for `action: replace`.
+        /// The new value, for `replace`.
         value: Option<MaskAction> = mask_replacement_parser().map(MaskAction::Replace).optional(),
-        /// The secret key of the HMAC-SHA-256, such as `${MASK_KEY}`, for `action: hash`.
+        /// The secret of the HMAC-SHA-256, for `hash`.
         key: Option<MaskAction> = hash_secret_parser().map(MaskAction::Hash).optional(),
-        /// The number of digits to keep after the decimal point, for `action: round`.
+        /// The digits after the decimal point, for `round`.
         digits: Option<MaskAction> = integer(0..=30).map(MaskAction::Round).optional(),
     }
 }

@@ -50,8 +50,7 @@ impl ProcessorConfig {
 pub(super) fn processors_parser() -> ConfigValueParser<Vec<ProcessorConfig>> {
     let types = TypeTagKey {
         what: "processor type",
-        meaning: "`outbox` turns outbox events into records. `filter` drops events. `mask` hides sensitive values. \
-                  `validate` checks events.",
+        meaning: "The kind of processor.",
         choices: vec![
             TypeTagVariant::new(
                 &["outbox"],
@@ -79,7 +78,7 @@ pub(super) fn processors_parser() -> ConfigValueParser<Vec<ProcessorConfig>> {
 pub(super) fn define_processor_id_key(default: &str) -> ConfigKey<String> {
     non_empty_text()
         .with_default(default)
-        .with_description("The processor's name in metrics. Two processors must not set the same id.")
+        .with_description("The processor's unique name in metrics.")
 }
 
 /// Rejects an id that another processor also sets. Processors with the default id share that id in metrics.

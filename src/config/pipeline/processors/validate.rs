@@ -94,45 +94,41 @@ pub enum OnMissingSchema {
 keys! {
     struct ValidateKeys {
         id: String = define_processor_id_key("validate"),
-        /// The outboxes (message prefixes or tables) and ordinary tables whose events are checked. Other events pass
-        /// unchecked.
+        /// The tables and message prefixes to check; others pass.
         tables: Vec<OutboxPattern> = name_pattern_list(OutboxPattern::parse).or_empty().with_documented_default("all"),
-        /// Where to find the JSON Schemas that payloads must [match](#validation).
+        /// The JSON Schemas that payloads must [match](../operate/filters.md#validation).
         schemas: Option<SchemaStorage> = mapping(SchemaStorageKeys::section().and_then(choose_schema_storage)).optional(),
-        /// The field with the event type. Needs `schemas` or `require`.
+        /// The field with the event type.
         event_type: Vec<String> = field_path_parser().with_default("event_type"),
-        /// The field with the version of the payload's schema. Needs `schemas`.
+        /// The field with the schema's version.
         version: Option<Vec<String>> = field_path_parser().optional(),
-        /// The schema version to use if `version` is not set, or if its field is missing or null. Needs `schemas`.
+        /// The version for events that name none.
         default_version: Option<String> =
             non_empty_text().optional().with_documented_default(format!("`{FOLDER_VERSION}` for a folder, `latest` for a registry")),
-        /// The field with the payload. Needs `schemas`, `require` or `unique`.
+        /// The field with the payload.
         payload: Vec<String> = field_path_parser().with_default("payload"),
-        /// This key applies when no schema exists for an event's type and version. `reject` makes the event `invalid`,
-        /// and `allow` lets it pass. Needs `schemas`.
+        /// Whether an event without a schema is `invalid` or passes.
         on_missing_schema: OnMissingSchema =
             keyword_enum([("reject", OnMissingSchema::Reject), ("allow", OnMissingSchema::Allow)]).with_default("reject"),
         /// Values that payloads must contain.
         require: Vec<PayloadRequirement> =
             list("list of requirements", mapping(RequirementKeys::section().map_to_settings())).reject_empty_list(ITEMS).or_empty(),
-        /// Members or columns of the event itself, outside the payload, that must exist and must not be null.
+        /// The fields outside the payload that must exist and not be null.
         require_fields: Vec<Vec<String>> = field_paths_parser().or_empty(),
-        /// Checks that [sequence numbers](#sequence-numbers) increase by one within each aggregate.
+        /// Checks that each aggregate's [sequence numbers](../operate/filters.md#validation) rise by one.
         sequence: Option<SequenceConfig> = mapping(SequenceKeys::section().map_to_settings()).optional(),
-        /// Checks that events with the same idempotency key have [the same payload](#unique-idempotency-keys).
+        /// Checks that events with one idempotency key have the same payload, byte for byte.
         unique: Option<UniqueConfig> = mapping(UniqueKeys::section().map_to_settings()).optional(),
     }
 }
 
 keys! {
     struct SchemaStorageKeys {
-        /// A folder with one JSON Schema per file, named `<event type>/<version>.json`. A relative path starts at the
-        /// folder of the pipeline file.
+        /// A folder with the files `<event type>/<version>.json`, relative to the pipeline file.
         folder: Option<PayloadSchemas> = non_empty_text().and_then(load_schema_folder).optional(),
-        /// A schema registry with [Confluent's API](#schemas-from-a-registry). Use it instead of `folder`.
+        /// A schema registry, instead of `folder`.
         registry: Option<RegistrySubjects> = mapping(OwnRegistryKeys::section().map_to_settings()).optional(),
-        /// The subject of an event's schema in `spec.schema_registry`, such as `${event_type}-value`. Use it instead of
-        /// `folder` and `registry`.
+        /// The subject in `spec.schema_registry`, instead of `folder` and `registry`.
         subject: Option<Template> = template_parser().optional().only_in_tailpost_files(),
     }
 }
@@ -151,13 +147,12 @@ keys! {
     /// A rule that requires certain values in the payloads of certain event types.
     #[derive(Debug, Clone)]
     pub struct PayloadRequirement from RequirementKeys {
-        /// The event types that the requirement applies to.
+        /// The event types to check.
         event_types: Option<Vec<PrefixPattern>> = name_pattern_list(PrefixPattern::parse)
             .reject_empty_list("at least one pattern")
             .optional()
             .with_documented_default("all events, including events without a type"),
-        /// The [paths](#masking) of the values in the payload that must exist and must not be null. With `[*]`, each
-        /// item must have the value.
+        /// The payload's paths that must exist and not be null.
         paths: Vec<EventPath> =
             list("list of paths", event_path_parser()).reject_empty_list(ITEMS).with_missing_key_hint("a list of paths in the payload").required(),
     }
@@ -167,17 +162,17 @@ keys! {
     /// A rule that the sequence number must increase by one from event to event within each aggregate.
     #[derive(Debug, Clone, PartialEq, Eq)]
     pub struct SequenceConfig from SequenceKeys {
-        /// The field with the event's sequence number.
+        /// The field with the number.
         field: Vec<String> = field_path_parser().with_missing_key_hint("the name of the field with the sequence number").required(),
-        /// The fields that identify an aggregate. Each aggregate has its own sequence.
+        /// The fields that identify an aggregate.
         per: Vec<Vec<String>> = field_paths_parser().with_default(["aggregate_id"]),
-        /// tailpost takes this action when an event repeats the highest sequence number so far.
+        /// The action if the highest number repeats.
         on_repeat: BrokenRuleAction = define_rule_action_key(),
-        /// tailpost takes this action when an event skips a sequence number.
+        /// The action if a number is skipped.
         on_gap: BrokenRuleAction = define_rule_action_key(),
-        /// tailpost takes this action when an event's sequence number is below the highest so far.
+        /// The action if a number is below the highest.
         on_backwards: BrokenRuleAction = define_rule_action_key(),
-        /// The number of aggregates that are remembered. The aggregate that was seen longest ago is forgotten first.
+        /// The number of recently seen aggregates to remember.
         max_aggregates: usize = define_rule_capacity_key(),
     }
 }
@@ -186,11 +181,11 @@ keys! {
     /// Events with the same idempotency key must have the same payload.
     #[derive(Debug, Clone, PartialEq, Eq)]
     pub struct UniqueConfig from UniqueKeys {
-        /// The fields that make up the idempotency key.
+        /// The fields of the idempotency key.
         key: Vec<Vec<String>> = field_paths_parser().with_missing_key_hint("a list of the fields that make up the idempotency key").required(),
-        /// tailpost takes this action when a known idempotency key arrives with a different payload.
+        /// The action if a known key has another payload.
         on_conflict: BrokenRuleAction = define_rule_action_key(),
-        /// The number of keys that are remembered. The key that was seen longest ago is forgotten first.
+        /// The number of recently seen keys to remember.
         max_keys: usize = define_rule_capacity_key(),
     }
 }

@@ -37,10 +37,9 @@ keys! {
         endpoint: Option<Url> = base_url_parser("an http or https URL", "the URL contains credentials: remove them")
             .optional()
             .with_documented_default("`AWS_ENDPOINT_URL`, or the region's endpoint"),
-        tls: TlsSettings = define_tls_key().with_description("Certificate files in PEM format, used for an `https` endpoint."),
+        tls: TlsSettings = define_tls_key(),
         connect_timeout: Duration = super::ordering_and_retry::define_connect_timeout_key(),
-        /// The size limit for a message with its attributes, and for a batch. A larger event is
-        /// [`rejected`](pipeline-file.md#specerrors).
+        /// The size limit of a batch, and of a message with its attributes. A larger event is `rejected`.
         max_message_bytes: u64 = byte_size(1024..=1 << 20).with_default(largest),
         // The text before the event's id in a deduplication id.
         id_prefix: String = queue::define_dedup_id_prefix_key(),
@@ -67,9 +66,7 @@ pub(super) fn sqs_section() -> Section<SinkConfig> {
         .optional()
         .with_documented_default("the account of the credentials")
         .named("account")
-        .with_description(
-            "The account that owns the queues. With it, tailpost needs no permission for `sqs:GetQueueUrl`.",
-        );
+        .with_description("The queues' owner. With it, tailpost does not need `sqs:GetQueueUrl`.");
     let sqs = AwsKeys::section(AwsService::Sqs, Section::from_key(account), "1MiB");
     queue::queue_sink_section(
         sqs.map_to_settings().map(QueueTarget::Aws),

@@ -75,16 +75,11 @@ pub(super) fn client_conf_parser() -> ConfigValueParser<Vec<(String, SecretStrin
         .optional()
         .named("linger.ms")
         .with_documented_default("5 ms while the source lags behind the database's log, else no wait")
-        .with_description(
-            "How long a record may wait to be batched with other records. If you set it, the value always applies.",
-        );
+        .with_description("How long a record may wait for its batch.");
     let timeout = transaction_timeout_parser()
         .with_default(TRANSACTION_TIMEOUT_MS)
         .named(TRANSACTION_TIMEOUT)
-        .with_description(
-            "How long the broker lets a transaction stay open. It must not exceed the broker's \
-             `transaction.max.timeout.ms`, which is 15 minutes by default.",
-        );
+        .with_description("How long a transaction may stay open, at most the broker's `transaction.max.timeout.ms`.");
     let known = [linger.descriptions(), timeout.descriptions()].concat();
     ConfigValueParser::new(
         describe_free_form_mapping("`{property: value}`", describe_scalar_type(), known),

@@ -29,30 +29,27 @@ keys! {
     #[derive(Debug, Clone)]
     pub struct HttpSinkConfig from HttpKeys {
         id: String = super::define_sink_id_key(),
-        /// The `http` or `https` URL that each event is sent to. Event fields may appear only after the host, and their
-        /// values are percent-encoded.
+        /// The target's URL. Fields may appear only after the host, and are percent-encoded.
         url: Template =
             template_with_metadata_parser().with_missing_key_hint(URL).with_dummy_value(DummyValuePattern::HTTP_URL).and_then(check_url_template).required(),
         key: Option<Template> = super::define_fallback_record_key(),
         envelope: Envelope = super::define_envelope_key(),
         payload: SinkPayloadSource = super::payload_section(),
         encoding: SinkEncoding = encoding_section(EncodableParts::Value),
-        /// The HTTP method of each request.
+        /// The HTTP method.
         method: HttpMethod =
             keyword_enum([("POST", HttpMethod::Post), ("PUT", HttpMethod::Put), ("PATCH", HttpMethod::Patch)]).with_default("POST"),
-        /// Headers to send with each request. They replace an event's headers of the same name.
+        /// Fixed headers, which replace an event's headers of the same name.
         headers: Vec<(String, SecretString)> = headers_parser().or_empty(),
         auth: Option<HttpAuth> = define_http_auth_key(),
         // The TLS settings: how to verify the server, and the client certificate.
         tls: TlsSettings = define_tls_key(),
-        /// With `payload`, the body is the record's value, and the record's headers become request headers. With
-        /// `envelope`, the body is a JSON object with `key`, `timestamp_ms`, `headers` and `value`.
+        /// `payload` sends the record's value and headers as they are. `envelope` sends a JSON object with `key`,
+        /// `timestamp_ms`, `headers` and `value`.
         body: HttpBodyFormat = keyword_enum([("payload", HttpBodyFormat::Payload), ("envelope", HttpBodyFormat::Envelope)]).with_default("payload"),
-        /// Sends [several events](#http) in one request.
+        /// Sends several events in one request, without their headers.
         batch: Option<HttpBatch> = mapping(BatchKeys::section().map_to_settings()).optional(),
-        /// The maximum number of concurrent requests. Requests with the same ordering key never run concurrently.
-        /// The default grows while the target answers within a tenth of `retry.attempt_timeout`. It halves after a slower
-        /// answer or a failure.
+        /// The most concurrent requests, of which each ordering key has at most one.
         concurrency: Option<usize> = integer(1..=1000).optional()
             .with_documented_default("`8`, unless the target keeps up: then up to `64`"),
         connect_timeout: Duration = super::ordering_and_retry::define_connect_timeout_key(),
@@ -60,12 +57,11 @@ keys! {
         success: HttpStatusSet = status_set_parser().with_default(["2xx"]),
         /// The statuses that cause a retry.
         retry_on: HttpStatusSet = define_status_set_key(json!([408, 425, 429, "5xx"])),
-        /// The statuses that stop the pipeline. For 401, 403 and 407 it
-        /// [waits](../connect/logins.md#when-access-is-denied) instead, if the target has accepted an event before. A
-        /// status that is in none of the three lists rejects the event.
+        /// The statuses that stop the pipeline; after a first success, 401, 403 and 407 make it wait instead. A status
+        /// in none of the three lists rejects the event.
         halt_on: HttpStatusSet = define_status_set_key(json!([401, 403, 407])),
-        /// Signs each request with the headers of [Standard Webhooks](https://www.standardwebhooks.com). Cannot be
-        /// combined with `batch`.
+        /// Signs each request as [Standard Webhooks](https://www.standardwebhooks.com) does. It cannot be combined with
+        /// `batch`.
         signature: Vec<SecretString> =
             mapping(SignatureKeys::section().and_then(|_, _, keys| keys.secrets.value)).or_empty(),
         ordering: OrderingConfig = super::ordering_and_retry::ordering_section(),
@@ -121,11 +117,11 @@ keys! {
     /// The settings for sending several events in one HTTP request.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
     pub struct HttpBatch from BatchKeys {
-        /// The maximum number of events in one request.
+        /// The most events in one request.
         max_events: usize = integer(1..=10_000).required(),
-        /// The maximum total size of the values in one request. A larger event is sent alone.
+        /// The most bytes of values in one request; a larger event is sent alone.
         max_bytes: u64 = byte_size(1..=1 << 30).with_default("1MiB"),
-        /// The format of the body: `array` is a JSON array, and `ndjson` has one JSON value per line.
+        /// A JSON array, or one JSON value per line.
         form: BatchFormat =
             keyword_enum([("array", BatchFormat::Array), ("ndjson", BatchFormat::Lines)]).with_default("array").named("as"),
     }
@@ -133,8 +129,8 @@ keys! {
 
 keys! {
     struct SignatureKeys {
-        /// The signing secrets. Each is `whsec_` followed by base64, or another text of at least 16 bytes. Each secret
-        /// adds a signature, so list the old and the new secret during a rotation.
+        /// The secrets, each `whsec_` with base64, or a text of at least 16 bytes. Each adds a signature, so list both
+        /// during a rotation.
         secrets: Vec<SecretString> = list("list of texts", signing_secret_parser())
             .reject_empty_list("at least one secret")
             .with_missing_key_hint("a list of secrets")

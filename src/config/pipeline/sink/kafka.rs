@@ -20,7 +20,7 @@ keys! {
     #[derive(Debug, Clone)]
     pub struct KafkaConfig from KafkaKeys {
         id: String = super::define_sink_id_key(),
-        /// The Kafka brokers, as a comma-separated list of `host:port`.
+        /// The brokers, as `host:port` with commas between them.
         brokers: String = brokers_parser().required(),
         // The topic template for events that have no topic of their own.
         topic: Option<Template> = topic_template_with_metadata_parser().and_then(remember_topic_if_constant).optional().with_description(super::TOPIC),
@@ -28,25 +28,21 @@ keys! {
         envelope: Envelope = super::define_envelope_key(),
         payload: SinkPayloadSource = super::payload_section(),
         encoding: SinkEncoding = encoding_section(EncodableParts::KeyAndValue),
-        /// If set, tailpost creates missing topics with these settings. Otherwise the broker's own settings decide
-        /// whether a topic is created.
+        /// Creates missing topics; without this key, the broker decides.
         create_topics: Option<CreateTopics> = mapping(CreateTopicsKeys::section().map_to_settings()).optional(),
         // The login with tokens. Any other login is in `client_conf`.
         auth: Option<KafkaLogin> = define_kafka_login_key(),
-        /// Additional librdkafka properties, such as `security.protocol`. A property that conflicts with a setting of
-        /// tailpost is refused, and the error names both.
+        /// More librdkafka properties, such as `security.protocol` and `sasl.password`.
         client_conf: Vec<(String, SecretString)> = client_conf_parser().or_empty(),
-        /// With `true`, the records and the checkpoint are written in one Kafka transaction. Consumers must set
-        /// `isolation.level=read_committed`. See [exactly once](../delivery.md#exactly-once).
+        /// Writes records and checkpoint in [one transaction](../guarantees.md#exactly-once). Consumers must set
+        /// `isolation.level=read_committed`.
         exactly_once: bool = boolean().with_default(false),
-        /// The id with which Kafka fences older instances of the pipeline; at most 200 characters. It must be the same
-        /// for all instances of a pipeline, and differ between pipelines. Needs `exactly_once` or a checkpoint in
-        /// Kafka, as do `on_fenced` and `transaction.timeout.ms`.
+        /// The id with which Kafka shuts out older instances, for `exactly_once` or a checkpoint in Kafka. Each
+        /// pipeline needs its own, of at most 200 characters, and all its instances the same.
         transactional_id: String = transactional_id_parser()
             .with_computed_default(|reader| format!("tailpost-{}", reader.facts.pipeline_name))
             .with_documented_default("`tailpost-` followed by the pipeline's name"),
-        /// This key applies when another instance fences this instance twice in a row. `stand_by` waits and retries at
-        /// long intervals. `stop` stops the pipeline.
+        /// The action if another instance shuts this one out twice in a row. `stand_by` retries at long intervals.
         on_fenced: OnFenced = keyword_enum([("stand_by", OnFenced::StandBy), ("stop", OnFenced::Stop)]).with_default("stand_by"),
         memory: ClientCache = client_cache_section(),
     }
@@ -80,7 +76,7 @@ keys! {
     /// The settings for creating missing Kafka topics.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
     pub struct CreateTopics from CreateTopicsKeys {
-        /// The number of partitions of each topic that tailpost creates.
+        /// The partitions of a new topic.
         partitions: i32 = integer(1..=100_000).required(),
         // The replication factor of a new topic: at least 1, or -1 for the broker's default.
         replication_factor: i32 = define_replication_factor_key(),
@@ -157,7 +153,7 @@ pub(in crate::config::pipeline) fn define_replication_factor_key() -> ConfigKey<
         0 => Err(reader.report_unexpected_value(field, "1 or more, or -1 for the broker's default", "0".to_owned())),
         factor => Ok(factor),
     });
-    factor.with_default(-1).with_description(
-        "The replication factor of a topic that tailpost creates. `-1` uses the broker's default, and `0` is refused.",
-    )
+    factor
+        .with_default(-1)
+        .with_description("The replicas of a new topic; `-1` is the broker's default.")
 }

@@ -81,8 +81,7 @@ pub(super) enum SinkKind {
 keys! {
     struct SinkKeys(own_keys: Section<SinkConfig>) {
         sink: SinkConfig = own_keys,
-        /// With `false`, the checkpoint does not wait for this sink. The sink may then lose events, and tailpost counts
-        /// them. See [several sinks](#several-sinks).
+        /// With `false`, the checkpoint does not wait for this sink, so it [can lose events](#limits).
         required: bool = boolean().with_default(true),
     }
 }
@@ -92,19 +91,19 @@ fn define_sink_id_key() -> ConfigKey<String> {
     non_empty_text()
         .with_computed_default(|reader| reader.facts.sink_type.to_owned())
         .with_documented_default("the sink's `type`")
-        .with_description("The sink's name in metrics, logs and dead letters. Two sinks must not have the same id.")
+        .with_description("The sink's unique name in metrics, logs and dead letters.")
 }
 
 /// The key `key`, which each sink type must declare.
 fn define_fallback_record_key() -> ConfigKey<Option<Template>> {
     template_with_metadata_parser()
         .optional()
-        .with_description("The key for records that have no key of their own.")
+        .with_description("The key for records that have none.")
 }
 
 /// The key `envelope`, which each sink type must declare.
 fn define_envelope_key() -> ConfigKey<Envelope> {
-    let meaning = "The format that wraps changes of ordinary tables, and outbox payloads without `raw_payload: true`.";
+    let meaning = "The [format](envelopes.md) of ordinary changes, and of outbox events without `raw_payload`.";
     super::envelope::envelope_parser()
         .with_default("native")
         .with_description(meaning)
@@ -112,10 +111,9 @@ fn define_envelope_key() -> ConfigKey<Envelope> {
 
 keys! {
     struct PayloadKeys {
-        /// The field that [this sink sends](#a-payload-for-each-sink) instead of the usual payload.
+        /// The field that [this sink sends](#a-payload-for-each-sink) as its payload.
         payload_field: Option<String> = non_empty_text().optional(),
-        /// A template for [this sink's record values](#a-payload-for-each-sink). It replaces the payload and the
-        /// envelope.
+        /// The [value for this sink](#a-payload-for-each-sink), instead of payload and envelope.
         payload_template: Option<Template> = template_with_metadata_parser().optional(),
     }
 }
@@ -135,7 +133,7 @@ fn payload_section() -> Section<SinkPayloadSource> {
 }
 
 /// The text of the key `topic`, for the sink types that have topics.
-const TOPIC: &str = "The topic for changes of ordinary tables, and for outbox events that have no topic of their own.";
+const TOPIC: &str = "The topic for ordinary changes, and for outbox events that have none.";
 
 /// A parsed sink, plus the facts that other sections are checked against. The facts are available even if the sink is
 /// invalid.
@@ -157,7 +155,7 @@ impl ParsedSink {
 pub(super) fn sink_parser() -> ConfigValueParser<ParsedSink> {
     let types = TypeTagKey {
         what: "sink type",
-        meaning: "The kind of target that records are sent to.",
+        meaning: "The kind of target.",
         choices: sink_types(),
         unsupported: &["s3", "clickhouse", "elasticsearch"],
         guess: |_| Some("kafka"),

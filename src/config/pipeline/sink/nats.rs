@@ -24,7 +24,7 @@ const URLS: ServerUrlSyntax = ServerUrlSyntax {
     secure: ("tls", 4222),
     allows_path: str::is_empty,
     expected: "`nats://host:4222` or `tls://host:4222`, comma separated",
-    meaning: "The servers, as `nats://host:4222`, or `tls://host:4222` for TLS. Separate several URLs by commas.",
+    meaning: "The servers, as `nats://host:4222` or `tls://host:4222`, with commas between them.",
 };
 
 const SIZES: RequestSizes = RequestSizes {
@@ -39,29 +39,28 @@ keys! {
         servers: QueueServers = queue::servers_section(URLS),
         // A way to log in other than user name and password.
         login: Option<NatsLogin> = LoginKeys::section().and_then(choose_login),
-        /// With `false`, tailpost publishes to core NATS, which acknowledges nothing. A message is then
-        /// [lost](../connect/queues.md#guarantees) if no subscriber is connected.
+        /// With `false`, tailpost uses core NATS, which [loses](../connect/queues.md#guarantees) a message if no
+        /// subscriber is connected.
         jetstream: bool = boolean().with_default(true),
-        /// The stream that must store the messages. If another stream has the subject, the server refuses the message.
+        /// The stream that must store the messages.
         stream: Option<String> = validated_text(describe_text_format("text", r"^[^\s.*>/\\]+$"), STREAM, is_valid_stream_name).optional(),
         // The text before the event's id in `Nats-Msg-Id`.
         id_prefix: String = queue::define_dedup_id_prefix_key(),
-        /// The maximum length of a [run](../connect/queues.md#a-busy-key), which sends events of one ordering key
-        /// together and keeps their order. `batch_size` also limits it. With `1`, tailpost sends no runs.
+        /// The most events of [one ordering key](../connect/queues.md#a-busy-key) that are sent together, in order.
         max_in_flight_per_key: usize = integer(1..=1000).with_default(1000),
-        /// Sends runs also to a single server before version 2.12.4. Set it only if the stream will never have a mirror,
-        /// and its account has no storage limit.
+        /// Sends a key's events together also to a single server before 2.12.4. Set it only if the stream will never
+        /// have a mirror, and its account has no storage limit.
         runs_on_old_server: bool = boolean().with_default(false),
     }
 }
 
 keys! {
     struct LoginKeys {
-        /// The token to log in with. Take it from the environment or a file.
+        /// The token to log in with.
         token: Option<SecretString> = secret("text").map(SecretString::from).optional(),
-        /// The seed of the user's NKey, which begins with `SU`. Take it from the environment or a file.
+        /// The seed of the user's NKey, which begins with `SU`.
         nkey_seed: Option<SecretString> = secret("text").map(SecretString::from).optional(),
-        /// The `.creds` file with the user's JWT and seed. tailpost reads it for each connection.
+        /// The user's `.creds` file, which is read for each connection.
         credentials_file: Option<PathBuf> = file_path().optional(),
     }
 }

@@ -30,11 +30,10 @@ pub enum OrderingConfig {
 
 keys! {
     struct OrderingKeys {
-        /// [Which events stay in order](#order-and-retries): events with the same record key (`key`), all events
-        /// (`source`), or no events (`none`).
+        /// Which events stay in order: those with one record key, all, or none.
         ordering: OrderingConfig =
             keyword_enum([("key", OrderingConfig::Key), ("source", OrderingConfig::Source), ("none", OrderingConfig::Unordered)]).with_default("key"),
-        /// Orders events by this text instead of the record's key. Needs `ordering: key`.
+        /// Orders by this text instead of the record's key. Needs `ordering: key`.
         ordering_key: Option<Template> = template_with_metadata_parser().optional(),
     }
 }
@@ -43,14 +42,13 @@ keys! {
     /// How often and when a failed delivery is retried.
     #[derive(Debug, Clone, Copy, PartialEq)]
     pub struct RetryConfig from RetryKeys {
-        /// The number of attempts after which an event is [`rejected`](pipeline-file.md#specerrors).
+        /// The attempts after which an event is `rejected`.
         max_attempts: Option<u32> = max_attempts_parser()
             .with_default(MAX_ATTEMPTS)
             .with_documented_default(format!("`{MAX_ATTEMPTS}`, or `unlimited` if `errors.rejected` is `halt`")),
-        /// An attempt that takes longer than this is abandoned, and the event is sent again.
+        /// A longer attempt is abandoned, and the event is sent again.
         attempt_timeout: Duration = duration(MILLISECOND..=HOUR).with_default("30s"),
-        /// An event that the target has not accepted within this time is [`rejected`](pipeline-file.md#specerrors),
-        /// even if the target is only unavailable.
+        /// The time after which an event is `rejected`, even in an outage. It begins anew at a restart.
         give_up_after: Option<Duration> = duration(SECOND..=30 * DAY).optional().with_documented_default("no limit"),
         delays: BackoffConfig = backoff_section("1s", "1m", [0.75, 1.25]),
     }
@@ -60,7 +58,7 @@ const MAX_ATTEMPTS: u32 = 5;
 
 pub(super) fn define_connect_timeout_key() -> ConfigKey<Duration> {
     let timeout = duration(MILLISECOND..=HOUR).with_default("10s");
-    timeout.with_description("How long it may take to connect to the target.")
+    timeout.with_description("The time limit for connecting.")
 }
 
 pub(super) fn ordering_section() -> Section<OrderingConfig> {
@@ -69,7 +67,7 @@ pub(super) fn ordering_section() -> Section<OrderingConfig> {
 
 pub(super) fn define_retry_key() -> ConfigKey<RetryConfig> {
     let retry = mapping(retry_section()).or_empty_mapping();
-    retry.with_description("[How often and when](#order-and-retries) a failed delivery is retried.")
+    retry.with_description("How often and when a failed delivery is retried.")
 }
 
 fn resolve_ordering(

@@ -103,9 +103,9 @@ keys! {
     /// How the delivery engine sends to a queue.
     #[derive(Debug, Clone)]
     pub struct QueueSendConfig from SendingKeys(sizes: RequestSizes) {
-        /// The maximum number of records that are sent together. tailpost never waits to fill a batch.
+        /// The most records in one batch.
         batch_size: usize = integer(1..=sizes.largest_batch).with_default(sizes.batch),
-        /// The maximum number of batches that wait for an answer at the same time.
+        /// The most batches in flight.
         concurrency: usize = integer(1..=1000).with_default(sizes.concurrency),
         ordering: OrderingConfig = ordering_and_retry::ordering_section(),
         retry: RetryConfig = ordering_and_retry::define_retry_key(),
@@ -131,8 +131,8 @@ pub(super) fn queue_sink_section(
         .optional()
         .named(topic)
         .with_description(
-            "The [destination](../connect/queues.md#topics) for changes of ordinary tables, and for outbox events that \
-         have no topic of their own.",
+            "The [destination](../connect/queues.md#topics) for ordinary changes, and for outbox events without a \
+             topic.",
         );
     QueueKeys::section(target, topic, sizes, parts)
         .with_cross_key_check(reject_keys_unused_by_exactly_once)
@@ -185,17 +185,16 @@ pub(super) fn define_dedup_id_prefix_key() -> ConfigKey<String> {
     validated_text(describe_text_format("text", "^[!-~]{0,32}$"), EXPECTED, is_prefix)
         .or_empty()
         .with_description(
-            "A text before the event's id in the id by which the target [drops repeats](../connect/queues.md#repeats). \
-             Set it if another sink or pipeline sends the same ids to the same place.",
+            "A prefix for the id by which the target [drops repeats](../connect/queues.md#repeats). Set it if another \
+             sink or pipeline sends the same ids to the same place.",
         )
 }
 
 /// The key `max_in_flight_per_key`, for targets that can refuse one message and take the next.
 pub(super) fn define_max_in_flight_per_key(sizes: RequestSizes) -> ConfigKey<usize> {
     integer(1..=sizes.largest_batch).with_default(1).with_description(
-        "The maximum number of one ordering key's events in a batch. Above 1, [a busy \
-         key](../connect/queues.md#a-busy-key) is faster, but an event can overtake an earlier one that the target \
-         does not take.",
+        "The most events of [one ordering key](../connect/queues.md#a-busy-key) in a batch. Above 1, an event can \
+         overtake an earlier one that the target does not take.",
     )
 }
 
@@ -216,9 +215,9 @@ keys! {
         url: ServerUrls = server_urls_parser(form).required().with_description(form.meaning),
         /// The user name, if `url` has none.
         username: Option<String> = non_empty_text().optional(),
-        /// The password, if `url` has none. Take it from the environment or a file.
+        /// The password, if `url` has none.
         password: Option<SecretString> = secret("text").map(SecretString::from).optional(),
-        tls: TlsSettings = define_tls_key().with_description("Certificate files in PEM format. Needs a `url` with the scheme for TLS."),
+        tls: TlsSettings = define_tls_key(),
         connect_timeout: Duration = ordering_and_retry::define_connect_timeout_key(),
     }
 }

@@ -12,8 +12,7 @@ const URLS: ServerUrlSyntax = ServerUrlSyntax {
     secure: ("amqps", 5671),
     allows_path: |vhost| vhost.len() <= 255,
     expected: "`amqp://host:5672/vhost` or `amqps://host:5671/vhost`, comma separated",
-    meaning: "The servers, as `amqp://host:5672/vhost`, or `amqps://host:5671/vhost` for TLS. The default virtual host \
-              is `/`. Separate several URLs by commas.",
+    meaning: "The servers, as `amqp://host:5672/vhost` or `amqps://host:5671/vhost`, with commas between them.",
 };
 
 const SIZES: RequestSizes = RequestSizes {
@@ -27,10 +26,9 @@ keys! {
     pub struct RabbitmqConfig from RabbitmqKeys {
         servers: QueueServers = queue::servers_section(URLS),
         // The template for the exchange, whose name has no slash.
-        /// The exchange, which must exist. The default exchange delivers a message to the queue that its routing key
-        /// names.
+        /// The exchange, which must exist.
         exchange: Template = exchange_parser().with_computed_default(|_| Template::empty()).with_documented_default("the default exchange"),
-        /// The content type of a message whose record has no header `content-type`.
+        /// The content type for records without the header `content-type`.
         content_type: String = validated_text(describe_text_format("text", "^.{1,255}$"), "a content type of 1 to 255 bytes", |text| {
             (1..=255).contains(&text.len())
         })

@@ -50,8 +50,8 @@ const URLS: ServerUrlSyntax = ServerUrlSyntax {
     secure: ("rediss", 6379),
     allows_path: |database| database.is_empty() || database.parse::<u16>().is_ok(),
     expected: "`redis://host:6379/0` or `rediss://host:6379/0`, comma separated",
-    meaning: "The Redis or Valkey server, as `redis://host:6379/0`, or `rediss://host:6379/0` for TLS. With `cluster` \
-              or `sentinel`, list some nodes or the sentinels, separated by commas.",
+    meaning: "The server, as `redis://host:6379/0` or `rediss://host:6379/0`. For a cluster or sentinels, list several \
+              with commas.",
 };
 
 const SIZES: RequestSizes = RequestSizes {
@@ -67,13 +67,12 @@ keys! {
         topology: RedisTopology = topology_section(),
         /// A text before the name of each stream, and of tailpost's own keys.
         prefix: String = text().or_empty(),
-        /// With `fields`, an entry has the fields `key` and `value`, and one field for each header. With `compact`, it
-        /// has one field, whose name is the record's key, as with Debezium Server.
+        /// `fields` writes `key`, `value` and a field for each header. `compact` writes one field, named by the
+        /// record's key, as Debezium Server does.
         entry: RedisEntry = keyword_enum([("fields", RedisEntry::Fields), ("compact", RedisEntry::Compact)]).with_default("fields"),
         trim: Option<RedisTrim> = stream_trimming_section(),
         wait: RedisDurability = WaitKeys::section().map_to_settings(),
-        /// With `true`, the records and the checkpoint are written in one `MULTI`. See [exactly
-        /// once](../connect/queues.md#exactly-once-with-redis).
+        /// Writes records and checkpoint in [one `MULTI`](../connect/queues.md#exactly-once-with-redis).
         exactly_once: bool = boolean().with_default(false),
     }
 }
@@ -82,7 +81,7 @@ keys! {
     struct TopologyKeys {
         /// Whether the servers are nodes of a Redis Cluster.
         cluster: bool = boolean().with_default(false),
-        /// If set, `url` lists sentinels, and tailpost asks them for the primary.
+        /// Asks the sentinels in `url` for the primary.
         sentinel: Option<RedisSentinel> = mapping(SentinelKeys::section().map_to_settings()).optional(),
     }
 }
@@ -90,9 +89,9 @@ keys! {
 keys! {
     #[derive(Debug, Clone)]
     pub struct RedisSentinel from SentinelKeys {
-        /// The name under which the sentinels monitor the primary.
+        /// The primary's name at the sentinels.
         master: String = non_empty_text().with_missing_key_hint("the primary's name in the sentinels").required(),
-        /// The user name for the sentinels. The sink's own user name is for the primary.
+        /// The user name for the sentinels.
         username: Option<String> = non_empty_text().optional(),
         /// The password for the sentinels.
         password: Option<SecretString> = secret("text").map(SecretString::from).optional(),
@@ -101,9 +100,9 @@ keys! {
 
 keys! {
     struct TrimKeys {
-        /// Trims each stream to about this many entries (`MAXLEN ~`), whether or not they were read.
+        /// Trims each stream to about this many entries, even unread ones.
         max_length: Option<u64> = integer(1..=1_000_000_000_000).optional().with_documented_default("no limit"),
-        /// Trims the entries that are older than about this (`MINID ~`), whether or not they were read.
+        /// Trims entries older than about this, even unread ones.
         max_age: Option<Duration> = duration(SECOND..=3650 * DAY).optional().with_documented_default("no limit"),
     }
 }
@@ -112,10 +111,9 @@ keys! {
     /// Where a write must have arrived before it counts as acknowledged.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
     pub struct RedisDurability from WaitKeys {
-        /// A record counts as acknowledged only when this many replicas have it (`WAIT`).
+        /// The replicas that must have a record before it counts as acknowledged.
         replicas: u32 = integer(0..=100).with_default(0).named("wait_for_replicas"),
-        /// A record counts as acknowledged only when the primary and these replicas have synced it to their
-        /// append-only files (`WAITAOF`). Needs Redis 7.2 or later, or Valkey.
+        /// Also waits until the primary and these replicas have synced the record to disk. Needs Redis 7.2 or Valkey.
         fsync: bool = boolean().with_default(false).named("wait_for_fsync"),
     }
 }

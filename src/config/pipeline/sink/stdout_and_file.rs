@@ -27,7 +27,7 @@ keys! {
     /// as published.
     #[derive(Debug, Clone)]
     pub struct FileSinkConfig from FileSinkKeys {
-        /// The file that lines are appended to. tailpost creates it if it is missing.
+        /// The file to append to.
         path: PathBuf = file_path().with_missing_key_hint("the path of the file to append lines to").required(),
         lines: StdoutSinkConfig = LinesKeys::section().map_to_settings(),
     }

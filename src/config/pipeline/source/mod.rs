@@ -26,8 +26,7 @@ pub(super) fn source_parser() -> ConfigValueParser<SourceConfig> {
     const CONFIG: &str = "a mapping with dsn, and outbox or tables";
     let types = TypeTagKey {
         what: "source type",
-        meaning: "The kind of database. `mysql` and `mariadb` mean the same, because tailpost asks the server which \
-                  of the two it is.",
+        meaning: "The kind of database; `mysql` and `mariadb` mean the same.",
         choices: vec![
             TypeTagVariant::new(
                 &["postgres"],
@@ -63,7 +62,7 @@ fn guess_source_type(source: &ConfigField<'_>) -> Option<&'static str> {
 }
 
 fn define_source_id_key() -> ConfigKey<String> {
-    let meaning = "The source's name in the checkpoint, and in `source.name` of an envelope.";
+    let meaning = "The source's name in the checkpoint and in envelopes.";
     non_empty_text()
         .with_computed_default(|reader| reader.facts.pipeline_name.clone())
         .with_documented_default("`metadata.name`")
@@ -97,10 +96,8 @@ fn define_dsn_key<D: 'static>(
                 reported.unwrap_or_else(|| reader.refuse_value(field, format!("expected {expected}")))
             })
         });
-    dsn.required().with_description(
-        "The connection string. See its format for [PostgreSQL](#dsn-of-postgresql) and for [MySQL and \
-         MariaDB](#dsn-of-mysql-and-mariadb).",
-    )
+    dsn.required()
+        .with_description("The [connection string](source.md#connection-strings).")
 }
 
 /// The key `outbox.tables`.
@@ -109,8 +106,7 @@ fn define_outbox_tables_key() -> ConfigKey<Vec<NamePattern>> {
         .or_empty()
         .named("tables")
         .with_description(
-            "The outbox tables. Each INSERT into them is an event. The application may delete the row at once, and in \
-         MySQL the table need not store rows at all (`ENGINE = BLACKHOLE`).",
+            "The outbox tables. Each INSERT is an event, even if the application deletes the row at once.",
         )
 }
 
@@ -127,26 +123,24 @@ fn define_tables_key() -> ConfigKey<Vec<NamePattern>> {
         }
         Ok(tables)
     });
-    tables.or_empty().with_description(
-        "The ordinary tables whose changes are published. The changes go to the sink's `topic`, in the sink's \
-         envelope.",
-    )
+    tables
+        .or_empty()
+        .with_description("Ordinary tables, whose changes go to the sink's `topic` in its [envelope](envelopes.md).")
 }
 
 fn define_max_message_bytes_key() -> ConfigKey<u64> {
     // Neither PostgreSQL nor MySQL allows a message or field above 1 GiB.
-    byte_size(1024..=1 << 30).with_default("64MiB").with_description(
-        "The maximum size of a message or row. tailpost discards the content of a larger event, and the event is \
-         `rejected`.",
-    )
+    byte_size(1024..=1 << 30)
+        .with_default("64MiB")
+        .with_description("A larger message or row is `rejected`, and tailpost discards its content.")
 }
 
 /// The key `start`, and its DeltaForge equivalent `start_position`.
 fn start_position_section<T: 'static>(value: fn() -> ConfigValueParser<T>) -> Section<T> {
     let start = value().with_default("earliest").named("start").with_description(
-        "Where to begin at the [first start](../no-silent-gap.md#a-start-without-a-checkpoint), or with `--from-slot`. \
-         `earliest` is the oldest change that the slot or the binlog still has. `latest` is the current end of the log, \
-         but a slot that exists is read from its position. A mapping gives an exact position, or asks for a backfill.",
+        "Where a pipeline [without a checkpoint](../operate/gaps.md#a-start-without-a-checkpoint) begins: at the \
+         oldest change in the slot or binlog, or at the log's end. A slot that exists is read from its position, even \
+         with `latest`.",
     );
     let synonym = value()
         .documented_as(ValueDescription::Anything)
@@ -172,8 +166,8 @@ fn start_position_section<T: 'static>(value: fn() -> ConfigValueParser<T>) -> Se
 /// The key `start.backfill`.
 fn define_backfill_key() -> ConfigKey<Option<()>> {
     super::backfill_replay_cleanup::backfill_parser().optional().with_description(
-        "[Publish the rows](../operate/backfill.md) that the tables have at the first start, and then the log. Write \
-         `true`, or a mapping. Cannot be combined with a position.",
+        "[Sends the rows](../operate/backfill.md) that the tables have at the first start, and then the log. Use it \
+         instead of a position.",
     )
 }
 

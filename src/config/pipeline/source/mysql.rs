@@ -34,14 +34,12 @@ keys! {
         max_message_bytes: u64 = super::define_max_message_bytes_key(),
         // It must be unique in the replication topology, and is never 0.
         // With id 0, a server returns an error or closes the stream at the end of the binlog.
-        /// The server id that tailpost uses as a replica. It must differ from the ids of all other servers and binlog
-        /// readers in the replication topology.
+        /// tailpost's id as a replica. It must differ from those of all servers and other binlog readers.
         server_id: u32 = integer(1..=u32::MAX.into())
             .with_dummy_value("#")
             .with_computed_default(|reader| derived_server_id(&reader.facts.pipeline_name))
             .with_documented_default("a number from `1073741824` to `2147483647`, derived from `metadata.name`"),
-        /// The `wsrep_node_name` of the only node to read from in a [Galera cluster](../connect/sources.md#clusters).
-        /// Without this key, tailpost refuses to read a Galera node.
+        /// The `wsrep_node_name` of the one node to read in a [Galera cluster](../connect/mysql.md#clusters).
         galera_node: Option<String> = non_empty_text().optional(),
         // The patterns of a DeltaForge file's `outbox.tables` that are wider than `tables`. They select nothing;
         // `outbox` has their parts that `tables` lists.
@@ -104,18 +102,17 @@ impl FromStr for GtidStart {
 
 keys! {
     struct BinlogPositionKeys {
-        /// Start after these GTIDs: a MySQL GTID set such as `3e11fa47-71ca-11e1-9e33-c80aa9429562:1-5`, or MariaDB
-        /// GTIDs such as `0-1-100`. Set either `gtid` or `file`.
+        /// Start after these GTIDs, such as `3e11fa47-71ca-11e1-9e33-c80aa9429562:1-5` or `0-1-100`.
         gtid: Option<GtidStart> =
             text_parsed_with(describe_text_format("GTIDs", "[0-9]"), GtidStart::EXPECTED, |text| text.parse().ok())
                 .with_dummy_value("0-1-1")
                 .optional(),
-        /// Start in this binlog file, such as `binlog.000123`. Set either `gtid` or `file`.
+        /// Start in this binlog file, such as `binlog.000123`, instead of after `gtid`.
         file: Option<String> = validated_text(describe_text_format("file name", r"\.[0-9]{6,10}$"), BINLOG_FILE, is_binlog_file_name)
             .with_dummy_value("binlog.000001")
             .optional(),
         // COM_BINLOG_DUMP has four bytes for the offset.
-        /// The offset in `file` at which a binlog event begins. The default is the file's first event.
+        /// The offset of a binlog event in `file`.
         pos: u64 = integer(4..=u32::MAX.into()).with_default(4),
         backfill: Option<()> = super::define_backfill_key(),
     }

@@ -31,18 +31,13 @@ keys! {
         // Size limit for a message or row. Larger ones are discarded while they are received, and reported as
         // `rejected`.
         max_message_bytes: u64 = super::define_max_message_bytes_key(),
-        /// The replication slot. Each pipeline needs its own slot. tailpost creates it at the first start. If it is
-        /// missing at a later start, it counts as lost.
+        /// The pipeline's own replication slot, which tailpost creates only at the first start.
         slot: String = define_slot_or_publication_key(slot_name_parser()),
-        /// The publication. If it is missing, tailpost creates it at the first start. It has no tables if the source
-        /// selects only messages. If all its tables are outboxes, it publishes only INSERT, and UPDATE with
-        /// `on_update`.
+        /// The publication, which tailpost creates at the first start if it is missing.
         publication: String = define_slot_or_publication_key(publication_name_parser()),
-        /// Whether tailpost may create the slot and the publication. With `false`, both must exist.
+        /// With `false`, the slot and the publication must exist.
         create: bool = boolean().with_default(true),
-        /// Whether tailpost creates the slot as a failover slot. PostgreSQL 17 and later synchronize such a slot to
-        /// their standbys, so that it survives a
-        /// [promotion](../operate/failover.md#when-a-standby-is-promoted-postgresql). Has no effect before version 17.
+        /// Creates a slot that can survive a [fail-over](../operate/failover.md#postgresql), from PostgreSQL 17 on.
         failover: bool = boolean().with_default(true),
         slot_kind: SlotKind = constant_section(SlotKind::Lasting),
         // How far a second slot stays behind for replays; `None` if there is no such slot.

@@ -43,6 +43,13 @@ impl Row {
             text,
         }
     }
+
+    /// Whether this row is the key at `path`, or a key below it.
+    pub(super) fn is_within(&self, path: &str) -> bool {
+        self.path
+            .strip_prefix(path)
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
+    }
 }
 
 /// A range such as "`1s` to `1h`" shows its type by itself.

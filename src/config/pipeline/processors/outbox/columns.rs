@@ -21,23 +21,18 @@ keys! {
         /// The field with the event's own topic.
         topic: Option<String> =
             non_empty_text().optional().with_documented_default(format!("`{}`, or none with a `route`", OutboxColumns::TOPIC)),
-        /// The field with the [event id](#event-id). With `null`, each id is derived from the event's position in the
+        /// The field with the [event id](../operate/records.md#event-id); `null` derives it from the position in the
         /// log.
         event_id: EventIdField = event_id_field_parser().with_computed_default(|_| EventIdField::Default).with_documented_default("`id`, unless it is a counter that restarts"),
-        /// The field with the event's own time, which becomes the record's [timestamp](#timestamp). Write the field's
-        /// name, or a mapping with `column` and `unit`.
+        /// The field with the record's [timestamp](../operate/records.md#timestamp).
         timestamp: Option<TimestampColumn> = timestamp_column_parser().optional(),
-        /// The field with the record's partition number. If the field is missing or null, the key decides the
-        /// partition. The event is `rejected` if the topic has no such partition.
+        /// The field with the partition number; without a value, the key decides. An unknown partition makes the event
+        /// `rejected`.
         partition: Option<String> = non_empty_text().optional(),
-        /// The field with more headers, as a JSON object or an `hstore`. Its members become text headers after all
-        /// other headers. A member is left out if its name is already in use. Objects and lists are left out
-        /// unless `json_as` says otherwise, and `on_null` decides about nulls. If a name occurs twice, the last value
-        /// counts, whatever the column's type.
+        /// The field with more [headers](../operate/records.md#headers), as a JSON object or an `hstore`.
         headers: Option<String> = non_empty_text().optional(),
-        /// The field with the trace context: a W3C `traceparent`, or Java properties with `traceparent` and
-        /// `tracestate`, as in Debezium's `tracingspancontext`. They become headers with these names. Other text is
-        /// ignored.
+        /// The field that gives the headers `traceparent` and `tracestate`: a W3C `traceparent`, or Debezium's
+        /// `tracingspancontext`. Other text is ignored.
         trace: Option<String> = non_empty_text().optional(),
         retry: RetryColumns = RetryColumnKeys::section().map_to_settings(),
     }
@@ -95,13 +90,13 @@ keys! {
     /// The names of the fields that hold per-event retry settings, for sinks of type `http`.
     #[derive(Debug, Clone, Default, PartialEq, Eq)]
     pub struct RetryColumns from RetryColumnKeys {
-        /// The field that [overrides](#retry-settings-of-an-event) the sink's `retry.max_attempts` for its event.
+        /// The field that overrides `retry.max_attempts` of an HTTP or queue sink.
         max_attempts: Option<String> = non_empty_text().optional(),
-        /// The field that overrides `retry.base_delay` for its event, in milliseconds.
+        /// The field that overrides `retry.base_delay`.
         base_delay_ms: Option<String> = non_empty_text().optional(),
-        /// The field that overrides `retry.max_delay` for its event, in milliseconds.
+        /// The field that overrides `retry.max_delay`.
         max_delay_ms: Option<String> = non_empty_text().optional(),
-        /// The field that overrides `retry.multiplier` for its event.
+        /// The field that overrides `retry.multiplier`.
         backoff_multiplier: Option<String> = non_empty_text().optional(),
     }
 }
@@ -128,7 +123,7 @@ keys! {
     pub struct TimestampColumn from TimestampKeys {
         /// The field with the event's time.
         name: String = non_empty_text().with_missing_key_hint("the name of the field with the event's time").required().named("column"),
-        /// The unit, if the field is a number that counts from 1970.
+        /// The unit, if the field counts from 1970.
         unit: Option<TimeUnit> = keyword_enum(TimeUnit::NAMED)
         .optional()
         .with_documented_default("guessed from the size of the number"),

@@ -14,9 +14,9 @@ keys! {
     pub struct DebeziumFormats from DebeziumFormatKeys {
         /// Debezium's `time.precision.mode`.
         times: TimeMode = keyword_enum(TimeMode::NAMED).with_default("adaptive"),
-        /// Debezium's `decimal.handling.mode`. `numeric` is `precise` with the converter's `decimal.format: NUMERIC`.
+        /// Debezium's `decimal.handling.mode`; `numeric` is `precise` with `decimal.format: NUMERIC`.
         decimals: DecimalMode = keyword_enum(DecimalMode::NAMED).with_default("precise"),
-        /// Debezium's `binary.handling.mode`. It also applies to a binary payload.
+        /// Debezium's `binary.handling.mode`, also for a binary payload.
         bytes: BinaryMode = keyword_enum(BinaryMode::NAMED).with_default("bytes"),
         /// Debezium's `interval.handling.mode`.
         intervals: IntervalMode = keyword_enum(IntervalMode::NAMED).with_default("numeric"),
@@ -102,9 +102,9 @@ keys! {
     /// The attributes of the CloudEvent that Debezium's `CloudEventsConverter` writes.
     #[derive(Debug, Clone)]
     pub struct DebeziumCloudEvent from DebeziumCloudEventKeys {
-        /// With `true`, the attribute `id` is the event's place in the log instead of the event id.
+        /// Makes `id` the position in the log, which several events can share.
         id_from_position: bool = boolean().with_default(false),
-        /// The attribute `type`. The default also applies if a field has no text.
+        /// The attribute `type`.
         event_type: Option<Template> = template_parser()
             .optional()
             .named("type")

@@ -70,19 +70,18 @@ impl IdempotencyKey {
 
 keys! {
     struct IdempotencyKeys {
-        /// Adds a header with which consumers recognize an event that they have already processed. Write the field that
-        /// has the value, or a mapping with the texts to hash. The header is left out if one of its fields has no text.
+        /// Adds a header for dropping repeats, from one field or a hash. It is left out if a field has no text.
         idempotency_key: Option<IdempotencyKey> = idempotency_key_parser().optional(),
-        /// The name of the header that `idempotency_key` adds.
+        /// The name of that header.
         idempotency_header: String = non_empty_text().with_default("idempotency-key"),
     }
 }
 
 keys! {
     struct HashKeys {
-        /// The texts to hash. The header's value is their SHA-256, in hexadecimal digits.
+        /// The texts whose SHA-256, in hexadecimal digits, is the value.
         sha256: Vec<Template> = list("list of templates", template_parser()).reject_empty_list("at least one template").required(),
-        /// The separator that is put between the texts before hashing.
+        /// The separator between the texts.
         separator: String = text().with_default("|"),
     }
 }

@@ -33,67 +33,58 @@ keys! {
     #[derive(Debug, Clone)]
     pub struct OutboxConfig from OutboxKeys {
         id: String = define_processor_id_key("outbox"),
-        /// The outboxes whose events this processor takes. Each is a message prefix, a table, or `schema.table`.
+        /// The outboxes that this processor takes: message prefixes or tables.
         tables: Vec<OutboxPattern> = outbox_patterns_parser().or_empty().with_documented_default("all"),
-        /// The [library](../migrate/libraries.md) that made the outbox table. Its rows become events with the default
-        /// fields, and `raw_payload` is `true` unless it is set. Cannot be combined with `columns`.
+        /// The [library](../migrate/libraries.md) that made the table. It replaces `columns`, and makes `raw_payload`
+        /// default to `true`.
         layout: Option<TableLayout> = keyword_enum(TableLayout::NAMED).optional(),
-        /// With `true` and `layout: masstransit`, a record has the envelope, content type and destination that
-        /// [MassTransit's own consumers](../migrate/libraries.md#masstransit) expect.
+        /// Writes the records that [MassTransit's own consumers](../migrate/libraries.md#masstransit) expect. Needs
+        /// `layout: masstransit`.
         keep_envelope: bool = boolean().with_default(false),
-        /// With `layout: wolverine`: the names of the further Kafka brokers whose messages tailpost publishes too.
+        /// The further Kafka brokers of `layout: wolverine` whose messages are published too.
         named_brokers: Vec<String> = list("list of names", non_empty_text()).or_empty(),
-        /// The zone in which the application writes times that have no offset, such as `Asia/Shanghai`. It applies to
-        /// `columns.timestamp` and to the table's [time column](../operate/cleanup.md#the-time-column). Do not set it
-        /// for MySQL's type `TIMESTAMP`, which tailpost always reads in UTC.
+        /// The zone of times without an offset, such as `Asia/Shanghai`, in `columns.timestamp` and the [time
+        /// column](../operate/cleanup.md#the-time-column). Do not set it for MySQL's `TIMESTAMP`, which is always read
+        /// in UTC.
         time_zone: Option<TimeZone> = time_zone_parser().optional().with_documented_default("UTC"),
         // The first choice for a record's topic. If it gives no topic, the event's topic field is tried, and then
         // `default_topic`.
         topic: Option<TopicRule> = topic::topic_rule_section(),
         // Always a valid topic name.
-        /// The topic for events whose fields do not give a topic. It also takes the events of a `topic` with a misspelt
-        /// field. tailpost warns of that for a table, but not for a message.
+        /// The topic for events whose fields give none.
         default_topic: Option<String> = non_checkpoint_topic_parser().optional(),
         /// The record's key.
         key: Option<Template> = template_parser().optional().with_documented_default("the aggregate id"),
-        /// How the key is encoded. With `json`, numbers and booleans are unquoted, other text is a JSON string, and a
-        /// missing key is `null`.
+        /// With `json`, the key is a JSON number, boolean or string, or `null` if it is missing.
         key_as: KeyEncoding = keyword_enum([("text", KeyEncoding::Text), ("json", KeyEncoding::Json)]).with_default("text"),
-        /// A Kafka Connect schema for the key. The key becomes `{"schema":…,"payload":…}`. Needs `key_as: json`.
+        /// Wraps the key as `{"schema":…,"payload":…}`. Needs `key_as: json`.
         key_schema: Option<ConnectSchemaSource> = debezium::connect_schema_parser().optional(),
-        /// With `true`, an empty aggregate id gives an empty key instead of no key. Cannot be combined with `key`.
+        /// An empty aggregate id gives an empty key instead of none. It cannot be combined with `key`.
         keep_empty_key: bool = boolean().with_default(false),
-        /// The names of the event's fields, which are JSON members of a message or columns of a row.
+        /// The names of the event's fields.
         columns: OutboxColumns = columns::columns_parser().or_empty_mapping(),
-        /// Renames the four standard headers. `null` leaves a header out.
+        /// Renames the standard headers; `null` leaves one out.
         header_names: HeaderNames = headers::header_names_parser().or_empty_mapping(),
-        /// More headers, each with the field that fills it. A header is left out if its field is missing or null.
+        /// More headers, each filled from a field.
         additional_headers: Vec<(String, String)> = headers::additional_headers_parser().or_empty(),
-        /// Headers that have the same text in every record. They follow `additional_headers`.
+        /// Headers with the same text in every record.
         fixed_headers: Vec<(String, String)> = headers::fixed_headers_parser().or_empty(),
         // The settings of the idempotency header. `None` if records have no such header.
         idempotency: Option<IdempotencyConfig> = headers::idempotency_section(),
-        /// How all header values are encoded, including those from `columns.headers` and `columns.trace`. With `json`,
-        /// numbers and booleans are unquoted, other text is a JSON string, and a null that `on_null` keeps is `null`.
+        /// With `json`, each header is a JSON number, boolean, string or `null`.
         headers_as: HeaderEncoding = keyword_enum([("text", HeaderEncoding::Text), ("json", HeaderEncoding::Json)]).with_default("text"),
-        /// [How JSON values are written](#json-as) in `additional_headers`, `columns.headers` and `envelope_fields`.
+        /// [How JSON is written](#json-in-headers) in `additional_headers`, `columns.headers` and `envelope_fields`.
         json_as: JsonFieldEncoding =
             keyword_enum([("value", JsonFieldEncoding::Value), ("text", JsonFieldEncoding::Text), ("compact", JsonFieldEncoding::Compact)]).with_default("value"),
-        /// With `reject`, an event is `invalid` if it lacks a field that `additional_headers`, `envelope_fields`,
-        /// `columns.timestamp`, `columns.partition`, `columns.headers` or `idempotency_key` names. A null field does
-        /// not count as missing.
+        /// With `reject`, an event is `invalid` if it lacks a field of `additional_headers`, `envelope_fields`,
+        /// `idempotency_key`, `columns.timestamp`, `columns.partition` or `columns.headers`. A null is not missing.
         on_missing: OnMissing = keyword_enum([("skip", OnMissing::Skip), ("reject", OnMissing::Reject)]).with_default("skip"),
-        /// This key applies when the field of an additional header is null. `skip` leaves the header out, and `keep`
-        /// sends it with a null value.
+        /// With `keep`, a null field gives a header with a null value instead of no header.
         on_null: OnNull = keyword_enum([("skip", OnNull::Skip), ("keep", OnNull::Keep)]).with_default("skip"),
-        /// With `true`, the record's value is the payload's bytes. With `false`, the value is the sink's envelope, with
-        /// the payload in `after`.
+        /// With `true`, the value is the payload's bytes instead of the sink's envelope.
         raw_payload: bool = boolean().with_default(false),
-        /// How the payload is written. Needs `raw_payload`. `text` removes the quotes and escapes of a JSON string.
-        /// `json_string` encodes the payload's text as a JSON string, unless it is already a string in a message, and
-        /// writes a null payload as `null`. `compact` removes the whitespace from the JSON of a message or a JSON
-        /// column (not in MariaDB, where JSON is a `LONGTEXT`). `text` and `compact` leave other payloads unchanged.
-        /// `expanded` [rewrites objects](#expanded) as Kafka Connect does.
+        /// How `raw_payload` is written. `text` unquotes a JSON string, `json_string` quotes the text, `compact`
+        /// removes JSON's whitespace (not in MariaDB), and [`expanded`](#expanded) follows Kafka Connect.
         payload_as: PayloadEncoding = keyword_enum([
             ("raw", PayloadEncoding::Raw),
             ("text", PayloadEncoding::Text),
@@ -104,30 +95,26 @@ keys! {
         .with_default("raw"),
         // The JSON members to drop from the payload. Used only with [`PayloadEncoding::Compact`] and [`PayloadEncoding::Expanded`].
         left_out: OmittedMembers = LeftOutKeys::section().map_to_settings(),
-        /// A Kafka Connect schema for the value. The value becomes `{"schema":…,"payload":…}`, even for a null payload.
-        /// Needs `payload_as: json_string`. A [derived](debezium-formats.md#schemas) schema also works with `expanded`.
+        /// Wraps the value, even a null, as `{"schema":…,"payload":…}`. Needs `payload_as: json_string`, or `expanded`
+        /// with a `derived` schema.
         payload_schema: Option<ConnectSchemaSource> = debezium::connect_schema_parser().optional(),
-        /// With `derived`, each header becomes `{"schema":…,"payload":…}`. Needs `headers_as: json`.
+        /// `derived` wraps each header as `{"schema":…,"payload":…}`. Needs `headers_as: json`.
         has_header_schemas: bool = keyword_enum([("none", false), ("derived", true)]).with_default("none").named("header_schema"),
-        /// How times, decimals, bytes and arrays are written in headers, the key and `envelope_fields`: as the server
-        /// prints them, or [as Debezium does](debezium-formats.md). A mapping sets Debezium's options.
+        /// Writes times, decimals, bytes and arrays in headers, the key and `envelope_fields` as the server or [as
+        /// Debezium](debezium-formats.md) does.
         column_formats: Option<DebeziumFormats> = debezium::column_formats_parser().with_default("server"),
         /// The columns that are not optional in a derived schema, besides the primary key.
         not_null_columns: Vec<String> = list("list of names", non_empty_text()).or_empty(),
-        /// Makes the value the data of [Debezium's CloudEvent](debezium-formats.md#cloudevents). Needs
-        /// `payload_as: expanded` or `json_string`.
+        /// Wraps the value in [Debezium's CloudEvent](debezium-formats.md). Needs `payload_as: expanded` or
+        /// `json_string`.
         debezium_cloudevent: Option<DebeziumCloudEvent> = debezium::cloudevent_parser().optional(),
-        /// Makes the value a JSON object with the member `payload` and these members, each filled from a field. A
-        /// payload that is not JSON becomes a string. Needs `raw_payload`.
+        /// Makes the value a JSON object with `payload` and these members. Needs `raw_payload`.
         envelope_fields: Vec<(String, String)> = envelope_fields_parser().or_empty(),
-        /// With `true`, a payload that is empty or blank text becomes a null value (a tombstone). This never applies to
-        /// binary payloads (`bytea`, `BLOB`, or a message that is not a JSON object), because zero bytes can be a valid
-        /// message in their format. Needs `raw_payload`.
+        /// Turns an empty or blank text, but never a binary payload, into a null value. Needs `raw_payload`.
         tombstone_on_empty: bool = boolean().with_default(false),
-        /// With `true`, an event is `invalid` if it lacks its topic, aggregate type, aggregate id or event type.
+        /// Makes an event `invalid` if it lacks its topic, aggregate type, aggregate id or event type.
         strict: bool = boolean().with_default(false),
-        /// This key applies to an [UPDATE](#update) of an outbox row, which is not an event. `skip` counts the update,
-        /// and `warn` also logs a warning. `halt` stops the pipeline, regardless of `spec.errors`.
+        /// The action for an [UPDATE](../operate/records.md#limits) of an outbox row, which is never an event.
         on_update: OnUpdate =
             keyword_enum([("skip", OnUpdate::Skip), ("warn", OnUpdate::Warn), ("halt", OnUpdate::Halt)]).with_default("skip"),
     }
@@ -156,11 +143,9 @@ keys! {
     /// Selects the members to drop from the JSON objects in a payload, at every depth.
     #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
     pub struct OmittedMembers from LeftOutKeys {
-        /// With `true`, members that are null are removed from the payload, at every depth. Null items of arrays stay.
-        /// Needs `payload_as: compact` or `expanded`.
+        /// Removes null members at every depth. Needs `payload_as: compact` or `expanded`.
         null_members: bool = boolean().with_default(false).named("drop_null_members"),
-        /// With `true`, members that are empty arrays are removed from the payload, at every depth. Needs
-        /// `payload_as: compact` or `expanded`.
+        /// Removes members that are empty arrays, at every depth. Needs `payload_as: compact` or `expanded`.
         empty_arrays: bool = boolean().with_default(false).named("drop_empty_arrays"),
     }
 }

@@ -26,29 +26,29 @@ impl TopicRule {
 
 keys! {
     struct TopicKeys {
-        /// The topic that events go to. See [how the topic is chosen](#topic).
+        /// The record's [topic](../operate/records.md#topic).
         topic: Option<Template> = topic_template_parser().and_then(remember_topic_if_constant).optional(),
-        /// Builds the topic from one field with a [regular expression](#route). Use it instead of `topic`.
+        /// Builds the topic with a regular expression, instead of `topic`.
         route: Option<Route> = mapping(RouteKeys::section().and_then(build_topic_route)).optional(),
     }
 }
 
 keys! {
     struct RouteKeys {
-        /// The field that the expression is matched against.
+        /// The field to match.
         by: String = non_empty_text().with_missing_key_hint("the name of the field to match").required(),
-        /// The regular expression. It must match the field's whole text. Placeholders in it are not expanded.
+        /// The expression, which must match the whole text. Placeholders are not expanded.
         regex: String = regex_parser().required(),
-        /// The topic. It can contain the expression's groups as `${name}` or `${1}`.
+        /// The topic, with the groups as `${name}` or `${1}`.
         replacement: Template = topic_replacement_parser().required(),
-        /// Rules that rename the route's topic, one after the other. A rule that does not match changes nothing.
+        /// Rules that rename the topic in turn, if they match.
         renames: Vec<RegexRewrite> = list("list of mappings", mapping(RenameKeys::section().and_then(build_topic_rename))).or_empty(),
     }
 }
 
 keys! {
     struct RenameKeys {
-        /// The regular expression. It must match the topic's whole name.
+        /// The expression, which must match the whole name.
         regex: String = regex_parser().required(),
         /// The new name, with the expression's groups.
         replacement: Template = topic_replacement_parser().required(),

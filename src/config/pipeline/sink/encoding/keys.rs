@@ -38,18 +38,17 @@ keys! {
 
 keys! {
     struct EncodingKeys(defaults: PartDefaults) {
-        /// The schema's subject in the registry. `${topic}` is the record's topic, and other placeholders are fields of
-        /// the event.
+        /// The schema's subject; `${topic}` is the record's topic.
         subject: Template = non_empty_template_parser().with_default(defaults.subject),
-        /// The schema's version: a number, `latest`, or a template of the event's fields. A key needs a number.
+        /// The schema's version, which must be a number for a key.
         version: SchemaChoice = schema_version_parser().with_default(defaults.version),
-        /// The full name of the Protobuf message, or of the branch if the Avro schema is a union.
+        /// The full name of the Protobuf message, or of an Avro union's branch.
         message: Option<Template> = non_empty_template_parser().optional(),
-        /// `json` reads a JSON document. `text` takes the whole text as one value.
+        /// Reads a JSON document, or the whole text as one value.
         input: EncodingInput = keyword_enum([("json", EncodingInput::Json), ("text", EncodingInput::Text)]).with_default(defaults.input),
-        /// The schema's text, instead of `version`. tailpost looks it up in the subject.
+        /// The schema's text to look up, instead of `version`.
         schema: Option<String> = non_empty_text().optional(),
-        /// With `true`, tailpost registers `schema` if the subject lacks it.
+        /// Registers `schema` if the subject lacks it.
         register: bool = boolean().with_default(false),
         deltaforge: DeltaforgeEncoding = defaults.deltaforge,
     }
@@ -112,10 +111,12 @@ fn key_or_value_encoding_section(part: RecordPart, parts: EncodableParts) -> Sec
             section_rejecting_encoding(part, "its messages have no binary key, so remove it")
         }
         (RecordPart::Key, _) => Section::from_key(key.only_in_tailpost_files().with_description(
-            "Encodes the [keys](../encoding/README.md#keys) of outbox events by a schema from `spec.schema_registry`.",
+            "[Encodes the keys](../connect/schema-registry.md#keys) of outbox events by a schema from \
+             `spec.schema_registry`.",
         )),
         (RecordPart::Value, _) => Section::from_key(key.with_description(
-            "[Encodes](../encoding/README.md) the values of outbox events by a schema from `spec.schema_registry`.",
+            "[Encodes the values](../connect/schema-registry.md) of outbox events by a schema from \
+             `spec.schema_registry`.",
         )),
     }
 }
@@ -138,7 +139,7 @@ fn section_rejecting_encoding(part: RecordPart, remedy: &'static str) -> Section
 fn define_encoding_type_key(part: RecordPart) -> TypeTagKey<Option<Arc<EncodingConfig>>> {
     TypeTagKey {
         what: "encoding",
-        meaning: "The schema's format. `json` encodes nothing. If you need no other key, write just the format's name.",
+        meaning: "The format; `json` encodes nothing.",
         choices: vec![
             TypeTagVariant::new(&["avro"], schema_format_section(part, SchemaFormat::Avro)),
             TypeTagVariant::new(&["protobuf"], schema_format_section(part, SchemaFormat::Protobuf)),
