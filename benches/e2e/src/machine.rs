@@ -45,7 +45,8 @@ pub fn describe(bench: &Bench, postgres: &Postgres, mysqls: &[Mysql]) -> Result<
         all.push((mysql.flavor.title(), mysql.version()?));
     }
     if let Some(jars) = &bench.settings.debezium {
-        all.push(("Debezium", jars.rsplit('-').next().unwrap_or_default().to_owned()));
+        // The folder is called debezium-VERSION-CHECKSUM.
+        all.push(("Debezium", jars.rsplit('-').nth(1).unwrap_or_default().to_owned()));
     }
     if !bench.settings.is_thorough() {
         all.push(("note", "a quick run, or too few pairs: not to be published".to_owned()));
