@@ -1,4 +1,5 @@
-//! Keeps the manual's lists of errors equal to the messages in the code. `TAILPOST_TEST_ACCEPT=1` rewrites the lists.
+//! Keeps the lists in `tests/data/messages` equal to the messages in the code, so that a diff shows each changed message.
+//! `TAILPOST_TEST_ACCEPT=1` rewrites the lists.
 //!
 //! Many messages reach their error through a variable or a helper. So a sentence that states a fault is listed wherever it
 //! stands, unless it is known to be something else.
@@ -207,7 +208,7 @@ fn render_page(subject: &str, literals: &[StringLiteral]) -> String {
     let rows: String = BTreeSet::from_iter(rows).into_iter().map(|(_, row)| row).collect();
     format!(
         "# Errors and warnings: {subject}\n\nThis list is generated from the code. `...` stands for a value, or for \
-         another message.\n[Troubleshooting](../../troubleshooting.md) explains the common ones.\n\n\
+         another message.\n\n\
          | message | remedy |\n|---|---|\n{rows}\n## Further causes\n\n\
          These appear alone, or in place of a `...` above.\n\n{sentences}"
     )
@@ -218,20 +219,20 @@ fn troubleshooting_page() -> String {
 }
 
 #[test]
-fn the_error_reference_pages_list_every_message_in_the_code() {
+fn the_lists_have_every_message_in_the_code() {
     let literals = literals_by_page();
     for (name, subject, _) in PAGES {
         let (link, expected) = (
-            format!("reference/errors/{name}.md"),
+            format!("tests/data/messages/{name}.md"),
             render_page(subject, &literals[name]),
         );
-        let path = Path::new(ROOT).join("docs").join(&link);
+        let path = Path::new(ROOT).join(&link);
         if std::env::var_os("TAILPOST_TEST_ACCEPT").is_some_and(|value| value == "1") {
             fs::write(&path, &expected).unwrap();
         }
         assert!(
             fs::read_to_string(&path).unwrap() == expected,
-            "docs/{link} has other messages than the code; with TAILPOST_TEST_ACCEPT=1 this test writes it"
+            "{link} has other messages than the code; with TAILPOST_TEST_ACCEPT=1 this test writes it"
         );
     }
 }
@@ -254,7 +255,7 @@ fn each_message_on_the_troubleshooting_page_is_in_the_code() {
 }
 
 #[test]
-fn only_errors_warnings_and_remedies_go_into_the_error_reference() {
+fn only_errors_warnings_and_remedies_go_into_the_lists() {
     let code = r#"#[error("slot `{slot}` is \
         gone {{now}}", '(')] // warn!("only a comment here")
         info!("all is well here"); warn!(at = f(x), "the disk is full"); let a = "no room. Remedy: wait";"#;
