@@ -1,5 +1,5 @@
 image:
-  # Required: the image that you have built: see docs/install.md.
+  # Required: the image of a release, or one that you have built: see docs/install.md.
   repository: ""
   # The default is the chart's appVersion.
   tag: ""
