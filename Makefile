@@ -2,7 +2,7 @@
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help setup build dist release test-dist check advisories bench bench-micro test servers-test test-all test-chart test-nats test-versions versions-test test-debezium test-targets test-libraries simulate chaos demo up down
+.PHONY: help setup build docs picture dist release test-dist check advisories bench bench-micro test servers-test test-all test-chart test-nats test-versions versions-test test-debezium test-targets test-libraries simulate chaos demo up down
 
 # CI must use the committed Cargo.lock unchanged; a developer's build may update it.
 LOCKED := $(if $(CI),--locked)
@@ -34,6 +34,14 @@ setup: ## install the tools for building and testing; quick if nothing is missin
 build: ## build the release binary
 	@tools/setup.sh rust build
 	cargo build --release $(LOCKED)
+
+docs: ## build the manual as a site into target/site, and check its links
+	tools/docs.sh
+
+picture: ## make the manual's picture of the status page from a run of five minutes
+	@tools/setup.sh rust build
+	cargo build $(LOCKED)
+	tools/servers.sh with pg kafka -- tools/status-page-picture.sh target/debug/tailpost
 
 ARCHITECTURES ?=
 
@@ -88,7 +96,7 @@ test-nats: ## run the tests with NATS on a current server; builds it with Go
 	  $(TEST) --test main -- --test-threads $(TEST_THREADS) --include-ignored nats --skip of_a_minute
 
 # The four skipped modules download other products, and have their own targets.
-test-all: test test-chart test-nats ## run test, then each behaviour on the other databases, and the long tests
+test-all: test docs test-chart test-nats ## run test, then each behaviour on the other databases, and the long tests
 	TAILPOST_SIM_SEEDS=2000 $(TEST) --lib -- simulation::seeds
 	tools/servers.sh with pg mysql mariadb kafka registry -- \
 	  $(TIMED) --test-threads 4 -- --ignored --skip migration:: --skip solr:: --skip rdf4j:: --skip java_libraries::

@@ -65,6 +65,16 @@ fn each_link_in_the_manual_leads_to_a_file_and_a_heading() {
 }
 
 #[test]
+fn the_table_of_contents_lists_each_page() {
+    let docs = Path::new(ROOT).join("docs");
+    let contents = fs::read_to_string(docs.join("SUMMARY.md")).unwrap();
+    for page in pages_in(&["docs"]) {
+        let link = format!("]({})", page.strip_prefix(&docs).unwrap().display());
+        assert!(contents.contains(&link) || page.ends_with("SUMMARY.md"), "{link}");
+    }
+}
+
+#[test]
 fn each_page_that_the_code_names_exists() {
     let (root, page) = (Path::new(ROOT), Regex::new(r"docs/[a-z/-]+\.md").unwrap());
     let mut missing = Vec::new();
