@@ -73,7 +73,7 @@ fn database_log_diagram_box(pipeline: &PipelineReport, fault: Option<&'static st
         None => "Database log",
     };
     let (figure, unit) = match pipeline.lag_bytes {
-        Some(lag) => (format_bytes(lag as f64), "not delivered yet"),
+        Some(lag) => (format_bytes(lag as f64), "to deliver"),
         None => ("?".to_owned(), "not known yet"),
     };
     let notes = [

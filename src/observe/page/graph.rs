@@ -12,6 +12,8 @@ use crate::observe::history::{SPAN, TrendPoint};
 /// The size of a graph in its own coordinates.
 const WIDTH: f64 = 720.0;
 const HEIGHT: f64 = 100.0;
+/// A curve below this share of the height looks like the axis.
+const LOWEST_VISIBLE_SHARE: f64 = 0.05;
 /// A graph shows the shortest of these times that holds all points, so that the first minutes are not a sliver.
 const SPANS: [Duration; 4] = [
     Duration::from_secs(300),
@@ -114,7 +116,7 @@ fn round_up_to_time_axis_limit(seconds: f64) -> f64 {
     )
 }
 
-/// The graphs of a pipeline that have a value above zero.
+/// The graphs of a pipeline whose curves leave the time axis.
 pub(super) fn render(view: &PipelineView<'_>) -> String {
     let age = view.trend.points.front().map(|first| view.now - first.at);
     let span = SPANS.into_iter().find(|span| Some(*span) >= age).unwrap_or(SPAN);
@@ -128,9 +130,11 @@ impl TrendGraph {
             .curves
             .iter()
             .flat_map(|curve| points.iter().filter_map(curve.value));
-        let highest = values.reduce(f32::max).map(f64::from);
-        let highest = highest.filter(|highest| *highest > 0.0)?;
+        let highest = f64::from(values.reduce(f32::max)?);
         let top = (self.top)(highest);
+        if highest / top < LOWEST_VISIBLE_SHARE {
+            return None;
+        }
         let (mut paths, mut legend) = (String::new(), String::new());
         for curve in self.curves {
             let places = points.iter().map(|point| {

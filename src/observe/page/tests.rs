@@ -93,7 +93,7 @@ fn the_details_show_the_lag_the_failing_stage_and_dead_letters() {
     for part in [
         "<title>tailpost: 0 of 1 ready</title>",
         r#"<div class="box trouble"><h4>PostgreSQL log"#,
-        "<b>28 KiB</b> not delivered yet",
+        "<b>28 KiB</b> to deliver",
         "<th scope=\"row\">oldest event</th>",
         "<b>3</b> not finished yet",
         r#"<div class="box trouble"><h4>Sink k1"#,
@@ -112,9 +112,10 @@ fn the_page_repeats_no_fact_and_draws_only_graphs_with_values() {
     let mut trend = full_hour();
     for point in &mut trend.points {
         (point.dead_letters, point.latency) = (0, None);
+        point.oldest_unpublished_seconds = 0.004;
     }
     let busy = page(vec![streaming("p", |_| {})], &trend, "");
-    assert_eq!(busy.matches("<figure>").count(), 3, "{busy}");
+    assert_eq!(busy.matches("<figure>").count(), 2, "{busy}");
     assert!(!busy.contains("Latency") && !busy.contains("ead letters"), "{busy}");
 
     let idle = page(vec![streaming("p", |_| {})], &Trend::default(), "");
