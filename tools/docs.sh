@@ -15,7 +15,7 @@ source_url=${SOURCE_URL:-file://$PWD}
 rm -rf "$book"
 mkdir -p "$book"
 cp -R docs "$book/src"
-mv "$book/src/book.toml" "$book/"
+mv "$book"/src/{book.toml,site.css} "$book/"
 # The README becomes the front page, so its links start from docs.
 sed -E 's|\]\(([^):#]+[#)])|](../\1|g; s|\]\(\.\./docs/|](|g; s|\[The manual\]\(SUMMARY.md\)|The side bar|' README.md >"$book/src/index.md"
 sed -i 's|(\.\./README.md)|(index.md)|' "$book/src/SUMMARY.md"
