@@ -273,7 +273,7 @@ fn verify_is_inconclusive_if_an_update_may_have_hidden_a_missing_row_behind_a_fi
     let report = verify(&relay, &[], 3, &[("skipped", 2)]);
     assert!(report["doubts"].to_string().contains("an UPDATE hides"), "{report}");
     relay.rewrite(&bed.fill(&file));
-    let notes = verify(&relay, &["--from", "rows"], 0, &[("skipped", 2)])["notes"].to_string();
+    let notes = verify(&relay, &["--from", "rows", "--no-rows-deleted"], 0, &[("skipped", 2)])["notes"].to_string();
     assert!(
         notes.contains("an UPDATE hides") && notes.contains("the pipeline file was written"),
         "{notes}"
