@@ -139,9 +139,10 @@ impl ReplayArguments {
         // A range of time is no evidence, because most of its rows have their notes already.
         let mut evidence = ReplayEvidence::new(&pipeline, self.pipeline.state_dir(), self.dry_run)
             .filter(|_| self.to.is_none() && (self.kept || ids.is_some()));
+        // --where and --id drop events as a filter does.
+        let drops_only_by_filters = ids.is_none() && selection.conditions.is_empty();
         if let Some(evidence) = &mut evidence {
-            // --where and --id drop events as a filter does.
-            evidence.accepts_filtered = self.accept_filtered && ids.is_none() && selection.conditions.is_empty();
+            evidence.accepts_filtered = self.accept_filtered && drops_only_by_filters;
         }
         let published = self.wait_for_checkpoint_to_catch_up(whole).await?;
         let refused = match self.kept {
@@ -152,8 +153,7 @@ impl ReplayArguments {
                 .map_err(Box::new)?,
         };
         // A range of time also sends the later events of a key, and single events do not.
-        let has_ids = ids.is_some();
-        let is_guarded = (has_ids || self.kept) && !self.overwrite;
+        let is_guarded = (ids.is_some() || self.kept) && !self.overwrite;
         let mut gaps = RangeCoverageGaps::new(WORDS, times, ids);
         let past = PublishHistory::from_checkpoint(&published, selection.before_start || self.kept);
         let mut kept = self.read_rows_kept_by_cleanup(whole).await?;
@@ -196,9 +196,9 @@ impl ReplayArguments {
             Err(error) => complain!("warning: {}", error_chain(&error)),
             Ok(()) => {}
         }
-        let drops_only_by_filters = self.kept && !has_ids && selection.conditions.is_empty();
-        if let (count @ 1.., true) = (totals.skipped.count_for(SkipReason::Filtered), drops_only_by_filters) {
-            self.report_filtered_events(count);
+        let filtered = totals.skipped.count_for(SkipReason::Filtered);
+        if self.kept && drops_only_by_filters && filtered > 0 {
+            self.report_filtered_events(filtered);
         }
         Ok(code)
     }
