@@ -46,7 +46,7 @@ pub(super) fn group_commands_by_task(program: Command) -> Command {
     ))
 }
 
-/// A backfill is a key of the pipeline file. For the word as a command, clap would suggest `tail`.
+/// Answers `tailpost backfill` with the key that starts a backfill. clap would suggest the command `tail`.
 pub(super) fn explain_backfill_as_command(error: Error) -> Error {
     match error.get(ContextKind::InvalidSubcommand) {
         Some(ContextValue::String(word)) if word == "backfill" => Error::raw(

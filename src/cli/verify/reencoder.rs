@@ -62,7 +62,7 @@ impl Reencoder {
         }
     }
 
-    /// Takes a record that today's pipeline file has built.
+    /// Remembers the subject of the first encoded record. The current pipeline file must have built `built`.
     pub(super) fn learn_registry_context_from(&mut self, built: &Record) {
         let part = built
             .encoded_part(RecordPart::Value)

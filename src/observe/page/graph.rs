@@ -116,7 +116,7 @@ fn round_up_to_time_axis_limit(seconds: f64) -> f64 {
     )
 }
 
-/// The graphs of a pipeline whose curves leave the time axis.
+/// Renders a pipeline's graphs. A graph is left out if its curves are too low to see.
 pub(super) fn render(view: &PipelineView<'_>) -> String {
     let age = view.trend.points.front().map(|first| view.now - first.at);
     let span = SPANS.into_iter().find(|span| Some(*span) >= age).unwrap_or(SPAN);

@@ -1,4 +1,4 @@
-//! What shows that a target has a row's event, and what does not.
+//! The clean-up deletes a row only if it has evidence that the target has the row's event.
 
 use super::{AT_ONCE, bed};
 use crate::support::beds::kept_rows;

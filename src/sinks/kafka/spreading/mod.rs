@@ -195,7 +195,7 @@ impl ExtraProducers {
         }
     }
 
-    /// The main producer's probe does the same for that producer.
+    /// Makes the extra producers look for new leaders. `ask_each_broker_while_stalled` does this for the main producer.
     fn ask_brokers_if_silent(&self, silent_looks: u32) {
         if let Some(newest) = self.producers.last()
             && silent_looks > 0
