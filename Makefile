@@ -163,7 +163,7 @@ KEEP ?=
 
 bench-micro: ## time single steps, and compare instruction counts with the baseline; KEEP=keep updates the baseline
 	@tools/setup.sh rust build valgrind
-	cargo bench --bench micro $(LOCKED)
+	cargo bench --profile published --bench micro $(LOCKED)
 	LOCKED=$(LOCKED) benches/micro/instructions.sh $(KEEP)
 
 # The chaos tests start their own servers. The same seed gives the same faults. RUN is at_least_once, two_instances,
@@ -191,15 +191,17 @@ BENCH_SERVERS ?= $(or $(TMPDIR),/tmp)/tailpost-bench-$(shell id -u)
 BENCH_PG := -c max_replication_slots=300 -c max_wal_senders=300 -c max_connections=500 -c max_wal_size=8GB
 BENCH_KAFKA := log.segment.delete.delay.ms=1000 auto.create.topics.enable=false broker.session.timeout.ms=30000
 
-bench: build ## run the benchmarks and write docs/performance.md (PAIRS=5); ONLY=postgres-tcp,mysql or QUICK=1 writes to target/bench, unless RESULTS=docs
-	cargo build --release --package tailpost-bench $(LOCKED)
+bench: ## run the benchmarks and write docs/performance.md (PAIRS=5); ONLY=postgres-tcp,mysql or QUICK=1 writes to target/bench, unless RESULTS=docs
+	@tools/setup.sh rust build
+	cargo build --profile published $(LOCKED)
+	cargo build --profile published --package tailpost-bench $(LOCKED)
 	@set -e; target=$$(cargo metadata --format-version 1 --no-deps $(LOCKED) | sed 's/.*"target_directory":"\([^"]*\)".*/\1/'); \
-	export TAILPOST="$$target/release/tailpost" RESULTS="$(RESULTS)"; \
+	export TAILPOST="$$target/published/tailpost" RESULTS="$(RESULTS)"; \
 	export PAIRS="$(PAIRS)" ONLY="$(ONLY)" QUICK="$(QUICK)" TAILPOST_SERVERS="$(BENCH_SERVERS)"; \
 	$(if $(PEERS),DEBEZIUM=$$(tools/servers/debezium.sh); export DEBEZIUM;) \
 	export KAFKA_JIT=full KAFKA_HEAP=1g KAFKA_PROXIED=1 KAFKA_OPTS="$(BENCH_KAFKA)" MYSQL_OPTS=--innodb-buffer-pool-size=512M; \
 	for version in 14 15 16 17 18 19; do export "PG$${version}_OPTS=$(BENCH_PG)"; done; \
-	tools/servers.sh with pg mysql mariadb kafka -- "$$target/release/tailpost-bench"
+	tools/servers.sh with pg mysql mariadb kafka -- "$$target/published/tailpost-bench"
 
 up: ## start private servers: PostgreSQL, MySQL, MariaDB, Kafka and a schema registry
 	@tools/servers.sh up pg mysql mariadb kafka registry

@@ -36,11 +36,11 @@ compile() { # compile ARCHITECTURE...
   rustup --quiet target add "${targets[@]}"
   # librdkafka's makefile reads CC. Let it build only the static C library: Zig's linker refuses the shared one.
   CC=$PWD/tools/dist/cc.sh CXX=$PWD/tools/dist/cc.sh GNUMAKEFLAGS='LIBSUBDIRS=src .DEFAULT_GOAL=librdkafka.a' \
-    CARGO_PROFILE_RELEASE_STRIP=symbols \
-    cargo zigbuild --release --locked --bin tailpost --features $features "${targets[@]/#/--target=}"
+    CARGO_PROFILE_PUBLISHED_STRIP=symbols \
+    cargo zigbuild --profile published --locked --bin tailpost --features $features "${targets[@]/#/--target=}"
 }
 
-binary() { echo "$target/$1-unknown-linux-musl/release/tailpost"; }
+binary() { echo "$target/$1-unknown-linux-musl/published/tailpost"; }
 
 archive() { # archive FOLDER MEMBER...: writes a tar file to stdout
   tar --create --directory "$1" --sort=name --numeric-owner --owner=0 --group=0 --mtime="@$SOURCE_DATE_EPOCH" "${@:2}"

@@ -10,9 +10,9 @@ cd "$folder/../.."
 kept=$folder/instructions.txt
 events=10000
 
-replay=$(cargo bench --bench replay --no-run --message-format=json ${LOCKED:-} 2>/dev/null |
+replay=$(cargo bench --profile published --bench replay --no-run --message-format=json ${LOCKED:-} 2>/dev/null |
   sed -n 's/.*"name":"replay".*"executable":"\([^"]*\)".*/\1/p')
-[ -x "$replay" ] || { echo 'the replay was not built: run `cargo bench --bench replay --no-run`' >&2; exit 1; }
+[ -x "$replay" ] || { echo 'the replay was not built: run `cargo bench --profile published --bench replay --no-run`' >&2; exit 1; }
 
 count() { # count SCENARIO
   valgrind --tool=callgrind --callgrind-out-file=/dev/null --collect-atstart=no --toggle-collect='*counted*' "$replay" "$1" 2>&1 |
