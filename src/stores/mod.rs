@@ -1,6 +1,7 @@
 //! Everything that tailpost keeps over a restart: checkpoints, dead letters, the audit log, sequence numbers and the
 //! notes of delivered rows.
 
+mod atomic_file;
 pub mod audit;
 pub mod checkpoints;
 pub mod dead_letters;
@@ -11,3 +12,4 @@ pub mod line_end;
 pub(crate) mod marks;
 pub mod sequences;
 pub(crate) mod shared;
+pub(crate) mod state_files;

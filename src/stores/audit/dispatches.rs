@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::entry::AuditEntry;
-use super::files::{is_file_at_path, parent_folder};
+use super::files::is_file_at_path;
 use crate::clients::otlp::{DispatchLogExporter, OtlpError};
 use crate::config;
 use crate::status::trace::dispatch::DispatchQueue;
+use crate::stores::atomic_file::parent_folder;
 
 /// A destination for dispatch records. It receives audit entries in batches, in their order.
 pub(super) trait DispatchTarget: Send {

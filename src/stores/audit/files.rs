@@ -4,6 +4,8 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 
+use crate::stores::atomic_file::parent_folder;
+
 /// Reads one line of a file, from offset `begin` up to the line break at offset `end`.
 pub(super) fn read_line(file: &mut File, begin: u64, end: u64) -> io::Result<Vec<u8>> {
     let mut line = Vec::new();
@@ -55,17 +57,6 @@ pub(super) fn path_with_suffix(path: &Path, suffix: &str) -> PathBuf {
     name.push(".");
     name.push(suffix);
     name.into()
-}
-
-pub(super) fn parent_folder(path: &Path) -> &Path {
-    match path.parent() {
-        Some(folder) if folder != Path::new("") => folder,
-        _ => Path::new("."),
-    }
-}
-
-pub(super) fn sync_folder(folder: &Path) -> io::Result<()> {
-    File::open(folder)?.sync_all()
 }
 
 /// Whether a process has the audit log open for writing.

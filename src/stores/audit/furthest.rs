@@ -9,6 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::model::position::Position;
+use crate::stores::state_files::encode_for_file_name;
 
 use super::files::path_with_suffix;
 
@@ -46,18 +47,6 @@ impl FurthestPositionFile {
         fs::write(&temporary, serde_json::to_vec(position)?)?;
         fs::rename(&temporary, &self.path)
     }
-}
-
-/// Percent-encodes a sink's id for use in a file name, so that the id cannot point to another folder.
-pub(super) fn encode_for_file_name(sink: &str) -> String {
-    let mut name = String::with_capacity(sink.len());
-    for byte in sink.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' => name.push(char::from(byte)),
-            other => name.push_str(&format!("%{other:02x}")),
-        }
-    }
-    name
 }
 
 #[cfg(test)]

@@ -10,9 +10,10 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use crate::model::position::Position;
+use crate::stores::atomic_file::{parent_folder, sync_folder};
+use crate::stores::state_files::encode_for_file_name;
 
-use super::files::{parent_folder, path_with_suffix, sync_folder};
-use super::furthest::encode_for_file_name;
+use super::files::path_with_suffix;
 
 /// The position and the audit lines of a commit that a sink is about to make.
 #[derive(Debug, Serialize, Deserialize)]

@@ -4,10 +4,11 @@
 //! leaves the old checkpoint or the new one, whole.
 
 use std::fs::{self, File, TryLockError};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::model::position::Position;
+use crate::stores::atomic_file::write_atomically;
 
 use super::AcceptedGapTracker;
 use super::document::{Document, DocumentError, VERSION};
@@ -220,16 +221,6 @@ pub(super) fn read_checkpoint_file(
         });
     }
     Ok(Some(document))
-}
-
-pub(in crate::stores) fn write_atomically(folder: &Path, path: &Path, text: &[u8]) -> io::Result<()> {
-    let temporary = path.with_added_extension("new");
-    let mut file = File::create(&temporary)?;
-    file.write_all(text)?;
-    file.sync_all()?;
-    fs::rename(&temporary, path)?;
-    // The rename is durable only after the folder is synced.
-    File::open(folder)?.sync_all()
 }
 
 impl CheckpointStore for FileStore {

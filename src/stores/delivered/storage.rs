@@ -7,7 +7,7 @@ use super::note::NoteId;
 use super::topic::DeliveryNoteTopic;
 use crate::config::{CheckpointConfig, Pipeline};
 use crate::model::delivery::DeliveryError;
-use crate::stores::checkpoints::file;
+use crate::stores::atomic_file;
 use crate::stores::shared::{DocumentCollection, SharedStoreClient};
 
 pub(crate) enum NoteStorage {
@@ -76,7 +76,7 @@ impl NoteStorage {
                     fs::create_dir_all(folder)?;
                     let path = folder.join(id.to_string());
                     // A full disk must not fill up further with the halves of notes.
-                    file::write_atomically(folder, &path, text.as_bytes())
+                    atomic_file::write_atomically(folder, &path, text.as_bytes())
                         .inspect_err(|_| drop(fs::remove_file(path.with_extension("new"))))
                 };
                 run_in_folder(folder, write).await

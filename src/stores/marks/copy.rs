@@ -7,7 +7,8 @@ use tokio::time::Instant;
 
 use crate::config::Pipeline;
 use crate::model::position::Position;
-use crate::stores::checkpoints::{CheckpointError, CheckpointOwner, CheckpointStore, file};
+use crate::stores::atomic_file;
+use crate::stores::checkpoints::{CheckpointError, CheckpointOwner, CheckpointStore};
 
 /// How old the copy may get while the pipeline runs.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -60,7 +61,7 @@ impl<S> StoreWithLocalCopy<S> {
         document.is_final = is_final;
         let writing = tokio::task::spawn_blocking(move || {
             std::fs::create_dir_all(&folder)?;
-            file::write_atomically(&folder, &path, &document.to_pretty_json()?)
+            atomic_file::write_atomically(&folder, &path, &document.to_pretty_json()?)
         });
         let result = writing.await.unwrap_or_else(|panic| Err(std::io::Error::other(panic)));
         if let (Err(error), false, true) = (&result, self.has_failed, self.is_needed) {

@@ -16,8 +16,9 @@ use crate::config::Pipeline;
 use crate::model::position::{Position, ReaderIdentity, RecoveryFlagUsage};
 use crate::stores::checkpoints::{self, CheckpointError, Document};
 
+pub(crate) use super::state_files::StateFileKind;
 pub(crate) use copy::StoreWithLocalCopy;
-pub(crate) use notes::{OneLineStateFile, StateFileKind};
+pub(crate) use notes::OneLineStateFile;
 pub(crate) use presence::PipelinePresence;
 pub(crate) use schema_ids::SchemaIdNote;
 

@@ -10,10 +10,9 @@ use std::path::{Path, PathBuf};
 
 use super::chain::{CONTINUES, ChainLink, HashChainHead};
 use super::entry::write_json_string;
-use super::files::{
-    is_file_at_path, list_rotated_files, parent_folder, path_with_suffix, read_line, rotated_file_path, sync_folder,
-};
+use super::files::{is_file_at_path, list_rotated_files, path_with_suffix, read_line, rotated_file_path};
 use crate::model::time::calendar::format_rfc3339_millis;
+use crate::stores::atomic_file::{parent_folder, sync_folder};
 use crate::stores::line_end::{complete_lines_len, line_end_before};
 
 /// Why the audit log cannot be written. The operation is retried after each of these errors.
