@@ -4,14 +4,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
-use super::checkpoints::file::FileStore;
 use super::checkpoints::kafka::{KafkaStore, WrittenBy};
 use super::checkpoints::{CheckpointError, CheckpointOwner, Document};
 use super::delivered::storage::NoteStorage;
-use super::marks::folder::{CHECKPOINT_ENDINGS, try_read_checkpoint};
-use super::marks::{OneLineStateFile, StateFileKind};
-use super::sequences::sequences_file_path;
+use super::marks::folder::try_read_checkpoint;
 use super::shared::SharedStoreClient;
+use super::state_files::{StateFileKind, pipeline_of_settled_file};
 use crate::config::{CheckpointConfig, Pipeline};
 use crate::model::delivery::DeliveryError;
 use crate::model::report::leftover::{Leftover, LeftoverKind, ReasonToKeep};
@@ -114,7 +112,8 @@ fn plan_file_removal(kind: LeftoverKind, path: PathBuf) -> Leftover<StoreRemoval
 }
 
 /// An SQLite database and its side files, as far as they exist.
-pub(crate) fn find_sqlite_files(path: &Path) -> Vec<Leftover<StoreRemoval>> {
+pub(crate) fn find_sqlite_files(kind: StateFileKind, pipeline: &str, state_dir: &Path) -> Vec<Leftover<StoreRemoval>> {
+    let path = kind.path(state_dir, pipeline);
     let paths = ["sqlite", "sqlite-wal", "sqlite-shm", "sqlite-journal"].map(|ending| path.with_extension(ending));
     paths
         .into_iter()
@@ -133,32 +132,21 @@ fn list_file_names(state_dir: &Path) -> Vec<String> {
 /// The pipeline's files in the state folder, with the checkpoint last. Names are compared whole, because `orders.*` would
 /// also match the files of `orders.eu`.
 pub(crate) fn find_state_files(pipeline: &str, state_dir: &Path) -> Vec<Leftover<StoreRemoval>> {
-    let mut paths = Vec::from(StateFileKind::ALL.map(|kind| OneLineStateFile::new(state_dir, pipeline, kind).path));
-    // The sink's id has no dot in this name.
-    let is_settled_file = |name: &&String| {
-        name.strip_suffix(".settled")
-            .and_then(|name| name.rsplit_once('.'))
-            .is_some_and(|(owner, _sink)| owner == pipeline)
-    };
-    paths.extend(
-        list_file_names(state_dir)
-            .iter()
-            .filter(is_settled_file)
-            .map(|name| state_dir.join(name)),
-    );
-    let lock = FileStore::lock_path(state_dir, pipeline);
+    let path_of = |kind: StateFileKind| kind.path(state_dir, pipeline);
+    let mut paths = Vec::from(StateFileKind::ONE_LINE_FILES.map(path_of));
+    for name in list_file_names(state_dir) {
+        if pipeline_of_settled_file(&name) == Some(pipeline) {
+            paths.push(state_dir.join(name));
+        }
+    }
+    let lock = path_of(StateFileKind::CheckpointLock);
     paths.extend(fs::metadata(&lock).is_ok_and(|facts| facts.len() == 0).then_some(lock));
-    let mut found = find_sqlite_files(&sequences_file_path(state_dir, pipeline));
-    found.extend(
-        paths
-            .into_iter()
-            .filter(|path| path.is_file())
-            .map(|path| plan_file_removal(LeftoverKind::File, path)),
-    );
-    let checkpoints = CHECKPOINT_ENDINGS
-        .iter()
-        .rev()
-        .map(|ending| state_dir.join(format!("{pipeline}.{ending}")));
+    let mut found = find_sqlite_files(StateFileKind::ReplayedRows, pipeline, state_dir);
+    found.extend(find_sqlite_files(StateFileKind::Sequences, pipeline, state_dir));
+    for path in paths.into_iter().filter(|path| path.is_file()) {
+        found.push(plan_file_removal(LeftoverKind::File, path));
+    }
+    let checkpoints = StateFileKind::CHECKPOINTS.into_iter().rev().map(path_of);
     for path in checkpoints.filter(|path| path.is_file()) {
         let is_own = try_read_checkpoint(&path).is_some_and(|document| document.pipeline == pipeline);
         let mut leftover = plan_file_removal(LeftoverKind::Checkpoint, path);
@@ -173,17 +161,13 @@ pub(crate) fn find_state_files(pipeline: &str, state_dir: &Path) -> Vec<Leftover
 /// The copy that each pipeline keeps of its checkpoint, wherever the checkpoint itself is.
 pub(crate) fn read_checkpoint_copies(state_dir: &Path) -> impl Iterator<Item = Document> {
     list_file_names(state_dir).into_iter().filter_map(move |name| {
-        let pipeline = name.strip_suffix(".json.copy")?;
+        let pipeline = StateFileKind::CheckpointCopy.pipeline_of(&name)?;
         try_read_checkpoint(&state_dir.join(&name)).filter(|document| document.pipeline == pipeline)
     })
 }
 
 /// Whether the pipeline has run with this state folder. A checkpoint on a server is found from any folder.
 pub(crate) fn has_pipeline_used_state_folder(pipeline: &str, state_dir: &Path) -> bool {
-    OneLineStateFile::new(state_dir, pipeline, StateFileKind::PipelineFile)
-        .path
-        .is_file()
-        || CHECKPOINT_ENDINGS
-            .iter()
-            .any(|ending| state_dir.join(format!("{pipeline}.{ending}")).is_file())
+    let exists = |kind: StateFileKind| kind.path(state_dir, pipeline).is_file();
+    exists(StateFileKind::PipelineFile) || StateFileKind::CHECKPOINTS.into_iter().any(exists)
 }

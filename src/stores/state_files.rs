@@ -1,7 +1,28 @@
-//! The names of a pipeline's files in the state folder.
+//! The names of a pipeline's files in the state folder. Upgrades depend on them, so none may change.
+//!
+//! The pipeline file chooses the paths of the dead letters, the audit log and the dispatch log.
 
+use std::path::{Path, PathBuf};
+
+const SETTLED_SUFFIX: &str = ".settled";
+
+/// A file with the name `<pipeline>.<suffix>`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum StateFileKind {
+    Checkpoint,
+    /// Each pipeline keeps this copy, wherever its checkpoint is.
+    CheckpointCopy,
+    /// A checkpoint that `position import` has moved to a server.
+    MovedCheckpoint,
+    CheckpointLock,
+    /// The sequence numbers and digests of `validate`.
+    Sequences,
+    /// The given-up events of a pipeline without `spec.dead_letter`.
+    GivenUpEvents,
+    /// The rows that replays have sent.
+    ReplayedRows,
+    /// A folder with the clean-up's notes.
+    CleanupNotes,
     /// The number of uses of a recovery flag after which a start without a flag has followed.
     FlagsRemoved,
     /// The same number, for the starts that systemd or a container made.
@@ -23,7 +44,8 @@ pub(crate) enum StateFileKind {
 }
 
 impl StateFileKind {
-    pub(in crate::stores) const ALL: [Self; 9] = [
+    pub(super) const CHECKPOINTS: [Self; 3] = [Self::Checkpoint, Self::CheckpointCopy, Self::MovedCheckpoint];
+    pub(super) const ONE_LINE_FILES: [Self; 9] = [
         Self::FlagsRemoved,
         Self::FlagsRemovedInService,
         Self::StoodBy,
@@ -35,8 +57,16 @@ impl StateFileKind {
         Self::SchemaIds,
     ];
 
-    pub(super) fn file_suffix(self) -> &'static str {
+    fn suffix(self) -> &'static str {
         match self {
+            Self::Checkpoint => "json",
+            Self::CheckpointCopy => "json.copy",
+            Self::MovedCheckpoint => "json.moved",
+            Self::CheckpointLock => "lock",
+            Self::Sequences => "sequences.sqlite",
+            Self::GivenUpEvents => "given-up.sqlite",
+            Self::ReplayedRows => "replayed-rows.sqlite",
+            Self::CleanupNotes => "cleanup",
             Self::FlagsRemoved => "flags",
             Self::FlagsRemovedInService => "service-flags",
             Self::StoodBy => "stood-by",
@@ -48,6 +78,30 @@ impl StateFileKind {
             Self::SchemaIds => "schema-ids",
         }
     }
+
+    pub(crate) fn file_name(self, pipeline: &str) -> String {
+        format!("{pipeline}.{}", self.suffix())
+    }
+
+    pub(crate) fn path(self, state_dir: &Path, pipeline: &str) -> PathBuf {
+        state_dir.join(self.file_name(pipeline))
+    }
+
+    /// The pipeline's name, which can have dots; `None` if the file is of another kind.
+    pub(crate) fn pipeline_of(self, file_name: &str) -> Option<&str> {
+        file_name.strip_suffix(self.suffix())?.strip_suffix('.')
+    }
+}
+
+/// The file with the furthest position up to which a sink's events were settled.
+pub(super) fn settled_file_path(state_dir: &Path, pipeline: &str, sink: &str) -> PathBuf {
+    state_dir.join(format!("{pipeline}.{}{SETTLED_SUFFIX}", encode_for_file_name(sink)))
+}
+
+pub(super) fn pipeline_of_settled_file(file_name: &str) -> Option<&str> {
+    // The encoded id of a sink has no dot.
+    let (pipeline, _sink) = file_name.strip_suffix(SETTLED_SUFFIX)?.rsplit_once('.')?;
+    Some(pipeline)
 }
 
 /// Percent-encodes a sink's id for use in a file name, so that the id cannot point to another folder.
@@ -60,4 +114,21 @@ pub(super) fn encode_for_file_name(sink: &str) -> String {
         }
     }
     name
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_name_has_one_kind_and_gives_back_a_pipeline_name_with_dots() {
+        let kinds = [&StateFileKind::CHECKPOINTS[..], &StateFileKind::ONE_LINE_FILES].concat();
+        for kind in &kinds {
+            let name = kind.file_name("orders.json");
+            let pipelines = Vec::from_iter(kinds.iter().filter_map(|other| other.pipeline_of(&name)));
+            assert_eq!(pipelines, ["orders.json"], "{name}");
+        }
+        let settled = settled_file_path(Path::new(""), "orders.eu", "kafka.1");
+        assert_eq!(pipeline_of_settled_file(settled.to_str().unwrap()), Some("orders.eu"));
+    }
 }

@@ -15,9 +15,9 @@ use crate::config::{
 use crate::observe::give_up::{GiveUp, GivenUp};
 use crate::sources::{ReadAhead, RecoveryOverride};
 use crate::status::{PipelineStatus, PlannedGiveUp, State};
-use crate::stores::dead_letters::given_up_events_file_name;
 use crate::stores::leftovers::has_pipeline_used_state_folder;
 use crate::stores::marks::PipelinePresence;
+use crate::stores::state_files::StateFileKind;
 use crate::supervisor::{self, RunOptions};
 
 const STATE_POLL: Duration = Duration::from_millis(50);
@@ -58,7 +58,7 @@ pub(in crate::cli) fn with_given_up_events_store(pipeline: Pipeline) -> Pipeline
 
 /// `owner` is the pipeline's name, now or before a renaming.
 pub(super) fn with_given_up_events_store_of(owner: &str, mut pipeline: Pipeline) -> Pipeline {
-    let path = given_up_events_file_name(owner).into();
+    let path = StateFileKind::GivenUpEvents.file_name(owner).into();
     pipeline.dead_letter = Some(DeadLetterConfig {
         place: DeadLetterStorage::File(DeadLetterFile { path, retention: None }),
         oversized: OversizedDeadLetter::Halt,
@@ -70,12 +70,12 @@ pub(super) fn with_given_up_events_store_of(owner: &str, mut pipeline: Pipeline)
 pub(super) fn uses_given_up_events_store(pipeline: &Pipeline) -> bool {
     let place = pipeline.dead_letter.as_ref().map(|config| &config.place);
     // The file may have the pipeline's earlier name.
-    let ending = given_up_events_file_name("");
+    let ending = StateFileKind::GivenUpEvents.file_name("");
     matches!(place, Some(DeadLetterStorage::File(file)) if file.path.to_string_lossy().ends_with(&ending))
 }
 
 pub(in crate::cli) fn has_given_up_events_file(pipeline: &Pipeline, state_dir: &Path) -> bool {
-    state_dir.join(given_up_events_file_name(&pipeline.name)).exists()
+    StateFileKind::GivenUpEvents.path(state_dir, &pipeline.name).exists()
 }
 
 /// Runs the pipeline up to the event. So the lock, the audit log and the order of writes are those of any other run.

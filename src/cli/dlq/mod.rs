@@ -26,7 +26,8 @@ use crate::config::Pipeline;
 use crate::model::report::error_text::error_chain;
 use crate::observe::logs;
 use crate::observe::logs::LogFormat;
-use crate::stores::dead_letters::{DeadLetterId, given_up_events_file_name};
+use crate::stores::dead_letters::DeadLetterId;
+use crate::stores::state_files::StateFileKind;
 
 pub(super) use filter::parse_time_argument;
 
@@ -96,7 +97,9 @@ struct DlqStoreArguments {
 impl DlqStoreArguments {
     fn with_chosen_dead_letter_store(&self, pipeline: Pipeline) -> Pipeline {
         let owner = self.pipeline.as_ref().unwrap_or(&pipeline.name).clone();
-        let has_file = self.chosen.state_dir().join(given_up_events_file_name(&owner)).exists();
+        let has_file = StateFileKind::GivenUpEvents
+            .path(self.chosen.state_dir(), &owner)
+            .exists();
         if self.given_up || (has_file && pipeline.dead_letter.is_none()) {
             return given_up::with_given_up_events_store_of(&owner, pipeline);
         }

@@ -13,6 +13,7 @@ use crate::stores::checkpoints::file::FileStore;
 use crate::stores::checkpoints::kafka::{KafkaStore, WrittenBy};
 use crate::stores::checkpoints::shared::SharedCheckpointStore;
 use crate::stores::checkpoints::{AnyCheckpointStore, CheckpointError, CheckpointOwner, CheckpointStore, Document};
+use crate::stores::state_files::StateFileKind;
 
 /// A pipeline and the checkpoint store to use: the store in the pipeline file, unless `--store` names another.
 pub(super) struct PipelineCheckpoint<'p> {
@@ -77,7 +78,7 @@ impl<'p> PipelineCheckpoint<'p> {
 
     /// The path of the pipeline's checkpoint file, whether or not the file exists.
     pub(super) fn file_path(&self) -> PathBuf {
-        FileStore::checkpoint_path(self.state_dir, &self.pipeline.name)
+        StateFileKind::Checkpoint.path(self.state_dir, &self.pipeline.name)
     }
 
     /// Describes the checkpoint store for messages to the operator.

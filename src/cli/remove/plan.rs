@@ -29,15 +29,16 @@ use crate::model::report::diagnosis::Diagnosis;
 use crate::model::report::error_text::error_chain;
 use crate::model::report::leftover::{Leftover, LeftoverKind, ReasonToKeep};
 use crate::model::report::shell::pipeline_arguments;
-use crate::sources::cleanup::{CleanupContext, KeptRowSet, ReplayedRowsFile};
+use crate::sources::cleanup::{CleanupContext, KeptRowSet};
 use crate::sources::database::keeps_log_before_checkpoint;
 use crate::sources::database::leftovers::{
     DatabaseRemovalStep, NeighbourPipeline, OwnershipEvidence, find_database_objects_to_remove,
 };
 use crate::sources::{PipelineIdentity, SourceError};
-use crate::stores::dead_letters::{DeadLetterCounter, given_up_events_file_name};
+use crate::stores::dead_letters::DeadLetterCounter;
 use crate::stores::leftovers::{self, StoreRemoval};
 use crate::stores::marks::{EarlierRunSearch, PipelinePresence};
+use crate::stores::state_files::StateFileKind;
 use crate::supervisor::new_pipeline_status;
 use crate::supervisor::unpublished::read_batches_to_log_end;
 
@@ -108,12 +109,11 @@ impl<'a> RemovalPlan<'a> {
         if saved.is_some() {
             stored = leftovers::find_delivered_row_stores(pipeline, state_dir).await?;
             stored.extend(leftovers::find_sqlite_files(
-                &state_dir.join(given_up_events_file_name(&pipeline.name)),
+                StateFileKind::GivenUpEvents,
+                &pipeline.name,
+                state_dir,
             ));
         }
-        stored.extend(leftovers::find_sqlite_files(
-            &ReplayedRowsFile::new(state_dir, pipeline).path,
-        ));
         stored.extend(leftovers::find_state_files(&pipeline.name, state_dir));
         stored.extend(
             checkpoint

@@ -13,6 +13,7 @@ use super::unmarked_rows::{RowsNotMarkedDelivered, UnnotedRow};
 use crate::config::{Pipeline, SinkConfig};
 use crate::model::receipt::{RowDigest, SchemaStamps};
 use crate::stores::delivered::DeliveryNote;
+use crate::stores::state_files::StateFileKind;
 
 #[derive(Debug, thiserror::Error)]
 #[error(
@@ -72,7 +73,7 @@ impl ReplayedRowsFile {
     pub(crate) fn new(state_dir: &Path, pipeline: &Pipeline) -> Self {
         let sinks = pipeline.sinks_counted_by_cleanup();
         Self {
-            path: state_dir.join(format!("{}.replayed-rows.sqlite", pipeline.name)),
+            path: StateFileKind::ReplayedRows.path(state_dir, &pipeline.name),
             sinks: sinks.map(|sink| ReplayedSink::new(pipeline, sink)).collect(),
         }
     }

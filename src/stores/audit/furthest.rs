@@ -9,7 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::model::position::Position;
-use crate::stores::state_files::encode_for_file_name;
+use crate::stores::state_files::settled_file_path;
 
 use super::files::path_with_suffix;
 
@@ -20,11 +20,9 @@ pub(super) struct FurthestPositionFile {
 }
 
 impl FurthestPositionFile {
-    /// Names the file `<pipeline>.<sink>.settled` in the state directory.
     pub(super) fn new(state_dir: &Path, pipeline: &str, sink: &str) -> Self {
-        let name = format!("{pipeline}.{}.settled", encode_for_file_name(sink));
         Self {
-            path: state_dir.join(name),
+            path: settled_file_path(state_dir, pipeline, sink),
         }
     }
 

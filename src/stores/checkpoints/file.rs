@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use crate::model::position::Position;
 use crate::stores::atomic_file::write_atomically;
+use crate::stores::state_files::StateFileKind;
 
 use super::AcceptedGapTracker;
 use super::document::{Document, DocumentError, VERSION};
@@ -87,7 +88,7 @@ impl FileStore {
             source,
         };
         fs::create_dir_all(folder).map_err(failed)?;
-        let path = Self::lock_path(folder, pipeline);
+        let path = StateFileKind::CheckpointLock.path(folder, pipeline);
         let failed = |source| FileStoreError::Lock {
             path: path.clone(),
             source,
@@ -110,7 +111,7 @@ impl FileStore {
         }
         Ok(Self {
             folder: folder.to_owned(),
-            path: Self::checkpoint_path(folder, pipeline),
+            path: StateFileKind::Checkpoint.path(folder, pipeline),
             checkpoint_owner,
             gap: AcceptedGapTracker::default(),
             _lock: lock,
@@ -123,20 +124,11 @@ impl FileStore {
     /// # Errors
     /// [`FileStoreError::Leftover`] if the file exists.
     pub fn check_no_leftover_file(folder: &Path, pipeline: &str) -> Result<(), FileStoreError> {
-        let path = Self::checkpoint_path(folder, pipeline);
+        let path = StateFileKind::Checkpoint.path(folder, pipeline);
         match path.exists() {
             true => Err(FileStoreError::Leftover { path }),
             false => Ok(()),
         }
-    }
-
-    /// The path of a pipeline's checkpoint file in the state folder.
-    pub fn checkpoint_path(folder: &Path, pipeline: &str) -> PathBuf {
-        folder.join(format!("{pipeline}.json"))
-    }
-
-    pub(in crate::stores) fn lock_path(folder: &Path, pipeline: &str) -> PathBuf {
-        folder.join(format!("{pipeline}.lock"))
     }
 
     /// Renames the checkpoint file to `<pipeline>.json.moved`, replacing any file of that name. Returns the new path.
@@ -144,7 +136,7 @@ impl FileStore {
     /// # Errors
     /// [`FileStoreError::SetAside`] if the rename fails.
     pub fn rename_with_moved_suffix(self) -> Result<PathBuf, FileStoreError> {
-        let to = self.path.with_extension("json.moved");
+        let to = StateFileKind::MovedCheckpoint.path(&self.folder, &self.checkpoint_owner.pipeline);
         let renamed = fs::rename(&self.path, &to).and_then(|()| File::open(&self.folder)?.sync_all());
         match renamed {
             Ok(()) => Ok(to),
@@ -182,7 +174,7 @@ impl FileStore {
     /// The checkpoint file is unreadable, damaged, of another version, or belongs to another pipeline or source.
     pub fn peek_position(folder: &Path, pipeline: &str, source: &str) -> Result<Option<Position>, FileStoreError> {
         Ok(
-            read_checkpoint_file(&Self::checkpoint_path(folder, pipeline), pipeline, source)?
+            read_checkpoint_file(&StateFileKind::Checkpoint.path(folder, pipeline), pipeline, source)?
                 .map(|document| document.position),
         )
     }

@@ -17,6 +17,7 @@ use crate::model::position::Position;
 use crate::model::report::finding::Finding;
 use crate::stores::audit::AuditLogError;
 use crate::stores::disk::{PathRequirement, RequiredWritablePath};
+use crate::stores::state_files::StateFileKind;
 use file::FileStore;
 use kafka::{KafkaStore, WrittenBy};
 use shared::SharedCheckpointStore;
@@ -65,7 +66,7 @@ pub(crate) fn check_checkpoint_store(pipeline: &Pipeline, state_dir: &Path) -> O
         path: state_dir.to_owned(),
         key: "--state-dir",
         needs: PathRequirement::Folder,
-        opened_with: vec![FileStore::lock_path(state_dir, &pipeline.name)],
+        opened_with: vec![StateFileKind::CheckpointLock.path(state_dir, &pipeline.name)],
     };
     let is_needed =
         pipeline.checkpoint == CheckpointConfig::File || pipeline.audit.is_some() || pipeline.dispatches.is_some();
@@ -91,9 +92,11 @@ pub(crate) async fn peek_checkpoint(
                 .read_document()
                 .await?
         }
-        (CheckpointConfig::File | CheckpointConfig::Kafka(_), _) => {
-            file::read_checkpoint_file(&FileStore::checkpoint_path(state_dir, name), name, pipeline.source.id())?
-        }
+        (CheckpointConfig::File | CheckpointConfig::Kafka(_), _) => file::read_checkpoint_file(
+            &StateFileKind::Checkpoint.path(state_dir, name),
+            name,
+            pipeline.source.id(),
+        )?,
     };
     if pipeline.checkpoint != CheckpointConfig::File {
         FileStore::check_no_leftover_file(state_dir, name)?;

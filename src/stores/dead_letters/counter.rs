@@ -12,6 +12,7 @@ use crate::config::{self, DeadLetterStorage, Pipeline, SharedStorage};
 use crate::model::delivery::DeliveryError;
 use crate::status::DeadLetterCounts;
 use crate::stores::shared;
+use crate::stores::state_files::StateFileKind;
 
 /// The maximum number of dead letters that are counted in a Kafka topic. This limit bounds the memory.
 const MOST_IN_TOPIC: usize = 1_000_000;
@@ -51,15 +52,10 @@ struct DeadLetterTopicCounter {
     letters: BTreeMap<DeadLetterId, bool>,
 }
 
-/// The file in the state folder that takes the given-up events of a pipeline without `spec.dead_letter`.
-pub(crate) fn given_up_events_file_name(pipeline: &str) -> String {
-    format!("{pipeline}.given-up.sqlite")
-}
-
 impl DeadLetterCounter {
     /// Returns `None` if the pipeline has no file of given-up events.
     pub(crate) fn for_given_up_events_file(pipeline: &str, state_dir: &Path) -> Option<Self> {
-        let path = state_dir.join(given_up_events_file_name(pipeline));
+        let path = StateFileKind::GivenUpEvents.path(state_dir, pipeline);
         path.exists().then(|| Self {
             pipeline: pipeline.to_owned(),
             place: CountedStore::File(path),

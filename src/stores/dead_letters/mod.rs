@@ -20,7 +20,7 @@ use crate::model::report::finding::Finding;
 use crate::model::time::calendar::format_rfc3339_millis;
 use crate::stores::disk::RequiredWritablePath;
 
-pub(crate) use counter::{DeadLetterCounter, given_up_events_file_name};
+pub(crate) use counter::DeadLetterCounter;
 pub(crate) use shared::SharedDeadLetters;
 pub use store::{DeadLetterRow, DeadLetterStore, DeadLetterStoreError};
 pub(crate) use topic::{

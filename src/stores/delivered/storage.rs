@@ -9,6 +9,7 @@ use crate::config::{CheckpointConfig, Pipeline};
 use crate::model::delivery::DeliveryError;
 use crate::stores::atomic_file;
 use crate::stores::shared::{DocumentCollection, SharedStoreClient};
+use crate::stores::state_files::StateFileKind;
 
 pub(crate) enum NoteStorage {
     /// A folder with one file for each note.
@@ -26,7 +27,7 @@ impl NoteStorage {
                 DeliveryNoteTopic::from_pipeline(pipeline).map(Self::Topic)
             }
         };
-        let folder = Self::Folder(state_dir.join(format!("{}.cleanup", pipeline.name)));
+        let folder = Self::Folder(StateFileKind::CleanupNotes.path(state_dir, &pipeline.name));
         on_server.into_iter().chain([folder]).collect()
     }
 

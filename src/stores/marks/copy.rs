@@ -9,6 +9,7 @@ use crate::config::Pipeline;
 use crate::model::position::Position;
 use crate::stores::atomic_file;
 use crate::stores::checkpoints::{CheckpointError, CheckpointOwner, CheckpointStore};
+use crate::stores::state_files::StateFileKind;
 
 /// How old the copy may get while the pipeline runs.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -35,7 +36,7 @@ impl<S> StoreWithLocalCopy<S> {
         Self {
             store,
             folder: state_dir.to_owned(),
-            path: super::checkpoint_copy_path(state_dir, &pipeline.name),
+            path: StateFileKind::CheckpointCopy.path(state_dir, &pipeline.name),
             checkpoint_owner: CheckpointOwner::from_pipeline(pipeline),
             written: None,
             latest: None,

@@ -4,11 +4,10 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use super::{EarlierRunMark, EarlierRunSearch, FoundMarks, MarkOrigin, StateFileKind};
+use super::{EarlierRunMark, EarlierRunSearch, FoundMarks, MarkOrigin};
 use crate::stores::checkpoints::Document;
+use crate::stores::state_files::{StateFileKind, pipeline_of_settled_file};
 
-/// A checkpoint, its copy, and a checkpoint that `position import` has moved to a server.
-pub(in crate::stores) const CHECKPOINT_ENDINGS: [&str; 3] = ["json", "json.copy", "json.moved"];
 /// A larger file is something else than a checkpoint.
 const MOST_BYTES: u64 = 16 << 20;
 
@@ -23,35 +22,28 @@ pub(super) fn find_earlier_runs_in_state_folder(search: &EarlierRunSearch, marks
         }
     };
     for path in entries.flatten().map(|entry| entry.path()) {
-        let file_name = path.file_name().and_then(|name| name.to_str());
-        let Some((name, ending)) = file_name.and_then(split_pipeline_name_and_suffix) else {
+        let Some(file_name) = path.file_name().and_then(|name| name.to_str()) else {
             continue;
         };
-        let is_checkpoint = CHECKPOINT_ENDINGS.contains(&ending) && !search.is_sibling_pipeline(name);
+        let checkpoint_of = StateFileKind::CHECKPOINTS
+            .iter()
+            .find_map(|kind| kind.pipeline_of(file_name))
+            .filter(|name| !search.is_sibling_pipeline(name));
+        let shows_run_of = checkpoint_of
+            .or(pipeline_of_settled_file(file_name))
+            .or(StateFileKind::StoodBy.pipeline_of(file_name));
         let place = MarkOrigin::File(path.clone());
-        let shows_run = is_checkpoint || ending.ends_with(".settled") || ending == StateFileKind::StoodBy.file_suffix();
-        match is_checkpoint.then(|| try_read_checkpoint(&path)).flatten() {
+        match checkpoint_of.and_then(|_| try_read_checkpoint(&path)) {
             Some(document) => marks
                 .found
                 .push(EarlierRunMark::from_checkpoint(document, place, pipeline)),
             // A damaged copy still shows a run. The audit log writes `settled` only after an event.
-            None if name == pipeline.name && shows_run => {
+            None if shows_run_of == Some(pipeline.name.as_str()) => {
                 marks.found.push(EarlierRunMark::without_checkpoint(pipeline, place));
             }
             None => {}
         }
     }
-}
-
-/// Splits a file's name into the pipeline's name, which can have dots, and the ending.
-fn split_pipeline_name_and_suffix(file_name: &str) -> Option<(&str, &str)> {
-    let dots_in_ending = usize::from(
-        [".copy", ".moved", ".settled"]
-            .iter()
-            .any(|last| file_name.ends_with(last)),
-    );
-    let (dot, _) = file_name.rmatch_indices('.').nth(dots_in_ending)?;
-    Some((&file_name[..dot], &file_name[dot + 1..]))
 }
 
 /// `None` if the file is missing or holds no checkpoint.

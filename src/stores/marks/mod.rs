@@ -9,7 +9,7 @@ mod servers;
 mod temporary_folder;
 
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::config::Pipeline;
@@ -150,10 +150,6 @@ impl EarlierRunSearch {
     }
 
     fn checkpoint_copy_path(&self) -> PathBuf {
-        checkpoint_copy_path(&self.state_dir, &self.pipeline.name)
+        StateFileKind::CheckpointCopy.path(&self.state_dir, &self.pipeline.name)
     }
-}
-
-fn checkpoint_copy_path(state_dir: &Path, pipeline: &str) -> PathBuf {
-    state_dir.join(format!("{pipeline}.json.copy"))
 }

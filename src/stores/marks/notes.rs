@@ -17,7 +17,7 @@ pub(crate) struct OneLineStateFile {
 
 impl OneLineStateFile {
     pub(crate) fn new(state_dir: &Path, pipeline: &str, kind: StateFileKind) -> Self {
-        let path = state_dir.join(format!("{pipeline}.{}", kind.file_suffix()));
+        let path = kind.path(state_dir, pipeline);
         Self { path }
     }
 

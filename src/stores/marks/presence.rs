@@ -4,7 +4,6 @@ use std::fs::{File, TryLockError};
 use std::path::Path;
 
 use super::{OneLineStateFile, StateFileKind};
-use crate::stores::checkpoints::file::FileStore;
 
 /// Lasts while a process has a pipeline, also a paused or failed one that holds no lock on a server.
 #[derive(Debug)]
@@ -28,7 +27,7 @@ impl PipelinePresence {
     }
 
     pub(crate) fn is_checkpoint_file_locked(state_dir: &Path, pipeline: &str) -> bool {
-        is_locked(&FileStore::lock_path(state_dir, pipeline))
+        is_locked(&StateFileKind::CheckpointLock.path(state_dir, pipeline))
     }
 }
 

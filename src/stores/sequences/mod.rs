@@ -19,6 +19,7 @@ use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
 use crate::model::report::finding::Finding;
 use crate::stores::disk::RequiredWritablePath;
+use crate::stores::state_files::StateFileKind;
 
 pub(crate) use checkpoint::StoreWithSequences;
 pub(crate) use numbers::{OutOfSequence, SequenceFaultAction, SequenceNumbers};
@@ -67,13 +68,9 @@ impl SequenceState {
     }
 }
 
-pub(super) fn sequences_file_path(state_dir: &Path, pipeline: &str) -> PathBuf {
-    state_dir.join(format!("{pipeline}.sequences.sqlite"))
-}
-
 /// Checks that the file for sequence numbers can be written, if a processor needs it. The check creates nothing.
 pub(crate) fn check_sequence_store(pipeline: &Pipeline, state_dir: &Path) -> Option<Finding> {
-    let path = sequences_file_path(state_dir, &pipeline.name);
+    let path = StateFileKind::Sequences.path(state_dir, &pipeline.name);
     let place = RequiredWritablePath::for_sqlite("sequence numbers", path, "--state-dir");
     pipeline
         .has_stateful_validation_rules()
@@ -83,7 +80,7 @@ pub(crate) fn check_sequence_store(pipeline: &Pipeline, state_dir: &Path) -> Opt
 impl PipelineSequenceNumbers {
     pub(crate) fn new(state_dir: &Path, pipeline: &str) -> Self {
         Self {
-            path: sequences_file_path(state_dir, pipeline),
+            path: StateFileKind::Sequences.path(state_dir, pipeline),
             kept: Mutex::default(),
         }
     }
