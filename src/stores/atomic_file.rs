@@ -2,16 +2,38 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-pub(in crate::stores) fn write_atomically(folder: &Path, path: &Path, text: &[u8]) -> io::Result<()> {
-    let temporary = path.with_added_extension("new");
-    let mut file = File::create(&temporary)?;
-    file.write_all(text)?;
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Survives {
+    /// Nothing is synced. After a power loss, the file may be outdated or empty.
+    Kill,
+    PowerLoss,
+}
+
+/// The temporary file of [`write()`]. A failed write leaves it behind.
+pub(super) fn draft_path(path: &Path) -> PathBuf {
+    path.with_added_extension("new")
+}
+
+pub(super) fn write(path: &Path, content: &[u8], survives: Survives) -> io::Result<()> {
+    write_through_draft(&draft_path(path), path, content, survives)
+}
+
+pub(super) fn write_through_draft(draft: &Path, path: &Path, content: &[u8], survives: Survives) -> io::Result<()> {
+    let mut file = File::create(draft)?;
+    file.write_all(content)?;
+    if survives == Survives::Kill {
+        return fs::rename(draft, path);
+    }
     file.sync_all()?;
-    fs::rename(&temporary, path)?;
-    // The rename is durable only after the folder is synced.
-    File::open(folder)?.sync_all()
+    rename_durably(draft, path)
+}
+
+/// A rename is durable only after its folder is synced.
+pub(super) fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to)?;
+    sync_folder(parent_folder(to))
 }
 
 pub(super) fn parent_folder(path: &Path) -> &Path {

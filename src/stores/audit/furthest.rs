@@ -9,9 +9,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::model::position::Position;
+use crate::stores::atomic_file::{self, Survives};
 use crate::stores::state_files::settled_file_path;
-
-use super::files::path_with_suffix;
 
 /// The file that holds the furthest position up to which one sink's events were settled.
 #[derive(Debug)]
@@ -41,9 +40,7 @@ impl FurthestPositionFile {
     }
 
     pub(super) fn write(&self, position: &Position) -> io::Result<()> {
-        let temporary = path_with_suffix(&self.path, "new");
-        fs::write(&temporary, serde_json::to_vec(position)?)?;
-        fs::rename(&temporary, &self.path)
+        atomic_file::write(&self.path, &serde_json::to_vec(position)?, Survives::Kill)
     }
 }
 

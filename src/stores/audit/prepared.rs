@@ -3,14 +3,14 @@
 //! A sink has one commit in progress at a time, so one file is enough. The file also names the position that is being
 //! committed. After a crash, the lines are valid if the sink's last committed position equals that position.
 
-use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
 use crate::model::position::Position;
-use crate::stores::atomic_file::{parent_folder, sync_folder};
+use crate::stores::atomic_file::{self, Survives};
 use crate::stores::state_files::encode_for_file_name;
 
 use super::files::path_with_suffix;
@@ -40,12 +40,7 @@ impl PreparedLinesFile {
 
     /// Replaces the file atomically. The new content is durable when this returns.
     pub(super) fn write(&self, prepared: &PreparedLines) -> io::Result<()> {
-        let temporary = path_with_suffix(&self.path, "new");
-        let mut file = File::create(&temporary)?;
-        file.write_all(&serde_json::to_vec(prepared)?)?;
-        file.sync_all()?;
-        fs::rename(&temporary, &self.path)?;
-        sync_folder(parent_folder(&self.path))
+        atomic_file::write(&self.path, &serde_json::to_vec(prepared)?, Survives::PowerLoss)
     }
 
     pub(super) fn read(&self) -> io::Result<Option<PreparedLines>> {

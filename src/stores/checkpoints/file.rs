@@ -8,7 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::model::position::Position;
-use crate::stores::atomic_file::write_atomically;
+use crate::stores::atomic_file::{self, Survives};
 use crate::stores::state_files::StateFileKind;
 
 use super::AcceptedGapTracker;
@@ -137,8 +137,7 @@ impl FileStore {
     /// [`FileStoreError::SetAside`] if the rename fails.
     pub fn rename_with_moved_suffix(self) -> Result<PathBuf, FileStoreError> {
         let to = StateFileKind::MovedCheckpoint.path(&self.folder, &self.checkpoint_owner.pipeline);
-        let renamed = fs::rename(&self.path, &to).and_then(|()| File::open(&self.folder)?.sync_all());
-        match renamed {
+        match atomic_file::rename_durably(&self.path, &to) {
             Ok(()) => Ok(to),
             Err(source) => Err(FileStoreError::SetAside {
                 path: self.path,
@@ -158,9 +157,10 @@ impl FileStore {
     }
 
     async fn save_document(&self, document: Document) -> Result<(), FileStoreError> {
-        let (folder, path) = (self.folder.clone(), self.path.clone());
-        let written =
-            tokio::task::spawn_blocking(move || write_atomically(&folder, &path, &document.to_pretty_json()?));
+        let path = self.path.clone();
+        let written = tokio::task::spawn_blocking(move || {
+            atomic_file::write(&path, &document.to_pretty_json()?, Survives::PowerLoss)
+        });
         let written = written.await.unwrap_or_else(|panic| Err(io::Error::other(panic)));
         written.map_err(|source| FileStoreError::Save {
             path: self.path.clone(),

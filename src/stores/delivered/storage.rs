@@ -7,7 +7,7 @@ use super::note::NoteId;
 use super::topic::DeliveryNoteTopic;
 use crate::config::{CheckpointConfig, Pipeline};
 use crate::model::delivery::DeliveryError;
-use crate::stores::atomic_file;
+use crate::stores::atomic_file::{self, Survives};
 use crate::stores::shared::{DocumentCollection, SharedStoreClient};
 use crate::stores::state_files::StateFileKind;
 
@@ -77,8 +77,8 @@ impl NoteStorage {
                     fs::create_dir_all(folder)?;
                     let path = folder.join(id.to_string());
                     // A full disk must not fill up further with the halves of notes.
-                    atomic_file::write_atomically(folder, &path, text.as_bytes())
-                        .inspect_err(|_| drop(fs::remove_file(path.with_extension("new"))))
+                    atomic_file::write(&path, text.as_bytes(), Survives::PowerLoss)
+                        .inspect_err(|_| drop(fs::remove_file(atomic_file::draft_path(&path))))
                 };
                 run_in_folder(folder, write).await
             }

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::config::Pipeline;
 use crate::model::position::Position;
-use crate::stores::atomic_file;
+use crate::stores::atomic_file::{self, Survives};
 use crate::stores::checkpoints::{CheckpointError, CheckpointOwner, CheckpointStore};
 use crate::stores::state_files::StateFileKind;
 
@@ -19,7 +19,6 @@ const INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(crate) struct StoreWithLocalCopy<S> {
     store: S,
-    folder: PathBuf,
     path: PathBuf,
     checkpoint_owner: CheckpointOwner,
     /// The position that this session has last written or tried, and when.
@@ -35,7 +34,6 @@ impl<S> StoreWithLocalCopy<S> {
     pub(crate) fn new(store: S, pipeline: &Pipeline, state_dir: &Path) -> Self {
         Self {
             store,
-            folder: state_dir.to_owned(),
             path: StateFileKind::CheckpointCopy.path(state_dir, &pipeline.name),
             checkpoint_owner: CheckpointOwner::from_pipeline(pipeline),
             written: None,
@@ -54,15 +52,12 @@ impl<S> StoreWithLocalCopy<S> {
     }
 
     async fn write_local_copy(&mut self, position: Position, is_final: bool) {
-        let (folder, path, mut document) = (
-            self.folder.clone(),
-            self.path.clone(),
-            self.checkpoint_owner.build_document(&position),
-        );
+        let path = self.path.clone();
+        let mut document = self.checkpoint_owner.build_document(&position);
         document.is_final = is_final;
         let writing = tokio::task::spawn_blocking(move || {
-            std::fs::create_dir_all(&folder)?;
-            atomic_file::write_atomically(&folder, &path, &document.to_pretty_json()?)
+            std::fs::create_dir_all(atomic_file::parent_folder(&path))?;
+            atomic_file::write(&path, &document.to_pretty_json()?, Survives::PowerLoss)
         });
         let result = writing.await.unwrap_or_else(|panic| Err(std::io::Error::other(panic)));
         if let (Err(error), false, true) = (&result, self.has_failed, self.is_needed) {

@@ -7,6 +7,7 @@ use std::{fs, io};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::stores::atomic_file::{self, Survives};
 use crate::stores::state_files::StateFileKind;
 
 /// A file with one line. A failure to write it does not stop the pipeline.
@@ -47,10 +48,8 @@ impl OneLineStateFile {
         if self.read().as_deref() == Some(line) {
             return Ok(());
         }
-        let created = self.path.parent().map_or(Ok(()), fs::create_dir_all);
-        // A kill must not leave half a note.
+        fs::create_dir_all(atomic_file::parent_folder(&self.path))?;
         let draft = self.path.with_added_extension("tmp");
-        let written = created.and_then(|()| fs::write(&draft, format!("{line}\n")));
-        written.and_then(|()| fs::rename(&draft, &self.path))
+        atomic_file::write_through_draft(&draft, &self.path, format!("{line}\n").as_bytes(), Survives::Kill)
     }
 }
