@@ -190,6 +190,18 @@ impl PipelineStatus {
         }
     }
 
+    /// `i64::MAX` if no event is in flight.
+    fn oldest_in_flight_us(&self) -> i64 {
+        // Sort the youngest first, so that a quorum is judged by its fastest sinks.
+        let oldest =
+            self.values_of_required_or_quorum_sinks(|status| Reverse(status.oldest_us.load(Ordering::Relaxed)));
+        oldest.into_iter().max().map_or(i64::MAX, |Reverse(oldest)| oldest)
+    }
+
+    fn sum_in_flight(&self, amount: impl Fn(&Self) -> u64) -> u64 {
+        self.values_of_required_or_quorum_sinks(amount).into_iter().sum()
+    }
+
     /// Describes the sink problems that keep the pipeline's position from advancing.
     fn describe_blocking_sink_problems(&self, sinks: &[SinkSnapshot], max_attempts: Option<u32>) -> Option<String> {
         let told = |sink: &SinkSnapshot| {
@@ -224,16 +236,9 @@ impl PipelineStatus {
         // Read the pause flags before the in-flight counts, so that the counts include every record sent before the
         // pause.
         let rests = self.sink_statuses().all(|status| status.rests.load(Ordering::Acquire));
-        // Sort the youngest first, so that a quorum is judged by its fastest sinks.
-        let oldest =
-            self.values_of_required_or_quorum_sinks(|status| Reverse(status.oldest_us.load(Ordering::Relaxed)));
-        let in_flight_us = oldest.into_iter().max().map_or(i64::MAX, |Reverse(oldest)| oldest);
-        let in_flight_bytes =
-            self.values_of_required_or_quorum_sinks(|status| status.in_flight_bytes.load(Ordering::Relaxed));
-        let in_flight_bytes = in_flight_bytes.into_iter().sum();
-        let in_flight_records =
-            self.values_of_required_or_quorum_sinks(|status| status.in_flight_records.load(Ordering::Relaxed));
-        let in_flight_records = in_flight_records.into_iter().sum();
+        let in_flight_us = self.oldest_in_flight_us();
+        let in_flight_bytes = self.sum_in_flight(|status| status.in_flight_bytes.load(Ordering::Relaxed));
+        let in_flight_records = self.sum_in_flight(|status| status.in_flight_records.load(Ordering::Relaxed));
         let log = self.lock_log_progress();
         let pending_us = log.oldest_pending_time_us().unwrap_or(i64::MAX);
         let (read, acked) = (log.read.clone(), log.acked.clone());
@@ -253,12 +258,13 @@ impl PipelineStatus {
         let registry_trouble = all()
             .filter(|(status, _)| status.required || self.quorum.is_some())
             .find_map(|(_, inner)| inner.registry_trouble.clone());
-        let all_sinks = SumOfSinks::from_sinks(all().map(|(_, inner)| inner));
+        let mut all_sinks = SumOfSinks::from_sinks(all().map(|(_, inner)| inner));
         drop(further);
         let trouble_of_sinks = self.describe_blocking_sink_problems(&sinks, max_attempts);
         let (state, since) = inner.displayed_state();
         if state.is_stopped_or_failed() {
             stalled = Duration::ZERO;
+            all_sinks.denied.clear();
         }
         let troubles = PartProblems {
             source: inner.source_trouble.as_deref(),
@@ -276,11 +282,7 @@ impl PipelineStatus {
         StatusSnapshot {
             ready: state::check_readiness(&inner.state, &not_ready),
             not_captured: inner.not_captured.clone(),
-            denied: if state.is_stopped_or_failed() {
-                Vec::new()
-            } else {
-                all_sinks.denied
-            },
+            denied: all_sinks.denied,
             left_out: inner.left_out.clone(),
             left_out_earlier: inner.has_left_out,
             state,

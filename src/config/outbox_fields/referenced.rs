@@ -106,60 +106,11 @@ fn is_ordered_by_key(sink: &SinkConfig) -> bool {
 pub(super) fn fields_needed_for_record(outbox: &OutboxConfig, sinks: &[&SinkConfig]) -> Vec<ReferencedField> {
     use FieldPurpose::{Key, Optional, Required};
     let needs_key = sinks.iter().any(|sink| is_ordered_by_key(sink) && sink.key().is_none());
-    let needs_payload = sinks
-        .iter()
-        .any(|sink| *sink.payload_source() == SinkPayloadSource::Usual);
-    let (columns, defaults) = (&outbox.columns, OutboxColumns::default());
+    let columns = &outbox.columns;
     let additional = Required.optional_unless(outbox.on_missing == OnMissing::Reject);
     let keying = Key.optional_unless(needs_key && outbox.key.is_none());
-    let [id, default_id] = [columns, &defaults].map(|columns| columns.event_id.name().map(str::to_owned));
     let named = |setting: &str, name: &str, purpose| ReferencedField::new(OUTBOX_PROCESSOR, setting, name, purpose);
-    let mut fields = Vec::new();
-    for (key, name, default, purpose) in [
-        (
-            "aggregate_id",
-            Some(&columns.aggregate_id),
-            Some(&defaults.aggregate_id),
-            keying,
-        ),
-        (
-            "aggregate_type",
-            Some(&columns.aggregate_type),
-            Some(&defaults.aggregate_type),
-            match outbox.raw_payload && outbox.header_names.aggregate_type.is_none() {
-                true => FieldPurpose::Unsent,
-                false => Optional,
-            },
-        ),
-        (
-            "event_type",
-            Some(&columns.event_type),
-            Some(&defaults.event_type),
-            Optional,
-        ),
-        ("event_id", id.as_ref(), default_id.as_ref(), Optional),
-        ("payload", needs_payload.then_some(&columns.payload), None, Required),
-        (
-            "topic",
-            columns.topic.as_ref(),
-            None,
-            FieldPurpose::Destination.optional_unless(outbox.topic.is_none()),
-        ),
-        (
-            "timestamp",
-            columns.timestamp.as_ref().map(|column| &column.name),
-            None,
-            additional,
-        ),
-        ("partition", columns.partition.as_ref(), None, additional),
-        ("headers", columns.headers.as_ref(), None, additional),
-        ("trace", columns.trace.as_ref(), None, Optional),
-    ] {
-        fields.extend(name.map(|name| ReferencedField {
-            is_default: Some(name) == default,
-            ..named(&format!("columns.{key}"), name, purpose)
-        }));
-    }
+    let mut fields = fields_named_in_columns(outbox, sinks, keying, additional);
     if outbox.strict {
         let standard = [&columns.aggregate_id, &columns.aggregate_type, &columns.event_type];
         fields.extend(standard.map(|name| named("strict", name, Required)));
@@ -216,6 +167,69 @@ pub(super) fn fields_needed_for_record(outbox: &OutboxConfig, sinks: &[&SinkConf
                 .map(|name| named("idempotency_key", name, additional)),
         ),
         None => {}
+    }
+    fields
+}
+
+/// `keying` is the purpose of the aggregate's id, and `additional` is the purpose of a field that `on_missing` governs.
+fn fields_named_in_columns(
+    outbox: &OutboxConfig,
+    sinks: &[&SinkConfig],
+    keying: FieldPurpose,
+    additional: FieldPurpose,
+) -> Vec<ReferencedField> {
+    use FieldPurpose::{Optional, Required};
+    let needs_payload = sinks
+        .iter()
+        .any(|sink| *sink.payload_source() == SinkPayloadSource::Usual);
+    let columns = &outbox.columns;
+    let defaults = OutboxColumns::default();
+    let [id, default_id] = [columns, &defaults].map(|columns| columns.event_id.name().map(str::to_owned));
+    let mut fields = Vec::new();
+    for (key, name, default, purpose) in [
+        (
+            "aggregate_id",
+            Some(&columns.aggregate_id),
+            Some(&defaults.aggregate_id),
+            keying,
+        ),
+        (
+            "aggregate_type",
+            Some(&columns.aggregate_type),
+            Some(&defaults.aggregate_type),
+            match outbox.raw_payload && outbox.header_names.aggregate_type.is_none() {
+                true => FieldPurpose::Unsent,
+                false => Optional,
+            },
+        ),
+        (
+            "event_type",
+            Some(&columns.event_type),
+            Some(&defaults.event_type),
+            Optional,
+        ),
+        ("event_id", id.as_ref(), default_id.as_ref(), Optional),
+        ("payload", needs_payload.then_some(&columns.payload), None, Required),
+        (
+            "topic",
+            columns.topic.as_ref(),
+            None,
+            FieldPurpose::Destination.optional_unless(outbox.topic.is_none()),
+        ),
+        (
+            "timestamp",
+            columns.timestamp.as_ref().map(|column| &column.name),
+            None,
+            additional,
+        ),
+        ("partition", columns.partition.as_ref(), None, additional),
+        ("headers", columns.headers.as_ref(), None, additional),
+        ("trace", columns.trace.as_ref(), None, Optional),
+    ] {
+        fields.extend(name.map(|name| ReferencedField {
+            is_default: Some(name) == default,
+            ..ReferencedField::new(OUTBOX_PROCESSOR, &format!("columns.{key}"), name, purpose)
+        }));
     }
     fields
 }

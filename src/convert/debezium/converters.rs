@@ -241,7 +241,19 @@ fn resolve_kafka_connect_converter(
     if converter != Converter::Other {
         conversion.report_converted(&given.option, path_of_format_setting(of));
     }
-    for (name, given) in &settings {
+    report_converter_settings(conversion, of, converter, &settings, prefix);
+    (converter, given.option)
+}
+
+/// Only the settings whose names begin with `prefix` are the converter's own.
+fn report_converter_settings(
+    conversion: &mut ConversionState,
+    of: &str,
+    converter: Converter,
+    settings: &[(String, ConnectorOption)],
+    prefix: &str,
+) {
+    for (name, given) in settings {
         match (converter, name.strip_prefix(prefix).unwrap_or_default()) {
             (Converter::Json { .. }, "schemas.enable") => {
                 conversion.report_converted(&given.option, path_of_format_setting(of))
@@ -257,7 +269,6 @@ fn resolve_kafka_connect_converter(
             _ => conversion.report_not_needed(&given.option, "tailpost sends payloads unchanged"),
         }
     }
-    (converter, given.option)
 }
 
 /// Converter settings have no effect if no converter is named beside them.

@@ -208,19 +208,7 @@ fn build_pipeline(
         ));
         transforms::other_transforms::report_predicate_and_unknown_options(conversion, share.router);
     }
-    for other in others {
-        if formats.cloudevents.is_some() && cloudevents::only_copies_metadata_to_headers(&other) {
-            let text = "tailpost writes CloudEvents without these headers, and does not send them";
-            transforms::other_transforms::report_outcome_for_transform(
-                conversion,
-                other,
-                OptionOutcome::Different,
-                text.to_owned(),
-            );
-        } else {
-            transforms::other_transforms::report_unconverted_transform(conversion, other);
-        }
-    }
+    report_other_transforms(conversion, others, formats.cloudevents.is_some());
     let ordinary = conversion.has_ordinary.then_some((&prefix.given, database));
     let mut sink = match queues::build_queue_sink(conversion, &mut processors, ordinary) {
         Some(queue) => queue,
@@ -245,6 +233,22 @@ fn build_pipeline(
     root.set("metadata", YamlNode::Mapping(metadata), "");
     root.set("spec", YamlNode::Mapping(spec), "");
     Ok(root)
+}
+
+fn report_other_transforms(conversion: &mut ConversionState, others: Vec<Transform>, writes_cloudevents: bool) {
+    for other in others {
+        if writes_cloudevents && cloudevents::only_copies_metadata_to_headers(&other) {
+            let text = "tailpost writes CloudEvents without these headers, and does not send them";
+            transforms::other_transforms::report_outcome_for_transform(
+                conversion,
+                other,
+                OptionOutcome::Different,
+                text.to_owned(),
+            );
+        } else {
+            transforms::other_transforms::report_unconverted_transform(conversion, other);
+        }
+    }
 }
 
 /// The connector's topic prefix: the logical server name that its own topics start with.

@@ -182,7 +182,6 @@ pub fn find_alerts(report: &Report, thresholds: &AlertThresholds) -> Vec<Alert> 
 }
 
 fn find_pipeline_alerts(p: &PipelineReport, now: u64, thresholds: &AlertThresholds) -> Vec<Alert> {
-    let t = thresholds;
     let mut alerts = Vec::new();
     let mut alert = |alert, text| {
         alerts.push(Alert {
@@ -191,6 +190,12 @@ fn find_pipeline_alerts(p: &PipelineReport, now: u64, thresholds: &AlertThreshol
             text,
         });
     };
+    raise_fault_alerts(p, now, thresholds, &mut alert);
+    raise_limit_alerts(p, thresholds, &mut alert);
+    alerts
+}
+
+fn raise_fault_alerts(p: &PipelineReport, now: u64, t: &AlertThresholds, mut alert: impl FnMut(AlertKind, String)) {
     let for_seconds = now.saturating_sub(p.since);
     match &p.source {
         State::Failed { reason } => alert(AlertKind::Failed, reason.clone()),
@@ -231,6 +236,9 @@ fn find_pipeline_alerts(p: &PipelineReport, now: u64, thresholds: &AlertThreshol
     if let Some(text) = p.describe_rows_kept_by_cleanup() {
         alert(AlertKind::KeptRows, text);
     }
+}
+
+fn raise_limit_alerts(p: &PipelineReport, t: &AlertThresholds, mut alert: impl FnMut(AlertKind, String)) {
     let counted = |count: u64, what: &str, limit: u64| format!("{count} {what}, limit {limit}");
     if let Some(limit) = t.dead_letters.limit_if_reached(p.states.dead) {
         let text = counted(p.states.dead, "dead letters since the process started", limit);
@@ -292,7 +300,6 @@ fn find_pipeline_alerts(p: &PipelineReport, now: u64, thresholds: &AlertThreshol
         );
         alert(AlertKind::Lag, text);
     }
-    alerts
 }
 
 #[cfg(test)]
