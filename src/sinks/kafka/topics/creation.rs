@@ -63,12 +63,13 @@ pub(crate) fn topic_creation_error(name: &str, error: &TopicCreationError) -> De
 /// the next, which ends the session: see `missing_offset_error`. The wait is limited so that an offline partition
 /// does not block the others.
 pub(super) fn wait_for_partitions_online(client: &Client<impl ClientContext>, topic: &str, partitions: usize) {
-    let mut patience = PartitionsOnlineDeadline::new(Instant::now());
-    while let Some(left) = Some(patience.time_left(Instant::now())).filter(|left| !left.is_zero())
-        && let Err(code) = check_partition_leaders_ready(client, topic, partitions, left)
-    {
+    let mut deadline = PartitionsOnlineDeadline::new(Instant::now());
+    while let Some(left) = deadline.time_left(Instant::now()) {
+        let Err(code) = check_partition_leaders_ready(client, topic, partitions, left) else {
+            return;
+        };
         tracing::debug!(topic, %code, "a partition is not ready for writes yet");
-        patience.extend_if_being_created(Instant::now(), is_partition_being_created(code));
+        deadline.extend_if_being_created(Instant::now(), is_partition_being_created(code));
         std::thread::sleep(ONLINE_WAIT);
     }
 }
@@ -96,8 +97,9 @@ impl PartitionsOnlineDeadline {
         }
     }
 
-    fn time_left(&self, now: Instant) -> Duration {
-        self.until.saturating_duration_since(now)
+    /// `None` once the deadline is reached.
+    fn time_left(&self, now: Instant) -> Option<Duration> {
+        (now < self.until).then(|| self.until - now)
     }
 
     fn extend_if_being_created(&mut self, now: Instant, is_being_made: bool) {
@@ -116,10 +118,10 @@ mod tests {
         let begun = Instant::now();
         let after = |seconds| begun + Duration::from_secs(seconds);
         let gives_up_after = |is_being_made: bool| {
-            let mut patience = PartitionsOnlineDeadline::new(begun);
+            let mut deadline = PartitionsOnlineDeadline::new(begun);
             (1..).find(|seconds| {
-                patience.extend_if_being_created(after(*seconds), is_being_made);
-                patience.time_left(after(*seconds)).is_zero()
+                deadline.extend_if_being_created(after(*seconds), is_being_made);
+                deadline.time_left(after(*seconds)).is_none()
             })
         };
         assert_eq!(gives_up_after(false), Some(10));
