@@ -14,6 +14,7 @@ mod field;
 mod filter;
 mod inspected_change;
 mod mask;
+mod notice;
 mod outbox;
 mod replay_filter;
 mod routing;
@@ -36,6 +37,7 @@ pub use error::{
     TopicRemedy,
 };
 pub(crate) use error::{was_refused_after_masking, with_remedy_for_masked_event};
+pub(crate) use notice::Notice;
 pub use outbox::OutboxProcessor;
 pub(crate) use replay_filter::{DeadLetteredEvents, SharedEventId, WantedEventIds};
 pub(crate) use unknown_columns::UnknownColumn;
@@ -52,7 +54,7 @@ use filter::FilterProcessor;
 use mask::MaskProcessor;
 use sink_settings::{SinkRecordSettings, SinkTarget, TopicNaming};
 use table::TableRecordBuilder;
-use validate::{KeyConflicts, SequenceFaults, ValidateProcessor};
+use validate::ValidateProcessor;
 
 /// One step of a pipeline between its source and its sink.
 pub trait ProcessEvent: Send + 'static {
@@ -117,12 +119,21 @@ enum AnyProcessor {
 }
 
 impl AnyProcessor {
-    fn take_id_and_event_count(&mut self) -> (Arc<str>, u64) {
+    fn id(&self) -> &Arc<str> {
         match self {
-            Self::Outbox(outbox) => outbox.take_id_and_event_count(),
-            Self::Filter(filter) => filter.take_id_and_dropped_count(),
-            Self::Mask(mask) => mask.take_id_and_masked_count(),
-            Self::Validate(validate) => validate.take_id_and_invalid_event_count(),
+            Self::Outbox(outbox) => &outbox.id,
+            Self::Filter(filter) => &filter.id,
+            Self::Mask(mask) => &mask.id,
+            Self::Validate(validate) => &validate.id,
+        }
+    }
+
+    fn take_event_count(&mut self) -> u64 {
+        match self {
+            Self::Outbox(outbox) => outbox.take_event_count(),
+            Self::Filter(filter) => filter.take_dropped_count(),
+            Self::Mask(mask) => mask.take_masked_count(),
+            Self::Validate(validate) => validate.take_invalid_event_count(),
         }
     }
 
@@ -242,69 +253,11 @@ impl ProcessorChain {
         self.sequences.clone()
     }
 
-    /// Each processor's id, with the sequence faults that the processor found since the last call.
-    pub(crate) fn take_sequence_faults(&mut self) -> impl Iterator<Item = (Arc<str>, SequenceFaults)> {
-        self.links.iter_mut().filter_map(|link| match link {
-            AnyProcessor::Validate(validate) => {
-                let (id, rule) = validate.sequence_rule_mut()?;
-                let faults = rule.take_faults();
-                (!faults.counts.is_empty()).then(|| (Arc::clone(id), faults))
-            }
-            AnyProcessor::Outbox(_) | AnyProcessor::Filter(_) | AnyProcessor::Mask(_) => None,
-        })
-    }
-
-    /// Each processor's id, with the idempotency key conflicts that the processor found since the last call.
-    pub(crate) fn take_idempotency_key_conflicts(&mut self) -> impl Iterator<Item = (Arc<str>, KeyConflicts)> {
-        self.links.iter_mut().filter_map(|link| {
-            let AnyProcessor::Validate(validate) = link else {
-                return None;
-            };
-            let (id, rule) = validate.unique_rule_mut()?;
-            let conflicts = rule.take_conflicts();
-            (conflicts.count > 0).then(|| (Arc::clone(id), conflicts))
-        })
-    }
-
-    /// The configured columns that were found missing from their tables since the last call. Each entry has the id of
-    /// the processor or sink, and a message for the log.
-    pub(crate) fn take_unknown_columns(
-        &mut self,
-    ) -> impl Iterator<Item = (Arc<str>, &'static str, Vec<UnknownColumn>)> {
-        let of_links = self.links.iter_mut().filter_map(|link| match link {
-            AnyProcessor::Mask(mask) => {
-                let (id, columns) = mask.take_id_and_unknown_columns();
-                Some((id, "a mask rule has no effect: the table has no such column", columns))
-            }
-            AnyProcessor::Filter(filter) => {
-                let (id, columns) = filter.take_id_and_unknown_columns();
-                let text = "a filter condition never finds a value: the table has no column of that name";
-                Some((id, text, columns))
-            }
-            AnyProcessor::Outbox(outbox) => {
-                let (id, columns) = outbox.take_id_and_missing_key_fields();
-                let text = "an event lacks the field for its key, so its record has no key and is not ordered per \
-                     aggregate. Remedy: name the field in `columns.aggregate_id` or `key` of the outbox processor";
-                Some((id, text, columns))
-            }
-            AnyProcessor::Validate(_) => None,
-        });
-        let of_sink = self.tables.take_unknown_columns();
-        let text = "a key template of the sink never finds a value: the table has no column of that name";
-        of_links.chain([(Arc::from("sink"), text, of_sink)])
-    }
-
-    /// Each outbox processor's id, with the outboxes that gave one id to two events since the last call.
-    pub(crate) fn take_outboxes_with_duplicate_ids(&mut self) -> impl Iterator<Item = (&str, Vec<String>)> {
-        self.links.iter_mut().filter_map(|link| match link {
-            AnyProcessor::Outbox(outbox) => Some(outbox.take_outboxes_with_duplicate_ids()),
-            AnyProcessor::Filter(_) | AnyProcessor::Mask(_) | AnyProcessor::Validate(_) => None,
-        })
-    }
-
     /// Each processor's id, with the number of events that the processor acted on since the last call.
     pub fn take_event_counts_by_processor(&mut self) -> impl Iterator<Item = (Arc<str>, u64)> {
-        self.links.iter_mut().map(AnyProcessor::take_id_and_event_count)
+        self.links
+            .iter_mut()
+            .map(|link| (Arc::clone(link.id()), link.take_event_count()))
     }
 
     /// Processes one event as the pipeline file specifies.
@@ -334,13 +287,10 @@ impl ProcessorChain {
 
     /// The id of the filter that has dropped an event since the last call.
     pub(crate) fn take_id_of_filter_that_dropped_event(&mut self) -> Option<Arc<str>> {
-        let filters = self
-            .links
-            .iter_mut()
-            .filter(|link| matches!(link, AnyProcessor::Filter(_)));
-        filters
-            .map(AnyProcessor::take_id_and_event_count)
-            .find_map(|(id, count)| (count > 0).then_some(id))
+        self.links.iter_mut().find_map(|link| match link {
+            AnyProcessor::Filter(filter) => (filter.take_dropped_count() > 0).then(|| Arc::clone(&filter.id)),
+            _ => None,
+        })
     }
 
     /// The id of the event from which this chain built the record. Empty if the record does not carry the id.

@@ -174,7 +174,7 @@ impl ReplayEventFilter {
                 continue;
             };
             wanted.is_met = filter.keeps_event(event);
-            if wanted.event_id.is_none() && !filter.take_id_and_unknown_columns().1.is_empty() {
+            if wanted.event_id.is_none() && !filter.take_unknown_columns().is_empty() {
                 tracing::warn!(
                     field = filter.field_names().join("."),
                     "--where names a column that a table does not have"

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use crate::clients::schema_registry::{RegistryError, SchemaFetcher};
 use crate::model::report::log_throttle::LogThrottle;
-use crate::processors::{ProcessorChain, UnknownColumn};
+use crate::processors::{Notice, ProcessorChain, UnknownColumn};
 use crate::status::PipelineStatus;
 
 #[derive(Debug)]
@@ -65,71 +65,48 @@ impl ProcessorRunner {
 
     /// Counts and logs the faults that the processors have noticed since the last call.
     pub(super) fn report_processor_faults(&mut self) {
-        self.report_sequence_faults();
-        self.report_key_conflicts();
-        self.report_unknown_columns();
-        self.report_duplicate_event_ids();
+        self.chain
+            .drain_notices(|processor, notice| report_notice(processor, notice, &self.status, &mut self.repeats));
     }
+}
 
-    /// Counts events whose sequence number is out of order, and logs those that are let through with a warning.
-    fn report_sequence_faults(&mut self) {
-        for (processor, faults) in self.chain.take_sequence_faults() {
-            self.status.update_totals(|totals| {
+fn report_notice(processor: &str, notice: Notice, status: &PipelineStatus, throttle: &mut LogThrottle) {
+    let mut may_log = |rule| throttle.suppressed_count_if_may_log(&format!("{rule} of {processor}"), Instant::now());
+    match notice {
+        Notice::SequenceFaults(faults) => {
+            status.update_totals(|totals| {
                 for (fault, count) in &faults.counts {
                     *totals.sequence_faults.entry(*fault).or_default() += count;
                 }
             });
-            let Some((text, at)) = faults.warned else { continue };
-            if let Some(spared) = self
-                .repeats
-                .suppressed_count_if_may_log(&format!("sequence of {processor}"), Instant::now())
-            {
-                let spared = (spared > 0).then_some(spared);
-                tracing::warn!(%processor, at, error = text, spared, "an event of an aggregate is out of sequence");
-            }
+            let Some((text, at)) = faults.warned else { return };
+            let Some(spared) = may_log("sequence") else { return };
+            let spared = (spared > 0).then_some(spared);
+            tracing::warn!(%processor, at, error = text, spared, "an event of an aggregate is out of sequence");
         }
-    }
-
-    /// Counts reused idempotency keys, and logs the events that are let through with a warning.
-    fn report_key_conflicts(&mut self) {
-        for (processor, conflicts) in self.chain.take_idempotency_key_conflicts() {
-            self.status
-                .update_totals(|totals| totals.key_conflicts += conflicts.count);
-            let Some((text, at)) = conflicts.warned else { continue };
-            if let Some(spared) = self
-                .repeats
-                .suppressed_count_if_may_log(&format!("keys of {processor}"), Instant::now())
-            {
-                let spared = (spared > 0).then_some(spared);
-                tracing::warn!(%processor, at, error = text, spared, "idempotency key used twice");
-            }
+        Notice::KeyConflicts(conflicts) => {
+            status.update_totals(|totals| totals.key_conflicts += conflicts.count);
+            let Some((text, at)) = conflicts.warned else { return };
+            let Some(spared) = may_log("keys") else { return };
+            let spared = (spared > 0).then_some(spared);
+            tracing::warn!(%processor, at, error = text, spared, "idempotency key used twice");
         }
-    }
-
-    fn report_duplicate_event_ids(&mut self) {
-        for (processor, outboxes) in self.chain.take_outboxes_with_duplicate_ids() {
-            for outbox in outboxes {
-                tracing::warn!(
-                    %processor,
-                    outbox,
-                    "different events have the same id, so a target or a consumer may drop them as repeats; unless \
-                     they are repeats, set `columns.event_id` of the outbox processor to a unique field or to null"
-                );
-            }
-        }
-    }
-
-    /// Logs processor rules that name columns which the table does not have. A misspelt mask would leak data, and a
-    /// misspelt filter would drop events.
-    fn report_unknown_columns(&mut self) {
-        for (processor, text, columns) in self.chain.take_unknown_columns() {
+        // A misspelt mask would leak data, and a misspelt filter would drop events.
+        Notice::UnknownColumns(effect, columns) => {
             for UnknownColumn { table, path, is_meant } in columns {
-                match is_meant {
-                    true => tracing::warn!(%processor, table, path, "{text}"),
+                if is_meant {
+                    tracing::warn!(%processor, table, path, "{effect}");
+                } else {
                     // No warning here, because the rule may be meant for another table.
-                    false => tracing::info!(%processor, table, path, "{text}"),
+                    tracing::info!(%processor, table, path, "{effect}");
                 }
             }
         }
+        Notice::DuplicateIds(outbox) => tracing::warn!(
+            %processor,
+            outbox,
+            "different events have the same id, so a target or a consumer may drop them as repeats; unless they are \
+             repeats, set `columns.event_id` of the outbox processor to a unique field or to null"
+        ),
     }
 }

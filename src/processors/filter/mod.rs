@@ -31,7 +31,7 @@ use crate::model::skip::SkipReason;
 /// A processor of type `filter`.
 #[derive(Debug)]
 pub(super) struct FilterProcessor {
-    id: Arc<str>,
+    pub(super) id: Arc<str>,
     /// The number of events that were dropped since the last `take_count`.
     taken: u64,
     source_id: String,
@@ -79,9 +79,9 @@ impl FilterProcessor {
         }
     }
 
-    /// The processor's id, and the columns that were found missing from their tables since the last call.
-    pub(super) fn take_id_and_unknown_columns(&mut self) -> (Arc<str>, Vec<UnknownColumn>) {
-        (Arc::clone(&self.id), self.unknown.take_unreported())
+    /// The columns that were found missing from their tables since the last call.
+    pub(super) fn take_unknown_columns(&mut self) -> Vec<UnknownColumn> {
+        self.unknown.take_unreported()
     }
 
     /// The names of the message members and columns that this filter reads.
@@ -89,8 +89,8 @@ impl FilterProcessor {
         self.names.names()
     }
 
-    pub(super) fn take_id_and_dropped_count(&mut self) -> (Arc<str>, u64) {
-        (Arc::clone(&self.id), std::mem::take(&mut self.taken))
+    pub(super) fn take_dropped_count(&mut self) -> u64 {
+        std::mem::take(&mut self.taken)
     }
 
     /// The change that the filter must test; `None` if the filter does not apply to this event.

@@ -41,7 +41,7 @@ use round::RoundedNumber;
 /// A processor of type `mask`.
 #[derive(Debug)]
 pub(super) struct MaskProcessor {
-    id: Arc<str>,
+    pub(super) id: Arc<str>,
     /// The number of events that were changed since the last `take_count`.
     changed: u64,
     has_changed_last_event: bool,
@@ -211,17 +211,17 @@ impl MaskProcessor {
         }
     }
 
-    pub(super) fn take_id_and_masked_count(&mut self) -> (Arc<str>, u64) {
-        (Arc::clone(&self.id), std::mem::take(&mut self.changed))
+    pub(super) fn take_masked_count(&mut self) -> u64 {
+        std::mem::take(&mut self.changed)
     }
 
     pub(super) fn id_if_masked_last_event(&self) -> Option<Arc<str>> {
         self.has_changed_last_event.then(|| Arc::clone(&self.id))
     }
 
-    /// The processor's id, and the rules' columns that were found missing from their tables since the last call.
-    pub(super) fn take_id_and_unknown_columns(&mut self) -> (Arc<str>, Vec<UnknownColumn>) {
-        (Arc::clone(&self.id), self.idle.take_unreported())
+    /// The rules' columns that were found missing from their tables since the last call.
+    pub(super) fn take_unknown_columns(&mut self) -> Vec<UnknownColumn> {
+        self.idle.take_unreported()
     }
 
     /// Records the rules whose columns this table lacks. The table must be the one that was looked up last.

@@ -61,7 +61,7 @@ use retry_overrides::RetryFieldSlots;
 /// A processor of type `outbox`.
 #[derive(Debug)]
 pub struct OutboxProcessor {
-    id: Arc<str>,
+    pub(super) id: Arc<str>,
     /// The number of events that this processor took since the last `take_count`.
     taken: u64,
     tables: Vec<OutboxPattern>,
@@ -348,27 +348,19 @@ impl OutboxProcessor {
         self.layout.names.names()
     }
 
-    pub(super) fn take_id_and_event_count(&mut self) -> (Arc<str>, u64) {
-        (Arc::clone(&self.id), std::mem::take(&mut self.taken))
+    pub(super) fn take_event_count(&mut self) -> u64 {
+        std::mem::take(&mut self.taken)
     }
 
-    /// The processor's id, and the outboxes whose events lacked the key's field since the last call.
-    pub(super) fn take_id_and_missing_key_fields(&mut self) -> (Arc<str>, Vec<UnknownColumn>) {
-        (
-            Arc::clone(&self.id),
-            self.missing_keys.take_unreported_missing_key_fields(),
-        )
+    /// The outboxes whose events lacked the key's field since the last call.
+    pub(super) fn take_missing_key_fields(&mut self) -> Vec<UnknownColumn> {
+        self.missing_keys.take_unreported_missing_key_fields()
     }
 
-    /// The processor's id, and the outboxes that gave one id to two events since the last call.
-    pub(super) fn take_outboxes_with_duplicate_ids(&mut self) -> (&str, Vec<String>) {
-        (
-            &self.id,
-            self.shared_ids
-                .as_mut()
-                .map(DuplicateIdDetector::take_outboxes_with_duplicate_ids)
-                .unwrap_or_default(),
-        )
+    /// The outboxes that gave one id to two events since the last call.
+    pub(super) fn take_outboxes_with_duplicate_ids(&mut self) -> Vec<String> {
+        let detector = self.shared_ids.as_mut();
+        detector.map_or_else(Vec::new, DuplicateIdDetector::take_outboxes_with_duplicate_ids)
     }
 
     /// The event's id, if this processor made the record. The id is then the record's first header.

@@ -260,7 +260,7 @@ fn an_unknown_column_in_the_key_template_is_reported_once() {
         let told = columns
             .into_iter()
             .map(|column| (column.table, column.path, column.is_meant));
-        (asker.to_string(), told.collect::<Vec<_>>())
+        (asker, told.collect::<Vec<_>>())
     };
     let inserted = || {
         row(

@@ -37,7 +37,7 @@ pub(super) use unique::{KeyConflicts, UniqueRule};
 /// A processor of type `validate`.
 #[derive(Debug)]
 pub(super) struct ValidateProcessor {
-    id: Arc<str>,
+    pub(super) id: Arc<str>,
     /// The number of events that were rejected since the last `take_count`.
     refused: u64,
     tables: Vec<OutboxPattern>,
@@ -177,8 +177,8 @@ impl ValidateProcessor {
         self.names.names()
     }
 
-    pub(super) fn take_id_and_invalid_event_count(&mut self) -> (Arc<str>, u64) {
-        (Arc::clone(&self.id), std::mem::take(&mut self.refused))
+    pub(super) fn take_invalid_event_count(&mut self) -> u64 {
+        std::mem::take(&mut self.refused)
     }
 
     /// The processor's id and its `sequence` rule, if it has one.

@@ -269,7 +269,7 @@ fn an_unknown_mask_column_is_reported_once() {
         });
         let mut idle_after = |event: ChangeEvent| {
             mask.process(event).expect("an event");
-            mask.take_id_and_unknown_columns().1
+            mask.take_unknown_columns()
         };
         let idle = |path: &str| UnknownColumn {
             table: "public.orders_outbox".to_owned(),
@@ -289,7 +289,7 @@ fn an_unknown_mask_column_is_reported_once() {
     };
     let mut others = MaskProcessor::new(&others);
     others.process(with(&["a"])).expect("an event");
-    assert_eq!(others.take_id_and_unknown_columns().1, []);
+    assert_eq!(others.take_unknown_columns(), []);
 }
 
 #[test]
@@ -524,8 +524,8 @@ fn events_changed_by_masking_are_counted() {
     for text in [r#"{"a":1}"#, r#"{"b":1}"#, r#"{"a":2}"#] {
         mask.process(message(text)).unwrap();
     }
-    assert_eq!(mask.take_id_and_masked_count(), (Arc::from("mask"), 2));
-    assert_eq!(mask.take_id_and_masked_count(), (Arc::from("mask"), 0));
+    assert_eq!((mask.take_masked_count(), &*mask.id), (2, "mask"));
+    assert_eq!((mask.take_masked_count(), &*mask.id), (0, "mask"));
 }
 
 #[test]
