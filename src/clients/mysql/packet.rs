@@ -83,7 +83,7 @@ impl fmt::Display for MysqlServerError {
         }
         if let Some(remedy) = self.remedy() {
             write!(f, ". Remedy: {remedy}")?;
-            if remedy.starts_with("GRANT") {
+            if self.lacks_privilege() {
                 f.write_str(OR_BY_ROLE)?;
             }
         }
@@ -94,6 +94,10 @@ impl fmt::Display for MysqlServerError {
 impl std::error::Error for MysqlServerError {}
 
 impl MysqlServerError {
+    fn lacks_privilege(&self) -> bool {
+        matches!(self.code, 1142 | 1143 | 1227)
+    }
+
     fn remedy(&self) -> Option<&'static str> {
         match self.code {
             1045 | 1698 => Some("check the user and password in the DSN, and from which hosts the user may connect"),
