@@ -7,31 +7,42 @@ pub struct DeliveryError {
     pub kind: DeliveryErrorKind,
     /// One line that names the object, what was found, what was expected and the remedy.
     pub text: String,
+    /// The remedy is to grant rights on a state table. `tailpost check` adds the SQL for that.
+    pub needs_grant: bool,
 }
 
 impl DeliveryError {
+    pub fn new(kind: DeliveryErrorKind, text: String) -> Self {
+        Self {
+            kind,
+            text,
+            needs_grant: false,
+        }
+    }
+
+    #[must_use]
+    pub fn needing_grant(mut self) -> Self {
+        self.needs_grant = true;
+        self
+    }
+
     /// A failure that may end by itself.
     pub fn unavailable(text: String) -> Self {
-        let kind = DeliveryErrorKind::Unavailable;
-        Self { kind, text }
+        Self::new(DeliveryErrorKind::Unavailable, text)
     }
 
     pub fn fatal(text: String) -> Self {
-        let kind = DeliveryErrorKind::Fatal;
-        Self { kind, text }
+        Self::new(DeliveryErrorKind::Fatal, text)
     }
 
     /// A failure that only an operator can end.
     pub fn refused(text: String) -> Self {
-        let kind = DeliveryErrorKind::Refused;
-        Self { kind, text }
+        Self::new(DeliveryErrorKind::Refused, text)
     }
 
     pub fn given_up() -> Self {
-        Self {
-            kind: DeliveryErrorKind::Record(RecordFault::GivenUp),
-            text: "an operator gave up this event".to_owned(),
-        }
+        let kind = DeliveryErrorKind::Record(RecordFault::GivenUp);
+        Self::new(kind, "an operator gave up this event".to_owned())
     }
 
     pub fn is_given_up(&self) -> bool {

@@ -205,6 +205,6 @@ impl<S: Sink> Relay<S> {
         let refusals = vec![refusal];
         self.remember_refused_event(KnownRefusedEvent { at, refusals });
         let kind = DeliveryErrorKind::Unavailable;
-        Ok(Some(RelayEnd::SinkFailed(DeliveryError { kind, text }.into())))
+        Ok(Some(RelayEnd::SinkFailed(DeliveryError::new(kind, text).into())))
     }
 }

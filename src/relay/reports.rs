@@ -163,7 +163,7 @@ impl<S: Sink> Relay<S> {
                 }
             };
             let kind = DeliveryErrorKind::Unavailable;
-            self.window.acks().report_sink_broken(DeliveryError { kind, text });
+            self.window.acks().report_sink_broken(DeliveryError::new(kind, text));
         }
     }
 }

@@ -50,11 +50,9 @@ impl BlockingWriter for StdoutLineWriter {
         {
             closed.cancel();
         }
-        written.map_err(|error| DeliveryError {
-            // Do not retry: the reader of standard output will not come back.
-            kind: DeliveryErrorKind::Fatal,
-            text: format!("cannot write to stdout: {error}"),
-        })
+        // Do not retry: the reader of standard output will not come back.
+        written
+            .map_err(|error| DeliveryError::new(DeliveryErrorKind::Fatal, format!("cannot write to stdout: {error}")))
     }
 }
 
@@ -134,13 +132,15 @@ pub(super) fn check_output_file(file: &config::FileSinkConfig) -> Finding {
 impl BlockingWriter for FileLineWriter {
     fn write(&mut self, records: &[Record]) -> Result<(), DeliveryError> {
         render_json_lines(&mut self.lines, records, json_line::write_record);
-        let unavailable = |error: &io::Error| DeliveryError {
-            kind: DeliveryErrorKind::Unavailable,
-            text: format!(
-                "cannot write to `{}`: {error}; {}",
-                self.path.display(),
-                remedy_for_io_error(error)
-            ),
+        let unavailable = |error: &io::Error| {
+            DeliveryError::new(
+                DeliveryErrorKind::Unavailable,
+                format!(
+                    "cannot write to `{}`: {error}; {}",
+                    self.path.display(),
+                    remedy_for_io_error(error)
+                ),
+            )
         };
         // If the file was moved away, for example by log rotation, open a new file at the path.
         if !is_same_file(&self.file, &self.path) {

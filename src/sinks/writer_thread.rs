@@ -167,10 +167,10 @@ impl WriterThread {
 impl Drop for WriterThread {
     fn drop(&mut self) {
         if thread::panicking() {
-            self.acks.report_sink_broken(DeliveryError {
-                kind: DeliveryErrorKind::Unavailable,
-                text: "a sink's thread failed; this is a bug in tailpost".to_owned(),
-            });
+            self.acks.report_sink_broken(DeliveryError::new(
+                DeliveryErrorKind::Unavailable,
+                "a sink's thread failed; this is a bug in tailpost".to_owned(),
+            ));
         }
     }
 }

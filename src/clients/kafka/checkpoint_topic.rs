@@ -169,10 +169,7 @@ fn create_with_settings_fallback(
 }
 
 fn refused_error(text: String) -> DeliveryError {
-    DeliveryError {
-        kind: DeliveryErrorKind::Refused,
-        text,
-    }
+    DeliveryError::new(DeliveryErrorKind::Refused, text)
 }
 
 #[cfg(test)]

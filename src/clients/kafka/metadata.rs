@@ -125,10 +125,7 @@ pub(crate) fn contains_topic(metadata: &Metadata, name: &str) -> bool {
 }
 
 pub(crate) fn unavailable_error(text: String) -> DeliveryError {
-    DeliveryError {
-        kind: DeliveryErrorKind::Unavailable,
-        text,
-    }
+    DeliveryError::new(DeliveryErrorKind::Unavailable, text)
 }
 
 #[cfg(test)]

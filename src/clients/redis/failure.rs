@@ -87,7 +87,7 @@ impl RedisFailure {
         let answer = format!("Redis {address} answers `{code} {details}`");
         let text = format!("{answer}, expected {advice}");
         Self {
-            error: DeliveryError { kind, text },
+            error: DeliveryError::new(kind, text),
             code: Some(code.to_owned()),
             answer,
         }

@@ -69,10 +69,10 @@ fn value(letter: &Record) -> &str {
 }
 
 fn too_large() -> DeliveryError {
-    DeliveryError {
-        kind: DeliveryErrorKind::Record(RecordFault::TooLarge),
-        text: "over the limit".to_owned(),
-    }
+    DeliveryError::new(
+        DeliveryErrorKind::Record(RecordFault::TooLarge),
+        "over the limit".to_owned(),
+    )
 }
 
 fn record() -> Record {

@@ -352,10 +352,7 @@ fn change(position: &Position) -> Option<u64> {
 }
 
 fn refused(kind: DeliveryErrorKind) -> DeliveryError {
-    DeliveryError {
-        kind,
-        text: "refused".to_owned(),
-    }
+    DeliveryError::new(kind, "refused".to_owned())
 }
 
 #[tokio::test(start_paused = true)]

@@ -79,10 +79,7 @@ fn the_position_does_not_advance_past_a_failed_record() {
         window.add_sent_record(1, 0, Instant::now(), RecordOutcome::Published);
         window.add_resume_point(position(base), SkipCounts::default());
     }
-    let error = DeliveryError {
-        kind: DeliveryErrorKind::Unavailable,
-        text: "gone".to_owned(),
-    };
+    let error = DeliveryError::new(DeliveryErrorKind::Unavailable, "gone".to_owned());
     window.acks().report_failed(Seq(0), error.clone());
     window.acks().report_acked(Seq(1));
     assert_eq!(advanced(&mut window).position, None);

@@ -151,7 +151,7 @@ impl<C: TargetClient> Dispatcher<C> {
                 }
                 Err(error) => {
                     let (kind, text) = (DeliveryErrorKind::Unavailable, format!("the task of a delivery attempt failed: {error}"));
-                    self.acks.report_sink_broken(DeliveryError { kind, text });
+                    self.acks.report_sink_broken(DeliveryError::new(kind, text));
                     return Err(DispatchEnd);
                 }
             },
@@ -516,10 +516,7 @@ impl<C: TargetClient> Dispatcher<C> {
             self.acks.report_refused(RefusalReport {
                 seq: item.seq,
                 record: item.record,
-                error: DeliveryError {
-                    kind: DeliveryErrorKind::Record(fault),
-                    text: why.clone(),
-                },
+                error: DeliveryError::new(DeliveryErrorKind::Record(fault), why.clone()),
                 attempts: job.attempts,
                 said: said.clone(),
             });
@@ -555,7 +552,7 @@ impl<C> Drop for Dispatcher<C> {
                 DeliveryErrorKind::Unavailable,
                 "the sink's task failed; this is a bug in tailpost".to_owned(),
             );
-            self.acks.report_sink_broken(DeliveryError { kind, text });
+            self.acks.report_sink_broken(DeliveryError::new(kind, text));
         }
     }
 }

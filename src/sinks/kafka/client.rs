@@ -468,13 +468,13 @@ impl ProducerContext for SinkProducerContext {
 /// accept the second, and the first is lost. The two cases look alike, so the record is sent again: a duplicate is
 /// better than a loss. (librdkafka 2.12, `rd_kafka_dr_implicit_ack`.)
 fn missing_offset_error(topic: &str) -> DeliveryError {
-    DeliveryError {
-        kind: DeliveryErrorKind::Unavailable,
-        text: format!(
+    DeliveryError::new(
+        DeliveryErrorKind::Unavailable,
+        format!(
             "Kafka did not report the offset of a record for topic `{topic}`, so the record is sent again; this \
              happens when a broker's answer is lost or a partition is being created"
         ),
-    }
+    )
 }
 
 /// Whether a record was dropped because something else failed.

@@ -99,44 +99,44 @@ pub(super) fn delivery_error(error: &KafkaError, topic: &str, service: KafkaProv
             "if this lasts, check the brokers; the record is sent again",
         ),
     };
-    DeliveryError {
+    DeliveryError::new(
         kind,
-        text: format!("cannot deliver to topic `{topic}`: {code}. Remedy: {remedy}"),
-    }
+        format!("cannot deliver to topic `{topic}`: {code}. Remedy: {remedy}"),
+    )
 }
 
 /// The error for a record that names a partition which its topic does not have.
 pub(super) fn unknown_partition_error(topic: &str) -> DeliveryError {
-    DeliveryError {
-        kind: DeliveryErrorKind::Record(RecordFault::Refused),
-        text: format!(
+    DeliveryError::new(
+        DeliveryErrorKind::Record(RecordFault::Refused),
+        format!(
             "cannot deliver to topic `{topic}`: the partition that the event names does not exist. Remedy: add \
              partitions to the topic, or remove `columns.partition` from the outbox processor"
         ),
-    }
+    )
 }
 
 /// The error for a record without a key whose topic is compacted.
 pub(super) fn missing_key_error(topic: &str) -> DeliveryError {
-    DeliveryError {
-        kind: DeliveryErrorKind::Record(RecordFault::Refused),
-        text: format!(
+    DeliveryError::new(
+        DeliveryErrorKind::Record(RecordFault::Refused),
+        format!(
             "cannot deliver to topic `{topic}`: the record has no key, and a compacted topic needs one. Remedy: give \
              each event an aggregate id or a `key`, or set cleanup.policy=delete for the topic"
         ),
-    }
+    )
 }
 
 /// The error for a checkpoint record that was not delivered. It never blames the other records of the transaction.
 pub(super) fn checkpoint_delivery_error(error: &KafkaError, topic: &str, service: KafkaProvider) -> DeliveryError {
-    let DeliveryError { kind, text } = delivery_error(error, topic, service);
-    DeliveryError {
-        kind: match kind {
+    let DeliveryError { kind, text, .. } = delivery_error(error, topic, service);
+    DeliveryError::new(
+        match kind {
             DeliveryErrorKind::Record(_) => DeliveryErrorKind::Refused,
             other => other,
         },
-        text: format!("cannot save the checkpoint: {text}"),
-    }
+        format!("cannot save the checkpoint: {text}"),
+    )
 }
 
 /// The error for a failed transaction call. `action` names the step that was tried.

@@ -102,10 +102,10 @@ impl RecordSizeChecker {
         } else {
             return unless_over(topic.limit, largest);
         };
-        SizeVerdict::TooLarge(DeliveryError {
-            kind: DeliveryErrorKind::Record(RecordFault::TooLarge),
+        SizeVerdict::TooLarge(DeliveryError::new(
+            DeliveryErrorKind::Record(RecordFault::TooLarge),
             text,
-        })
+        ))
     }
 
     /// Waits until a running measurement is done. Cancel safe.

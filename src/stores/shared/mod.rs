@@ -210,10 +210,11 @@ impl SharedStoreClient {
 
     fn error_with_store_name(&self, error: DeliveryError) -> DeliveryError {
         let text = format!("cannot use {}: {}", self.place, error.text);
-        match error.kind {
-            DeliveryErrorKind::Unavailable => DeliveryError::unavailable(text),
-            _ => DeliveryError::refused(text),
-        }
+        let kind = match error.kind {
+            DeliveryErrorKind::Unavailable => error.kind,
+            _ => DeliveryErrorKind::Refused,
+        };
+        DeliveryError { kind, text, ..error }
     }
 }
 
@@ -267,40 +268,38 @@ pub(crate) async fn check_shared_stores(pipeline: &Pipeline) -> Vec<Finding> {
             state.check_write_permission().await?;
             state.check_retention_settings(content).await
         };
-        let first = findings.len();
         match checking.await {
             Ok(risks) => {
                 findings.push(Finding::good(
                     content.name(),
                     format!("in {}, which accepts the login", state.place),
                 ));
-                findings.extend(risks);
+                // The only risk of a state table is a missing right to delete.
+                for risk in risks {
+                    findings.push(with_grant_statements(risk, &state.place).await);
+                }
+            }
+            Err(error) if error.needs_grant => {
+                let finding = Finding::bad(content.name(), error.text);
+                findings.push(with_grant_statements(finding, &state.place).await);
             }
             Err(error) => findings.push(Finding::bad(content.name(), error.text)),
-        }
-        for finding in &mut findings[first..] {
-            add_grant_statements(finding, &state.place).await;
         }
     }
     findings
 }
 
 /// Completes a remedy that asks for rights on a state table with its SQL.
-async fn add_grant_statements(finding: &mut Finding, place: &SharedStorage) {
-    let Some(remedy) = finding
-        .diagnosis
-        .remedy
-        .as_mut()
-        .filter(|remedy| remedy.starts_with("grant the user"))
-    else {
-        return;
-    };
+async fn with_grant_statements(mut finding: Finding, place: &SharedStorage) -> Finding {
     let statements = match place {
         SharedStorage::Postgres { dsn, table } => postgres::grant_statements(dsn, table),
         SharedStorage::Mysql { dsn, table } => mysql::grant_statement(dsn, table).await,
         _ => None,
     };
-    remedy.extend(statements.map(|statements| format!(": run {statements}")));
+    if let Some(remedy) = &mut finding.diagnosis.remedy {
+        remedy.extend(statements.map(|statements| format!(": run {statements}")));
+    }
+    finding
 }
 
 /// Logs the settings under which a store forgets. Only NATS has such settings of its own.

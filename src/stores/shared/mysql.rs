@@ -270,7 +270,8 @@ fn to_delivery_error(error: &MysqlClientError) -> DeliveryError {
         DATABASE_DENIED | 1142 | 1143 => DeliveryError::refused(format!(
             "{message}, expected the rights for the table. Remedy: grant the user CREATE, SELECT, INSERT, UPDATE and \
              DELETE on it"
-        )),
+        ))
+        .needing_grant(),
         1049 => DeliveryError::refused(format!("{message}. Remedy: create the database, or correct `table`")),
         1054 | 1364 => DeliveryError::refused(format!("{message}. Remedy: {OTHER_TABLE}")),
         _ => DeliveryError::unavailable(message.clone()),

@@ -136,7 +136,8 @@ impl SharedStoreBackend for PostgresStoreBackend {
             true => Ok(()),
             false => Err(DeliveryError::refused(format!(
                 "the user may not create the table, or not insert into it. Remedy: {GRANT}"
-            ))),
+            ))
+            .needing_grant()),
         }
     }
 
@@ -279,6 +280,7 @@ fn to_delivery_error(error: tokio_postgres::Error) -> DeliveryError {
     match error.code().code() {
         "42501" | "3F000" => {
             DeliveryError::refused(format!("{message}, expected the rights for the table. Remedy: {GRANT}"))
+                .needing_grant()
         }
         "42703" | "42P10" | "42804" | "42883" | "42809" => {
             DeliveryError::refused(format!("{message}. Remedy: {OTHER_TABLE}"))

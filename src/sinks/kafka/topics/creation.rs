@@ -40,16 +40,16 @@ pub(crate) fn topic_creation_error(name: &str, error: &TopicCreationError) -> De
     use RDKafkaErrorCode as Code;
     let text = format!("cannot create topic `{name}`: {error}");
     match error.code {
-        Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => DeliveryError {
-            kind: DeliveryErrorKind::Refused,
-            text: format!("{text}. Remedy: allow the user to create it, or create it by hand"),
-        },
-        Code::InvalidTopic => DeliveryError {
-            kind: DeliveryErrorKind::Record(RecordFault::UnknownTopic),
-            text: format!(
+        Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => DeliveryError::new(
+            DeliveryErrorKind::Refused,
+            format!("{text}. Remedy: allow the user to create it, or create it by hand"),
+        ),
+        Code::InvalidTopic => DeliveryError::new(
+            DeliveryErrorKind::Record(RecordFault::UnknownTopic),
+            format!(
                 "the broker does not accept `{name}` as a new topic's name: it must differ from all others in more than `.` and `_`"
             ),
-        },
+        ),
         code if error.is_policy_or_config_error() || code == Code::InvalidReplicationFactor => {
             unavailable_error(format!("{text}. Remedy: change create_topics, or create it by hand"))
         }

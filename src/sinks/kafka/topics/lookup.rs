@@ -242,21 +242,21 @@ impl TopicLookup {
             Code::TopicAuthorizationFailed => DeliveryError::refused(format!(
                 "the Kafka user may not describe topic `{name}`. Remedy: allow the user to describe and write to it"
             )),
-            Code::InvalidTopic => DeliveryError {
-                kind: rejected,
-                text: format!("the broker does not accept `{name}` as a topic's name"),
-            },
-            _ => DeliveryError {
-                kind: if stays_missing && self.unknown.rejects_records_for_topic(name) {
+            Code::InvalidTopic => DeliveryError::new(
+                rejected,
+                format!("the broker does not accept `{name}` as a topic's name"),
+            ),
+            _ => DeliveryError::new(
+                if stays_missing && self.unknown.rejects_records_for_topic(name) {
                     rejected
                 } else {
                     DeliveryErrorKind::Unavailable
                 },
-                text: format!(
+                format!(
                     "topic `{name}` does not exist and the broker does not create it ({code}), expected an existing \
                      topic. Remedy: create it, or set create_topics"
                 ),
-            },
+            ),
         }
     }
 }

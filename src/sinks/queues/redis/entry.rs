@@ -74,12 +74,12 @@ pub(super) async fn fetch_size_limit(connection: &mut RedisConnection) -> Result
 pub(super) fn check_record_size(record: &Record, limit: usize) -> Result<(), DeliveryError> {
     match record.byte_len() {
         bytes if bytes <= limit => Ok(()),
-        bytes => Err(DeliveryError {
-            kind: DeliveryErrorKind::Record(RecordFault::TooLarge),
-            text: format!(
+        bytes => Err(DeliveryError::new(
+            DeliveryErrorKind::Record(RecordFault::TooLarge),
+            format!(
                 "the record has {bytes} bytes, expected at most {limit}. Remedy: raise `proto-max-bulk-len` of Redis"
             ),
-        }),
+        )),
     }
 }
 
@@ -87,11 +87,9 @@ pub(super) fn check_record_size(record: &Record, limit: usize) -> Result<(), Del
 pub(super) fn require_stream_or_missing_key(stream: &str, answer: &redis::Value) -> Result<(), DeliveryError> {
     match crate::clients::redis::reply_text(answer).unwrap_or_default().as_str() {
         "stream" | "none" => Ok(()),
-        found => Err(DeliveryError {
-            kind: DeliveryErrorKind::Record(RecordFault::Refused),
-            text: format!(
-                "the Redis key `{stream}` holds a {found}, expected a stream. Remedy: delete or rename the key"
-            ),
-        }),
+        found => Err(DeliveryError::new(
+            DeliveryErrorKind::Record(RecordFault::Refused),
+            format!("the Redis key `{stream}` holds a {found}, expected a stream. Remedy: delete or rename the key"),
+        )),
     }
 }

@@ -216,7 +216,7 @@ impl RedisWriter {
                 failure.error.text
             );
             let kind = DeliveryErrorKind::PartlyWritten;
-            return Err(DeliveryError { kind, text });
+            return Err(DeliveryError::new(kind, text));
         }
         Ok(self
             .connection
@@ -234,12 +234,12 @@ fn map_record_error_to_unavailable(error: DeliveryError) -> DeliveryError {
 }
 
 fn taken_over_error() -> DeliveryError {
-    DeliveryError {
-        kind: DeliveryErrorKind::Fenced,
-        text: "this instance is fenced: another instance of the pipeline, or an operator, has taken over its checkpoint in \
+    DeliveryError::new(
+        DeliveryErrorKind::Fenced,
+        "this instance is fenced: another instance of the pipeline, or an operator, has taken over its checkpoint in \
                Redis"
             .to_owned(),
-    }
+    )
 }
 
 async fn with_timeout<T>(step: impl Future<Output = Result<T, DeliveryError>>) -> Result<T, DeliveryError> {

@@ -199,10 +199,7 @@ fn header<'a>(record: &'a Record, name: &str) -> Option<&'a [u8]> {
 }
 
 fn failed(kind: DeliveryErrorKind) -> DeliveryError {
-    DeliveryError {
-        kind,
-        text: format!("simulated: {kind:?}"),
-    }
+    DeliveryError::new(kind, format!("simulated: {kind:?}"))
 }
 
 impl World {
