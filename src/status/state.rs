@@ -89,6 +89,11 @@ impl PipelinePart {
     }
 }
 
+// A state's reason begins with one of these prefixes. `/status` has no field that tells it from a part's problem.
+const WAITING: &str = "waiting: ";
+const STANDING_BY: &str = "standing by: ";
+const FAILED: &str = "failed: ";
+
 /// Why a pipeline is not ready.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NotReady {
@@ -104,6 +109,16 @@ impl NotReady {
     pub(crate) fn new(part: PipelinePart, reason: String) -> Self {
         let remedy = Diagnosis::from_message(&reason).remedy;
         Self { part, reason, remedy }
+    }
+
+    /// False if the reason only names a state in which nothing is wrong.
+    pub(crate) fn is_fault(&self) -> bool {
+        !State::NAMES.contains(&self.reason.as_str()) && !self.reason.starts_with(STANDING_BY)
+    }
+
+    pub(crate) fn reason_without_state(&self) -> &str {
+        let rest = self.reason.strip_prefix(FAILED).or(self.reason.strip_prefix(WAITING));
+        rest.unwrap_or(&self.reason)
     }
 }
 
@@ -169,14 +184,13 @@ pub(crate) fn not_ready_reasons(
     };
     let of_state = match state {
         State::Streaming | State::Paused => None,
-        State::Starting => Some((PipelinePart::Source, "starting".to_owned())),
-        State::Waiting { reason } => Some((waiting_part, format!("waiting: {reason}"))),
-        State::StandBy { reason } => Some((PipelinePart::Source, format!("standing by: {reason}"))),
-        State::Draining => Some((PipelinePart::Pipeline, "draining".to_owned())),
-        State::Stopped => Some((PipelinePart::Pipeline, "stopped".to_owned())),
-        State::Failed { reason } => Some((PipelinePart::Pipeline, format!("failed: {reason}"))),
+        State::Starting => Some((PipelinePart::Source, state.name().to_owned())),
+        State::Waiting { reason } => Some((waiting_part, format!("{WAITING}{reason}"))),
+        State::StandBy { reason } => Some((PipelinePart::Source, format!("{STANDING_BY}{reason}"))),
+        State::Draining | State::Stopped => Some((PipelinePart::Pipeline, state.name().to_owned())),
+        State::Failed { reason } => Some((PipelinePart::Pipeline, format!("{FAILED}{reason}"))),
     };
-    let paused = is_paused.then(|| (PipelinePart::Pipeline, "paused".to_owned()));
+    let paused = is_paused.then(|| (PipelinePart::Pipeline, State::Paused.name().to_owned()));
     // Problems of the parts are not reported while the pipeline is standing by, draining or ended.
     let is_at_work = matches!(
         state,

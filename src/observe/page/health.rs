@@ -70,7 +70,10 @@ impl Health {
         Self {
             level,
             word,
-            causes: faults.iter().map(|fault| strip_state_prefix(&fault.reason)).collect(),
+            causes: faults
+                .iter()
+                .map(|fault| fault.reason_without_state().to_owned())
+                .collect(),
             faulty: faults.iter().map(|fault| fault.part).collect(),
         }
     }
@@ -138,18 +141,8 @@ pub(in crate::observe) fn is_pipeline_stuck(pipeline: &PipelineReport) -> bool {
 
 /// The reasons for not being ready, without those that only name a state in which nothing is wrong.
 fn readiness_faults(pipeline: &PipelineReport) -> Vec<&NotReady> {
-    let is_state = |reason: &str| State::NAMES.contains(&reason) || reason.starts_with("standing by: ");
-    let reasons = pipeline.not_ready.iter();
-    let mut faults: Vec<&NotReady> = reasons.filter(|found| !is_state(&found.reason)).collect();
+    let mut faults: Vec<&NotReady> = pipeline.not_ready.iter().filter(|found| found.is_fault()).collect();
     // A stuck sink makes the source wait too, so the sink's fault is the one to read first.
     faults.sort_by_key(|fault| fault.part != PipelinePart::Sink);
     faults
-}
-
-/// Drops the state from the start of a reason: the badge shows it.
-fn strip_state_prefix(reason: &str) -> String {
-    let rest = ["failed: ", "waiting: "]
-        .iter()
-        .find_map(|state| reason.strip_prefix(state));
-    rest.unwrap_or(reason).to_owned()
 }
