@@ -193,7 +193,7 @@ impl ConnectorCaptureLists {
             }
             None => {
                 self.prefixes.push("*".to_owned());
-                self.prefixes_option = "message.prefix.include.list, by default".to_owned();
+                self.prefixes_option = by_default!("message.prefix.include.list").to_owned();
             }
         }
         if let Some(given) = excluded {
@@ -319,7 +319,7 @@ fn report_undecoded_messages(conversion: &mut ConversionState) {
             "this pipeline reads no messages of pg_logical_emit_message",
         ),
         (None, Some(given)) => conversion.report_behavior_difference(&given.option, RAW),
-        (None, None) => conversion.report_behavior_difference("message.prefix.include.list, by default", RAW),
+        (None, None) => conversion.report_behavior_difference(by_default!("message.prefix.include.list"), RAW),
     }
 }
 

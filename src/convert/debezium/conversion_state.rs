@@ -81,7 +81,7 @@ impl ConversionState {
     pub(super) fn take_value_and_yaml_comment(&mut self, name: &str, default: &str) -> (String, String) {
         match self.take_option(name) {
             Some(given) => (self.value_in_pipeline_syntax(&given), given.option),
-            None => (default.to_owned(), format!("{name}, by default")),
+            None => (default.to_owned(), format!(by_default!("{}"), name)),
         }
     }
 

@@ -373,7 +373,7 @@ fn resolve_debezium_server_converter(
     let schemas = own.or(common);
     let option = match &given {
         Some(given) => given.option.clone(),
-        None => format!("debezium.format.{of}, by default"),
+        None => format!(by_default!("debezium.format.{}"), of),
     };
     let format = given.as_ref().map_or("json", |given| &given.value).to_ascii_lowercase();
     if of == "value" && format == "cloudevents" {

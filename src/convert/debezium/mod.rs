@@ -12,6 +12,13 @@
 //! The meaning of each option comes from Debezium's documentation of its connectors and of "Outbox Event Router", and
 //! from the observed behavior of version 3.6.
 
+/// Names an option that the connector leaves unset. `output_validation` takes the mark off again.
+macro_rules! by_default {
+    ($option:literal) => {
+        concat!($option, ", by default")
+    };
+}
+
 mod capture_lists;
 mod cloudevents;
 mod column_formats;
@@ -270,7 +277,7 @@ impl TopicPrefix {
         }
         Self {
             given: given.unwrap_or_else(|| ConnectorOption {
-                option: "topic.prefix, by default".to_owned(),
+                option: by_default!("topic.prefix").to_owned(),
                 value: "debezium".to_owned(),
             }),
         }
@@ -373,7 +380,7 @@ fn assign_outboxes_to_router(
     if takes_messages && (captured.tables.is_empty() || (captured.is_every_table && predicate.is_none())) {
         if !captured.tables.is_empty() {
             conversion.report_behavior_difference(
-                "table.include.list, by default",
+                by_default!("table.include.list"),
                 "Debezium's event router also handles table rows, but this pipeline reads no tables: list your \
                  outbox tables in `outbox.tables`",
             );
@@ -448,7 +455,7 @@ fn split_outboxes_and_tables(
         false => captured.non_outbox_tables(&outboxes),
     };
     let option = match captured.tables_option.is_empty() {
-        true => "table.include.list, by default",
+        true => by_default!("table.include.list"),
         false => &captured.tables_option,
     };
     if captured.is_every_table && !ordinary.is_empty() {

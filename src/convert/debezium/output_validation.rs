@@ -49,7 +49,7 @@ pub(super) fn report_violations(report: &mut ConversionReport, pipeline: &str) {
 fn connector_option_for_violation(violation: &Violation, pipeline: &str) -> Option<String> {
     let line = pipeline.lines().nth(violation.place?.line.checked_sub(1)?)?;
     let (_, comment) = line.rsplit_once("  # ")?;
-    let option = comment.strip_suffix(", by default").unwrap_or(comment);
+    let option = comment.strip_suffix(by_default!("")).unwrap_or(comment);
     (!option.contains([' ', ','])).then(|| option.to_owned())
 }
 

@@ -284,7 +284,7 @@ fn convert_rabbitmq_routing(options: &mut QueueSinkConversion<'_>) {
             "exchange",
             "",
             topics.clone(),
-            &format!("{}, by default", options.full_option_name("exchange")),
+            &format!(by_default!("{}"), options.full_option_name("exchange")),
         ),
     }
     let by_source = options.full_option_name("routingKey.source");
@@ -312,7 +312,7 @@ fn convert_rabbitmq_routing(options: &mut QueueSinkConversion<'_>) {
         (false, _, None) => options.config.set(
             "routing_key",
             YamlNode::text(""),
-            format!("{}, by default", options.full_option_name("routingKey")),
+            format!(by_default!("{}"), options.full_option_name("routingKey")),
         ),
     }
 }
@@ -457,7 +457,7 @@ fn convert_redis_options(options: &mut QueueSinkConversion<'_>) {
         None => options.config.set(
             "entry",
             YamlNode::text("compact"),
-            format!("{}, by default", options.full_option_name("message.format")),
+            format!(by_default!("{}"), options.full_option_name("message.format")),
         ),
     }
     options.take_and_report_options(&["null.key", "null.value"], |conversion, option| {

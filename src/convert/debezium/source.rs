@@ -33,7 +33,7 @@ pub(super) fn build_source(
     }
     if !chosen.ordinary.is_empty() {
         let option = match captured.tables_option.is_empty() {
-            true => "table.include.list, by default",
+            true => by_default!("table.include.list"),
             false => &captured.tables_option,
         };
         config.set("tables", YamlNode::Texts(chosen.ordinary), option);
@@ -66,7 +66,7 @@ fn convert_postgres_options(conversion: &mut ConversionState, config: &mut YamlM
         plugin => {
             let (name, option) = match plugin {
                 Some(given) => (given.value.as_str(), given.option.as_str()),
-                None => ("decoderbufs", "plugin.name, by default"),
+                None => ("decoderbufs", by_default!("plugin.name")),
             };
             conversion.report_unsupported(
                 option,
@@ -132,7 +132,7 @@ fn report_snapshot_and_saved_offset(conversion: &mut ConversionState, database: 
     let snapshot = conversion.take_option("snapshot.mode");
     let (option, mode) = match &snapshot {
         Some(given) => (given.option.as_str(), given.value.as_str()),
-        None => ("snapshot.mode, by default", "initial"),
+        None => (by_default!("snapshot.mode"), "initial"),
     };
     let reads_rows = !["never", "no_data", "schema_only", "schema_only_recovery", "recovery"]
         .iter()

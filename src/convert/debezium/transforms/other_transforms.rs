@@ -129,7 +129,7 @@ pub(in crate::convert::debezium) fn convert_skipped_operations(
     let skips = |operation: &str| split_comma_list(&skipped).any(|skipped| skipped == operation);
     let option = given
         .as_ref()
-        .map_or("skipped.operations, by default", |given| given.option.as_str());
+        .map_or(by_default!("skipped.operations"), |given| given.option.as_str());
     if has_outbox_tables && skips("c") {
         conversion.report_unsupported(
             option,

@@ -274,7 +274,7 @@ pub(in crate::convert::debezium) fn set_from_router_option(
 ) {
     match choice.is_given {
         true => conversion.set_key_and_report_converted(mapping, path, key, node, &choice.option),
-        false => mapping.set(key, node, format!("{}, by default", choice.option)),
+        false => mapping.set(key, node, format!(by_default!("{}"), choice.option)),
     }
 }
 
@@ -352,7 +352,7 @@ fn set_trace_column(
         (None, None) if is_meant => columns.set(
             "trace",
             YamlNode::text(TRACE_COLUMN),
-            format!("transforms.{}.tracing.span.context.field, by default", router.alias),
+            format!(by_default!("transforms.{}.tracing.span.context.field"), router.alias),
         ),
         (None, None) => {}
     }
