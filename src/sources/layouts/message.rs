@@ -17,6 +17,7 @@ pub(super) enum LayoutError {
     Missing(&'static str),
     #[error("`{0}` does not have the form that the library writes")]
     Malformed(&'static str),
+    /// A replay recognises stored dead letters by these words, so they must not change.
     #[error("a column cannot be read")]
     Unreadable,
 }
