@@ -97,7 +97,7 @@ pub enum ProcessOutcome {
 /// A pipeline's processors, followed by the step that builds records for changes of ordinary tables.
 #[derive(Debug)]
 pub struct ProcessorChain {
-    links: Vec<AnyProcessor>,
+    processors: Vec<AnyProcessor>,
     tables: TableRecordBuilder,
     /// `None` if the sink encodes nothing.
     encoding: Option<Box<EncodingStep>>,
@@ -167,34 +167,34 @@ impl ProcessorChain {
     /// Like [`Self::new`], for a pipeline whose checkpoint says whose ids stay bare. `bare_ids` is set before the first
     /// event, or never.
     pub(crate) fn with_unprefixed_id_outbox(pipeline: &Pipeline, bare_ids: Arc<OnceLock<UnprefixedIdOutbox>>) -> Self {
-        let wishes = SinkRecordSettings::for_pipeline(pipeline, bare_ids);
-        Self::from_pipeline(pipeline, &wishes)
+        let sink_settings = SinkRecordSettings::for_pipeline(pipeline, bare_ids);
+        Self::from_pipeline(pipeline, &sink_settings)
     }
 
     /// Like [`Self::with_unprefixed_id_outbox`], but each record has metadata, so that its event's id is known.
     pub(crate) fn with_event_metadata(pipeline: &Pipeline, bare_ids: Arc<OnceLock<UnprefixedIdOutbox>>) -> Self {
-        let mut wishes = SinkRecordSettings::for_pipeline(pipeline, bare_ids);
-        wishes.about.get_or_insert(&pipeline::OrderingConfig::Unordered);
-        Self::from_pipeline(pipeline, &wishes)
+        let mut sink_settings = SinkRecordSettings::for_pipeline(pipeline, bare_ids);
+        sink_settings.about.get_or_insert(&pipeline::OrderingConfig::Unordered);
+        Self::from_pipeline(pipeline, &sink_settings)
     }
 
-    fn from_pipeline(pipeline: &Pipeline, wishes: &SinkRecordSettings<'_>) -> Self {
+    fn from_pipeline(pipeline: &Pipeline, sink_settings: &SinkRecordSettings<'_>) -> Self {
         Self {
             encoding: EncodingStep::new(&pipeline.sink).map(Box::new),
-            ..Self::from_processors(&pipeline.processors, wishes, pipeline.sink.envelope())
+            ..Self::from_processors(&pipeline.processors, sink_settings, pipeline.sink.envelope())
         }
     }
 
     fn from_processors(
-        processors: &[pipeline::ProcessorConfig],
-        wishes: &SinkRecordSettings<'_>,
+        configs: &[pipeline::ProcessorConfig],
+        sink_settings: &SinkRecordSettings<'_>,
         envelope: &pipeline::Envelope,
     ) -> Self {
-        let source_id = wishes.source_id;
+        let source_id = sink_settings.source_id;
         let envelope = EnvelopeWriter::new(envelope, source_id);
-        let links = processors.iter().map(|processor| match processor {
+        let processors = configs.iter().map(|config| match config {
             pipeline::ProcessorConfig::Outbox(config) => {
-                AnyProcessor::Outbox(Box::new(OutboxProcessor::new(config, wishes, envelope.clone())))
+                AnyProcessor::Outbox(Box::new(OutboxProcessor::new(config, sink_settings, envelope.clone())))
             }
             pipeline::ProcessorConfig::Filter(config) => {
                 AnyProcessor::Filter(Box::new(FilterProcessor::new(config, source_id)))
@@ -205,8 +205,8 @@ impl ProcessorChain {
             }
         });
         Self {
-            links: links.collect(),
-            tables: TableRecordBuilder::new(wishes, envelope),
+            processors: processors.collect(),
+            tables: TableRecordBuilder::new(sink_settings, envelope),
             encoding: None,
             waiting: None,
             sequences: None,
@@ -226,8 +226,8 @@ impl ProcessorChain {
                 count => format!("{name}#{count}"),
             }
         };
-        for link in &mut self.links {
-            let AnyProcessor::Validate(validate) = link else {
+        for processor in &mut self.processors {
+            let AnyProcessor::Validate(validate) = processor else {
                 continue;
             };
             if let Some((id, rule)) = validate.sequence_rule_mut() {
@@ -255,9 +255,9 @@ impl ProcessorChain {
 
     /// Each processor's id, with the number of events that the processor acted on since the last call.
     pub fn take_event_counts_by_processor(&mut self) -> impl Iterator<Item = (Arc<str>, u64)> {
-        self.links
+        self.processors
             .iter_mut()
-            .map(|link| (Arc::clone(link.id()), link.take_event_count()))
+            .map(|processor| (Arc::clone(processor.id()), processor.take_event_count()))
     }
 
     /// Processes one event as the pipeline file specifies.
@@ -281,13 +281,16 @@ impl ProcessorChain {
 
     /// The parts of an event's record that can be known without filters and masks.
     pub(crate) fn predict_partial_record(&mut self, event: &ChangeEvent) -> PartialRecord {
-        let of_outbox = self.links.iter_mut().find_map(|link| link.partial_record(event));
+        let of_outbox = self
+            .processors
+            .iter_mut()
+            .find_map(|processor| processor.partial_record(event));
         of_outbox.unwrap_or_else(|| self.non_outbox_partial_record(event))
     }
 
     /// The id of the filter that has dropped an event since the last call.
     pub(crate) fn take_id_of_filter_that_dropped_event(&mut self) -> Option<Arc<str>> {
-        self.links.iter_mut().find_map(|link| match link {
+        self.processors.iter_mut().find_map(|processor| match processor {
             AnyProcessor::Filter(filter) => (filter.take_dropped_count() > 0).then(|| Arc::clone(&filter.id)),
             _ => None,
         })
@@ -298,7 +301,7 @@ impl ProcessorChain {
         if let Some(about) = &record.about {
             return about.event_id.as_bytes();
         }
-        let id = self.links.iter().find_map(|link| match link {
+        let id = self.processors.iter().find_map(|processor| match processor {
             AnyProcessor::Outbox(outbox) => outbox.event_id_of_record(record),
             AnyProcessor::Filter(_) | AnyProcessor::Mask(_) | AnyProcessor::Validate(_) => None,
         });
@@ -308,7 +311,7 @@ impl ProcessorChain {
     /// The type of the event from which this chain built the record. Empty if the record does not carry the type.
     pub(crate) fn event_type<'r>(&self, record: &'r Record) -> &'r [u8] {
         let in_header = || {
-            self.links.iter().find_map(|link| match link {
+            self.processors.iter().find_map(|processor| match processor {
                 AnyProcessor::Outbox(outbox) => outbox.event_type_of_record(record),
                 AnyProcessor::Filter(_) | AnyProcessor::Mask(_) | AnyProcessor::Validate(_) => None,
             })
@@ -328,7 +331,7 @@ impl ProcessorChain {
     /// The schema request of the waiting event; `None` if no event waits or the request was answered.
     pub(crate) fn pending_schema_request(&self) -> Option<&SchemaRequest> {
         let (index, _) = self.waiting.as_ref()?;
-        match self.links.get(*index)? {
+        match self.processors.get(*index)? {
             AnyProcessor::Validate(validate) => validate.pending_schema_request(),
             AnyProcessor::Outbox(_) => self.encoding.as_ref()?.pending_schema_request(),
             AnyProcessor::Filter(_) | AnyProcessor::Mask(_) => None,
@@ -338,7 +341,7 @@ impl ProcessorChain {
     /// Gives the registry's answer to the processor that asked for a schema.
     pub(crate) fn accept_registry_answer(&mut self, answer: RegistryAnswer) {
         if let Some((index, _)) = self.waiting
-            && let Some(AnyProcessor::Validate(validate)) = self.links.get_mut(index)
+            && let Some(AnyProcessor::Validate(validate)) = self.processors.get_mut(index)
         {
             validate.accept_registry_answer(answer);
         } else if let Some(step) = &mut self.encoding {
@@ -363,7 +366,7 @@ impl ProcessorChain {
 
     /// The schema registries that the processors and the encoding use.
     pub(crate) fn schema_registries(&self) -> Vec<RegistryAndFormat> {
-        let registries = self.links.iter().filter_map(|link| match link {
+        let registries = self.processors.iter().filter_map(|processor| match processor {
             AnyProcessor::Validate(validate) => validate.schema_registry(),
             AnyProcessor::Outbox(_) | AnyProcessor::Filter(_) | AnyProcessor::Mask(_) => None,
         });
@@ -378,8 +381,8 @@ impl ProcessorChain {
         first: usize,
         mut event: ChangeEvent,
     ) -> Result<ProcessOutcome, ProcessError> {
-        for index in first..self.links.len() {
-            match self.links[index].process(event) {
+        for index in first..self.processors.len() {
+            match self.processors[index].process(event) {
                 Ok(StepOutcome::Done(outcome)) => return Ok(outcome),
                 Ok(StepOutcome::Pass(passed)) => {
                     event = passed;
@@ -400,14 +403,14 @@ impl ProcessorChain {
             return self.process_partly_unreadable_event(event, &unreadable.flaws);
         }
         self.process_without_outbox_processor(&event).map_err(|problem| {
-            let outline = self.non_outbox_partial_record(&event);
-            ProcessError::new(event, problem, outline)
+            let partial_record = self.non_outbox_partial_record(&event);
+            ProcessError::new(event, problem, partial_record)
         })
     }
 
     /// Whether a filter has dropped the last event without a column that it needs. The row itself may meet the filter.
     pub(crate) fn take_was_dropped_for_missing_column(&mut self) -> bool {
-        self.links.iter_mut().any(|link| match link {
+        self.processors.iter_mut().any(|processor| match processor {
             AnyProcessor::Filter(filter) => std::mem::take(&mut filter.has_dropped_unseen),
             _ => false,
         })
@@ -424,12 +427,12 @@ impl ProcessorChain {
     #[cold]
     fn attach_partial_record_to_error(&mut self, mut error: ProcessError, index: usize) -> ProcessError {
         self.note_refusing_processor(&mut error, index);
-        if let Some(AnyProcessor::Mask(_) | AnyProcessor::Validate(_)) = self.links.get(index) {
+        if let Some(AnyProcessor::Mask(_) | AnyProcessor::Validate(_)) = self.processors.get(index) {
             let event = &error.change;
-            let outline = self.links[index..]
+            let partial_record = self.processors[index..]
                 .iter_mut()
-                .find_map(|link| link.partial_record(event));
-            *error.outline = outline.unwrap_or_else(|| self.non_outbox_partial_record(&error.change));
+                .find_map(|processor| processor.partial_record(event));
+            *error.partial_record = partial_record.unwrap_or_else(|| self.non_outbox_partial_record(&error.change));
         }
         error
     }
@@ -437,7 +440,7 @@ impl ProcessorChain {
     fn note_refusing_processor(&self, error: &mut ProcessError, index: usize) {
         error.progress.processor = Some(index);
         if error.problem.may_be_caused_by_mask() {
-            error.progress.suspected_mask = self.links[..index].iter().find_map(|link| match link {
+            error.progress.suspected_mask = self.processors[..index].iter().find_map(|processor| match processor {
                 AnyProcessor::Mask(mask) => mask.id_if_masked_last_event(),
                 AnyProcessor::Outbox(_) | AnyProcessor::Filter(_) | AnyProcessor::Validate(_) => None,
             });

@@ -16,8 +16,8 @@ pub(crate) enum Notice {
 impl ProcessorChain {
     /// Passes on the notices since the last call, each with the id of its processor or with `sink`.
     pub(crate) fn drain_notices(&mut self, mut report: impl FnMut(&str, Notice)) {
-        for link in &mut self.links {
-            link.drain_notices(&mut report);
+        for processor in &mut self.processors {
+            processor.drain_notices(&mut report);
         }
         let effect = "a key template of the sink never finds a value: the table has no column of that name";
         report(

@@ -259,12 +259,12 @@ impl ProcessorChain {
             (Some(replay_filter), Err(error)) => {
                 outlined = Record {
                     topic: Arc::default(),
-                    key: error.outline.key.clone(),
+                    key: error.partial_record.key.clone(),
                     value: None,
-                    headers: error.outline.headers.clone(),
+                    headers: error.partial_record.headers.clone(),
                     partition: None,
                     timestamp_ms: 0,
-                    about: error.outline.about.clone(),
+                    about: error.partial_record.about.clone(),
                     encoded_from: None,
                 };
                 (replay_filter, &outlined)

@@ -100,17 +100,17 @@ impl<'a> SinkRecordSettings<'a> {
     /// Collects the sink's settings, and also asks for event metadata if the pipeline records what happens to each
     /// event.
     pub(super) fn for_pipeline(pipeline: &'a Pipeline, bare_ids: Arc<OnceLock<UnprefixedIdOutbox>>) -> Self {
-        let mut wishes = Self::new(pipeline.source.id(), &pipeline.sink, pipeline.dead_letter.as_ref());
-        wishes.has_tables = pipeline.source.selects_non_outbox_tables();
+        let mut sink_settings = Self::new(pipeline.source.id(), &pipeline.sink, pipeline.dead_letter.as_ref());
+        sink_settings.has_tables = pipeline.source.selects_non_outbox_tables();
         if let Some(QueueTarget::Nats(_) | QueueTarget::Aws(_)) = pipeline.sink.queue_target() {
-            wishes.id_scopes = Some(EventIdNamespaces::new(&pipeline.source, bare_ids));
+            sink_settings.id_scopes = Some(EventIdNamespaces::new(&pipeline.source, bare_ids));
         }
         if pipeline.audit.is_some() || pipeline.dispatches.is_some() {
-            wishes.about.get_or_insert(&pipeline::OrderingConfig::Unordered);
+            sink_settings.about.get_or_insert(&pipeline::OrderingConfig::Unordered);
         }
         if let Some(audit) = &pipeline.audit {
-            wishes.audited = &audit.fields;
+            sink_settings.audited = &audit.fields;
         }
-        wishes
+        sink_settings
     }
 }

@@ -7,13 +7,13 @@ impl ProcessorChain {
     /// Whether this flaw makes an event invalid. An outbox event needs only the columns that the processors read. A
     /// change of an ordinary table needs all columns.
     pub(crate) fn is_event_invalidated_by(&self, flaw: &UnreadableReason, selection: SelectedAs) -> bool {
-        let reads_it = |link: &AnyProcessor| match link {
+        let reads_it = |processor: &AnyProcessor| match processor {
             AnyProcessor::Outbox(outbox) => flaw.affects_any_column(outbox.field_names()),
             AnyProcessor::Filter(filter) => flaw.affects_any_column(filter.field_names()),
             AnyProcessor::Validate(validate) => flaw.affects_any_column(validate.field_names()),
             AnyProcessor::Mask(_) => false,
         };
-        selection == SelectedAs::Table || self.links.iter().any(reads_it)
+        selection == SelectedAs::Table || self.processors.iter().any(reads_it)
     }
 
     /// Processes a partly readable event as usual if no flaw matters. Otherwise the event is invalid, unless a filter
@@ -30,18 +30,18 @@ impl ProcessorChain {
         else {
             return self.run_processors_from_index(0, event);
         };
-        let mut outline = None;
-        for link in &mut self.links {
-            outline = link.partial_record(&event);
-            let applies = match link {
-                _ if outline.is_some() => break,
+        let mut partial_record = None;
+        for processor in &mut self.processors {
+            partial_record = processor.partial_record(&event);
+            let applies = match processor {
+                _ if partial_record.is_some() => break,
                 // Run the mask processors, so that the dead letter is masked as far as possible.
                 AnyProcessor::Mask(_) => true,
                 AnyProcessor::Filter(filter) => !flaws.iter().any(|flaw| flaw.affects_any_column(filter.field_names())),
                 AnyProcessor::Outbox(_) | AnyProcessor::Validate(_) => false,
             };
             if applies {
-                event = match link.process(event) {
+                event = match processor.process(event) {
                     Ok(StepOutcome::Done(outcome)) => return Ok(outcome),
                     Ok(StepOutcome::Pass(event) | StepOutcome::Wait(event)) => event,
                     Ok(StepOutcome::Encode(unencoded)) => unencoded.event,
@@ -49,8 +49,12 @@ impl ProcessorChain {
                 };
             }
         }
-        let outline = outline.unwrap_or_else(|| self.non_outbox_partial_record(&event));
+        let partial_record = partial_record.unwrap_or_else(|| self.non_outbox_partial_record(&event));
         let reason = harmful.reason.clone();
-        Err(ProcessError::new(event, EventProblem::Unreadable { reason }, outline))
+        Err(ProcessError::new(
+            event,
+            EventProblem::Unreadable { reason },
+            partial_record,
+        ))
     }
 }

@@ -100,7 +100,7 @@ pub struct RelayParts<S> {
     pub delivery: DeliveryConfig,
     pub status: Arc<PipelineStatus>,
     /// Handle to the writer of the audit log and the dispatch records; `None` if the pipeline writes neither.
-    pub port: Option<AuditSender>,
+    pub audit_sender: Option<AuditSender>,
     /// The notes for the clean-up; `None` if there is no clean-up, or it does not wait for this sink.
     pub notes: Option<Arc<DeliveryNotes>>,
     /// State of the search for a refused record, from the previous session.
@@ -167,7 +167,12 @@ impl<S: Sink> Relay<S> {
         let longest_open = sink.as_exactly_once().map(|sink| sink.max_commit_delay());
         Self {
             intake: BatchCursor::default(),
-            gates: Gates::new(parts.port, parts.chain.sequence_number_store(), parts.notes, &window),
+            gates: Gates::new(
+                parts.audit_sender,
+                parts.chain.sequence_number_store(),
+                parts.notes,
+                &window,
+            ),
             processing: ProcessorRunner::new(parts.chain, &status),
             unsent: None,
             sink,

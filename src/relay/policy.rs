@@ -59,7 +59,7 @@ pub(super) struct RelayErrorPolicies {
     pub(super) replaced: Vec<Seq>,
     /// The sequence number that the next record has if it directly follows a rejected one.
     seq_after_rejection: Seq,
-    repeats: LogThrottle,
+    log_throttle: LogThrottle,
     dead_letter_lines: LogLineQuota,
     status: Arc<PipelineStatus>,
 }
@@ -78,7 +78,7 @@ impl RelayErrorPolicies {
             halted: None,
             replaced: Vec::new(),
             seq_after_rejection: Seq(0),
-            repeats: LogThrottle::default(),
+            log_throttle: LogThrottle::default(),
             dead_letter_lines: LogLineQuota::default(),
             status: Arc::clone(status),
         }
@@ -130,7 +130,9 @@ impl RelayErrorPolicies {
 
     fn log_skipped_event(&mut self, error: &ProcessError) {
         let due = match error.is_likely_to_recur() {
-            true => self.repeats.suppressed_count_if_may_log(&error.event, Instant::now()),
+            true => self
+                .log_throttle
+                .suppressed_count_if_may_log(&error.event, Instant::now()),
             false => Some(0),
         };
         if let Some(spared) = due {
@@ -166,7 +168,7 @@ impl<S: Sink> Relay<S> {
                     reason: error.skip_reason(),
                     at: &error.position,
                     commit_time_us,
-                    about: error.outline.about.as_deref(),
+                    about: error.partial_record.about.as_deref(),
                     record: None,
                     attempts: 0,
                     error: &error,

@@ -12,28 +12,28 @@ use crate::status::PipelineStatus;
 #[derive(Debug)]
 pub(super) struct ProcessorRunner {
     pub(super) chain: ProcessorChain,
-    lookups: SchemaFetcher,
-    repeats: LogThrottle,
+    schema_fetcher: SchemaFetcher,
+    log_throttle: LogThrottle,
     status: Arc<PipelineStatus>,
 }
 
 impl ProcessorRunner {
     pub(super) fn new(chain: ProcessorChain, status: &Arc<PipelineStatus>) -> Self {
         Self {
-            lookups: SchemaFetcher::with_refresher(chain.schema_registries(), status),
+            schema_fetcher: SchemaFetcher::with_refresher(chain.schema_registries(), status),
             chain,
-            repeats: LogThrottle::default(),
+            log_throttle: LogThrottle::default(),
             status: Arc::clone(status),
         }
     }
 
     /// Whether `fetch_schema` has something to wait for: a schema, or a failure of the refresher.
     pub(super) fn needs_schema(&self) -> bool {
-        self.chain.pending_schema_request().is_some() || self.lookups.has_refresher()
+        self.chain.pending_schema_request().is_some() || self.schema_fetcher.has_refresher()
     }
 
     pub(super) fn is_blocked_by_failing_registry(&self) -> bool {
-        self.chain.event_awaiting_schema().is_some() && self.lookups.has_last_request_failed()
+        self.chain.event_awaiting_schema().is_some() && self.schema_fetcher.has_last_request_failed()
     }
 
     /// Fetches the next schema that the processors need, and gives it to them. Cancel safe.
@@ -43,7 +43,7 @@ impl ProcessorRunner {
             .event_awaiting_schema()
             .map_or(0, |event| event.commit_time_us);
         let answer = self
-            .lookups
+            .schema_fetcher
             .wait_for_answer(self.chain.pending_schema_request(), waiting_us, &self.status)
             .await?;
         self.chain.accept_registry_answer(answer);
@@ -66,7 +66,7 @@ impl ProcessorRunner {
     /// Counts and logs the faults that the processors have noticed since the last call.
     pub(super) fn report_processor_faults(&mut self) {
         self.chain
-            .drain_notices(|processor, notice| report_notice(processor, notice, &self.status, &mut self.repeats));
+            .drain_notices(|processor, notice| report_notice(processor, notice, &self.status, &mut self.log_throttle));
     }
 }
 

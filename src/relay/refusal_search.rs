@@ -32,7 +32,7 @@ pub struct RefusalSearchState {
     /// first.
     pub after: Option<Box<EventPosition>>,
     /// Events that the sink refused when they were sent alone, and that the source may deliver again.
-    pub culprits: Vec<KnownRefusedEvent>,
+    pub known_refused: Vec<KnownRefusedEvent>,
     /// Identifies the database log that the stored positions belong to; `None` if no position is stored.
     pub history: Option<LogHistory>,
 }
@@ -43,14 +43,18 @@ impl RefusalSearchState {
     pub(crate) fn without_events_up_to(mut self, position: Option<&Position>) -> Self {
         let comes = |at: &EventPosition| position.is_none_or(|position| !position.is_at_or_past_event(at));
         self.after = self.after.filter(|at| comes(at));
-        self.culprits.retain(|culprit| comes(&culprit.at));
+        self.known_refused.retain(|culprit| comes(&culprit.at));
         self
     }
 
     /// Logs how the search has progressed since the state `before`.
     pub(crate) fn log_progress(&self, before: &Self) {
-        let is_known = |culprit: &&KnownRefusedEvent| before.culprits.iter().any(|known| known.at == culprit.at);
-        let mut found = self.culprits.iter().filter(|culprit| !is_known(culprit)).peekable();
+        let is_known = |culprit: &&KnownRefusedEvent| before.known_refused.iter().any(|known| known.at == culprit.at);
+        let mut found = self
+            .known_refused
+            .iter()
+            .filter(|culprit| !is_known(culprit))
+            .peekable();
         if found.peek().is_none() && self.suspects > 0 && self != before {
             let after = self.after.as_ref().map(tracing::field::display);
             tracing::info!(
@@ -81,8 +85,8 @@ impl RefusalSearchProgress {
         let mut further = false;
         for ((known, least), search_state) in self.0.iter_mut().zip(search_state) {
             let narrowed = search_state.suspects > 0 && search_state.suspects < *least;
-            match search_state.culprits.len() > *known {
-                true => (*known, *least) = (search_state.culprits.len(), u64::MAX),
+            match search_state.known_refused.len() > *known {
+                true => (*known, *least) = (search_state.known_refused.len(), u64::MAX),
                 false if narrowed => *least = search_state.suspects,
                 false => continue,
             }
@@ -109,7 +113,7 @@ pub(super) struct RefusalSearch {
     alone: Option<IsolatedRecord>,
     /// Events known to be refused that the relay has not reached yet. The key is the position as text, because a
     /// position's details about earlier transactions can differ between sessions.
-    culprits: HashMap<String, KnownRefusedEvent>,
+    known_refused: HashMap<String, KnownRefusedEvent>,
     /// Events known to be refused that the relay has already reached in this session.
     met: Vec<KnownRefusedEvent>,
     /// Identifies the database log that the stored positions and the incoming events belong to.
@@ -134,10 +138,12 @@ impl RefusalSearch {
         let RefusalSearchState {
             suspects,
             after,
-            culprits,
+            known_refused,
             history,
         } = search_state;
-        let culprits = culprits.into_iter().map(|culprit| (culprit.at.to_string(), culprit));
+        let known_refused = known_refused
+            .into_iter()
+            .map(|culprit| (culprit.at.to_string(), culprit));
         Self {
             suspects,
             after: after.map(|at| (at.to_string(), at)),
@@ -145,7 +151,7 @@ impl RefusalSearch {
             at_begin: false,
             at_end: false,
             alone: None,
-            culprits: culprits.collect(),
+            known_refused: known_refused.collect(),
             history,
             met: Vec::new(),
             search_state: None,
@@ -159,7 +165,7 @@ impl RefusalSearch {
         if self.history.as_ref().is_some_and(|known| *known != history) {
             // In a different log, the same positions can hold different events.
             self.after = None;
-            self.culprits.clear();
+            self.known_refused.clear();
             self.met.clear();
         }
         self.history = Some(history);
@@ -183,7 +189,7 @@ impl RefusalSearch {
     /// Notes that a suspect record, or the first record after the suspects, was sent.
     pub(super) fn note_suspect_record_sent(
         &mut self,
-        grouping: InFlightLimit,
+        limit: InFlightLimit,
         at: Option<EventPosition>,
         fate: RecordOutcome,
         refusals: Vec<RecordRefusal>,
@@ -191,7 +197,7 @@ impl RefusalSearch {
         if self.suspects == 0 {
             return;
         }
-        if let InFlightLimit::Alone { .. } = grouping {
+        if let InFlightLimit::Alone { .. } = limit {
             self.alone = at.map(|at| IsolatedRecord { at, fate, refusals });
         }
         self.suspects -= 1;
@@ -223,10 +229,10 @@ impl RefusalSearch {
 
     /// Returns the refusals that an earlier session recorded for the event at this position.
     pub(super) fn take_known_refusals(&mut self, at: Option<&EventPosition>) -> Option<Vec<RecordRefusal>> {
-        if self.culprits.is_empty() {
+        if self.known_refused.is_empty() {
             return None;
         }
-        let culprit = self.culprits.remove(&at?.to_string())?;
+        let culprit = self.known_refused.remove(&at?.to_string())?;
         let refusals = culprit.refusals.clone();
         // Keep the refused event in memory. It comes again if another sink holds the checkpoint back, or if its dead
         // letter fails.
@@ -248,8 +254,8 @@ impl RefusalSearch {
 
     fn store_state_with_refused_event(&mut self, mut search_state: RefusalSearchState, culprit: KnownRefusedEvent) {
         let text = culprit.at.to_string();
-        search_state.culprits.retain(|known| known.at.to_string() != text);
-        search_state.culprits.push(culprit);
+        search_state.known_refused.retain(|known| known.at.to_string() != text);
+        search_state.known_refused.push(culprit);
         search_state.history = self.history.clone();
         self.search_state = Some(search_state);
     }
@@ -276,14 +282,14 @@ impl RefusalSearch {
             (None, false) if self.suspects > 0 || self.at_end => (self.suspects + since, reached),
             (None, false) => (0, None),
         };
-        let to_come = self.culprits.drain().map(|(_, culprit)| culprit);
-        let culprits: Vec<_> = self.met.drain(..).chain(to_come).collect();
-        let has_places = after.is_some() || !culprits.is_empty();
+        let to_come = self.known_refused.drain().map(|(_, culprit)| culprit);
+        let known_refused: Vec<_> = self.met.drain(..).chain(to_come).collect();
+        let has_places = after.is_some() || !known_refused.is_empty();
         RefusalSearchState {
             suspects,
             history: self.history.clone().filter(|_| has_places),
             after,
-            culprits,
+            known_refused,
         }
     }
 }

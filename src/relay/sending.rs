@@ -109,8 +109,8 @@ impl<S: Sink> Relay<S> {
         }
         let bytes = (unsent.outgoing.byte_len() + unsent.outgoing.record().unencoded_copies_byte_len()) as u64
             + RECORD_OVERHEAD;
-        let grouping = self.search.choose_in_flight_limit(&unsent);
-        if self.window.event_count() as u64 >= grouping.max_in_flight() || !self.window.has_room(bytes) {
+        let limit = self.search.choose_in_flight_limit(&unsent);
+        if self.window.event_count() as u64 >= limit.max_in_flight() || !self.window.has_room(bytes) {
             self.unsent = Some(unsent);
             return false;
         }
@@ -136,8 +136,8 @@ impl<S: Sink> Relay<S> {
         if let Some(transaction) = &mut self.transaction {
             transaction.track_added_record(commit_time_us);
         }
-        if grouping.is_part_of_refusal_search() {
-            self.note_send_for_refusal_search(grouping, fate, refusals);
+        if limit.is_part_of_refusal_search() {
+            self.note_send_for_refusal_search(limit, fate, refusals);
         } else if refusals.iter().any(|refusal| refusal.error.is_given_up()) {
             // The checkpoint passes the event even while the rest of its batch waits.
             self.add_resume_point_after_current_event();
@@ -208,15 +208,15 @@ impl<S: Sink> Relay<S> {
 
     fn note_send_for_refusal_search(
         &mut self,
-        grouping: InFlightLimit,
+        limit: InFlightLimit,
         fate: RecordOutcome,
         refusals: Vec<RecordRefusal>,
     ) {
         self.search
-            .note_suspect_record_sent(grouping, self.intake.current_position().cloned(), fate, refusals);
+            .note_suspect_record_sent(limit, self.intake.current_position().cloned(), fate, refusals);
         // Mark a boundary after each record, so that records before the refused one are not sent again. A transactional
         // sink commits once per group instead.
-        if self.transaction.is_none() || self.window.event_count() as u64 >= grouping.max_in_flight() {
+        if self.transaction.is_none() || self.window.event_count() as u64 >= limit.max_in_flight() {
             self.add_resume_point_after_current_event();
         }
     }

@@ -98,7 +98,9 @@ impl SinkFactory {
                     AnyTarget::Kafka(Box::new(KafkaSink::new(parts.as_ref().clone(), of_target, shown)?))
                 }
                 TargetParts::Http(config) => AnyTarget::Engine(http::start(config, of_target, shown)?),
-                TargetParts::Queue(config, aged) => AnyTarget::Engine(queues::start(config, aged, of_target, shown)),
+                TargetParts::Queue(config, streams_to_trim) => {
+                    AnyTarget::Engine(queues::start(config, streams_to_trim, of_target, shown))
+                }
                 // This sink stores its dead letters itself, so that it can do so before each commit.
                 TargetParts::RedisExactlyOnce(parts) => AnyTarget::RedisExactlyOnce(Box::new(
                     RedisExactlyOnceSink::new(Arc::clone(parts), store.take(), of_target),

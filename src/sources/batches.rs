@@ -30,7 +30,7 @@ pub struct BatchSender {
     receipts: Option<RowFingerprinter>,
     /// `None` unless this is a replay that leaves events out here.
     replayed: Option<ReplayFilter>,
-    chronicle: RunHistoryRecorder,
+    run_history: RunHistoryRecorder,
     /// Whether this connection has skipped an event that the pipeline file no longer selects.
     has_left_out: bool,
     /// Whether the batches go to a backfill instead of the relay.
@@ -49,7 +49,7 @@ impl BatchSender {
             unpacker: None,
             receipts: None,
             replayed: None,
-            chronicle: RunHistoryRecorder::default(),
+            run_history: RunHistoryRecorder::default(),
             has_left_out: false,
             is_diverted: false,
         }
@@ -75,7 +75,7 @@ impl BatchSender {
     /// Unpacks the rows of the tables that have a layout, and gives receipts to the rows that are cleaned up.
     pub(crate) fn set_outbox_fields(&mut self, fields: &OutboxFields) {
         self.receipts = fields.is_row_cleanup_enabled().then(|| RowFingerprinter::new(fields));
-        self.chronicle = RunHistoryRecorder::new(fields);
+        self.run_history = RunHistoryRecorder::new(fields);
         self.unpacker = LayoutUnpacker::new(fields);
     }
 
@@ -132,8 +132,8 @@ impl BatchSender {
 
     fn annotate_filter_and_unpack_batch(&mut self, batch: &mut LogBatch) {
         self.share.mark_busy_if_batch_is_large(batch);
-        self.chronicle.observe_batch(batch);
-        self.chronicle.add_run_history_to_position(
+        self.run_history.observe_batch(batch);
+        self.run_history.add_run_history_to_position(
             batch,
             self.status
                 .as_ref()

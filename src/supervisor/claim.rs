@@ -60,7 +60,7 @@ impl<P: PartsFactory> Supervisor<P> {
                 self.status.record_access_success(RequiredAccess::SinkLogin);
             }
             let from = store.load().await?;
-            self.journal
+            self.audit
                 .recover_lines_of_last_commit(self.pipeline.sink.id(), from.as_ref())
                 .await;
             Ok::<_, SessionError>(from)

@@ -33,8 +33,8 @@ pub(super) fn start_metric_tasks(
 ) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     let given_up = || DeadLetterCounter::for_given_up_events_file(&pipeline.name, state_dir);
-    if let Some(census) = given_up() {
-        tasks.spawn(warn_of_given_up_events(census, pipeline_arguments(file, state_dir)).in_current_span());
+    if let Some(counter) = given_up() {
+        tasks.spawn(warn_of_given_up_events(counter, pipeline_arguments(file, state_dir)).in_current_span());
     }
     let stores = Vec::from_iter(
         DeadLetterCounter::new(pipeline, state_dir)
@@ -50,8 +50,8 @@ pub(super) fn start_metric_tasks(
     tasks
 }
 
-async fn warn_of_given_up_events(mut census: DeadLetterCounter, arguments: String) {
-    if let Ok(Ok(counts)) = spawn_blocking(move || census.count()).await
+async fn warn_of_given_up_events(mut counter: DeadLetterCounter, arguments: String) {
+    if let Ok(Ok(counts)) = spawn_blocking(move || counter.count()).await
         && counts.open > 0
     {
         tracing::warn!(

@@ -88,32 +88,33 @@ pub async fn run(
     if !options.once {
         status.allow_waiting_for_access();
     }
-    let journal = span.in_scope(|| AuditHandle::start(&pipeline, &options.state_dir, &status));
-    let mut census = span.in_scope(|| metric_tasks::start_metric_tasks(&pipeline, &file, &options.state_dir, &status));
-    let mut upkeep = span.in_scope(|| MaintenanceTasks::start(&pipeline, &file, &options, &status));
+    let audit = span.in_scope(|| AuditHandle::start(&pipeline, &options.state_dir, &status));
+    let mut metric_tasks =
+        span.in_scope(|| metric_tasks::start_metric_tasks(&pipeline, &file, &options.state_dir, &status));
+    let mut maintenance = span.in_scope(|| MaintenanceTasks::start(&pipeline, &file, &options, &status));
     let clean_stop = CleanStopMarker::record_run_start(&pipeline, &options.state_dir, &status);
     let sinks = PipelineSink::all_from_pipeline(&pipeline, &status);
-    let parts = PipelineParts::new(&pipeline, &sinks, file, options.clone(), &mut upkeep);
-    let journal_ended = journal.wait_for_writer_exit();
+    let parts = PipelineParts::new(&pipeline, &sinks, file, options.clone(), &mut maintenance);
+    let audit_ended = audit.wait_for_writer_exit();
     let supervisor = Supervisor {
         parts: Arc::new(parts),
         pipeline,
         sinks,
         once: options.once,
         recovery: options.recovery,
-        journal,
+        audit,
         status: Arc::clone(&status),
         stop: stop.clone(),
     };
     let notifier = span.in_scope(|| WebhookNotifier::start(&supervisor.pipeline, &status));
     let result = supervisor.run().instrument(span.clone()).await;
-    census.shutdown().await;
+    metric_tasks.shutdown().await;
     if options.once && result.is_ok() {
-        stop.run_until_cancelled(upkeep.finish_pending_work().instrument(span.clone()))
+        stop.run_until_cancelled(maintenance.finish_pending_work().instrument(span.clone()))
             .await;
     }
-    upkeep.shutdown().await;
-    journal_ended.instrument(span.clone()).await;
+    maintenance.shutdown().await;
+    audit_ended.instrument(span.clone()).await;
     if let Some(notifier) = notifier {
         notifier.close().instrument(span.clone()).await;
     }
@@ -151,7 +152,7 @@ pub(crate) struct Supervisor<P> {
     /// Stop at the position where the database's log ended when the pipeline started.
     pub(crate) once: bool,
     pub(crate) recovery: RecoveryOverride,
-    pub(crate) journal: AuditHandle,
+    pub(crate) audit: AuditHandle,
     pub(crate) status: Arc<PipelineStatus>,
     pub(crate) stop: CancellationToken,
 }

@@ -78,7 +78,7 @@ impl PipelineParts {
         sinks: &[PipelineSink],
         file: PathBuf,
         options: RunOptions,
-        upkeep: &mut MaintenanceTasks,
+        maintenance: &mut MaintenanceTasks,
     ) -> Self {
         let (state_dir, read_ahead) = (options.state_dir, options.read_ahead);
         let marks = EarlierRunSearch {
@@ -86,8 +86,8 @@ impl PipelineParts {
             state_dir: state_dir.clone(),
             neighbours: options.neighbours,
         };
-        let identity =
-            PipelineIdentity::for_run(marks, file, options.flag).with_delete_unpublished_trigger(upkeep.give_up.take());
+        let identity = PipelineIdentity::for_run(marks, file, options.flag)
+            .with_delete_unpublished_trigger(maintenance.give_up.take());
         let sinks = sinks.iter().map(|configured| {
             (
                 SinkFactory::new(&configured.pipeline, &state_dir),
@@ -105,7 +105,7 @@ impl PipelineParts {
             sequences: pipeline
                 .has_stateful_validation_rules()
                 .then(|| Arc::new(PipelineSequenceNumbers::new(&state_dir, &pipeline.name))),
-            notes: upkeep.notes.clone(),
+            notes: maintenance.notes.clone(),
             state_dir,
             read_ahead,
         }

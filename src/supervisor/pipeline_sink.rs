@@ -76,7 +76,7 @@ impl PipelineSink {
     pub(super) fn build_relay_parts<P: PartsFactory>(
         &self,
         parts: &P,
-        journal: &AuditHandle,
+        audit: &AuditHandle,
         (sink, window): (P::Sink, InFlightWindow),
         search_state: RefusalSearchState,
         overtakable: bool,
@@ -87,7 +87,7 @@ impl PipelineSink {
             dead_letters: DeadLetterBuilder::new(pipeline),
             only_prints_dead_letters: !P::Store::IS_DURABLE,
             sink,
-            port: journal.open_sender(pipeline.sink.id(), window.acks()),
+            audit_sender: audit.open_sender(pipeline.sink.id(), window.acks()),
             notes: parts.delivery_notes().filter(|_| self.signs_receipts),
             window,
             policies: pipeline.errors,

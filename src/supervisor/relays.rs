@@ -86,7 +86,7 @@ impl<P: PartsFactory> Supervisor<P> {
             return relays;
         }
         let (policy, quorum_lost) = (self.pipeline.commit_policy, relays.quorum_lost.clone());
-        let (fan_out, outlets) = FanOut::new(
+        let (fan_out, sink_channels) = FanOut::new(
             &self.sinks,
             policy,
             &self.status,
@@ -94,11 +94,16 @@ impl<P: PartsFactory> Supervisor<P> {
             quorum_lost,
             &mut relays.followers,
         );
-        for ((sink_index, outlet), configured) in outlets.into_iter().enumerate().zip(&self.sinks) {
+        for ((sink_index, channels), configured) in sink_channels.into_iter().enumerate().zip(&self.sinks) {
             let span = self.sink_span(configured);
             let SessionSignals { stop, abandon } = signals.clone();
             if let Some((_, relay)) = required.next_if(|(of, _)| *of == sink_index) {
-                let run = async move { (sink_index, relay.run(outlet.batches, outlet.acked, stop, abandon).await) };
+                let run = async move {
+                    (
+                        sink_index,
+                        relay.run(channels.batches, channels.acked, stop, abandon).await,
+                    )
+                };
                 relays.required.spawn(run.instrument(span));
                 continue;
             }
@@ -114,10 +119,10 @@ impl<P: PartsFactory> Supervisor<P> {
                 configured: configured.clone(),
                 parts: Arc::clone(&self.parts),
                 combiner: Arc::clone(&fan_out.combiner),
-                journal: self.journal.clone(),
+                audit: self.audit.clone(),
                 overtakable: is_shared,
             };
-            let run = optional.run(outlet, stop, relays.abort_optional.clone());
+            let run = optional.run(channels, stop, relays.abort_optional.clone());
             relays.optional.spawn(run.instrument(span));
         }
         relays.combiner = Some(Arc::clone(&fan_out.combiner));
@@ -139,7 +144,7 @@ impl<P: PartsFactory> Supervisor<P> {
             is_only_sink: self.sinks.len() == 1,
             ..configured.build_relay_parts(
                 &*self.parts,
-                &self.journal,
+                &self.audit,
                 (required.sink, required.window),
                 search_state,
                 overtakable,

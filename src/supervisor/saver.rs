@@ -31,7 +31,7 @@ const LAST_TRIES: u32 = 3;
 /// A save failed permanently, or still failed after `LAST_TRIES` attempts during shutdown.
 pub(super) async fn save_acked_positions<S: CheckpointStore>(
     mut store: S,
-    journal: AuditHandle,
+    audit: AuditHandle,
     mut acked: watch::Receiver<Option<Position>>,
     confirmed: watch::Sender<Option<Position>>,
     status: Arc<PipelineStatus>,
@@ -54,7 +54,7 @@ pub(super) async fn save_acked_positions<S: CheckpointStore>(
                 break;
             };
             failpoint::hit("before_save");
-            match sync_audit_log_and_save(&mut store, &journal, &position).await {
+            match sync_audit_log_and_save(&mut store, &audit, &position).await {
                 Ok(()) => {
                     failpoint::hit("after_save");
                     status.set_checkpoint_problem(None);
@@ -99,11 +99,11 @@ pub(super) async fn save_acked_positions<S: CheckpointStore>(
 /// Syncs the audit log, and then saves the position.
 async fn sync_audit_log_and_save(
     store: &mut impl CheckpointStore,
-    journal: &AuditHandle,
+    audit: &AuditHandle,
     position: &Position,
 ) -> Result<(), CheckpointError> {
     // Events before a saved position are never delivered again, so their audit lines must survive a power loss too.
-    journal.sync().await?;
+    audit.sync().await?;
     store.save(position).await
 }
 

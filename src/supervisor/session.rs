@@ -195,8 +195,7 @@ impl<P: PartsFactory> Supervisor<P> {
         confirmed: watch::Sender<Option<Position>>,
         signals: &SessionSignals,
     ) -> JoinHandle<(P::Store, Result<(), CheckpointError>)> {
-        let saver =
-            saver::save_acked_positions(store, self.journal.clone(), acked, confirmed, Arc::clone(&self.status));
+        let saver = saver::save_acked_positions(store, self.audit.clone(), acked, confirmed, Arc::clone(&self.status));
         let (saver, signals) = (saver.in_current_span(), signals.clone());
         tokio::spawn(async move {
             let (store, result) = saver.await;

@@ -82,7 +82,7 @@ pub(super) async fn run_without_checkpoint(
         pipeline,
         once,
         recovery: RecoveryOverride::Nothing,
-        journal: AuditHandle::default(),
+        audit: AuditHandle::default(),
         status: Arc::clone(status),
         stop,
     };

@@ -36,40 +36,40 @@ pub(super) struct MaintenanceTasks {
 impl MaintenanceTasks {
     /// Starts the tasks that the pipeline file asks for.
     pub(super) fn start(pipeline: &Pipeline, file: &Path, options: &RunOptions, status: &Arc<PipelineStatus>) -> Self {
-        let mut upkeep = Self::default();
-        upkeep
+        let mut maintenance = Self::default();
+        maintenance
             .warnings
             .spawn(sinks::warn_of_risky_settings(pipeline.clone()).in_current_span());
-        upkeep
+        maintenance
             .warnings
             .spawn(shared::warn_of_data_loss_settings(pipeline.clone()).in_current_span());
         if let Some(note) = TargetLossNote::restore(pipeline, &options.state_dir, status) {
-            upkeep.endless.spawn(note.save_periodically().in_current_span());
+            maintenance.endless.spawn(note.save_periodically().in_current_span());
         }
         if let Some(note) = SchemaIdNote::restore(pipeline, &options.state_dir) {
-            upkeep
+            maintenance
                 .endless
                 .spawn(note.compare_and_save_periodically().in_current_span());
         }
         if let Some((context, keeping)) = CleanupContext::new(pipeline, &options.state_dir, status) {
-            upkeep.keeping_notes.spawn(keeping.in_current_span());
+            maintenance.keeping_notes.spawn(keeping.in_current_span());
             let (give_up, giving_up) = DeleteUnpublishedTrigger::new(context.clone());
-            upkeep.giving_up.spawn(giving_up.in_current_span());
-            (upkeep.notes, upkeep.give_up) = (Some(context.delivered_row_store()), Some(give_up));
+            maintenance.giving_up.spawn(giving_up.in_current_span());
+            (maintenance.notes, maintenance.give_up) = (Some(context.delivered_row_store()), Some(give_up));
             if !options.once {
                 let arguments = pipeline_arguments(file, &options.state_dir);
-                upkeep
+                maintenance
                     .endless
                     .spawn(OutboxCleaner::new(context, arguments).run().in_current_span());
             }
         }
         if let Some(slot) = database::configured_replay_slot(&pipeline.source, status) {
             match options.once {
-                true => upkeep.replay_slot = Some(slot),
-                false => drop(upkeep.endless.spawn(slot.advance_periodically().in_current_span())),
+                true => maintenance.replay_slot = Some(slot),
+                false => drop(maintenance.endless.spawn(slot.advance_periodically().in_current_span())),
             }
         }
-        upkeep
+        maintenance
     }
 
     /// Does the work that a run with `--once` must not leave behind.

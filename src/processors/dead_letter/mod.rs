@@ -108,7 +108,7 @@ impl DeadLetterBuilder {
     /// When the source discarded the event's bytes and stubs are not allowed.
     pub fn build_for_event(&mut self, error: &ProcessError, now: SystemTime) -> Result<DeadLetter, DeadLetterError> {
         let event: &ChangeEvent = &error.change;
-        let outline = &error.outline;
+        let partial_record = &error.partial_record;
         let mut stub = None;
         let (origin, value) = match event.change.underlying_change() {
             Change::Unreadable(_) => (None, Bytes::new()),
@@ -143,12 +143,12 @@ impl DeadLetterBuilder {
         let context = has_bytes.then(|| EventContext::from_error(error, &value, &self.masks));
         let record = Record {
             topic: Arc::clone(&self.topic),
-            key: outline.key.clone(),
+            key: partial_record.key.clone(),
             value: Some(value),
-            headers: outline.headers.clone(),
+            headers: partial_record.headers.clone(),
             partition: None,
             timestamp_ms: event.commit_time_us.div_euclid(1000),
-            about: outline.about.clone(),
+            about: partial_record.about.clone(),
             encoded_from: None,
         };
         let (reason, detail) = error.problem.dead_letter_reason_and_detail();
@@ -156,7 +156,7 @@ impl DeadLetterBuilder {
             reason,
             detail,
             error: error.to_string(),
-            target: outline.topic.as_deref().map(str::to_owned),
+            target: partial_record.topic.as_deref().map(str::to_owned),
             attempts: 0,
         };
         Ok(DeadLetter {

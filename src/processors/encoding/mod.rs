@@ -203,8 +203,8 @@ impl ProcessorChain {
                 Ok(ProcessOutcome::Wait)
             }
             Err(EncodingFailure::Refused(problem)) => {
-                let outline = self.predict_partial_record(&unencoded.event);
-                let mut error = ProcessError::new(unencoded.event, problem, outline);
+                let partial_record = self.predict_partial_record(&unencoded.event);
+                let mut error = ProcessError::new(unencoded.event, problem, partial_record);
                 error.progress.unencoded = Some(unencoded.record);
                 self.note_refusing_processor(&mut error, index);
                 Err(error)

@@ -48,9 +48,9 @@ pub struct ProcessError {
     pub event: String,
     pub position: EventPosition,
     pub problem: Box<EventProblem>,
-    /// The failed event. A dead letter is built from this event and from `outline`.
+    /// The failed event. A dead letter is built from this event and from `partial_record`.
     pub change: Box<ChangeEvent>,
-    pub outline: Box<PartialRecord>,
+    pub partial_record: Box<PartialRecord>,
     pub(super) progress: Box<ChainProgress>,
 }
 
@@ -93,7 +93,7 @@ pub struct PartialRecord {
 }
 
 impl ProcessError {
-    pub(super) fn new(event: ChangeEvent, problem: EventProblem, outline: PartialRecord) -> Self {
+    pub(super) fn new(event: ChangeEvent, problem: EventProblem, partial_record: PartialRecord) -> Self {
         let outbox = match event.selection {
             SelectedAs::Outbox => "outbox ",
             SelectedAs::Table => "",
@@ -108,7 +108,7 @@ impl ProcessError {
             position: event.position.clone(),
             problem: Box::new(problem),
             change: Box::new(event),
-            outline: Box::new(outline),
+            partial_record: Box::new(partial_record),
             progress: Box::default(),
         }
     }

@@ -41,7 +41,7 @@ pub(super) struct FilterProcessor {
     operations: Option<Vec<Operation>>,
     names: FieldRegistry,
     conditions: Vec<CompiledCondition>,
-    demand: MatchMode,
+    match_mode: MatchMode,
     unknown: UnknownColumns,
     /// Whether the last event was dropped, and its table lacks a column that a condition needs.
     pub(super) has_dropped_unseen: bool,
@@ -73,7 +73,7 @@ impl FilterProcessor {
             operations: config.operations.clone(),
             conditions: conditions.collect(),
             names,
-            demand: config.demand,
+            match_mode: config.demand,
             unknown: UnknownColumns::default(),
             has_dropped_unseen: false,
         }
@@ -158,7 +158,7 @@ impl FilterProcessor {
         let holds = |condition: &CompiledCondition| {
             evaluate_field_test(&condition.test, places.find(&condition.place)) != Some(false)
         };
-        match self.demand {
+        match self.match_mode {
             MatchMode::All => conditions.all(holds),
             MatchMode::Any => conditions.any(holds),
         }

@@ -51,7 +51,7 @@ pub(super) struct MaskProcessor {
     columns: Vec<MaskedColumn>,
     on_mismatch: OnMismatch,
     /// The rules that have no effect on a table because the table lacks their column.
-    idle: UnknownColumns,
+    unknown_columns: UnknownColumns,
 }
 
 /// A column, with the mask rules whose paths start at it.
@@ -207,7 +207,7 @@ impl MaskProcessor {
             rules: rules.collect(),
             columns,
             on_mismatch: config.on_mismatch,
-            idle: UnknownColumns::default(),
+            unknown_columns: UnknownColumns::default(),
         }
     }
 
@@ -221,7 +221,7 @@ impl MaskProcessor {
 
     /// The rules' columns that were found missing from their tables since the last call.
     pub(super) fn take_unknown_columns(&mut self) -> Vec<UnknownColumn> {
-        self.idle.take_unreported()
+        self.unknown_columns.take_unreported()
     }
 
     /// Records the rules whose columns this table lacks. The table must be the one that was looked up last.
@@ -232,7 +232,7 @@ impl MaskProcessor {
             of_column.map(|rule| (column.slot, &self.rules[*rule].path))
         });
         let rules = rules.map(|(slot, path)| (slot, path, is_of_table));
-        self.idle.note_missing_columns(&self.names, table, rules);
+        self.unknown_columns.note_missing_columns(&self.names, table, rules);
     }
 
     /// Masks as much of the event as possible, even if a rule fails.

@@ -194,7 +194,7 @@ mod tests {
         let error = only(strict).process(message(text)).unwrap_err();
         assert!(
             error
-                .outline
+                .partial_record
                 .headers
                 .iter()
                 .any(|header| &*header.name == "idempotency-key")

@@ -25,7 +25,7 @@ impl KeylessEventTracker {
     pub(super) fn note_event_without_key(
         &mut self,
         change: OutboxChange<'_>,
-        layout: &RecordMapping,
+        mapping: &RecordMapping,
         fields: &EventFields<'_>,
     ) {
         let outbox = match change {
@@ -35,10 +35,10 @@ impl KeylessEventTracker {
         if matches!(fields, EventFields::None) || self.noted.len() >= MAX_OUTBOXES || self.noted.contains(outbox) {
             return;
         }
-        let slot = layout.columns.aggregate_id;
-        let path = match &layout.key {
+        let slot = mapping.columns.aggregate_id;
+        let path = match &mapping.key {
             Some(_) => "a field of the `key` template",
-            None if fields.field(slot) == FieldValue::Missing => layout.names.name(slot),
+            None if fields.field(slot) == FieldValue::Missing => mapping.names.name(slot),
             None => return,
         };
         self.noted.insert(outbox.to_owned());

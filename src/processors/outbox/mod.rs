@@ -67,7 +67,7 @@ pub struct OutboxProcessor {
     tables: Vec<OutboxPattern>,
     on_update: OnUpdate,
     source_id: String,
-    layout: RecordMapping,
+    mapping: RecordMapping,
     type_header: Option<Arc<str>>,
     target: OutboxDestinationResolver,
     /// The ordering to put in each record's metadata; `None` if records need no metadata.
@@ -86,7 +86,7 @@ pub struct OutboxProcessor {
     schema_fields: Option<SchemaSelectorFields>,
     missing_keys: KeylessEventTracker,
     /// `None` with a library's layout: a library may send one message to several destinations under one id.
-    shared_ids: Option<DuplicateIdDetector>,
+    duplicate_ids: Option<DuplicateIdDetector>,
     library: Option<pipeline::TableLayout>,
 }
 
@@ -304,7 +304,7 @@ impl OutboxProcessor {
             OnMissing::Reject => register_required_fields(config, &mut names),
         };
         let schema_fields = SchemaSelectorFields::new(sink.encoding, config, &mut names);
-        let layout = RecordMapping {
+        let mapping = RecordMapping {
             names,
             columns,
             headers,
@@ -326,8 +326,8 @@ impl OutboxProcessor {
             source_id: sink.source_id.to_owned(),
             tables: config.tables.clone(),
             on_update: config.on_update,
-            type_header: layout.event_type_header_name(),
-            layout,
+            type_header: mapping.event_type_header_name(),
+            mapping,
             target,
             about,
             id_scopes: sink.id_scopes.clone(),
@@ -338,14 +338,14 @@ impl OutboxProcessor {
             envelope,
             schema_fields,
             missing_keys: KeylessEventTracker::default(),
-            shared_ids: config.layout.is_none().then(DuplicateIdDetector::default),
+            duplicate_ids: config.layout.is_none().then(DuplicateIdDetector::default),
             library: config.layout,
         }
     }
 
     /// The names of the message members and columns that this processor reads.
     pub(super) fn field_names(&self) -> &[String] {
-        self.layout.names.names()
+        self.mapping.names.names()
     }
 
     pub(super) fn take_event_count(&mut self) -> u64 {
@@ -359,13 +359,13 @@ impl OutboxProcessor {
 
     /// The outboxes that gave one id to two events since the last call.
     pub(super) fn take_outboxes_with_duplicate_ids(&mut self) -> Vec<String> {
-        let detector = self.shared_ids.as_mut();
+        let detector = self.duplicate_ids.as_mut();
         detector.map_or_else(Vec::new, DuplicateIdDetector::take_outboxes_with_duplicate_ids)
     }
 
     /// The event's id, if this processor made the record. The id is then the record's first header.
     pub(super) fn event_id_of_record<'r>(&self, record: &'r Record) -> Option<&'r [u8]> {
-        let (names, header) = (&self.layout.headers, record.headers.first()?);
+        let (names, header) = (&self.mapping.headers, record.headers.first()?);
         let is_own = Arc::ptr_eq(names.event_id.as_ref()?, &header.name);
         header
             .value
@@ -378,7 +378,7 @@ impl OutboxProcessor {
     pub(super) fn event_type_of_record<'r>(&self, record: &'r Record) -> Option<&'r [u8]> {
         let name = self.type_header.as_ref()?;
         let header = record.headers.iter().find(|header| Arc::ptr_eq(name, &header.name))?;
-        Some(self.layout.headers.strip_schema_and_quotes(header.value.as_deref()?))
+        Some(self.mapping.headers.strip_schema_and_quotes(header.value.as_deref()?))
     }
 
     /// The event's message or inserted row; `None` if the event does not belong to this processor's outboxes.
@@ -415,29 +415,29 @@ impl OutboxProcessor {
 
     fn build_record(&mut self, event: &ChangeEvent, change: OutboxChange<'_>) -> Result<Record, EventProblem> {
         if let OutboxChange::Insert(row) = change {
-            self.layout.names.resolve_columns_if_new_table(&row.table);
+            self.mapping.names.resolve_columns_if_new_table(&row.table);
         }
-        let (fields, payload) = self.layout.fields_and_payload(change)?;
-        let text = |slot| self.layout.field_text(&fields, slot);
-        let texts = self.layout.read_standard_fields(change, text)?;
-        if let Some(shared_ids) = &mut self.shared_ids {
-            shared_ids.sample_id_for_duplicate_check(change, texts.explicit_event_id());
+        let (fields, payload) = self.mapping.fields_and_payload(change)?;
+        let text = |slot| self.mapping.field_text(&fields, slot);
+        let texts = self.mapping.read_standard_fields(change, text)?;
+        if let Some(duplicate_ids) = &mut self.duplicate_ids {
+            duplicate_ids.sample_id_for_duplicate_check(change, texts.explicit_event_id());
         }
-        if self.layout.strict {
-            self.layout.require_standard_fields(&texts)?;
+        if self.mapping.strict {
+            self.mapping.require_standard_fields(&texts)?;
         }
-        self.layout.require_additional_fields(&fields)?;
+        self.mapping.require_additional_fields(&fields)?;
         let facts = change.change_properties(&self.source_id);
-        let topic = self.target.resolve_destination(&fields, facts, &self.layout.names)?;
+        let topic = self.target.resolve_destination(&fields, facts, &self.mapping.names)?;
         let about = self.about.as_ref();
         let about = about.map(|ordering| {
             let mut about = self
-                .layout
+                .mapping
                 .build_metadata(event, (&fields, facts), &texts, ordering, &self.audited)?;
             about.id_scope = outbox_name_to_qualify_id(&mut self.id_scopes, change, &texts);
             Ok::<_, EventProblem>(about)
         });
-        let timestamp_ms = self.layout.timestamp_ms(&fields)?;
+        let timestamp_ms = self.mapping.timestamp_ms(&fields)?;
         let outbox = || texts.to_outbox_event(change, payload, timestamp_ms);
         let mut beside = HeaderList::new();
         let value = match (&self.payload_template, &self.payload_form) {
@@ -450,13 +450,13 @@ impl OutboxProcessor {
                 value
             }
             (None, Some(form)) => {
-                let field = self.layout.names.name(self.layout.columns.payload);
+                let field = self.mapping.names.name(self.mapping.columns.payload);
                 let value = match (
                     form.build_record_value(payload, field, &fields)?,
                     &mut self.value_wrapper,
                 ) {
                     (Some(value), Some(wrapper)) => {
-                        wrapper.wrap_with_schema_or_cloudevent(event, outbox(), &fields, &self.layout.names, &value)?
+                        wrapper.wrap_with_schema_or_cloudevent(event, outbox(), &fields, &self.mapping.names, &value)?
                     }
                     (value, _) => value,
                 };
@@ -466,20 +466,20 @@ impl OutboxProcessor {
             }
             (None, None) => self.envelope.encode_outbox_event(event, outbox(), &mut beside)?,
         };
-        let (mut headers, aggregate_id) = self.layout.build_headers(event, &fields, texts, text)?;
+        let (mut headers, aggregate_id) = self.mapping.build_headers(event, &fields, texts, text)?;
         if !beside.is_empty() {
             headers.append(&mut beside);
         }
-        self.layout
+        self.mapping
             .push_idempotency_and_context_headers(&fields, &mut headers)?;
-        let key = self.layout.build_key(&fields, facts, aggregate_id)?;
+        let key = self.mapping.build_key(&fields, facts, aggregate_id)?;
         if key.is_none() {
-            self.missing_keys.note_event_without_key(change, &self.layout, &fields);
+            self.missing_keys.note_event_without_key(change, &self.mapping, &fields);
         }
         let by_key = matches!(self.about, Some(CompiledOrdering::Key));
         let about = about.map(|about| {
             Ok::<_, EventProblem>(EventMetadata {
-                retry: self.layout.read_retry_overrides(&fields)?,
+                retry: self.mapping.read_retry_overrides(&fields)?,
                 ..about?
             })
         });
@@ -491,7 +491,7 @@ impl OutboxProcessor {
         });
         Ok(Record {
             topic,
-            partition: self.layout.partition(&fields)?,
+            partition: self.mapping.partition(&fields)?,
             key,
             value,
             headers,
@@ -510,33 +510,36 @@ impl OutboxProcessor {
     pub(super) fn partial_record_if_matching(&mut self, event: &ChangeEvent) -> Option<PartialRecord> {
         let change = self.matching_outbox_change(event)?;
         if let OutboxChange::Insert(row) = change {
-            self.layout.names.resolve_columns_if_new_table(&row.table);
+            self.mapping.names.resolve_columns_if_new_table(&row.table);
         }
         Some(self.partial_record(event, change))
     }
 
     /// The known parts of a record that could not be built. Fields without usable text are left out.
     fn partial_record(&mut self, event: &ChangeEvent, change: OutboxChange<'_>) -> PartialRecord {
-        let fields = self.layout.all_fields(change).unwrap_or(EventFields::None);
+        let fields = self.mapping.all_fields(change).unwrap_or(EventFields::None);
         let facts = change.change_properties(&self.source_id);
-        let text = |slot| Ok::<_, Infallible>(self.layout.field_text(&fields, slot).ok().flatten());
-        let Ok(texts) = self.layout.read_standard_fields(change, text);
+        let text = |slot| Ok::<_, Infallible>(self.mapping.field_text(&fields, slot).ok().flatten());
+        let Ok(texts) = self.mapping.read_standard_fields(change, text);
         let about = self.about.as_ref();
         let about = about.and_then(|ordering| {
             let about = self
-                .layout
+                .mapping
                 .build_metadata(event, (&fields, facts), &texts, ordering, &self.audited);
             Some(EventMetadata {
                 id_scope: outbox_name_to_qualify_id(&mut self.id_scopes, change, &texts),
                 ..about.ok()?
             })
         });
-        let Ok((mut headers, aggregate_id)) = self.layout.build_headers(event, &fields, texts, text);
+        let Ok((mut headers, aggregate_id)) = self.mapping.build_headers(event, &fields, texts, text);
         // Ignore errors here: one of these headers may be the reason why the record failed.
-        let _ = self.layout.push_idempotency_and_context_headers(&fields, &mut headers);
+        let _ = self.mapping.push_idempotency_and_context_headers(&fields, &mut headers);
         PartialRecord {
-            topic: self.target.resolve_destination(&fields, facts, &self.layout.names).ok(),
-            key: self.layout.build_key(&fields, facts, aggregate_id).ok().flatten(),
+            topic: self
+                .target
+                .resolve_destination(&fields, facts, &self.mapping.names)
+                .ok(),
+            key: self.mapping.build_key(&fields, facts, aggregate_id).ok().flatten(),
             headers,
             about: about.map(Box::new),
         }
@@ -572,8 +575,8 @@ impl ProcessEvent for OutboxProcessor {
             Ok(record) if record.encoded_from.is_some() => Ok(StepOutcome::Encode(RecordToEncode { event, record })),
             Ok(record) => Ok(StepOutcome::Done(ProcessOutcome::Publish(record))),
             Err(problem) => {
-                let outline = self.partial_record(&event, change);
-                Err(ProcessError::new(event, problem, outline))
+                let partial_record = self.partial_record(&event, change);
+                Err(ProcessError::new(event, problem, partial_record))
             }
         }
     }

@@ -118,17 +118,17 @@ pub(crate) fn chain_of(processors: &[pipeline::ProcessorConfig], sink: &pipeline
 /// A chain for a pipeline that also reads ordinary tables.
 pub(crate) fn chain_beside_tables(outbox: pipeline::OutboxConfig, sink: &pipeline::KafkaConfig) -> ProcessorChain {
     let sink = pipeline::SinkConfig::Kafka(sink.clone());
-    let wishes = SinkRecordSettings {
+    let sink_settings = SinkRecordSettings {
         has_tables: true,
         ..SinkRecordSettings::new("pg1", &sink, None)
     };
     let processor = pipeline::ProcessorConfig::Outbox(Box::new(outbox));
-    ProcessorChain::from_processors(&[processor], &wishes, sink.envelope())
+    ProcessorChain::from_processors(&[processor], &sink_settings, sink.envelope())
 }
 
 /// A chain for a sink with a URL template.
 pub(crate) fn chain_to_url(processors: &[pipeline::ProcessorConfig], url: &Template) -> ProcessorChain {
-    let wishes = SinkRecordSettings {
+    let sink_settings = SinkRecordSettings {
         id_scopes: None,
         source_id: "pg1",
         has_tables: true,
@@ -141,7 +141,7 @@ pub(crate) fn chain_to_url(processors: &[pipeline::ProcessorConfig], url: &Templ
         about: None,
         audited: &[],
     };
-    ProcessorChain::from_processors(processors, &wishes, &Envelope::Native)
+    ProcessorChain::from_processors(processors, &sink_settings, &Envelope::Native)
 }
 
 /// A chain of one outbox processor, for a sink without templates.

@@ -42,7 +42,7 @@ pub(super) struct ValidateProcessor {
     refused: u64,
     tables: Vec<OutboxPattern>,
     names: FieldRegistry,
-    demands: EventRequirements,
+    requirements: EventRequirements,
     sequence: Option<SequenceRule>,
     unique: Option<UniqueRule>,
 }
@@ -150,7 +150,7 @@ impl ValidateProcessor {
             event_types: requirement.event_types.clone(),
             paths: requirement.paths.clone(),
         });
-        let demands = EventRequirements {
+        let requirements = EventRequirements {
             fields: fields.map(|field| (field.join("."), path(field))).collect(),
             event_type: path(&config.event_type),
             payload: path(&config.payload),
@@ -168,7 +168,7 @@ impl ValidateProcessor {
                 .map(|sequence| SequenceRule::new(sequence, &mut names)),
             unique: config.unique.as_ref().map(|unique| UniqueRule::new(unique, &mut names)),
             names,
-            demands,
+            requirements,
         }
     }
 
@@ -192,16 +192,16 @@ impl ValidateProcessor {
     }
 
     pub(super) fn schema_registry(&self) -> Option<&RegistryAndFormat> {
-        Some(self.demands.registry_schemas()?.cache.registry_and_format())
+        Some(self.requirements.registry_schemas()?.cache.registry_and_format())
     }
 
     /// The schema request that an event is waiting for. After the answer, this processor must get the event again.
     pub(super) fn pending_schema_request(&self) -> Option<&SchemaRequest> {
-        self.demands.registry_schemas()?.cache.pending_schema_request()
+        self.requirements.registry_schemas()?.cache.pending_schema_request()
     }
 
     pub(super) fn accept_registry_answer(&mut self, answer: RegistryAnswer) {
-        if let Some(cache) = self.demands.schema_cache_mut() {
+        if let Some(cache) = self.requirements.schema_cache_mut() {
             cache.complete_pending_request(answer);
         }
     }
@@ -220,21 +220,21 @@ impl ValidateProcessor {
                 };
                 self.names.resolve_columns_if_new_table(&row.table);
                 let fields = self.names.row_fields(&row.table, after, row.before.as_ref());
-                let payload = fields.field_at_path(&self.demands.payload);
-                let checked = self.demands.validate_or_request_fresh_schema(&fields, payload);
+                let payload = fields.field_at_path(&self.requirements.payload);
+                let checked = self.requirements.validate_or_request_fresh_schema(&fields, payload);
                 check_sequence_rule(&mut self.sequence, checked, &fields, event)?;
                 check_unique_rule(&mut self.unique, &fields, payload, event)
             }
             InspectedChange::Message(message) => match self.names.extract_message_fields(&message.content) {
                 Some(fields) => {
-                    let payload = fields.field_at_path(&self.demands.payload);
-                    let checked = self.demands.validate_or_request_fresh_schema(&fields, payload);
+                    let payload = fields.field_at_path(&self.requirements.payload);
+                    let checked = self.requirements.validate_or_request_fresh_schema(&fields, payload);
                     check_sequence_rule(&mut self.sequence, checked, &fields, event)?;
                     check_unique_rule(&mut self.unique, &fields, payload, event)
                 }
                 // A message that is not a JSON object is the payload as a whole, as in the outbox processor.
                 None => self
-                    .demands
+                    .requirements
                     .validate_or_request_fresh_schema(&EventFields::None, FieldValue::Binary(&message.content)),
             },
         }

@@ -417,8 +417,8 @@ fn a_refused_event_keeps_its_topic_and_key_and_is_counted() {
     let mut chain = chain_of(&processors, &sink(None, None));
     let text = r#"{"event_type": "order.created", "aggregate_id": "5", "payload": {}}"#;
     let error = chain.process(message(text)).unwrap_err();
-    assert_eq!(error.outline.key.as_deref(), Some(&b"5"[..]));
-    assert_eq!(error.outline.topic.as_deref(), Some("events.default"));
+    assert_eq!(error.partial_record.key.as_deref(), Some(&b"5"[..]));
+    assert_eq!(error.partial_record.topic.as_deref(), Some("events.default"));
     published(chain.process(message(text.replace("{}", r#"{"customer": {"id": 1}, "items": []}"#))));
     let counts: Vec<_> = chain.take_event_counts_by_processor().map(|(_, count)| count).collect();
     assert_eq!(counts, [1, 1]);

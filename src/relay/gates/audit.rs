@@ -21,7 +21,7 @@ const MOST_UNWRITTEN: u64 = 4096;
 /// One relay's pending audit entries, and the progress that waits for them to be written.
 #[derive(Debug)]
 pub(super) struct AuditGate {
-    port: AuditSender,
+    sender: AuditSender,
     /// Entries of the events in flight, in the order in which the events settle.
     drafts: VecDeque<DraftAuditEntry>,
     /// End position of the last batch. It is needed to turn an event's position into a position to resume from.
@@ -56,9 +56,9 @@ impl DraftAuditEntry {
 }
 
 impl AuditGate {
-    pub(super) fn new(port: AuditSender) -> Self {
+    pub(super) fn new(sender: AuditSender) -> Self {
         Self {
-            port,
+            sender,
             drafts: VecDeque::new(),
             end: None,
             given: 0,
@@ -144,7 +144,7 @@ impl AuditGate {
     ) -> AuditEntry {
         AuditEntry {
             about: about.map_or_else(|| EventMetadata::from_position(at), EventMetadata::clone),
-            repeated: self.port.was_finished_in_earlier_session(at),
+            repeated: self.sender.was_finished_in_earlier_session(at),
             position: at.to_string(),
             commit_time_us,
             outcome,
@@ -157,7 +157,10 @@ impl AuditGate {
 
     /// The context of the span in which the application wrote the event; `None` unless the dispatch records need it.
     fn span_context(&self, record: &Record) -> Option<SpanContext> {
-        let parent = self.port.wants_trace_context().then(|| ParentSpan::from_record(record));
+        let parent = self
+            .sender
+            .wants_trace_context()
+            .then(|| ParentSpan::from_record(record));
         parent.flatten().map(|parent| parent.context)
     }
 
@@ -194,9 +197,9 @@ impl AuditGate {
                 ..entry.clone()
             });
         }
-        if self.port.wants_failed_attempts() && !failed.is_empty() {
+        if self.sender.wants_failed_attempts() && !failed.is_empty() {
             self.given += failed.len() as u64;
-            self.port.submit_entries(failed, None);
+            self.sender.submit_entries(failed, None);
         }
     }
 
@@ -207,7 +210,7 @@ impl AuditGate {
 
     /// Number of entries that were handed to the writer and are not written yet.
     pub(super) fn unwritten_count(&self) -> u64 {
-        self.given.saturating_sub(self.port.written_entry_count())
+        self.given.saturating_sub(self.sender.written_entry_count())
     }
 
     /// Whether all progress has been released, so that none is waiting for the writer.
@@ -230,7 +233,7 @@ impl AuditGate {
         if let Some(last) = last {
             let reached = self.end.as_ref().map(|end| end.after_event(&last));
             self.given += entries.len() as u64;
-            self.port.submit_entries(entries, reached.as_ref());
+            self.sender.submit_entries(entries, reached.as_ref());
         }
         match self.waiting.back_mut() {
             Some((until, waiting)) if *until == self.given => waiting.merge(progress),
@@ -241,7 +244,7 @@ impl AuditGate {
 
     /// Takes the progress whose audit entries have been written.
     pub(super) fn take_audited_progress(&mut self) -> WatermarkProgress {
-        self.take_progress_up_to_entry_count(self.port.written_entry_count())
+        self.take_progress_up_to_entry_count(self.sender.written_entry_count())
     }
 
     /// Takes all held-back progress of a transactional sink. Committed events are not delivered again, and their audit
@@ -266,7 +269,7 @@ impl AuditGate {
     pub(super) fn prepare_commit(&mut self, position: &Position) -> bool {
         // A commit without audit lines needs this step too: the previous commit's lines must be on disk first, because
         // recovery can no longer find that commit's position afterwards.
-        if !self.port.must_store_lines_before_commit() || (self.drafts.is_empty() && !self.is_open) {
+        if !self.sender.must_store_lines_before_commit() || (self.drafts.is_empty() && !self.is_open) {
             return false;
         }
         self.is_open = !self.drafts.is_empty();
@@ -275,14 +278,14 @@ impl AuditGate {
             set_entry_time_if_unset(&mut draft.entry, now);
             draft.entry.clone()
         });
-        self.port.prepare_commit(entries.collect(), position);
+        self.sender.prepare_commit(entries.collect(), position);
         self.prepared += 1;
         true
     }
 
     /// Whether the writer has stored the audit lines of all commits that it was asked to prepare.
     pub(super) fn is_commit_prepared(&self) -> bool {
-        self.port.prepared_commit_count() >= self.prepared
+        self.sender.prepared_commit_count() >= self.prepared
     }
 }
 

@@ -13,7 +13,7 @@ struct Audited {
     bench: Bench,
     folder: tempfile::TempDir,
     pipeline: Pipeline,
-    journal: AuditHandle,
+    audit: AuditHandle,
 }
 
 impl Audited {
@@ -22,13 +22,13 @@ impl Audited {
         prepare(folder.path());
         let pipeline = pipeline_with("invalid: skip", ", audit: {path: l.jsonl}");
         let status = crate::supervisor::new_pipeline_status(&pipeline);
-        let journal = AuditHandle::start(&pipeline, folder.path(), &status);
-        let bench = start_with(&pipeline, &journal, status, RefusalSearchState::default(), script, true);
+        let audit = AuditHandle::start(&pipeline, folder.path(), &status);
+        let bench = start_with(&pipeline, &audit, status, RefusalSearchState::default(), script, true);
         Self {
             bench,
             folder,
             pipeline,
-            journal,
+            audit,
         }
     }
 
@@ -159,14 +159,14 @@ async fn an_event_delivered_again_after_a_restart_is_marked_as_a_duplicate_in_th
         bench,
         folder,
         pipeline,
-        journal,
+        audit,
     } = audited;
-    drop((bench.batches, journal));
+    drop((bench.batches, audit));
     bench.relay.await.unwrap();
-    let journal = AuditHandle::start(&pipeline, folder.path(), &status);
+    let audit = AuditHandle::start(&pipeline, folder.path(), &status);
     let mut bench = start_with(
         &pipeline,
-        &journal,
+        &audit,
         status,
         RefusalSearchState::default(),
         Script::default(),
@@ -200,14 +200,14 @@ async fn audit_lines_are_prepared_before_a_commit_and_recovered_after_a_crash() 
         bench,
         folder,
         pipeline,
-        journal,
+        audit,
     } = audited;
     bench.relay.abort();
     let _ = bench.relay.await;
     let mut audited = Audited {
         bench: start_with(
             &pipeline,
-            &journal,
+            &audit,
             crate::supervisor::new_pipeline_status(&pipeline),
             RefusalSearchState::default(),
             Script::default(),
@@ -215,18 +215,18 @@ async fn audit_lines_are_prepared_before_a_commit_and_recovered_after_a_crash() 
         ),
         folder,
         pipeline,
-        journal,
+        audit,
     };
-    audited.journal.recover_lines_of_last_commit("k", Some(&position)).await;
+    audited.audit.recover_lines_of_last_commit("k", Some(&position)).await;
     assert_eq!(audited.lines(), published([1, 2]));
     assert!(!audited.path(".prepared.k").exists());
 
     // Lines that are already in the audit log are not added again. Uncommitted lines are never added.
     fs::write(audited.path(".prepared.k"), &prepared).unwrap();
-    audited.journal.recover_lines_of_last_commit("k", Some(&position)).await;
+    audited.audit.recover_lines_of_last_commit("k", Some(&position)).await;
     assert_eq!(audited.lines(), published([1, 2]));
     fs::write(audited.path(".prepared.k"), prepared.replace("\"seq\":0", "\"seq\":2")).unwrap();
-    audited.journal.recover_lines_of_last_commit("k", None).await;
+    audited.audit.recover_lines_of_last_commit("k", None).await;
     assert_eq!(audited.lines(), published([1, 2]));
     assert!(!audited.path(".prepared.k").exists());
     audited.bench.batches.take();
@@ -245,13 +245,13 @@ async fn shutdown_keeps_prepared_audit_lines_only_if_the_commit_outcome_is_unkno
         }
         let beside = audited.path(".prepared.k");
         assert!(beside.exists());
-        let ended = audited.journal.wait_for_writer_exit();
+        let ended = audited.audit.wait_for_writer_exit();
         let Audited {
-            bench, folder, journal, ..
+            bench, folder, audit, ..
         } = audited;
         bench.relay.abort();
         let _ = bench.relay.await;
-        drop(journal);
+        drop(audit);
         ended.await;
         assert_eq!(beside.exists(), !is_known);
         let lines = fs::read_to_string(folder.path().join("l.jsonl")).unwrap();
@@ -282,7 +282,7 @@ async fn committed_events_count_as_published_if_the_sink_fails_before_audit_line
     assert_eq!(status.snapshot().totals.published, 2);
     let (_, position) = script.lock().unwrap().committing[0].clone();
     fs::remove_file(audited.folder.path().join("l.jsonl")).unwrap();
-    audited.journal.recover_lines_of_last_commit("k", Some(&position)).await;
+    audited.audit.recover_lines_of_last_commit("k", Some(&position)).await;
     let text = fs::read_to_string(audited.folder.path().join("l.jsonl")).unwrap();
     assert_eq!(text.lines().count(), 2, "{text}");
 }

@@ -219,7 +219,7 @@ fn start_pipeline(pipeline: &Pipeline, search_state: RefusalSearchState, script:
 
 fn start_with(
     pipeline: &Pipeline,
-    journal: &AuditHandle,
+    audit: &AuditHandle,
     status: Arc<PipelineStatus>,
     search_state: RefusalSearchState,
     script: Script,
@@ -242,7 +242,7 @@ fn start_with(
         status: Arc::clone(&status),
         notes: None,
         only_prints_dead_letters: false,
-        port: journal.open_sender(pipeline.sink.id(), acks.clone()),
+        audit_sender: audit.open_sender(pipeline.sink.id(), acks.clone()),
         search_state,
         counted: 0,
         overtakable: false,

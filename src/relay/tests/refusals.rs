@@ -90,11 +90,15 @@ async fn a_record_refused_when_sent_alone_is_remembered_as_bad_for_the_restart()
         .acks
         .report_failed(Seq(1), refused(DeliveryErrorKind::Record(RecordFault::Refused)));
     let Bench { relay, acked, sink, .. } = bench;
-    let RefusalSearchState { suspects, culprits, .. } = search_state_of(relay).await;
+    let RefusalSearchState {
+        suspects,
+        known_refused,
+        ..
+    } = search_state_of(relay).await;
     assert_eq!(suspects, 2, "it and what follows it");
     assert_eq!(sink.0.lock().unwrap().sent.len(), 2, "nothing travelled beside it");
-    let culprits: Vec<_> = culprits.into_iter().map(|culprit| culprit.at).collect();
-    assert_eq!(culprits, [event(2, true).position]);
+    let known_refused: Vec<_> = known_refused.into_iter().map(|culprit| culprit.at).collect();
+    assert_eq!(known_refused, [event(2, true).position]);
     let Some(Position::Postgres(position)) = acked.borrow().clone() else {
         panic!("a position")
     };
@@ -109,7 +113,7 @@ async fn a_record_refused_when_sent_alone_is_remembered_as_bad_for_the_restart()
 async fn a_record_refused_before_a_restart_is_handled_by_the_error_policy_in_source_order() {
     let culprit = culprit(2, RecordFault::Refused);
     let search_state = RefusalSearchState {
-        culprits: vec![culprit],
+        known_refused: vec![culprit],
         ..RefusalSearchState::default()
     };
     let mut bench = start_behind("rejected: skip", search_state, Script::default());
@@ -161,7 +165,7 @@ async fn a_refused_record_stays_remembered_if_the_relay_fails_again_before_reach
         DEAD_LETTERS,
         OversizedDeadLetter::Halt,
         RefusalSearchState {
-            culprits: vec![known.clone()],
+            known_refused: vec![known.clone()],
             ..among(1)
         },
         Script::default(),
@@ -171,14 +175,14 @@ async fn a_refused_record_stays_remembered_if_the_relay_fails_again_before_reach
     bench
         .acks
         .report_failed(Seq(0), refused(DeliveryErrorKind::Unavailable));
-    assert_eq!(search_state_of(bench.relay).await.culprits, [known]);
+    assert_eq!(search_state_of(bench.relay).await.known_refused, [known]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_refusal_remembered_from_another_database_timeline_skips_no_event() {
     let culprit = culprit(2, RecordFault::Refused);
     let search_state = RefusalSearchState {
-        culprits: vec![culprit],
+        known_refused: vec![culprit],
         history: Some(LogHistory::Postgres {
             system_identifier: 7,
             timeline: 2,

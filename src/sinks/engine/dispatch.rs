@@ -67,8 +67,8 @@ pub(super) struct Dispatcher<C> {
     refused: Vec<RefusedJob>,
     /// Records that an operator gave up. Each is refused only when its turn comes, to keep the order of its key.
     withdrawn: BTreeSet<Seq>,
-    troubled: RetriedJobs,
-    hold: TargetPause,
+    retried: RetriedJobs,
+    pause: TargetPause,
     dropped: DroppedDuplicates,
     busy_key: BusyKeyDetector,
     missing: MissingTopics,
@@ -92,8 +92,8 @@ impl<C: TargetClient> Dispatcher<C> {
             number: 0,
             refused: Vec::new(),
             withdrawn: BTreeSet::new(),
-            troubled: RetriedJobs::default(),
-            hold: TargetPause::default(),
+            retried: RetriedJobs::default(),
+            pause: TargetPause::default(),
             dropped: DroppedDuplicates::default(),
             busy_key: BusyKeyDetector::default(),
             missing: MissingTopics::default(),
@@ -125,7 +125,7 @@ impl<C: TargetClient> Dispatcher<C> {
         while let Ok(next) = given.try_recv() {
             self.execute_command(next);
         }
-        let held_until = self.hold.ends_at(Instant::now());
+        let held_until = self.pause.ends_at(Instant::now());
         match held_until {
             None => self.start_requests(),
             Some(end) => self.fail_expired_jobs_during_pause(end),
@@ -138,7 +138,7 @@ impl<C: TargetClient> Dispatcher<C> {
             (Some(end), Some(_)) => Some(first.map_or(end, |at| at.min(end))),
             _ => held_until.or(first),
         };
-        let could_send_more = has_room && held_until.is_none() && self.troubled.status_summary().is_none();
+        let could_send_more = has_room && held_until.is_none() && self.retried.status_summary().is_none();
         self.busy_key
             .report_busy_key_if_due(&self.queues, could_send_more, &self.status);
         let next = next.into_iter().chain(self.busy_key.next_look).min();
@@ -201,7 +201,7 @@ impl<C: TargetClient> Dispatcher<C> {
             let now = Instant::now();
             // After a pause, send a new job first. Otherwise an event that always gets a 503 could block all other
             // events.
-            let first = self.hold.clear_if_ended(now).then(|| self.take_next_batch()).flatten();
+            let first = self.pause.clear_if_ended(now).then(|| self.take_next_batch()).flatten();
             let due = self.waiting.first_entry().filter(|entry| entry.key().0 <= now);
             let job = first
                 .or_else(|| due.map(|entry| entry.remove()))
@@ -377,7 +377,7 @@ impl<C: TargetClient> Dispatcher<C> {
                     self.dropped
                         .report_job_dropped_as_duplicate(&job, &self.status, &self.acks);
                 }
-                self.hold.reset_backoff();
+                self.pause.reset_backoff();
                 self.missing.forget_topics_of(&job);
                 self.status.record_access_success(RequiredAccess::SinkWrite);
                 for item in &job.items {
@@ -405,10 +405,10 @@ impl<C: TargetClient> Dispatcher<C> {
     /// Removes the job from the retries that the status shows.
     fn clear_retry_status(&mut self, job: &mut DeliveryJob) {
         let Some(trouble) = job.trouble.take() else { return };
-        self.troubled.remove(&trouble);
-        self.status.set_sink_retry(self.troubled.status_summary());
+        self.retried.remove(&trouble);
+        self.status.set_sink_retry(self.retried.status_summary());
         self.status
-            .set_earliest_failed_attempts(self.troubled.failed_attempts_of_oldest_jobs());
+            .set_earliest_failed_attempts(self.retried.failed_attempts_of_oldest_jobs());
     }
 
     fn retry_or_give_up(
@@ -427,7 +427,7 @@ impl<C: TargetClient> Dispatcher<C> {
             totals.timeouts += u64::from(how == AttemptFailure::TimedOut);
         });
         if matches!(how, AttemptFailure::Overloaded | AttemptFailure::Denied) {
-            self.hold.begin(Instant::now(), after.unwrap_or_default(), |count| {
+            self.pause.begin(Instant::now(), after.unwrap_or_default(), |count| {
                 retry_delay(&self.retry.delays, count)
             });
         }
@@ -489,14 +489,14 @@ impl<C: TargetClient> Dispatcher<C> {
             event_id: first.and_then(|item| Some(one_line_excerpt(item.record.about.as_ref()?.event_id.as_bytes()))),
             answer: said,
         };
-        let is_news = !self.troubled.has_job_with_error(&why);
+        let is_news = !self.retried.has_job_with_error(&why);
         if let Some(before) = job.trouble.replace(trouble.clone()) {
-            self.troubled.remove(&before);
+            self.retried.remove(&before);
         }
-        self.troubled.add(trouble);
-        self.status.record_failed_delivery(self.troubled.status_summary(), &why);
+        self.retried.add(trouble);
+        self.status.record_failed_delivery(self.retried.status_summary(), &why);
         self.status
-            .set_earliest_failed_attempts(self.troubled.failed_attempts_of_oldest_jobs());
+            .set_earliest_failed_attempts(self.retried.failed_attempts_of_oldest_jobs());
         // The level of a log line must be a constant.
         let (error, message) = (&*why, "the delivery failed and will be retried");
         match is_news {

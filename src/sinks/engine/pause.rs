@@ -44,17 +44,17 @@ mod tests {
     #[test]
     fn the_backoff_pause_grows_with_each_failure_and_resets_after_an_accepted_request() {
         let (start, second) = (Instant::now(), Duration::from_secs(1));
-        let end = |hold: &mut TargetPause, at: u32, asked: u32| {
+        let end = |pause: &mut TargetPause, at: u32, asked: u32| {
             let now = start + second * at;
-            hold.begin(now, second * asked, |count| second * 10 * count);
-            (hold.ends_at(now).unwrap() - start).as_secs()
+            pause.begin(now, second * asked, |count| second * 10 * count);
+            (pause.ends_at(now).unwrap() - start).as_secs()
         };
-        let mut hold = TargetPause::default();
+        let mut pause = TargetPause::default();
         assert_eq!(
-            [(0, 0), (1, 0), (2, 13), (15, 0)].map(|(at, asked)| end(&mut hold, at, asked)),
+            [(0, 0), (1, 0), (2, 13), (15, 0)].map(|(at, asked)| end(&mut pause, at, asked)),
             [10, 10, 15, 35]
         );
-        hold.reset_backoff();
-        assert_eq!(end(&mut hold, 40, 0), 50);
+        pause.reset_backoff();
+        assert_eq!(end(&mut pause, 40, 0), 50);
     }
 }

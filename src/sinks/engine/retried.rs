@@ -124,32 +124,32 @@ mod tests {
 
     #[test]
     fn the_status_shows_the_most_retried_request_and_the_number_of_blocked_keys() {
-        let mut troubled = RetriedJobs::default();
-        assert_eq!(troubled.status_summary(), None);
+        let mut retried = RetriedJobs::default();
+        assert_eq!(retried.status_summary(), None);
         let (young, old, away) = (trouble(1, 5, 1, true), trouble(7, 9, 2, true), trouble(7, 8, 3, false));
         for one in [&young, &old, &away] {
-            troubled.add(one.clone());
+            retried.add(one.clone());
         }
-        assert!(troubled.has_job_with_error("1 in vain") && troubled.has_job_with_error("7 in vain"));
-        let shown = |troubled: &RetriedJobs| {
-            let (retry, why) = troubled.status_summary()?;
+        assert!(retried.has_job_with_error("1 in vain") && retried.has_job_with_error("7 in vain"));
+        let shown = |retried: &RetriedJobs| {
+            let (retry, why) = retried.status_summary()?;
             assert_eq!(why, format!("{} in vain", retry.attempts), "its own cause");
             Some((retry.attempts, retry.at, retry.keys, retry.is_reached))
         };
         assert_eq!(
-            shown(&troubled),
+            shown(&retried),
             Some((7, away.at, 6, false)),
             "the one that is due first"
         );
-        assert_eq!(troubled.failed_attempts_of_oldest_jobs()[0].count, 1);
-        troubled.remove(&away);
-        assert_eq!(shown(&troubled), Some((7, old.at, 3, true)));
-        troubled.remove(&old);
+        assert_eq!(retried.failed_attempts_of_oldest_jobs()[0].count, 1);
+        retried.remove(&away);
+        assert_eq!(shown(&retried), Some((7, old.at, 3, true)));
+        retried.remove(&old);
         // Removing the same delivery a second time changes nothing.
-        troubled.remove(&old);
-        assert_eq!(shown(&troubled), Some((1, young.at, 1, true)));
-        assert!(troubled.has_job_with_error("1 in vain") && !troubled.has_job_with_error("7 in vain"));
-        troubled.remove(&young);
-        assert_eq!(troubled.status_summary(), None);
+        retried.remove(&old);
+        assert_eq!(shown(&retried), Some((1, young.at, 1, true)));
+        assert!(retried.has_job_with_error("1 in vain") && !retried.has_job_with_error("7 in vain"));
+        retried.remove(&young);
+        assert_eq!(retried.status_summary(), None);
     }
 }

@@ -125,7 +125,7 @@ pub(super) struct SinkProducerContext {
     pub(super) activity: Arc<ProducerActivity>,
     waiting: Mutex<KafkaWaitReason>,
     destinations: Mutex<Destinations>,
-    pub(super) asking: BootstrapState,
+    pub(super) bootstrap: BootstrapState,
     /// Whether the producer uses transactions. If so, a delivered record is acknowledged only by the commit.
     transactional: bool,
     /// Whether records may name their partition. A named partition may not exist.
@@ -143,7 +143,7 @@ impl SinkProducerContext {
     pub(super) fn new(
         acks: Acks,
         status: Arc<PipelineStatus>,
-        asking: BootstrapState,
+        bootstrap: BootstrapState,
         transactional: bool,
         names_partitions: bool,
     ) -> Self {
@@ -153,7 +153,7 @@ impl SinkProducerContext {
             activity: Arc::default(),
             waiting: Mutex::default(),
             destinations: Mutex::default(),
-            asking,
+            bootstrap,
             transactional,
             names_partitions,
             unwritten: AtomicBool::new(false),
@@ -218,7 +218,7 @@ impl SinkProducerContext {
     pub(super) fn delivery_error(&self, error: &KafkaError, topic: &str) -> DeliveryError {
         match error.rdkafka_error_code() {
             Some(RDKafkaErrorCode::UnknownPartition) if self.names_partitions => unknown_partition_error(topic),
-            _ => delivery_error(error, topic, self.asking.provider()),
+            _ => delivery_error(error, topic, self.bootstrap.provider()),
         }
     }
 
@@ -242,7 +242,7 @@ impl SinkProducerContext {
     /// for waiting is cleared.
     pub(super) fn copy_state_from_old_producer(&self, old: &Self) {
         *self.lock_destinations() = old.lock_destinations().clone();
-        self.asking.set_provider(old.asking.provider());
+        self.bootstrap.set_provider(old.bootstrap.provider());
         old.set_diagnosed_wait_cause(None);
     }
 
@@ -316,7 +316,7 @@ impl SinkProducerContext {
     fn update_wait_state(&self, change: impl FnOnce(&mut KafkaWaitReason)) {
         let mut waiting = self.lock_wait_state();
         change(&mut waiting);
-        let text = waiting.status_message(self.asking.brokers());
+        let text = waiting.status_message(self.bootstrap.brokers());
         if text == waiting.shown {
             return;
         }
@@ -339,7 +339,7 @@ impl ThrottleListener for SinkProducerContext {
                 .is_none()
             {
                 let (pipeline, sink) = (&self.status.name, &self.status.sink);
-                let error = throttled_message(self.asking.brokers());
+                let error = throttled_message(self.bootstrap.brokers());
                 tracing::warn!(
                     pipeline,
                     sink,
@@ -379,7 +379,7 @@ impl ClientContext for SinkProducerContext {
             Some(RDKafkaErrorCode::OperationTimedOut) => self.status.update_totals(|totals| totals.timeouts += 1),
             _ => {}
         }
-        match ConnectionProblem::from_error(&error, reason, self.asking.brokers()) {
+        match ConnectionProblem::from_error(&error, reason, self.bootstrap.brokers()) {
             Some(ConnectionProblem::Unreachable) => {
                 self.activity.unreachable.store(true, Ordering::Relaxed);
                 self.set_wait_reason(Some(SinkWaitReason::NoAnswer));
@@ -395,7 +395,7 @@ impl ClientContext for SinkProducerContext {
                 && self.status.would_wait_for_access(RequiredAccess::SinkLogin) =>
             {
                 let (brokers, reason) = (
-                    self.asking.brokers(),
+                    self.bootstrap.brokers(),
                     reason
                         .rsplit(':')
                         .find(|part| part.contains("alert") && part.contains("certificate"))
@@ -446,7 +446,7 @@ impl ProducerContext for SinkProducerContext {
             Err((error, message)) if opaque & POSITION != 0 => {
                 self.report_failed_record(
                     opaque,
-                    checkpoint_delivery_error(error, message.topic(), self.asking.provider()),
+                    checkpoint_delivery_error(error, message.topic(), self.bootstrap.provider()),
                 );
             }
             // The user may not read this topic's settings, so the sink could not know that it is compacted.

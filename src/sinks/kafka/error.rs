@@ -58,13 +58,13 @@ pub(super) fn producer_creation_error(error: &KafkaError, kafka: &config::KafkaC
 }
 
 /// Classifies the error of a failed delivery, and adds a remedy.
-pub(super) fn delivery_error(error: &KafkaError, topic: &str, service: KafkaProvider) -> DeliveryError {
+pub(super) fn delivery_error(error: &KafkaError, topic: &str, provider: KafkaProvider) -> DeliveryError {
     use RDKafkaErrorCode as Code;
     let code = error.rdkafka_error_code().unwrap_or(Code::Unknown);
     let (kind, remedy) = match code {
         Code::MessageSizeTooLarge | Code::InvalidMessageSize => (
             DeliveryErrorKind::Record(RecordFault::TooLarge),
-            service.message_size_limit_remedy(),
+            provider.message_size_limit_remedy(),
         ),
         Code::MessageBatchTooLarge => (
             DeliveryErrorKind::Record(RecordFault::TooLarge),
@@ -83,7 +83,7 @@ pub(super) fn delivery_error(error: &KafkaError, topic: &str, service: KafkaProv
             "if this repeats, look for another instance, or raise transaction.timeout.ms",
         ),
         Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => {
-            (DeliveryErrorKind::Refused, service.write_permission_remedy())
+            (DeliveryErrorKind::Refused, provider.write_permission_remedy())
         }
         Code::UnknownTopic | Code::UnknownTopicOrPartition | Code::UnknownPartition => (
             DeliveryErrorKind::Unavailable,
@@ -128,8 +128,8 @@ pub(super) fn missing_key_error(topic: &str) -> DeliveryError {
 }
 
 /// The error for a checkpoint record that was not delivered. It never blames the other records of the transaction.
-pub(super) fn checkpoint_delivery_error(error: &KafkaError, topic: &str, service: KafkaProvider) -> DeliveryError {
-    let DeliveryError { kind, text, .. } = delivery_error(error, topic, service);
+pub(super) fn checkpoint_delivery_error(error: &KafkaError, topic: &str, provider: KafkaProvider) -> DeliveryError {
+    let DeliveryError { kind, text, .. } = delivery_error(error, topic, provider);
     DeliveryError::new(
         match kind {
             DeliveryErrorKind::Record(_) => DeliveryErrorKind::Refused,
@@ -144,10 +144,10 @@ pub(super) fn transaction_error(
     error: TransactionError,
     action: &'static str,
     transactional_id: &str,
-    service: KafkaProvider,
+    provider: KafkaProvider,
 ) -> KafkaSinkError {
     let TransactionError { kind, code, reason } = error;
-    if let Some(remedy) = advice_for_rejection(code, transactional_id, service) {
+    if let Some(remedy) = advice_for_rejection(code, transactional_id, provider) {
         return KafkaSinkError::Refused {
             text: format!("cannot {action}: {reason}. Remedy: {remedy}"),
         };

@@ -107,7 +107,7 @@ pub struct KafkaSink {
     refused: Option<DeliveryError>,
     /// Flushes the producer when there is no backlog; `None` if the user sets the linger time or the sink uses
     /// transactions.
-    hurry: Option<FlushTrigger>,
+    flush_trigger: Option<FlushTrigger>,
     sizes: RecordSizeChecker,
     batch_size: u64,
     /// A smaller batch size that a topic requires. The producer is replaced as soon as nothing is in flight.
@@ -164,7 +164,7 @@ impl KafkaSink {
             trial: None,
             trial_producer: None,
             refused: None,
-            hurry: (!has_fixed_linger).then(FlushTrigger::default),
+            flush_trigger: (!has_fixed_linger).then(FlushTrigger::default),
 
             sizes: RecordSizeChecker::new(&config),
             batch_size,
@@ -177,9 +177,9 @@ impl KafkaSink {
     fn flush_buffered_records(&mut self) {
         let mut queues = self.reports.lock_partition_queues();
         queues.send_ready_record_groups(self.producer.context());
-        if let Some(hurry) = &self.hurry {
+        if let Some(flush_trigger) = &self.flush_trigger {
             if std::mem::take(&mut queues.needs_flush) {
-                hurry.start_flush(&self.producer);
+                flush_trigger.start_flush(&self.producer);
             }
             queues.extras.iter_mut().for_each(ExtraProducers::flush_new_records);
         }

@@ -68,13 +68,13 @@ fn check_cluster(
     // The admin client can only query brokers that it knows from its own metadata request.
     let metadata = admin.fetch_metadata(None).map_err(|error| error.to_string())?;
     let broker = first_broker_id(&metadata, admin.brokers()).map_err(|error| error.text)?;
-    let service = admin.provider().name().map(|name| format!(" ({name})"));
+    let provider = admin.provider().name().map(|name| format!(" ({name})"));
     let mut findings = vec![Finding::good(
         format!("Kafka {}", kafka.brokers),
         format!(
             "answers; brokers in the cluster: {}{}",
             metadata.brokers().len(),
-            service.unwrap_or_default()
+            provider.unwrap_or_default()
         ),
     )];
     findings.extend(super::in_flight_limit_warning(kafka));

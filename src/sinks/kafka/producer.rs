@@ -145,9 +145,9 @@ async fn probe_brokers(producer: Weak<Producer>, activity: Arc<ProducerActivity>
         let kafka = Arc::clone(&kafka);
         let asked = tokio::task::spawn_blocking(move || {
             let context = producer.context();
-            let asking = &context.asking;
+            let bootstrap = &context.bootstrap;
             // The producer's request waits behind its records, or at a frozen broker. A new client's request does not.
-            let answered = asking.fetch_metadata(producer.client(), None, PROBE).is_ok()
+            let answered = bootstrap.fetch_metadata(producer.client(), None, PROBE).is_ok()
                 || !unreachable && fetch_cluster_metadata(&kafka, PROBE).is_ok();
             match answered {
                 true if unreachable => context.note_answer(),

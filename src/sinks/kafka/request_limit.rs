@@ -24,18 +24,18 @@ pub(super) fn fetch_request_size_limit(admin: &KafkaAdmin, kafka: &config::Kafka
 
 /// Like [`fetch_request_size_limit`]. It calls `broker_settings` only for a service that can be asked.
 pub(super) fn find_request_size_limit(
-    service: KafkaProvider,
+    provider: KafkaProvider,
     kafka: &config::KafkaConfig,
     broker_settings: impl FnOnce() -> KafkaSettings,
 ) -> Option<u64> {
-    documented_request_size_limit(service, configured_client_property(kafka, &["message.max.bytes"]))
+    documented_request_size_limit(provider, configured_client_property(kafka, &["message.max.bytes"]))
         .or_else(|| broker_settings().numeric_value("socket.request.max.bytes"))
 }
 
 /// The limit of a service that cannot be asked. `stated` overrides it, for a tier that takes more.
-fn documented_request_size_limit(service: KafkaProvider, stated: Option<&str>) -> Option<u64> {
+fn documented_request_size_limit(provider: KafkaProvider, stated: Option<&str>) -> Option<u64> {
     let stated = stated.and_then(|bytes| bytes.parse().ok());
-    (service == KafkaProvider::EventHubs).then(|| stated.unwrap_or(EVENT_HUBS))
+    (provider == KafkaProvider::EventHubs).then(|| stated.unwrap_or(EVENT_HUBS))
 }
 
 /// The largest batch for this topic that fits into a request of `limit` bytes.

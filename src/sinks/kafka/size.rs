@@ -83,11 +83,11 @@ impl RecordSizeChecker {
                 )
             }
         };
-        let (service, name) = (context.asking.provider(), &record.topic);
+        let (provider, name) = (context.bootstrap.provider(), &record.topic);
         let text = if !topic.is_limit_assumed && smallest > topic.limit {
             let (setting, remedy) = match topic.is_limited_by_segment {
                 true => ("segment.bytes", "raise segment.bytes of the topic"),
-                false => ("max.message.bytes", service.message_size_limit_remedy()),
+                false => ("max.message.bytes", provider.message_size_limit_remedy()),
             };
             format!(
                 "a record of {size} for topic `{name}` is over its {setting} of {}. Remedy: {remedy}, or make the \
@@ -97,7 +97,7 @@ impl RecordSizeChecker {
         } else if let Some(limit) = topic.request_limit.filter(|_| largest > topic.request_room) {
             format!(
                 "a record of {size} for topic `{name}` is over the brokers' request limit of {limit} bytes. Remedy: {}",
-                service.request_size_limit_remedy()
+                provider.request_size_limit_remedy()
             )
         } else {
             return unless_over(topic.limit, largest);

@@ -30,7 +30,12 @@ const ONE_TOPIC: BatchTopics = BatchTopics::One { look_ahead: 1000 };
 const CHECK: Duration = Duration::from_secs(30);
 
 /// Creates a sink that delivers at least once. Must be called within a Tokio runtime.
-pub(super) fn start(config: &QueueConfig, aged: &StreamsToTrim, acks: Acks, status: Arc<PipelineStatus>) -> EngineSink {
+pub(super) fn start(
+    config: &QueueConfig,
+    streams_to_trim: &StreamsToTrim,
+    acks: Acks,
+    status: Arc<PipelineStatus>,
+) -> EngineSink {
     let settings = |bytes, topics, per_key| EngineSettings {
         limits: BatchLimits {
             events: config.sending.batch_size,
@@ -72,7 +77,7 @@ pub(super) fn start(config: &QueueConfig, aged: &StreamsToTrim, acks: Acks, stat
             EngineSink::start(aws::AwsSender::new(aws), settings, acks, status)
         }
         QueueTarget::Redis(redis) => {
-            let client = redis::RedisStreamsClient::new(redis, aged.clone(), Arc::clone(&status));
+            let client = redis::RedisStreamsClient::new(redis, streams_to_trim.clone(), Arc::clone(&status));
             // A `MULTI` adds all entries of a stream or none, so it may have several of one key.
             let settings = settings(BATCH_BYTES, client.allowed_topics_per_batch(), RecordsPerKey::Unlimited);
             EngineSink::start(client, settings, acks, status)

@@ -144,10 +144,10 @@ impl SearchedStore {
 }
 
 async fn has_dead_letters(pipeline: &Pipeline, state_dir: &Path) -> Result<bool, String> {
-    let Some(mut census) = DeadLetterCounter::new(pipeline, state_dir) else {
+    let Some(mut counter) = DeadLetterCounter::new(pipeline, state_dir) else {
         return Ok(false);
     };
-    let counted = tokio::task::spawn_blocking(move || census.count()).await;
+    let counted = tokio::task::spawn_blocking(move || counter.count()).await;
     let counts = counted.map_err(|panic| panic.to_string())?;
     let counts = counts.map_err(|error| error_chain(&error))?;
     Ok(counts.open + counts.replayed > 0)

@@ -219,7 +219,7 @@ impl EventScan {
                     return Ok(None);
                 }
                 (
-                    error.outline.about.take().map(|about| about.event_id),
+                    error.partial_record.about.take().map(|about| about.event_id),
                     ScanOutcome::Refused(Box::new(error), policy),
                 )
             }

@@ -73,7 +73,7 @@ impl ProgressCombiner {
 /// Distributes the source's batches to several sinks during one session.
 pub(in crate::supervisor) struct FanOut {
     pub(in crate::supervisor) combiner: Arc<ProgressCombiner>,
-    inlets: Vec<SinkBatchSender>,
+    senders: Vec<SinkBatchSender>,
 }
 
 /// The sending end of one sink's batch channel.
@@ -119,14 +119,14 @@ impl FanOut {
             });
             let (acked, positions) = watch::channel(None);
             following.spawn(forward_acked_positions(sink_index, positions, Arc::clone(&combiner)));
-            let inlet = SinkBatchSender {
+            let sink = SinkBatchSender {
                 is_waited_for: configured.is_waited_for,
                 sender,
                 status: Arc::clone(&configured.status),
             };
-            (inlet, SinkChannels { batches, acked })
+            (sink, SinkChannels { batches, acked })
         });
-        let (inlets, outlets) = channel_ends.unzip();
+        let (senders, sink_channels) = channel_ends.unzip();
         followers.spawn({
             let combiner = Arc::clone(&combiner);
             async move {
@@ -134,7 +134,7 @@ impl FanOut {
                 combiner.lock_state().acked = None;
             }
         });
-        (Self { combiner, inlets }, outlets)
+        (Self { combiner, senders }, sink_channels)
     }
 
     /// Hands each batch to every sink, until the source or a required sink ends.
@@ -146,14 +146,14 @@ impl FanOut {
             let mut number = 0;
             self.combiner
                 .update_and_publish_progress(|progress| number = progress.register_batch(batch.end.clone()));
-            for (sink_index, inlet) in self.inlets.iter().enumerate() {
+            for (sink_index, sink) in self.senders.iter().enumerate() {
                 let batch = batch.clone();
-                if inlet.is_waited_for {
-                    if inlet.sender.send(batch).await.is_err() {
+                if sink.is_waited_for {
+                    if sink.sender.send(batch).await.is_err() {
                         return;
                     }
                 } else {
-                    self.send_batch_or_mark_lost(sink_index, inlet, batch, number);
+                    self.send_batch_or_mark_lost(sink_index, sink, batch, number);
                 }
             }
         }
@@ -161,10 +161,10 @@ impl FanOut {
 
     /// Offers a batch to a sink that the source does not wait for. If its channel is full or closed, the batch counts
     /// as lost.
-    fn send_batch_or_mark_lost(&self, sink_index: SinkIndex, inlet: &SinkBatchSender, batch: LogBatch, number: u64) {
-        if let Err(TrySendError::Full(batch) | TrySendError::Closed(batch)) = inlet.sender.try_send(batch) {
+    fn send_batch_or_mark_lost(&self, sink_index: SinkIndex, sink: &SinkBatchSender, batch: LogBatch, number: u64) {
+        if let Err(TrySendError::Full(batch) | TrySendError::Closed(batch)) = sink.sender.try_send(batch) {
             let events = batch.events.len() as u64;
-            inlet.status.record_lost_events(events);
+            sink.status.record_lost_events(events);
             self.combiner
                 .update_and_publish_progress(|progress| progress.mark_batch_lost(sink_index, number));
         }
@@ -175,10 +175,10 @@ impl FanOut {
     async fn wait_for_quorum_capacity(&self, size: usize) {
         type Wait<'a> = Pin<Box<dyn Future<Output = bool> + Send + 'a>>;
         let mut waits: Vec<Option<Wait<'_>>> = self
-            .inlets
+            .senders
             .iter()
-            .map(|inlet| {
-                let wait: Wait<'_> = Box::pin(async { inlet.sender.reserve().await.is_ok() });
+            .map(|sink| {
+                let wait: Wait<'_> = Box::pin(async { sink.sender.reserve().await.is_ok() });
                 Some(wait)
             })
             .collect();
@@ -193,7 +193,7 @@ impl FanOut {
                     }
                 }
             }
-            let remaining = self.inlets.len() - gone;
+            let remaining = self.senders.len() - gone;
             match ready >= size || remaining < size {
                 true => Poll::Ready(()),
                 false => Poll::Pending,

@@ -27,7 +27,7 @@ pub(in crate::supervisor) struct OptionalSink<P> {
     pub(in crate::supervisor) configured: PipelineSink,
     pub(in crate::supervisor) parts: Arc<P>,
     pub(in crate::supervisor) combiner: Arc<ProgressCombiner>,
-    pub(in crate::supervisor) journal: AuditHandle,
+    pub(in crate::supervisor) audit: AuditHandle,
     pub(in crate::supervisor) overtakable: bool,
     pub(in crate::supervisor) in_quorum: bool,
     /// Initial state of the search for a refused record. Only quorum members carry it over, because only their batches
@@ -50,11 +50,11 @@ impl<P: PartsFactory> OptionalSink<P> {
     /// Relays events and restarts the sink after each failure, until the source ends or a restart cannot help.
     pub(in crate::supervisor) async fn run(
         mut self,
-        outlet: SinkChannels,
+        channels: SinkChannels,
         stop: CancellationToken,
         abandon: CancellationToken,
     ) -> OptionalSinkEnd {
-        let SinkChannels { mut batches, acked } = outlet;
+        let SinkChannels { mut batches, acked } = channels;
         let status = Arc::clone(&self.configured.status);
         let mut backoff = Backoff::new(self.configured.pipeline.restart);
         let error = loop {
@@ -159,7 +159,7 @@ impl<P: PartsFactory> OptionalSink<P> {
         let search_state = mem::take(&mut self.first_search);
         let parts = self.configured.build_relay_parts(
             &*self.parts,
-            &self.journal,
+            &self.audit,
             (sink, window),
             search_state,
             self.overtakable,

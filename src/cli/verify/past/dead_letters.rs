@@ -60,7 +60,7 @@ impl DeadLetterIndex {
                 ScanOutcome::Record(record) => record.unencoded_key().cloned(),
                 ScanOutcome::Refused(error, _) => error
                     .unencoded_record()
-                    .map_or(&error.outline.key, |record| &record.key)
+                    .map_or(&error.partial_record.key, |record| &record.key)
                     .clone(),
                 ScanOutcome::Filtered(_) => return None,
             };

@@ -505,17 +505,22 @@ fn a_rejected_event_keeps_its_topic_key_and_headers() {
     let config = mask(vec![rule("payload.total", MaskAction::Round(1))]);
     let text = r#"{"aggregate_id":"5","id":"e1","event_type":"created","payload":{"total":"x"}}"#;
     let error = chain_of(config.clone(), outbox()).process(message(text)).unwrap_err();
-    assert_eq!(error.outline.key.as_deref(), Some(&b"5"[..]));
-    assert_eq!(error.outline.topic.as_deref(), Some("events.default"));
-    let names: Vec<_> = error.outline.headers.iter().map(|header| &*header.name).collect();
+    assert_eq!(error.partial_record.key.as_deref(), Some(&b"5"[..]));
+    assert_eq!(error.partial_record.topic.as_deref(), Some("events.default"));
+    let names: Vec<_> = error
+        .partial_record
+        .headers
+        .iter()
+        .map(|header| &*header.name)
+        .collect();
     assert_eq!(names, ["df-event-id", "df-aggregate-id", "df-event-type"]);
 
     let table = table("orders", &[("id", ColumnKind::Integer), ("payload", ColumnKind::Text)]);
     let cells = Some(vec![cell("7"), cell("no json")]);
     let change = row(SelectedAs::Table, Operation::Insert, &table, None, cells);
     let error = chain_of(config, outbox()).process(change).unwrap_err();
-    assert_eq!(error.outline.topic.as_deref(), Some("t"));
-    assert_eq!(error.outline.key.as_deref(), Some(&br#"{"id":7}"#[..]));
+    assert_eq!(error.partial_record.topic.as_deref(), Some("t"));
+    assert_eq!(error.partial_record.key.as_deref(), Some(&br#"{"id":7}"#[..]));
 }
 
 #[test]

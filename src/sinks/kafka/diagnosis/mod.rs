@@ -107,7 +107,7 @@ pub(super) async fn ask_each_broker_while_stalled(producer: Weak<Producer>) {
         let context = producer.context();
         let topic = context.lock_destinations().topics.first().map(ToString::to_string);
         if let Some(topic) = topic.filter(|_| context.activity.stalled.load(Ordering::Relaxed)) {
-            let brokers = context.asking.broker_ids();
+            let brokers = context.bootstrap.broker_ids();
             // A single broker has no successor.
             if brokers.len() > 1 {
                 BrokerQuestion { brokers, topic }.ask(producer.client());
@@ -146,11 +146,11 @@ fn diagnose_wait_cause(kafka: &config::KafkaConfig, admin: &LazyKafkaAdmin, stal
     }
 }
 
-fn request_limit_hint(brokers: &str, bytes: u64, service: KafkaProvider) -> String {
+fn request_limit_hint(brokers: &str, bytes: u64, provider: KafkaProvider) -> String {
     format!(
         "Kafka at {brokers} answers, but does not acknowledge a record of {bytes} bytes, which may be over the \
          request limit of a broker or proxy. Remedy: {}; to let the event follow errors.rejected, set \
          message.max.bytes in client_conf to that limit",
-        service.request_size_limit_remedy()
+        provider.request_size_limit_remedy()
     )
 }

@@ -197,7 +197,7 @@ impl KafkaTransactionState {
             cause,
             ACTION,
             &self.transactional_id,
-            context.asking.provider(),
+            context.bootstrap.provider(),
         ))
     }
 
@@ -280,7 +280,7 @@ impl KafkaTransactionState {
                     error,
                     call.action_text(),
                     &self.transactional_id,
-                    producer.context().asking.provider(),
+                    producer.context().bootstrap.provider(),
                 )),
             },
             (Err(panic), _) => Err(KafkaSinkError::Fatal {

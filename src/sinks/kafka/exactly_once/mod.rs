@@ -52,7 +52,7 @@ impl KafkaSink {
             repeat_until_advertised_broker_answers(|limit| {
                 producer
                     .context()
-                    .asking
+                    .bootstrap
                     .fetch_metadata(producer.client(), Some(&topic), limit)
             });
         });
@@ -76,8 +76,8 @@ impl KafkaSink {
                 ensure_checkpoint_topic(&admin, &wanted).map(|()| admin.provider())
             });
             let error = match looked.await {
-                Ok(Ok(service)) => {
-                    context.asking.set_provider(service);
+                Ok(Ok(provider)) => {
+                    context.bootstrap.set_provider(provider);
                     context.remember_destination_topic(&Arc::from(topic.name.as_str()));
                     context.set_wait_reason(None);
                     return Ok(());

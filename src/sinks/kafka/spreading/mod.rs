@@ -152,7 +152,7 @@ impl ExtraProducers {
     }
 
     fn start_connecting(&mut self, topic: &Arc<str>) {
-        let threads = self.parts.main.asking.broker_ids().len() as u32 + OWN_THREADS;
+        let threads = self.parts.main.bootstrap.broker_ids().len() as u32 + OWN_THREADS;
         let Ok(threads) = Arc::clone(&self.threads).try_acquire_many_owned(threads) else {
             return;
         };
@@ -221,7 +221,7 @@ impl ExtraProducers {
             main.request_sink_restart(format!(
                 "one of the connections to Kafka at {} has had no answer for {MOST_SILENT_LOOKS} s; the records in \
                  flight are sent again",
-                main.asking.brokers()
+                main.bootstrap.brokers()
             ));
         }
     }

@@ -156,17 +156,17 @@ impl TopicLookup {
 
     /// Asking for one topic creates it, if the broker creates topics automatically.
     fn fetch_metadata_and_broker_id(&self, topic: Option<&str>) -> Result<(Metadata, i32), KafkaLookupError> {
-        let asking = &self.producer.context().asking;
-        let answer = asking.fetch_metadata(self.producer.client(), topic, REQUEST);
+        let bootstrap = &self.producer.context().bootstrap;
+        let answer = bootstrap.fetch_metadata(self.producer.client(), topic, REQUEST);
         let metadata = answer.map_err(|error| match error.rdkafka_error_code() {
             Some(Code::OperationTimedOut | Code::BrokerTransportFailure | Code::AllBrokersDown) => {
-                KafkaLookupError::no_answer(asking.brokers())
+                KafkaLookupError::no_answer(bootstrap.brokers())
             }
             _ => unavailable_error(format!("cannot read the metadata of topic `{}`: {error}", self.needed)).into(),
         })?;
         // An answer without brokers may lack topics too. Do not trust it, because a missing topic can get the record
         // rejected.
-        let first = first_broker_id(&metadata, asking.brokers())?;
+        let first = first_broker_id(&metadata, bootstrap.brokers())?;
         let answering = metadata.orig_broker_id();
         let is_listed = metadata.brokers().iter().any(|broker| broker.id() == answering);
         Ok((metadata, if is_listed { answering } else { first }))
@@ -176,13 +176,14 @@ impl TopicLookup {
         *self.broker.get_or_insert_with(|| {
             let mut may_create_topics =
                 configured_client_property(&self.kafka, &["allow.auto.create.topics"]) != Some("false");
-            let request_limit = find_request_size_limit(self.producer.context().asking.provider(), &self.kafka, || {
-                let settings = request_broker_settings(self.producer.client(), id)
-                    .wait_for_single_answer()
-                    .unwrap_or_default();
-                may_create_topics &= settings.text_value("auto.create.topics.enable") != Some("false");
-                settings
-            });
+            let request_limit =
+                find_request_size_limit(self.producer.context().bootstrap.provider(), &self.kafka, || {
+                    let settings = request_broker_settings(self.producer.client(), id)
+                        .wait_for_single_answer()
+                        .unwrap_or_default();
+                    may_create_topics &= settings.text_value("auto.create.topics.enable") != Some("false");
+                    settings
+                });
             BrokerSettings {
                 id,
                 request_limit,

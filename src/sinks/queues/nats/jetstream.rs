@@ -36,9 +36,9 @@ pub(in crate::sinks::queues) struct JetstreamClient {
     questions: SharedConnection<NatsConnection>,
     /// A user may be allowed to list the streams and not to read their settings. That refusal must fail no other question.
     pub(super) run_questions: SharedConnection<NatsConnection>,
-    sight: Mutex<StreamVisibility>,
+    visibility: Mutex<StreamVisibility>,
     known_streams: Mutex<KnownStreams>,
-    sending_turn: Mutex<RequestSequencer>,
+    sequencer: Mutex<RequestSequencer>,
 }
 
 /// For some subjects, whether each has a stream.
@@ -118,9 +118,9 @@ impl JetstreamClient {
             connection: SharedConnection::default(),
             questions: SharedConnection::default(),
             run_questions: SharedConnection::default(),
-            sight: Mutex::default(),
+            visibility: Mutex::default(),
             known_streams: Mutex::default(),
-            sending_turn: Mutex::default(),
+            sequencer: Mutex::default(),
         }
     }
 
@@ -195,7 +195,7 @@ impl JetstreamClient {
     }
 
     fn lock_stream_visibility(&self) -> MutexGuard<'_, StreamVisibility> {
-        self.sight.lock().unwrap_or_else(PoisonError::into_inner)
+        self.visibility.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn lock_known_streams(&self) -> MutexGuard<'_, KnownStreams> {
@@ -203,7 +203,7 @@ impl JetstreamClient {
     }
 
     pub(super) fn lock_send_order(&self) -> MutexGuard<'_, RequestSequencer> {
-        self.sending_turn.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sequencer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// One request for each of the job's first records that `headers` has an entry for. Nothing is sent yet.

@@ -19,7 +19,7 @@ use crate::status::PipelineStatus;
 #[derive(Debug)]
 pub(in crate::sinks::queues) struct RedisStreamsClient {
     nodes: RedisNodes,
-    aged: StreamsToTrim,
+    streams_to_trim: StreamsToTrim,
     idle: Mutex<Vec<PrimaryConnection>>,
     _replica_watch: Option<AbortOnDropHandle<()>>,
 }
@@ -46,7 +46,7 @@ impl Drop for CloseIdleGuard<'_> {
 impl TargetClient for RedisStreamsClient {
     async fn connect(&self) -> Result<(), DeliveryError> {
         // A checkpoint in a full server cannot be claimed, so no event would come to trim the streams.
-        self.aged.trim_streams_by_age(&self.nodes).await;
+        self.streams_to_trim.trim_streams_by_age(&self.nodes).await;
         let primary = self.take_or_open_connection(&self.nodes.config.prefix).await?;
         self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(primary);
         Ok(())
@@ -61,7 +61,8 @@ impl TargetClient for RedisStreamsClient {
             Ok(primary) => primary,
             Err(failure) => return AttemptVerdicts::All(failure.error.into()),
         };
-        self.aged.remember_topics(job.records().map(|record| &record.topic));
+        self.streams_to_trim
+            .remember_topics(job.records().map(|record| &record.topic));
         let mut suspicion = CloseIdleGuard(Some(self));
         match self.append_job_records(&mut primary, job).await {
             Ok(verdicts) => {
@@ -78,7 +79,7 @@ impl TargetClient for RedisStreamsClient {
             }
             Err(failure) => {
                 if failure.error.text.contains("OOM ") {
-                    self.aged.trim_streams_by_age(&self.nodes).await;
+                    self.streams_to_trim.trim_streams_by_age(&self.nodes).await;
                 }
                 AttemptVerdicts::All(verdict_from_redis_failure(failure))
             }
@@ -93,11 +94,11 @@ impl TargetClient for RedisStreamsClient {
 impl RedisStreamsClient {
     pub(in crate::sinks::queues) fn new(
         config: &RedisConfig,
-        aged: StreamsToTrim,
+        streams_to_trim: StreamsToTrim,
         status: Arc<PipelineStatus>,
     ) -> Self {
         Self {
-            aged,
+            streams_to_trim,
             _replica_watch: spawn_replica_watch(config, Arc::clone(&status)),
             nodes: RedisNodes::with_lost_write_reporting(Some(status), config.clone()),
             idle: Mutex::default(),

@@ -38,7 +38,7 @@ const MOST_KNOWN: usize = 100_000;
 #[derive(Debug)]
 pub(in crate::sinks) struct RedisTransactionParts {
     pub(super) nodes: RedisNodes,
-    pub(super) aged: StreamsToTrim,
+    pub(super) streams_to_trim: StreamsToTrim,
     pub(super) checkpoint: RedisCheckpoint,
     /// The most records and dead letters in one transaction.
     most_records: usize,
@@ -49,7 +49,7 @@ impl RedisTransactionParts {
     pub(in crate::sinks) fn new(config: &RedisConfig, sending: &QueueSendConfig, pipeline: &Pipeline) -> Self {
         Self {
             nodes: RedisNodes::new(config.clone()),
-            aged: StreamsToTrim::for_pipeline(pipeline),
+            streams_to_trim: StreamsToTrim::for_pipeline(pipeline),
             checkpoint: RedisCheckpoint::new(config, &pipeline.name),
             // Transactions cannot overlap, so one transaction takes the place of all concurrent batches.
             most_records: sending.batch_size.saturating_mul(sending.concurrency),

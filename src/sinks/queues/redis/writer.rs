@@ -73,7 +73,7 @@ impl RedisWriter {
     ) -> Result<(Self, usize), DeliveryError> {
         with_timeout(Box::pin(async move {
             // The last session may have ended because the server is full.
-            parts.aged.trim_streams_by_age(&parts.nodes).await;
+            parts.streams_to_trim.trim_streams_by_age(&parts.nodes).await;
             let owner = new_owner_id();
             let (mut connection, _) = parts.nodes.connect_to_primary_of_key(parts.checkpoint.key()).await?;
             check_server_supports_max_age(&mut connection, &parts.nodes.config).await?;
@@ -188,7 +188,7 @@ impl RedisWriter {
     }
 
     async fn execute_transaction(&mut self, mut commit: RedisCommit) -> Result<(), DeliveryError> {
-        self.parts.aged.remember_topics(&commit.topics);
+        self.parts.streams_to_trim.remember_topics(&commit.topics);
         // A command that fails inside EXEC does not undo the others, so rule the known cause out first.
         self.check_keys_can_be_streams(&commit.topics).await?;
         let (checkpoint, mut last) = (&self.parts.checkpoint, Pipeline::new());

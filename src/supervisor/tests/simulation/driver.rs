@@ -154,7 +154,7 @@ impl Process {
             pipeline,
             once: false,
             recovery: RecoveryOverride::Nothing,
-            journal: AuditHandle::default(),
+            audit: AuditHandle::default(),
             status: Arc::clone(&status),
             stop: stop.clone(),
         };
