@@ -130,13 +130,11 @@ pub(super) fn missing_key_error(topic: &str) -> DeliveryError {
 /// The error for a checkpoint record that was not delivered. It never blames the other records of the transaction.
 pub(super) fn checkpoint_delivery_error(error: &KafkaError, topic: &str, provider: KafkaProvider) -> DeliveryError {
     let DeliveryError { kind, text, .. } = delivery_error(error, topic, provider);
-    DeliveryError::new(
-        match kind {
-            DeliveryErrorKind::Record(_) => DeliveryErrorKind::Refused,
-            other => other,
-        },
-        format!("cannot save the checkpoint: {text}"),
-    )
+    let kind = match kind {
+        DeliveryErrorKind::Record(_) => DeliveryErrorKind::Refused,
+        other => other,
+    };
+    DeliveryError::new(kind, format!("cannot save the checkpoint: {text}"))
 }
 
 /// The error for a failed transaction call. `action` names the step that was tried.

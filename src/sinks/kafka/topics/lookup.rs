@@ -247,17 +247,20 @@ impl TopicLookup {
                 rejected,
                 format!("the broker does not accept `{name}` as a topic's name"),
             ),
-            _ => DeliveryError::new(
-                if stays_missing && self.unknown.rejects_records_for_topic(name) {
+            _ => {
+                let kind = if stays_missing && self.unknown.rejects_records_for_topic(name) {
                     rejected
                 } else {
                     DeliveryErrorKind::Unavailable
-                },
-                format!(
-                    "topic `{name}` does not exist and the broker does not create it ({code}), expected an existing \
+                };
+                DeliveryError::new(
+                    kind,
+                    format!(
+                        "topic `{name}` does not exist and the broker does not create it ({code}), expected an existing \
                      topic. Remedy: create it, or set create_topics"
-                ),
-            ),
+                    ),
+                )
+            }
         }
     }
 }
