@@ -172,6 +172,6 @@ fn flag_excluded_events_in_position(has_left_out: &mut bool, batch: &mut LogBatc
         tracing::warn!("an event was skipped, because the pipeline file no longer selects it");
     }
     if *has_left_out && let Some(read_by) = batch.end.reader_identity_mut() {
-        Arc::make_mut(read_by).has_left_out = true;
+        Arc::make_mut(read_by).history.has_left_out = true;
     }
 }

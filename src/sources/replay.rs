@@ -77,9 +77,11 @@ impl PublishHistory {
         let read_by = checkpoint.reader_identity();
         Self {
             run: read_by
-                .and_then(|read_by| read_by.first_run.clone())
+                .and_then(|read_by| read_by.history.first_run.clone())
                 .unwrap_or_default(),
-            selections: read_by.map(|read_by| read_by.selections.clone()).unwrap_or_default(),
+            selections: read_by
+                .map(|read_by| read_by.history.selections.clone())
+                .unwrap_or_default(),
             wants_earlier,
             wants_unpublished: false,
         }

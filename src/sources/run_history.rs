@@ -62,7 +62,7 @@ impl RunHistoryRecorder {
     }
 
     pub(super) fn observe_batch(&mut self, batch: &LogBatch) {
-        let known = || batch.end.reader_identity()?.first_run.clone();
+        let known = || batch.end.reader_identity()?.history.first_run.clone();
         let Some(mut first_run) = self.first_run.take().or_else(known) else {
             return;
         };
@@ -150,12 +150,12 @@ impl RunHistoryRecorder {
         let (_, stamped) = self
             .last
             .get_or_insert_with(|| (Arc::clone(read_by), Arc::clone(read_by)));
-        if stamped.first_run != self.first_run {
-            Arc::make_mut(stamped).first_run.clone_from(&self.first_run);
+        if stamped.history.first_run != self.first_run {
+            Arc::make_mut(stamped).history.first_run.clone_from(&self.first_run);
         }
-        if let Some(mut kept) = stamped.kept_log.filter(|kept| kept.since_us < slot_made_us) {
+        if let Some(mut kept) = stamped.history.kept_log.filter(|kept| kept.since_us < slot_made_us) {
             kept.since_us = slot_made_us;
-            Arc::make_mut(stamped).kept_log = Some(kept);
+            Arc::make_mut(stamped).history.kept_log = Some(kept);
         }
         *read_by = Arc::clone(stamped);
     }

@@ -219,8 +219,9 @@ impl SavedCheckpoint {
     /// Keeps `cleanup.delete_unpublished` from applying again after an older position has replaced this checkpoint.
     pub(super) fn preserve_delete_unpublished_flag(&self, mut position: Position) -> Position {
         if let (Self::Position(saved), Some(read_by)) = (self, position.reader_identity_mut()) {
-            Arc::make_mut(read_by).has_given_up_rows |=
-                saved.reader_identity().is_some_and(|saved| saved.has_given_up_rows);
+            Arc::make_mut(read_by).file.has_given_up_rows |= saved
+                .reader_identity()
+                .is_some_and(|saved| saved.file.has_given_up_rows);
         }
         position
     }

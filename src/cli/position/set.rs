@@ -81,7 +81,7 @@ async fn reset_checkpoint_table_selection(stored: &PipelineCheckpoint<'_>, as_js
     };
     let (saved, _) = stored.replace_position(chosen, CheckpointChange::Selection).await?;
     let before = match &saved {
-        SavedCheckpoint::Position(saved) => saved.reader_identity().map(|read_by| read_by.selected.to_string()),
+        SavedCheckpoint::Position(saved) => saved.reader_identity().map(|read_by| read_by.file.selected.to_string()),
         SavedCheckpoint::Nothing | SavedCheckpoint::Unreadable(_) => None,
     };
     print_checkpoint_change(stored, &before.as_deref().unwrap_or("not recorded"), &scope, as_json)
@@ -108,8 +108,8 @@ fn carry_over_backfill_and_metadata(position: Position, saved: &SavedCheckpoint)
     let mut position = database::inherit_last_event_end_lsn(position, Some(saved));
     *position.reader_identity_mut() = saved.reader_identity().cloned();
     if let Some(read_by) = position.reader_identity_mut().as_mut().map(Arc::make_mut) {
-        read_by.is_set_by_hand = true;
-        read_by.was_ever_set_by_hand = true;
+        read_by.history.is_set_by_hand = true;
+        read_by.history.was_ever_set_by_hand = true;
         read_by.set_publication_revision(None);
     }
     match saved.backfill_position() {

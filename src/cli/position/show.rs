@@ -51,8 +51,8 @@ fn format_text(stored: &PipelineCheckpoint<'_>, position: Option<&Position>) -> 
         Some(position) => lines.extend(database::position_display_fields(position)),
     }
     if let Some(read_by) = position.and_then(Position::reader_identity) {
-        lines.extend(read_by.slot.as_ref().map(|slot| ("read from", slot.to_string())));
-        lines.push(("selected", read_by.selected.to_string()));
+        lines.extend(read_by.file.slot.as_ref().map(|slot| ("read from", slot.to_string())));
+        lines.push(("selected", read_by.file.selected.to_string()));
     }
     let lines: Vec<String> = lines
         .into_iter()

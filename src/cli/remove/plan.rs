@@ -283,8 +283,8 @@ impl<'a> RemovalPlan<'a> {
     fn find_earlier_delivery_gap(&self, saved: &Position) -> Option<RemovalObstacle> {
         let read_by = saved.reader_identity()?;
         let has_gap = read_by.has_operator_accepted_a_gap()
-            || read_by.publication_changed_us.is_some()
-            || !read_by.skipped_until_us.is_empty();
+            || read_by.history.publication_changed_us.is_some()
+            || !read_by.history.skipped_until_us.is_empty();
         let verify = self.arguments.pipeline.format_tailpost_command("verify");
         // Only the log has messages and deleted rows, and only the tables have the rows that the log lacks.
         let source = &self.file.pipeline.source;
@@ -351,7 +351,7 @@ impl<'a> RemovalPlan<'a> {
     /// The checkpoint knows that events may have been missed, but not whether an operator has sent them since.
     fn warn_of_possibly_missed_events(&mut self, read_by: &ReaderIdentity) {
         let time = |micros| Timestamp::from_microsecond(micros).unwrap_or_default();
-        if let Some(changed) = read_by.publication_changed_us.map(time) {
+        if let Some(changed) = read_by.history.publication_changed_us.map(time) {
             self.unchecked.push(format!(
                 "whether a change of the publication before {changed:.0} left events out"
             ));
@@ -360,13 +360,13 @@ impl<'a> RemovalPlan<'a> {
             self.unchecked
                 .push("whether the events of an accepted gap have been sent since".to_owned());
         }
-        let dropped = read_by.selections.patterns_dropped_after(0);
+        let dropped = read_by.history.selections.patterns_dropped_after(0);
         if !dropped.is_empty() {
             self.unchecked.push(format!(
                 "whether events of {dropped} were skipped when the file stopped selecting them"
             ));
         }
-        for (table, until_us) in &read_by.skipped_until_us {
+        for (table, until_us) in &read_by.history.skipped_until_us {
             self.unchecked.push(format!(
                 "whether the rows of `{table}` that were skipped before {:.0} have been sent since",
                 time(*until_us)

@@ -223,7 +223,9 @@ impl EventSelection {
         if let (Some(cleanup), None) = (&pipeline.cleanup, &kept) {
             let (now_us, earlier) = (
                 Timestamp::now().as_microsecond(),
-                published.reader_identity().and_then(|read_by| read_by.uncleaned),
+                published
+                    .reader_identity()
+                    .and_then(|read_by| read_by.history.uncleaned),
             );
             cleaned_until_us = RetentionWindow::from_previous_and_retention_time(earlier, cleanup.after, now_us)
                 .retention_start_us(now_us);

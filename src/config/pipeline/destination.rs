@@ -69,7 +69,7 @@ impl Pipeline {
     /// Whether the run that saved the checkpoint had the same topics and servers. True if the checkpoint does not say.
     pub(crate) fn has_same_targets_as_last_run(&self, checkpoint: &Position) -> bool {
         checkpoint.reader_identity().is_none_or(|last| {
-            last.destinations == self.destination_hashes() && last.servers == self.broker_address_hashes()
+            last.file.destinations == self.destination_hashes() && last.file.servers == self.broker_address_hashes()
         })
     }
 

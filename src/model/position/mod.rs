@@ -31,8 +31,8 @@ pub use mysql::{
 pub use parts::{InRowPosition, RowMessagePosition};
 pub use postgres::{Lsn, ParseLsnError, Partial, PostgresEventPosition, PostgresPosition};
 pub use reader_identity::{
-    CreatedSlots, PublicationRevision, ReaderIdentity, RecoveryFlag, RecoveryFlagUsage, SlotIdentity,
-    UnprefixedIdOutbox,
+    CreatedSlots, PipelineFileFacts, PublicationRevision, ReaderHistory, ReaderIdentity, RecoveryFlag,
+    RecoveryFlagUsage, SlotIdentity, UnprefixedIdOutbox,
 };
 pub use selections::SelectionHistory;
 

@@ -18,10 +18,6 @@ struct SelectionPeriod {
 }
 
 impl SelectionHistory {
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     /// The history after a start.
     pub(crate) fn with_current_patterns(&self, scope: &Scope, since_us: i64) -> Self {
         let mut periods = self.0.clone();

@@ -53,7 +53,9 @@ impl BackfillRedirectRequest {
         start: &Position,
         recovery: RecoveryOverride,
     ) -> bool {
-        let is_past_backfill = start.reader_identity().is_some_and(|read_by| read_by.is_past_backfill);
+        let is_past_backfill = start
+            .reader_identity()
+            .is_some_and(|read_by| read_by.history.is_past_backfill);
         if is_past_backfill && log.batches.last_sent_position().is_none() {
             tracing::info!("an earlier run was past the backfill; to backfill again, start once with --from-slot");
         }

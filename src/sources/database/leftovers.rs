@@ -24,6 +24,7 @@ impl OwnershipEvidence<'_> {
         let left_out = self
             .saved?
             .reader_identity()?
+            .file
             .selected
             .difference(self.identity.selected_patterns());
         (!left_out.is_empty()).then(|| format!("the file no longer selects {left_out}, which the checkpoint names"))

@@ -100,7 +100,9 @@ pub(crate) async fn find_replayable_log(
                 Timestamp::now().as_microsecond(),
             );
             let span = RetentionWindow::from_previous_and_retention_time(
-                checkpoint.reader_identity().and_then(|read_by| read_by.kept_log),
+                checkpoint
+                    .reader_identity()
+                    .and_then(|read_by| read_by.history.kept_log),
                 keep,
                 now_us,
             );

@@ -47,6 +47,7 @@ fn find_new_name_of_renamed_pipeline(evidence: OwnershipEvidence<'_>) -> Option<
     let saved = evidence.saved?;
     let own = saved.reader_identity()?;
     let started_us = own
+        .history
         .first_run
         .as_ref()
         .map(|run| run.started_us)
@@ -57,9 +58,13 @@ fn find_new_name_of_renamed_pipeline(evidence: OwnershipEvidence<'_>) -> Option<
                 .position()
                 .is_some_and(|position| position.log_coordinates() > saved.log_coordinates())
             && mark.read_by.as_ref().is_some_and(|other| {
-                other.first_run.as_ref().is_some_and(|run| run.started_us == started_us)
-                    && other.sends_to_all_destinations_of(own)
-                    && own.selected.difference(&other.selected).is_empty()
+                other
+                    .history
+                    .first_run
+                    .as_ref()
+                    .is_some_and(|run| run.started_us == started_us)
+                    && other.file.sends_to_all_destinations_of(&own.file)
+                    && own.file.selected.difference(&other.file.selected).is_empty()
             })
     });
     successor.map(|mark| mark.pipeline.as_str())

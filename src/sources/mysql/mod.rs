@@ -303,7 +303,7 @@ impl MysqlSource {
         (connection.position.read_by, left_out) =
             approved_start.into_reader_and_excluded_scope(connection.gap.is_some(), &log.source_status);
         if let Some(read_by) = connection.position.read_by.as_mut().map(Arc::make_mut) {
-            read_by.renamed_outboxes.clone_from(&renamed_outboxes);
+            read_by.history.renamed_outboxes.clone_from(&renamed_outboxes);
         }
         Ok((connection, recovery, left_out, renamed_outboxes))
     }

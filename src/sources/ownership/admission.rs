@@ -1,5 +1,6 @@
 //! Compares a pipeline with the one that saved its checkpoint.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, PoisonError};
 
@@ -8,8 +9,8 @@ use jiff::Timestamp;
 use super::recovery_flag::RecoveryFlagHistory;
 use super::{EarlierRuns, OwnershipError, PipelineIdentity};
 use crate::model::position::{
-    CreatedSlots, FirstRun, Position, PublicationRevision, ReaderIdentity, RetentionWindow, SlotIdentity,
-    UnprefixedIdOutbox,
+    CreatedSlots, FirstRun, PipelineFileFacts, Position, PublicationRevision, ReaderHistory, ReaderIdentity,
+    RetentionWindow, SlotIdentity, UnprefixedIdOutbox,
 };
 use crate::model::report::finding::Finding;
 use crate::model::scope::Scope;
@@ -104,7 +105,10 @@ impl PipelineIdentity {
         // A flag that stays on the command line is still used up after a rename.
         let before_rename = runs.alike.iter().find_map(|mark| mark.read_by.as_deref());
         let history = RecoveryFlagHistory {
-            in_checkpoint: saved.or(before_rename).map(|saved| saved.flags).unwrap_or_default(),
+            in_checkpoint: saved
+                .or(before_rename)
+                .map(|saved| saved.history.flags)
+                .unwrap_or_default(),
             ..home.flags
         };
         home.record_recovery_flag_removal(history);
@@ -114,23 +118,21 @@ impl PipelineIdentity {
             "run `{} --selection --accept-gap`",
             home.format_cli_command("position set")
         );
-        let own = ReaderIdentity {
-            slot: slot.cloned(),
-            ..self.facts.clone()
-        };
+        let mut own = self.facts.clone();
+        own.file.slot = slot.cloned();
         if let Some((earlier, saved)) = earlier
             .zip(saved)
-            .filter(|(_, saved)| recovery != RecoveryOverride::FromSlot && !saved.is_set_by_hand)
+            .filter(|(_, saved)| recovery != RecoveryOverride::FromSlot && !saved.history.is_set_by_hand)
         {
-            check_earlier_run_is_same_pipeline(&own, earlier, saved, &to_confirm)?;
+            check_earlier_run_is_same_pipeline(&own.file, earlier, &saved.file, &to_confirm)?;
         }
         // `--from-slot` sets the position aside, but it does not confirm a narrower file.
         let continued = saved.or(before_rename.filter(|_| recovery == RecoveryOverride::FromSlot));
         let continued = continued
-            .filter(|earlier| earlier.has_overlapping_patterns(&own))
+            .filter(|earlier| earlier.file.has_overlapping_patterns(&own.file))
             .unwrap_or(&own);
-        let left_out = continued.selected.difference(self.selected_patterns());
-        let destination_warnings = describe_changed_destination(&own, continued);
+        let left_out = continued.file.selected.difference(self.selected_patterns());
+        let destination_warnings = describe_changed_destination(&own.file, &continued.file);
         let is_told = self
             .has_told_destination
             .swap(!destination_warnings.is_empty(), Ordering::Relaxed);
@@ -148,26 +150,30 @@ impl PipelineIdentity {
                 false
             }
             Some(checkpoint) => recovery != RecoveryOverride::FromSlot && checkpoint.backfill_position().is_none(),
-            None => recovery == RecoveryOverride::Nothing && continued.is_past_backfill,
+            None => recovery == RecoveryOverride::Nothing && continued.history.is_past_backfill,
         };
         let started_us = Timestamp::now().as_microsecond();
         let is_first = earlier.is_none() && recovery == RecoveryOverride::Nothing;
         let cleanup = home.marks.pipeline.cleanup.as_ref();
         let keep = home.marks.pipeline.source.replay_retention();
         let has_same_slot = continued
+            .file
             .slot
             .as_ref()
             .zip(slot)
             .is_some_and(|(earlier, own)| earlier.is_same(own));
-        let read_by = ReaderIdentity {
-            slot: own.slot.clone().map(|slot| SlotIdentity {
-                revision: continued.slot.as_ref().and_then(|earlier| earlier.revision),
+        let file = PipelineFileFacts {
+            slot: own.file.slot.clone().map(|slot| SlotIdentity {
+                revision: continued.file.slot.as_ref().and_then(|earlier| earlier.revision),
                 ..slot
             }),
-            publication_changed_us: continued.publication_changed_us,
-            skipped_until_us: continued.skipped_until_us.clone(),
+            ..own.file.clone()
+        };
+        let history = ReaderHistory {
+            publication_changed_us: continued.history.publication_changed_us,
+            skipped_until_us: continued.history.skipped_until_us.clone(),
             created_slots: if has_same_slot {
-                continued.created_slots
+                continued.history.created_slots
             } else {
                 CreatedSlots::default()
             },
@@ -176,27 +182,36 @@ impl PipelineIdentity {
                     started_us,
                     ..FirstRun::default()
                 },
-                false => continued.first_run.clone().unwrap_or_default(),
+                false => continued.history.first_run.clone().unwrap_or_default(),
             }),
             selections: continued
+                .history
                 .selections
                 .with_current_patterns(self.selected_patterns(), started_us),
-            kept_log: keep
-                .map(|keep| RetentionWindow::from_previous_and_retention_time(continued.kept_log, keep, started_us)),
+            kept_log: keep.map(|keep| {
+                RetentionWindow::from_previous_and_retention_time(continued.history.kept_log, keep, started_us)
+            }),
             uncleaned: cleanup.map(|cleanup| {
-                RetentionWindow::from_previous_and_retention_time(continued.uncleaned, cleanup.after, started_us)
+                RetentionWindow::from_previous_and_retention_time(
+                    continued.history.uncleaned,
+                    cleanup.after,
+                    started_us,
+                )
             }),
             is_past_backfill,
-            has_left_out: continued.has_left_out,
-            was_ever_set_by_hand: continued.was_ever_set_by_hand,
+            has_left_out: continued.history.has_left_out,
+            was_ever_set_by_hand: continued.history.was_ever_set_by_hand,
             gap_ended_us: continued.end_of_gaps_us(started_us),
-            bare_ids: continued.bare_ids.clone(),
+            bare_ids: continued.history.bare_ids.clone(),
             flags,
-            ..own
+            replaced: None,
+            is_set_by_hand: false,
+            outbox_ids: BTreeSet::new(),
+            renamed_outboxes: BTreeMap::new(),
         };
         Ok(ApprovedStart {
             recovery,
-            read_by: Some(read_by),
+            read_by: Some(ReaderIdentity { file, history }),
             last_run: saved
                 .or(before_rename.filter(|_| recovery != RecoveryOverride::Nothing))
                 .cloned()
@@ -204,10 +219,10 @@ impl PipelineIdentity {
             left_out,
             to_confirm,
             destination_warnings,
-            gives_up_rows: self.facts.has_given_up_rows
+            gives_up_rows: self.facts.file.has_given_up_rows
                 && !saved
                     .or(before_rename)
-                    .is_some_and(|saved| saved.has_given_up_rows || saved.is_set_by_hand),
+                    .is_some_and(|saved| saved.file.has_given_up_rows || saved.history.is_set_by_hand),
             bare_ids: self.outbox_with_unprefixed_ids(),
         })
     }
@@ -237,9 +252,9 @@ impl PipelineIdentity {
 }
 
 fn check_earlier_run_is_same_pipeline(
-    own: &ReaderIdentity,
+    own: &PipelineFileFacts,
     earlier: OwnerEvidence<'_>,
-    saved: &ReaderIdentity,
+    saved: &PipelineFileFacts,
     to_confirm: &str,
 ) -> Result<(), Box<OwnershipError>> {
     let place = earlier.location_text();
@@ -270,7 +285,7 @@ fn check_earlier_run_is_same_pipeline(
     }))
 }
 
-fn describe_changed_destination(own: &ReaderIdentity, earlier: &ReaderIdentity) -> Vec<&'static str> {
+fn describe_changed_destination(own: &PipelineFileFacts, earlier: &PipelineFileFacts) -> Vec<&'static str> {
     if !own.sends_to_all_destinations_of(earlier) {
         return vec![OTHER_DESTINATION];
     }
@@ -320,31 +335,35 @@ impl ApprovedStart {
             source_status.record_accepted_gap();
         }
         // The gap may hold the first rows, and a column with whole seconds can date those before the start.
-        let first_run = self.read_by.as_mut().and_then(|read_by| read_by.first_run.as_mut());
+        let first_run = self
+            .read_by
+            .as_mut()
+            .and_then(|read_by| read_by.history.first_run.as_mut());
         if let Some(run) = first_run.filter(|run| has_gap && run.first_event.is_none()) {
             run.started_us = truncate_to_second(run.started_us);
         }
         let warning = self.removed_patterns_warning();
-        let has_left_out =
-            self.has_removed_patterns() && self.read_by.as_ref().is_some_and(|read_by| read_by.has_left_out);
+        let has_left_out = self.has_removed_patterns()
+            && self
+                .read_by
+                .as_ref()
+                .is_some_and(|read_by| read_by.history.has_left_out);
         if let (true, Some(warning)) = (
             source_status.set_removed_patterns_warning(warning.clone(), has_left_out),
             warning,
         ) {
             tracing::warn!("{warning}");
         }
-        let read_by = self.read_by.map(|read_by| ReaderIdentity {
-            selected: read_by.selected.union(&self.left_out),
-            has_left_out,
+        if let Some(ReaderIdentity { file, history }) = &mut self.read_by {
+            file.selected = file.selected.union(&self.left_out);
+            history.has_left_out = has_left_out;
             // The gap lasts until now, because a new slot waits for the open transactions.
-            gap_ended_us: match self.recovery {
-                RecoveryOverride::Nothing => read_by.gap_ended_us,
-                RecoveryOverride::AcceptGap | RecoveryOverride::FromSlot => Some(Timestamp::now().as_microsecond()),
-            },
-            bare_ids: self.bare_ids.get_or_init(|| read_by.bare_ids).clone(),
-            ..read_by
-        });
-        (read_by.map(Arc::new), self.left_out)
+            if self.recovery != RecoveryOverride::Nothing {
+                history.gap_ended_us = Some(Timestamp::now().as_microsecond());
+            }
+            history.bare_ids = self.bare_ids.get_or_init(|| history.bare_ids.clone()).clone();
+        }
+        (self.read_by.map(Arc::new), self.left_out)
     }
 
     /// The lines of `tailpost check` about the ways in which the pipeline file has changed.
@@ -361,7 +380,9 @@ impl ApprovedStart {
     }
 
     pub(in crate::sources) fn is_past_backfill(&self) -> bool {
-        self.read_by.as_ref().is_some_and(|read_by| read_by.is_past_backfill)
+        self.read_by
+            .as_ref()
+            .is_some_and(|read_by| read_by.history.is_past_backfill)
     }
 
     /// `--accept-gap` has one effect at a start. A gap in the log and a narrower file come before the former outboxes.

@@ -36,18 +36,19 @@ impl PipelineIdentity {
     ) -> EarlierRuns {
         let mut runs = EarlierRuns::default();
         let Some(home) = &self.home else { return runs };
-        let (own, source) = (&self.facts, home.marks.pipeline.source.id());
+        let own = &self.facts.file;
+        let source = home.marks.pipeline.source.id();
         let has_slot = |read_by: &ReaderIdentity, is_same: fn(&SlotIdentity, &SlotIdentity) -> bool| {
-            let slots = read_by.slot.as_ref().zip(slot);
+            let slots = read_by.file.slot.as_ref().zip(slot);
             slots.map(|(saved, own)| is_same(saved, own))
         };
         let fits = |read_by: &ReaderIdentity| {
-            has_slot(read_by, SlotIdentity::is_same) != Some(false) && read_by.has_overlapping_patterns(own)
+            has_slot(read_by, SlotIdentity::is_same) != Some(false) && read_by.file.has_overlapping_patterns(own)
         };
         let is_alike = |read_by: &ReaderIdentity| {
             has_slot(read_by, SlotIdentity::is_same_database) != Some(false)
-                && read_by.has_overlapping_patterns(own)
-                && read_by.shares_destination(own)
+                && read_by.file.has_overlapping_patterns(own)
+                && read_by.file.shares_destination(own)
         };
         marks.sort_by_key(|mark| Reverse(mark.position().map(Position::log_coordinates)));
         for mark in marks {
@@ -103,7 +104,7 @@ impl PipelineIdentity {
 
     /// The error for a mark of a pipeline that this one may have been.
     pub(in crate::sources) fn renamed_pipeline_error(&self, mark: &EarlierRunMark) -> Box<OwnershipError> {
-        let slot = mark.read_by.as_ref().and_then(|read_by| read_by.slot.as_ref());
+        let slot = mark.read_by.as_ref().and_then(|read_by| read_by.file.slot.as_ref());
         Box::new(OwnershipError::Renamed {
             other: mark.pipeline.clone(),
             place: mark.place.to_string(),

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use sha2::{Digest, Sha256};
 
-use crate::model::position::ReaderIdentity;
+use crate::model::position::PipelineFileFacts;
 use crate::model::scope::Scope;
 
 /// The locks of a connection that is closing vanish one by one. So a foreign reader is believed only if it is still there
@@ -98,7 +98,7 @@ impl IdentityLocks {
     }
 
     /// Adds the locks that tell the same pipeline from a similar one.
-    pub(in crate::sources) fn with_pattern_and_destination_locks(self, name: &str, file: &ReaderIdentity) -> Self {
+    pub(in crate::sources) fn with_pattern_and_destination_locks(self, name: &str, file: &PipelineFileFacts) -> Self {
         let (scope, database) = (
             &file.selected,
             file.database_for_unqualified_patterns().unwrap_or_default(),
@@ -172,10 +172,10 @@ mod tests {
     #[test]
     fn a_lock_holder_with_another_name_or_other_tables_is_another_pipeline() {
         let identity_locks = |name, pattern| {
-            let file = ReaderIdentity {
+            let file = PipelineFileFacts {
                 selected: tables(&[pattern]),
                 destinations: ["topic".to_owned()].into(),
-                ..ReaderIdentity::default()
+                ..PipelineFileFacts::default()
             };
             IdentityLocks::new(name, &file.selected).with_pattern_and_destination_locks(name, &file)
         };

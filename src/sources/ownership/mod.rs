@@ -20,7 +20,9 @@ use super::backfill::warn_of_unsent_rows;
 use super::cleanup::DeleteUnpublishedTrigger;
 use super::{LogChannel, RecoveryAction, RecoveryOverride, SourceError};
 use crate::config::Pipeline;
-use crate::model::position::{Position, ReaderIdentity, RecoveryFlag, UnprefixedIdOutbox};
+use crate::model::position::{
+    PipelineFileFacts, Position, ReaderHistory, ReaderIdentity, RecoveryFlag, UnprefixedIdOutbox,
+};
 use crate::model::report::error_text::error_chain;
 use crate::model::report::shell::pipeline_arguments;
 use crate::model::scope::Scope;
@@ -40,7 +42,7 @@ const GLANCE: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub struct PipelineIdentity {
     name: String,
-    /// The facts of the pipeline file, without the slot and the history.
+    /// The identity at a first start, without the slot.
     facts: ReaderIdentity,
     /// `None` for `tail` and `replay`, which own nothing.
     home: Option<StartContext>,
@@ -124,18 +126,23 @@ impl PipelineIdentity {
         Self {
             name,
             facts: ReaderIdentity {
-                selected: pipeline.source.selection_patterns(),
-                database: pipeline.source.mysql_database(),
-                destinations: pipeline.destination_hashes(),
-                key_encodings: pipeline.key_encoding_hashes(),
-                value_formats: pipeline.sorted_value_formats(),
-                servers: pipeline.broker_address_hashes(),
-                bare_ids: pipeline.source.default_outbox_with_unprefixed_ids(),
-                has_given_up_rows: pipeline
-                    .cleanup
-                    .as_ref()
-                    .is_some_and(|cleanup| cleanup.delete_unpublished),
-                ..ReaderIdentity::default()
+                file: PipelineFileFacts {
+                    slot: None,
+                    selected: pipeline.source.selection_patterns(),
+                    database: pipeline.source.mysql_database(),
+                    destinations: pipeline.destination_hashes(),
+                    key_encodings: pipeline.key_encoding_hashes(),
+                    value_formats: pipeline.sorted_value_formats(),
+                    servers: pipeline.broker_address_hashes(),
+                    has_given_up_rows: pipeline
+                        .cleanup
+                        .as_ref()
+                        .is_some_and(|cleanup| cleanup.delete_unpublished),
+                },
+                history: ReaderHistory {
+                    bare_ids: pipeline.source.default_outbox_with_unprefixed_ids(),
+                    ..ReaderHistory::default()
+                },
             },
             home: None,
             glanced: OnceLock::new(),
@@ -172,7 +179,7 @@ impl PipelineIdentity {
     }
 
     pub(super) fn selected_patterns(&self) -> &Scope {
-        &self.facts.selected
+        &self.facts.file.selected
     }
 
     pub(super) fn is_temporary_reader(&self) -> bool {
@@ -181,7 +188,7 @@ impl PipelineIdentity {
 
     pub(super) fn identity_locks(&self) -> IdentityLocks {
         IdentityLocks::new(&self.name, self.selected_patterns())
-            .with_pattern_and_destination_locks(&self.name, &self.facts)
+            .with_pattern_and_destination_locks(&self.name, &self.facts.file)
     }
 
     /// Looks at a shared checkpoint before it is claimed, once in a run. A claim shuts out the pipeline that saves the

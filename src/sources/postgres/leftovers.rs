@@ -69,7 +69,7 @@ pub(crate) async fn is_slot_idle(config: &PostgresSourceConfig, saved: &Position
     lsn_if_same_server(saved, &server)?;
     let slot = server
         .control
-        .query_slot(&saved.reader_identity()?.slot.as_ref()?.name)
+        .query_slot(&saved.reader_identity()?.file.slot.as_ref()?.name)
         .await
         .ok()?;
     Some(slot.is_some_and(|slot| slot.active_pid.is_none()))
@@ -81,7 +81,7 @@ pub(crate) async fn list_former_outboxes_not_in_publication(
 ) -> Result<Vec<String>, PostgresError> {
     let server = connect(config).await?;
     Ok(
-        WatchedOutboxes::query(&server.control, &config.publication, saved, &saved.selected)
+        WatchedOutboxes::query(&server.control, &config.publication, saved, &saved.file.selected)
             .await?
             .unpublished,
     )
@@ -93,8 +93,10 @@ pub(crate) async fn has_publication_changed(
 ) -> Result<bool, PostgresError> {
     let (server, selector) = (connect(config).await?, ChangeSelector::for_postgres(config));
     let coverage = PublicationCoverage::read(&server.control, config, &selector).await?;
-    let revision = saved.slot.as_ref().and_then(|slot| slot.revision);
-    Ok(coverage.missed_rows_warning(revision, Some(&saved.selected)).is_some())
+    let revision = saved.file.slot.as_ref().and_then(|slot| slot.revision);
+    Ok(coverage
+        .missed_rows_warning(revision, Some(&saved.file.selected))
+        .is_some())
 }
 
 pub(crate) async fn find_objects_to_remove(
@@ -157,8 +159,10 @@ pub(crate) async fn find_objects_to_remove(
         && let Some(slot) = server.control.query_slot(&replay_name).await?
     {
         let other_user = planner.other_user_of_slot(&replay_name, &slot).or(other_user);
-        let is_created =
-            evidence.saved.is_some() && planner.own_slot_reader_records().any(|own| own.created_slots.replay);
+        let is_created = evidence.saved.is_some()
+            && planner
+                .own_slot_reader_records()
+                .any(|own| own.history.created_slots.replay);
         let doubt = match &server.slot {
             _ if !is_created => Some(NOT_CREATED),
             Some(main) if planner.is_idle_and_ahead_of_checkpoint(main) => {
@@ -198,11 +202,11 @@ impl LeftoverRemovalPlanner<'_> {
         let saved = self.evidence.saved.and_then(Position::reader_identity);
         let mut own_patterns = saved
             .iter()
-            .flat_map(|saved| &saved.replaced)
+            .flat_map(|saved| &saved.history.replaced)
             .chain([identity.selected_patterns()]);
         reader.pipeline == identity.name()
             && reader.slot() == self.config.slot
-            && own_patterns.any(|own| reader.read_by.selected.overlaps(own))
+            && own_patterns.any(|own| reader.read_by.file.selected.overlaps(own))
     }
 
     /// The facts that this pipeline has recorded about the file's slot, in its checkpoint and on the server.
@@ -213,7 +217,13 @@ impl LeftoverRemovalPlanner<'_> {
             .filter(|reader| self.is_this_pipeline(reader))
             .map(|reader| &reader.read_by);
         let records = on_server.chain(self.evidence.saved.and_then(Position::reader_identity));
-        records.filter(|read_by| read_by.slot.as_ref().is_some_and(|slot| slot.name == self.config.slot))
+        records.filter(|read_by| {
+            read_by
+                .file
+                .slot
+                .as_ref()
+                .is_some_and(|slot| slot.name == self.config.slot)
+        })
     }
 
     fn saved_lsn(&self) -> Option<Lsn> {
@@ -254,7 +264,7 @@ impl LeftoverRemovalPlanner<'_> {
     /// A renamed pipeline has the checkpoint before it has read the slot.
     fn renamed_pipeline_using_slot(&self, name: &str) -> Option<&String> {
         let successor = self.evidence.marks.iter().find(|mark| {
-            let marked_slot = mark.read_by.as_ref().and_then(|read_by| read_by.slot.as_ref());
+            let marked_slot = mark.read_by.as_ref().and_then(|read_by| read_by.file.slot.as_ref());
             let reached = mark
                 .position()
                 .and_then(|position| lsn_if_same_server(position, self.server));
@@ -319,16 +329,16 @@ impl LeftoverRemovalPlanner<'_> {
         let Some(read_by) = self.evidence.saved.and_then(Position::reader_identity) else {
             return Ok(None);
         };
-        let revision = read_by.slot.as_ref().and_then(|slot| slot.revision);
+        let revision = read_by.file.slot.as_ref().and_then(|slot| slot.revision);
         let narrowed = self.evidence.describe_deselected_patterns();
-        Ok(narrowed.or_else(|| coverage.missed_rows_warning(revision, Some(&read_by.selected))))
+        Ok(narrowed.or_else(|| coverage.missed_rows_warning(revision, Some(&read_by.file.selected))))
     }
 
     fn outbox_oids_from_checkpoint(&self) -> Vec<u32> {
         let read_by = self.evidence.saved.and_then(Position::reader_identity);
         read_by
             .iter()
-            .flat_map(|read_by| &read_by.outbox_ids)
+            .flat_map(|read_by| &read_by.history.outbox_ids)
             .copied()
             .collect()
     }
@@ -346,7 +356,7 @@ impl LeftoverRemovalPlanner<'_> {
     }
 
     fn reason_to_keep_main_slot(&self, slot: &SlotFacts) -> Option<&'static str> {
-        if !self.own_slot_reader_records().any(|own| own.created_slots.main) {
+        if !self.own_slot_reader_records().any(|own| own.history.created_slots.main) {
             return Some(NOT_CREATED);
         }
         if self.saved_lsn().is_none() {

@@ -140,7 +140,7 @@ impl PostgresSource {
             revision: position
                 .read_by
                 .as_ref()
-                .and_then(|read_by| read_by.slot.as_ref()?.revision),
+                .and_then(|read_by| read_by.file.slot.as_ref()?.revision),
             stream,
         };
         let stop_monitor = CancellationToken::new();

@@ -133,7 +133,7 @@ impl EarlierRunSearch {
         let read_by = document
             .as_ref()
             .and_then(|document| document.position.reader_identity());
-        read_by.map(|read_by| read_by.flags).unwrap_or_default()
+        read_by.map(|read_by| read_by.history.flags).unwrap_or_default()
     }
 
     pub(crate) fn state_file(&self, kind: StateFileKind) -> OneLineStateFile {

@@ -212,7 +212,7 @@ impl PastEventSelection {
         let bare_ids = self
             .published
             .reader_identity()
-            .map(|read_by| OnceLock::from(read_by.bare_ids.clone()));
+            .map(|read_by| OnceLock::from(read_by.history.bare_ids.clone()));
         let chain = ProcessorChain::with_event_metadata(pipeline, Arc::new(bare_ids.unwrap_or_default()));
         chain.with_replay_filter(pipeline, &self.conditions, self.ids.clone(), refused)
     }

@@ -211,7 +211,7 @@ async fn select_events_to_verify(
     }
     if let Some(left_out) = checkpoint
         .reader_identity()
-        .map(|read_by| read_by.selected.difference(&source.selection_patterns()))
+        .map(|read_by| read_by.file.selected.difference(&source.selection_patterns()))
         && !left_out.is_empty()
     {
         gaps.add_failure(format!(
@@ -241,7 +241,7 @@ async fn find_latest_publication_change(
     }
     Ok(checkpoint
         .reader_identity()
-        .and_then(|read_by| Timestamp::from_microsecond(read_by.publication_changed_us?).ok()))
+        .and_then(|read_by| Timestamp::from_microsecond(read_by.history.publication_changed_us?).ok()))
 }
 
 /// Reports the renamed outboxes whose rows the pipeline has skipped, and that it still does not select.
@@ -249,10 +249,10 @@ fn report_skipped_renamed_outboxes(checkpoint: &Position, times: TimeRange, gaps
     let Some(read_by) = checkpoint.reader_identity() else {
         return;
     };
-    for (table, until_us) in &read_by.skipped_until_us {
+    for (table, until_us) in &read_by.history.skipped_until_us {
         let until = Timestamp::from_microsecond(*until_us).unwrap_or_default();
         let (schema, name) = table.split_once('.').unwrap_or_default();
-        if Some(until) > times.since && !read_by.selected.selects_table(NameCase::Insensitive, schema, name) {
+        if Some(until) > times.since && !read_by.file.selected.selects_table(NameCase::Insensitive, schema, name) {
             gaps.add_failure(format!(
                 "the pipeline skipped rows of the renamed outbox `{table}` before {until:.0}: run it with that name in \
                  `outbox.tables`, and verify with --before-start"

@@ -107,9 +107,10 @@ impl BinlogAssembler {
     /// The first row under the new name may come after a restart.
     fn store_former_outboxes_in_position(&mut self) {
         if let Some(read_by) = &mut self.position.read_by
-            && read_by.renamed_outboxes != self.former_outboxes
+            && read_by.history.renamed_outboxes != self.former_outboxes
         {
             Arc::make_mut(read_by)
+                .history
                 .renamed_outboxes
                 .clone_from(&self.former_outboxes);
         }

@@ -174,12 +174,12 @@ pub(crate) fn renamed_outboxes_to_watch(
         return BTreeMap::new();
     };
     let removed = last_run.removed_outbox_patterns(identity.selected_patterns());
-    let mut renamed = last_run.renamed_outboxes.clone();
+    let mut renamed = last_run.history.renamed_outboxes.clone();
     renamed.retain(|name, _| {
         let (schema, table) = split_schema_and_table(name);
         let is_selected_by = |patterns: &Scope| patterns.selects_table(NameCase::Insensitive, schema, table);
         let is_given_up = approved_start.accept_gap_applies_to_former_outboxes(has_gap)
-            && last_run.skipped_until_us.contains_key(name)
+            && last_run.history.skipped_until_us.contains_key(name)
             && !is_selected_by(identity.selected_patterns());
         if is_given_up {
             warn_former_outbox_is_not_published(name);

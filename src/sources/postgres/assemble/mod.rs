@@ -173,6 +173,7 @@ impl PgoutputAssembler {
     pub(super) fn record_publication_revision(&mut self, revision: PublicationRevision) {
         if let Some(read_by) = &mut self.position.read_by
             && read_by
+                .file
                 .slot
                 .as_ref()
                 .is_some_and(|slot| slot.revision != Some(revision))
@@ -185,10 +186,10 @@ impl PgoutputAssembler {
     /// Puts the OIDs of new outboxes into the position.
     pub(super) fn store_outbox_oids_in_position(&mut self, selected: &BTreeSet<u32>) {
         if let Some(read_by) = &mut self.position.read_by
-            && !selected.is_subset(&read_by.outbox_ids)
+            && !selected.is_subset(&read_by.history.outbox_ids)
         {
-            let ids = outbox_ids_to_remember(&read_by.outbox_ids, selected);
-            Arc::make_mut(read_by).outbox_ids = ids;
+            let ids = outbox_ids_to_remember(&read_by.history.outbox_ids, selected);
+            Arc::make_mut(read_by).history.outbox_ids = ids;
             self.moved = true;
         }
     }

@@ -126,9 +126,9 @@ impl PgoutputAssembler {
                 };
                 // The accepted gap covers the table's later rows too.
                 if let (Some(_), Some(read_by)) = (&former_outbox, &mut self.position.read_by)
-                    && read_by.outbox_ids.contains(&relation)
+                    && read_by.history.outbox_ids.contains(&relation)
                 {
-                    Arc::make_mut(read_by).outbox_ids.remove(&relation);
+                    Arc::make_mut(read_by).history.outbox_ids.remove(&relation);
                 }
                 let reason = self
                     .selector

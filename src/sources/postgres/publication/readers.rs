@@ -33,11 +33,11 @@ impl SlotReader {
     }
 
     pub(in crate::sources::postgres) fn slot(&self) -> &str {
-        self.read_by.slot.as_ref().map_or("", |slot| &slot.name)
+        self.read_by.file.slot.as_ref().map_or("", |slot| &slot.name)
     }
 
     pub(in crate::sources::postgres) fn to_earlier_run_mark(&self) -> EarlierRunMark {
-        let publication = self.read_by.slot.as_ref().map_or("", |slot| &slot.publication);
+        let publication = self.read_by.file.slot.as_ref().map_or("", |slot| &slot.publication);
         EarlierRunMark {
             pipeline: self.pipeline.clone(),
             place: MarkOrigin::Server(format!("the comment on publication `{publication}`")),
@@ -73,7 +73,7 @@ pub(in crate::sources::postgres) async fn record_slot_reader(
     system_identifier: u64,
     read_by: &Arc<ReaderIdentity>,
 ) -> Result<(), PostgresError> {
-    let Some(slot) = &read_by.slot else { return Ok(()) };
+    let Some(slot) = &read_by.file.slot else { return Ok(()) };
     let is_current = |reader: &SlotReader| {
         (&*reader.pipeline, reader.system_identifier, &reader.read_by) == (pipeline, system_identifier, read_by)
     };

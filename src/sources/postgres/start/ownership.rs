@@ -80,10 +80,11 @@ impl SlotOwnershipCheck<'_> {
         let approved_start = self
             .identity
             .check_pipeline_may_start(Some(&own), from, &runs, recovery)?;
-        let earlier_slot = evidence.and_then(|earlier| earlier.reader_identity()?.slot.as_ref());
+        let earlier_slot = evidence.and_then(|earlier| earlier.reader_identity()?.file.slot.as_ref());
         let outboxes = match &approved_start.last_run {
             Some(earlier)
                 if earlier
+                    .file
                     .slot
                     .as_ref()
                     .is_some_and(|slot| slot.database_id == own.database_id) =>
@@ -141,7 +142,7 @@ impl SlotOwnershipCheck<'_> {
         position: &PostgresPosition,
         slot: Option<&SlotFacts>,
     ) -> Option<Landmark> {
-        let is_same_stream = position.read_by.as_ref()?.slot.as_ref()?.publication == self.config.publication;
+        let is_same_stream = position.read_by.as_ref()?.file.slot.as_ref()?.publication == self.config.publication;
         let is_behind = slot.is_some_and(|slot| slot.confirmed < Some(position.base));
         position
             .landmark
@@ -261,7 +262,8 @@ impl SlotOwnershipCheck<'_> {
         }
         let mut renamed = None;
         for mark in &runs.alike {
-            let Some((read_by, earlier)) = mark.read_by.as_ref().and_then(|by| Some((by, by.slot.as_ref()?))) else {
+            let Some((read_by, earlier)) = mark.read_by.as_ref().and_then(|by| Some((by, by.file.slot.as_ref()?)))
+            else {
                 continue;
             };
             if earlier.name != *name {
@@ -276,7 +278,7 @@ impl SlotOwnershipCheck<'_> {
                     slot: name.clone(),
                     own: self.identity.name().to_owned(),
                     other: mark.pipeline.clone(),
-                    selected: read_by.selected.clone(),
+                    selected: read_by.file.selected.clone(),
                     place: mark.place.to_string(),
                 };
                 return Ok(Some(Box::new(error).into()));
@@ -320,7 +322,7 @@ impl SlotOwnershipCheck<'_> {
         let last_reader = last_reader.into_iter().find(|reader| reader.slot() == slot);
         // The badge cannot compare wildcards, but the server's mark has the patterns themselves.
         let is_apart =
-            |reader: &readers::SlotReader| !reader.read_by.selected.overlaps(self.identity.selected_patterns());
+            |reader: &readers::SlotReader| !reader.read_by.file.selected.overlaps(self.identity.selected_patterns());
         if holder == LockHolder::Similar && last_reader.as_ref().is_some_and(is_apart) {
             holder = LockHolder::OtherScope;
         }

@@ -381,13 +381,13 @@ impl StreamOpener<'_> {
             approved_start.into_reader_and_excluded_scope(gap.is_some(), &self.source_status);
         if let Some(read_by) = position.read_by.as_mut().map(Arc::make_mut) {
             // After a gap, the slot may be another one with the same name.
-            read_by.created_slots.main = creates_slot || (read_by.created_slots.main && gap.is_none());
-            read_by.outbox_ids = outbox_ids_to_remember(&watched.ids, &outbox_ids);
+            read_by.history.created_slots.main = creates_slot || (read_by.history.created_slots.main && gap.is_none());
+            read_by.history.outbox_ids = outbox_ids_to_remember(&watched.ids, &outbox_ids);
         }
         self.register_as_slot_reader(reached, &coverage, &position).await;
         if replay_slot::create_replay_slot_if_needed(control, config).await {
             if let Some(read_by) = position.read_by.as_mut().map(Arc::make_mut) {
-                read_by.created_slots.replay = true;
+                read_by.history.created_slots.replay = true;
             }
             if !is_first {
                 self.source_status.record_replay_slot_created();
