@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock, PoisonError};
 use jiff::Timestamp;
 
 use super::recovery_flag::RecoveryFlagHistory;
-use super::{EarlierRuns, OwnershipError, PipelineIdentity};
+use super::{EarlierRuns, OwnershipError, PipelineIdentity, ReaderRole};
 use crate::model::position::{
     CreatedSlots, FirstRun, PipelineFileFacts, Position, PublicationRevision, ReaderHistory, ReaderIdentity,
     RetentionWindow, SlotIdentity, UnprefixedIdOutbox,
@@ -86,7 +86,7 @@ impl PipelineIdentity {
         runs: &EarlierRuns,
         recovery: RecoveryOverride,
     ) -> Result<ApprovedStart, Box<OwnershipError>> {
-        let Some(home) = &self.home else {
+        let Some(context) = self.role.context() else {
             return Ok(ApprovedStart {
                 recovery,
                 read_by: None,
@@ -109,14 +109,17 @@ impl PipelineIdentity {
                 .or(before_rename)
                 .map(|saved| saved.history.flags)
                 .unwrap_or_default(),
-            ..home.flags
+            ..context.flags
         };
-        home.record_recovery_flag_removal(history);
-        let (applies, flags) = history.evaluate_recovery_flag(home.flag);
+        let is_run = matches!(self.role, ReaderRole::Run(_));
+        if is_run {
+            context.record_recovery_flag_removal(history);
+        }
+        let (applies, flags) = history.evaluate_recovery_flag(context.flag);
         let recovery = self.ignore_override_if_already_used(recovery, applies, history);
         let to_confirm = format!(
             "run `{} --selection --accept-gap`",
-            home.format_cli_command("position set")
+            context.format_cli_command("position set")
         );
         let mut own = self.facts.clone();
         own.file.slot = slot.cloned();
@@ -136,13 +139,13 @@ impl PipelineIdentity {
         let is_told = self
             .has_told_destination
             .swap(!destination_warnings.is_empty(), Ordering::Relaxed);
-        if !is_told && !home.only_checks {
+        if !is_told && is_run {
             for warning in &destination_warnings {
                 tracing::warn!("{warning}");
             }
         }
         let is_past_backfill = match checkpoint {
-            _ if home.marks.pipeline.backfill.is_none()
+            _ if context.marks.pipeline.backfill.is_none()
                 || self
                     .selected_patterns()
                     .selects_tables_not_in(continued.last_run_patterns()) =>
@@ -154,8 +157,8 @@ impl PipelineIdentity {
         };
         let started_us = Timestamp::now().as_microsecond();
         let is_first = earlier.is_none() && recovery == RecoveryOverride::Nothing;
-        let cleanup = home.marks.pipeline.cleanup.as_ref();
-        let keep = home.marks.pipeline.source.replay_retention();
+        let cleanup = context.marks.pipeline.cleanup.as_ref();
+        let keep = context.marks.pipeline.source.replay_retention();
         let has_same_slot = continued
             .file
             .slot
@@ -238,7 +241,7 @@ impl PipelineIdentity {
             return recovery;
         }
         let mut next_use = self.next_use.lock().unwrap_or_else(PoisonError::into_inner);
-        let given = self.home.as_ref().and_then(|home| home.flag);
+        let given = self.role.context().and_then(|context| context.flag);
         let number = history.use_count().saturating_add(1);
         if let (Some(given), None) = (given, next_use.replace(number)) {
             tracing::warn!(

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use super::{OwnerEvidence, OwnershipError, PipelineIdentity};
+use super::{OwnerEvidence, OwnershipError, PipelineIdentity, ReaderRole};
 use crate::config::CheckpointConfig;
 use crate::model::position::{Position, ReaderIdentity, SlotIdentity};
 use crate::model::report::finding::Finding;
@@ -35,9 +35,11 @@ impl PipelineIdentity {
         slot: Option<&SlotIdentity>,
     ) -> EarlierRuns {
         let mut runs = EarlierRuns::default();
-        let Some(home) = &self.home else { return runs };
+        let Some(context) = self.role.context() else {
+            return runs;
+        };
         let own = &self.facts.file;
-        let source = home.marks.pipeline.source.id();
+        let source = context.marks.pipeline.source.id();
         let has_slot = |read_by: &ReaderIdentity, is_same: fn(&SlotIdentity, &SlotIdentity) -> bool| {
             let slots = read_by.file.slot.as_ref().zip(slot);
             slots.map(|(saved, own)| is_same(saved, own))
@@ -58,7 +60,7 @@ impl PipelineIdentity {
             if self.is_mark_in_own_state_folder(&mark) || mark.pipeline == self.name && read_by.is_none_or(fits) {
                 runs.own.push(mark);
             } else if read_by.is_some_and(|read_by| has_slot(read_by, SlotIdentity::is_same) == Some(true))
-                || read_by.map_or(has_source, is_alike) && !home.marks.is_sibling_pipeline(&mark.pipeline)
+                || read_by.map_or(has_source, is_alike) && !context.marks.is_sibling_pipeline(&mark.pipeline)
             {
                 runs.alike.push(mark);
             }
@@ -73,14 +75,14 @@ impl PipelineIdentity {
 
     /// Leaves a note for later starts, unless this is only a check or a visit.
     pub(in crate::sources) fn write_state_file_for_later_starts(&self, kind: StateFileKind, line: &str) {
-        if let Some(home) = self.home.as_ref().filter(|home| !home.only_checks) {
-            home.marks.state_file(kind).write_best_effort(line);
+        if let ReaderRole::Run(context) = &self.role {
+            context.marks.state_file(kind).write_best_effort(line);
         }
     }
 
     /// The error for a slot that an earlier start has seen another pipeline read; `None` if no start has.
     pub(in crate::sources) fn error_if_other_pipeline_used_slot(&self, slot: &str) -> Option<Box<OwnershipError>> {
-        let note = self.home.as_ref()?.marks.state_file(StateFileKind::ForeignSlot);
+        let note = self.role.context()?.marks.state_file(StateFileKind::ForeignSlot);
         let slot = note.read().filter(|seen| seen == slot)?;
         let place = MarkOrigin::File(note.path).to_string();
         Some(Box::new(OwnershipError::SlotSeenInUse { slot, place }))
@@ -121,9 +123,9 @@ impl PipelineIdentity {
 
     fn position_import_remedy(&self, mark: &EarlierRunMark) -> String {
         let import = self
-            .home
-            .as_ref()
-            .map(|home| home.format_cli_command("position import"));
+            .role
+            .context()
+            .map(|context| context.format_cli_command("position import"));
         let import = import.unwrap_or_default();
         match &mark.place {
             MarkOrigin::File(path) => format!("run `{import} --as-this < {}`", path.display()),
@@ -135,7 +137,7 @@ impl PipelineIdentity {
 
     /// The line of `tailpost check` for a pipeline that would skip events if it lost its checkpoint and its state folder.
     pub(in crate::sources) fn checkpoint_loss_risk_warning(&self, has_checkpoint: bool) -> Option<Finding> {
-        let marks = &self.home.as_ref()?.marks;
+        let marks = &self.role.context()?.marks;
         let has_no_copy = marks.pipeline.checkpoint != CheckpointConfig::File && !marks.has_checkpoint_copy();
         let why = marks
             .why_state_folder_is_temporary()

@@ -44,8 +44,7 @@ pub struct PipelineIdentity {
     name: String,
     /// The identity at a first start, without the slot.
     facts: ReaderIdentity,
-    /// `None` for `tail` and `replay`, which own nothing.
-    home: Option<StartContext>,
+    role: ReaderRole,
     /// Whether the first look found a checkpoint. Set once that checkpoint is known to be this pipeline's.
     glanced: OnceLock<bool>,
     /// Set by the first connection that may read.
@@ -59,6 +58,26 @@ pub struct PipelineIdentity {
     give_up: Mutex<Option<DeleteUnpublishedTrigger>>,
 }
 
+/// Who reads the source.
+#[derive(Debug)]
+enum ReaderRole {
+    /// The pipeline itself.
+    Run(StartContext),
+    /// A command that predicts the pipeline's start, and must not change anything.
+    Check(StartContext),
+    /// A reader beside the pipeline, such as `tail` or `replay`. It owns nothing.
+    Temporary,
+}
+
+impl ReaderRole {
+    fn context(&self) -> Option<&StartContext> {
+        match self {
+            Self::Run(context) | Self::Check(context) => Some(context),
+            Self::Temporary => None,
+        }
+    }
+}
+
 /// Where a pipeline is kept, and how it was started.
 #[derive(Debug)]
 struct StartContext {
@@ -67,8 +86,6 @@ struct StartContext {
     flag: Option<GivenFlag>,
     /// The history without the checkpoint's part.
     flags: RecoveryFlagHistory,
-    /// Whether this is `tailpost check`, which must not change anything.
-    only_checks: bool,
 }
 
 /// The position that a connection starts from, or else the marks of earlier runs.
@@ -91,16 +108,15 @@ impl PipelineIdentity {
             ..RecoveryFlagHistory::default()
         };
         let identity = Self::for_temporary_reader(marks.pipeline.name.clone(), &marks.pipeline);
-        let home = StartContext {
+        let context = StartContext {
             marks,
             file,
             flag,
             flags,
-            only_checks: false,
         };
-        home.record_recovery_flag_removal(flags);
+        context.record_recovery_flag_removal(flags);
         Self {
-            home: Some(home),
+            role: ReaderRole::Run(context),
             ..identity
         }
     }
@@ -108,15 +124,14 @@ impl PipelineIdentity {
     /// The identity with which `tailpost check` predicts a start.
     pub(crate) fn for_check(marks: EarlierRunSearch, file: PathBuf) -> Self {
         let identity = Self::for_temporary_reader(marks.pipeline.name.clone(), &marks.pipeline);
-        let home = StartContext {
+        let context = StartContext {
             marks,
             file,
             flag: None,
             flags: RecoveryFlagHistory::default(),
-            only_checks: true,
         };
         Self {
-            home: Some(home),
+            role: ReaderRole::Check(context),
             ..identity
         }
     }
@@ -144,7 +159,7 @@ impl PipelineIdentity {
                     ..ReaderHistory::default()
                 },
             },
-            home: None,
+            role: ReaderRole::Temporary,
             glanced: OnceLock::new(),
             bare_ids: Arc::default(),
             next_use: Mutex::default(),
@@ -183,7 +198,7 @@ impl PipelineIdentity {
     }
 
     pub(super) fn is_temporary_reader(&self) -> bool {
-        self.home.is_none()
+        matches!(self.role, ReaderRole::Temporary)
     }
 
     pub(super) fn identity_locks(&self) -> IdentityLocks {
@@ -202,10 +217,10 @@ impl PipelineIdentity {
         F: Future<Output = Result<(), E>>,
     {
         let is_due = !log.is_start_position_known() && self.glanced.get().is_none();
-        let Some(home) = self.home.as_ref().filter(|_| is_due) else {
+        let Some(context) = self.role.context().filter(|_| is_due) else {
             return Ok(());
         };
-        let saved = match timeout(GLANCE, Box::pin(home.marks.peek_position())).await {
+        let saved = match timeout(GLANCE, Box::pin(context.marks.peek_position())).await {
             Ok(Ok(saved)) => saved,
             // The claim waits for the store, and reports what is wrong with it.
             Ok(Err(_)) | Err(_) => None,
@@ -226,7 +241,7 @@ impl PipelineIdentity {
     /// Whether a reader with this name and a similar file is known to be this pipeline. `check` tries an edited file
     /// beside the running pipeline, whose checkpoint it has read.
     pub(super) fn owns_similar_reader(&self, has_checkpoint: bool) -> bool {
-        let only_checks = self.home.as_ref().is_some_and(|home| home.only_checks);
+        let only_checks = matches!(self.role, ReaderRole::Check(_));
         self.is_remote_checkpoint_verified_as_own() || only_checks && has_checkpoint
     }
 
@@ -246,17 +261,17 @@ impl PipelineIdentity {
                 "the pipeline has no checkpoint, and a place that could show an earlier start cannot be read"
             );
         }
-        if let (None, Some(home)) = (&beginning.from, &self.home)
+        if let (None, Some(context)) = (&beginning.from, self.role.context())
             && !self.has_counted_old_rows.swap(true, Ordering::Relaxed)
         {
-            warn_of_unsent_rows(&home.marks.pipeline).await;
+            warn_of_unsent_rows(&context.marks.pipeline).await;
         }
         Ok(beginning)
     }
 
     pub(crate) async fn position_or_earlier_run_marks(&self, from: Option<Position>) -> PositionOrMarks {
-        let marks = match (&from, &self.home) {
-            (None, Some(home)) => Box::pin(home.marks.find_earlier_runs()).await,
+        let marks = match (&from, self.role.context()) {
+            (None, Some(context)) => Box::pin(context.marks.find_earlier_runs()).await,
             _ => FoundMarks::default(),
         };
         PositionOrMarks { from, marks }
@@ -265,10 +280,10 @@ impl PipelineIdentity {
     /// Adds to a halt what the flags in its remedy mean for this pipeline's rows.
     pub(crate) fn add_backfill_and_replay_hints(&self, error: SourceError) -> SourceError {
         let is_halt = error.recovery_action() == RecoveryAction::Halt && !matches!(error, SourceError::Table(_));
-        let Some(home) = self.home.as_ref().filter(|_| is_halt) else {
+        let Some(context) = self.role.context().filter(|_| is_halt) else {
             return error;
         };
-        let (pipeline, mut text) = (&home.marks.pipeline, error_chain(&error));
+        let (pipeline, mut text) = (&context.marks.pipeline, error_chain(&error));
         let length = text.len();
         if text.contains("--from-slot") && pipeline.backfill.is_some() {
             text +=
@@ -282,7 +297,7 @@ impl PipelineIdentity {
             };
             text += &format!(
                 ". Afterwards, `{} {option}` sends the rows of a gap ({rows})",
-                home.format_cli_command("replay")
+                context.format_cli_command("replay")
             );
         }
         if text.len() > length {
@@ -298,7 +313,7 @@ impl PipelineIdentity {
     /// Adds to an error that names the command line's flag as a remedy why that flag did not help.
     pub(crate) fn add_ignored_recovery_flag_hint(&self, error: SourceError) -> SourceError {
         let next_use = *self.next_use.lock().unwrap_or_else(PoisonError::into_inner);
-        let given = self.home.as_ref().and_then(|home| home.flag);
+        let given = self.role.context().and_then(|context| context.flag);
         match given.zip(next_use) {
             Some((GivenFlag { flag, .. }, number)) if error_chain(&error).contains(&flag.to_string()) => {
                 let reason = error_chain(&error);
@@ -311,7 +326,7 @@ impl PipelineIdentity {
 
 impl StartContext {
     fn record_recovery_flag_removal(&self, history: RecoveryFlagHistory) {
-        if self.flag.is_none() && !self.only_checks && history.is_any_flag_still_set() {
+        if self.flag.is_none() && history.is_any_flag_still_set() {
             for kind in [StateFileKind::FlagsRemoved, flag_removal_file_kind()] {
                 self.marks
                     .state_file(kind)
