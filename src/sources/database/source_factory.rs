@@ -57,10 +57,7 @@ impl SourceFactory {
             }
             result => result,
         };
-        result.map_err(|error| {
-            self.identity
-                .add_ignored_recovery_flag_hint(self.identity.add_backfill_and_replay_hints(error))
-        })
+        result.map_err(|error| self.identity.explain_ways_out(error))
     }
 
     /// Runs the backfill if one is due, and then the stream. `refused` says why PostgreSQL's log was not recognised.

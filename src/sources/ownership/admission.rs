@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock, PoisonError};
 use jiff::Timestamp;
 
 use super::recovery_flag::RecoveryFlagHistory;
+use super::ways_out::{ACCEPT_GAP, FROM_SLOT};
 use super::{EarlierRuns, OwnershipError, PipelineIdentity, ReaderRole};
 use crate::model::position::{
     CreatedSlots, FirstRun, PipelineFileFacts, Position, PublicationRevision, ReaderHistory, ReaderIdentity,
@@ -280,6 +281,10 @@ fn check_earlier_run_is_same_pipeline(
             place,
             saved: saved.selected.clone(),
             own: own.selected.clone(),
+            ways_out: match earlier {
+                OwnerEvidence::Checkpoint(_) => ACCEPT_GAP,
+                OwnerEvidence::Mark(_) => FROM_SLOT,
+            },
             to_confirm: match earlier {
                 OwnerEvidence::Checkpoint(_) => to_confirm.to_owned(),
                 OwnerEvidence::Mark(_) => "start once with --from-slot".to_owned(),

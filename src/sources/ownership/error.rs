@@ -1,6 +1,6 @@
 //! Why a pipeline may not use a checkpoint, a slot or a lock, or may not begin without a checkpoint.
 
-use crate::model::position::SlotIdentity;
+use crate::model::position::{RecoveryFlag, SlotIdentity};
 use crate::model::scope::Scope;
 
 /// Each of these errors halts the pipeline.
@@ -51,6 +51,7 @@ pub enum OwnershipError {
         saved: Scope,
         own: Scope,
         to_confirm: String,
+        ways_out: &'static [RecoveryFlag],
     },
     #[error(
         "replication slot `{slot}` belongs to pipeline `{other}`, which selects {selected}, as {place} shows. Pipeline \
@@ -100,10 +101,15 @@ pub enum OwnershipError {
         other: String,
         place: String,
         to_continue: String,
+        ways_out: &'static [RecoveryFlag],
     },
     #[error(
         "the pipeline has no checkpoint, but {place} shows that it has run before. Remedy: {to_continue}. Or start once \
          with --accept-gap, which begins at `start` and can skip or repeat the events since that run"
     )]
-    CheckpointGone { place: String, to_continue: String },
+    CheckpointGone {
+        place: String,
+        to_continue: String,
+        ways_out: &'static [RecoveryFlag],
+    },
 }

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use super::ways_out::{ACCEPT_GAP, BOTH_FLAGS};
 use super::{OwnerEvidence, OwnershipError, PipelineIdentity, ReaderRole};
 use crate::config::CheckpointConfig;
 use crate::model::position::{Position, ReaderIdentity, SlotIdentity};
@@ -92,6 +93,11 @@ impl PipelineIdentity {
     pub(in crate::sources) fn checkpoint_gone_error(&self, mark: &EarlierRunMark) -> Box<OwnershipError> {
         Box::new(OwnershipError::CheckpointGone {
             place: mark.place.to_string(),
+            ways_out: if mark.checkpoint.is_some() {
+                ACCEPT_GAP
+            } else {
+                BOTH_FLAGS
+            },
             to_continue: match mark.checkpoint {
                 Some(_) => format!(
                     "restore the checkpoint, or {}, which may send the latest events again",
@@ -110,6 +116,7 @@ impl PipelineIdentity {
         Box::new(OwnershipError::Renamed {
             other: mark.pipeline.clone(),
             place: mark.place.to_string(),
+            ways_out: if slot.is_some() { BOTH_FLAGS } else { ACCEPT_GAP },
             to_continue: match slot {
                 Some(slot) => format!(
                     "name the earlier `publication`, whose default is the slot's name, set `slot` to `{}` and start \

@@ -7,6 +7,7 @@ mod error;
 mod first_start;
 mod identity_locks;
 mod recovery_flag;
+mod ways_out;
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -18,12 +19,11 @@ use tokio::time::timeout;
 
 use super::backfill::warn_of_unsent_rows;
 use super::cleanup::DeleteUnpublishedTrigger;
-use super::{LogChannel, RecoveryAction, RecoveryOverride, SourceError};
+use super::{LogChannel, RecoveryOverride, SourceError};
 use crate::config::Pipeline;
 use crate::model::position::{
     PipelineFileFacts, Position, ReaderHistory, ReaderIdentity, RecoveryFlag, UnprefixedIdOutbox,
 };
-use crate::model::report::error_text::error_chain;
 use crate::model::report::shell::pipeline_arguments;
 use crate::model::scope::Scope;
 use crate::stores::marks::{EarlierRunSearch, FoundMarks, StateFileKind};
@@ -275,52 +275,6 @@ impl PipelineIdentity {
             _ => FoundMarks::default(),
         };
         PositionOrMarks { from, marks }
-    }
-
-    /// Adds to a halt what the flags in its remedy mean for this pipeline's rows.
-    pub(crate) fn add_backfill_and_replay_hints(&self, error: SourceError) -> SourceError {
-        let is_halt = error.recovery_action() == RecoveryAction::Halt && !matches!(error, SourceError::Table(_));
-        let Some(context) = self.role.context().filter(|_| is_halt) else {
-            return error;
-        };
-        let (pipeline, mut text) = (&context.marks.pipeline, error_chain(&error));
-        let length = text.len();
-        if text.contains("--from-slot") && pipeline.backfill.is_some() {
-            text +=
-                ". --from-slot also repeats the backfill, unless you remove `start.backfill` and `existing_rows` first";
-        }
-        let names_its_own_replay = text.contains("--before-start");
-        if text.contains("--accept-gap") && !names_its_own_replay && pipeline.source.selects_outbox_tables() {
-            let (rows, option) = match pipeline.cleanup {
-                Some(_) => ("the clean-up keeps them", "--kept"),
-                None => ("if the outbox still has them", "--from rows --since TIME"),
-            };
-            text += &format!(
-                ". Afterwards, `{} {option}` sends the rows of a gap ({rows})",
-                context.format_cli_command("replay")
-            );
-        }
-        if text.len() > length {
-            SourceError::Explained {
-                text,
-                may_be_overtaken: error.may_be_caused_by_other_instance(),
-            }
-        } else {
-            error
-        }
-    }
-
-    /// Adds to an error that names the command line's flag as a remedy why that flag did not help.
-    pub(crate) fn add_ignored_recovery_flag_hint(&self, error: SourceError) -> SourceError {
-        let next_use = *self.next_use.lock().unwrap_or_else(PoisonError::into_inner);
-        let given = self.role.context().and_then(|context| context.flag);
-        match given.zip(next_use) {
-            Some((GivenFlag { flag, .. }, number)) if error_chain(&error).contains(&flag.to_string()) => {
-                let reason = error_chain(&error);
-                SourceError::FlagUsed { reason, flag, number }
-            }
-            _ => error,
-        }
     }
 }
 
