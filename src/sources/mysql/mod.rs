@@ -301,7 +301,7 @@ impl MysqlSource {
             start::ownership::renamed_outboxes_to_watch(identity, &approved_start, connection.gap.is_some());
         let left_out;
         (connection.position.read_by, left_out) =
-            approved_start.into_reader_and_excluded_scope(connection.gap.is_some(), &log.source_status);
+            approved_start.into_reader_and_excluded_scope(identity, connection.gap.is_some(), &log.source_status);
         if let Some(read_by) = connection.position.read_by.as_mut().map(Arc::make_mut) {
             read_by.history.renamed_outboxes.clone_from(&renamed_outboxes);
         }

@@ -2,16 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock, PoisonError};
+use std::sync::{Arc, PoisonError};
 
 use jiff::Timestamp;
 
 use super::recovery_flag::RecoveryFlagHistory;
 use super::ways_out::{ACCEPT_GAP, FROM_SLOT};
-use super::{EarlierRuns, OwnershipError, PipelineIdentity, ReaderRole};
+use super::{EarlierRuns, GivenFlag, OwnershipError, PipelineIdentity, ReaderRole, StartContext};
 use crate::model::position::{
-    CreatedSlots, FirstRun, PipelineFileFacts, Position, PublicationRevision, ReaderHistory, ReaderIdentity,
-    RetentionWindow, SlotIdentity, UnprefixedIdOutbox,
+    CreatedSlots, PipelineFileFacts, Position, PublicationRevision, ReaderHistory, ReaderIdentity, RetentionWindow,
+    SlotIdentity,
 };
 use crate::model::report::finding::Finding;
 use crate::model::scope::Scope;
@@ -55,7 +55,7 @@ impl<'a> OwnerEvidence<'a> {
 }
 
 /// The terms on which a connection may read.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(in crate::sources) struct ApprovedStart {
     /// The operator's flag, unless an earlier start has used it.
     pub(in crate::sources) recovery: RecoveryOverride,
@@ -71,7 +71,6 @@ pub(in crate::sources) struct ApprovedStart {
     destination_warnings: Vec<&'static str>,
     /// Whether this is the first start with `cleanup.delete_unpublished`.
     pub(super) gives_up_rows: bool,
-    bare_ids: Arc<OnceLock<UnprefixedIdOutbox>>,
 }
 
 impl PipelineIdentity {
@@ -88,161 +87,47 @@ impl PipelineIdentity {
         recovery: RecoveryOverride,
     ) -> Result<ApprovedStart, Box<OwnershipError>> {
         let Some(context) = self.role.context() else {
+            let saved = checkpoint.and_then(Position::reader_identity);
             return Ok(ApprovedStart {
                 recovery,
-                read_by: None,
-                last_run: checkpoint
-                    .and_then(Position::reader_identity)
-                    .map(|saved| Box::new(ReaderIdentity::clone(saved))),
-                left_out: Scope::default(),
-                to_confirm: String::new(),
-                destination_warnings: Vec::new(),
-                gives_up_rows: false,
-                bare_ids: self.outbox_with_unprefixed_ids(),
+                last_run: saved.map(|saved| Box::new(ReaderIdentity::clone(saved))),
+                ..ApprovedStart::default()
             });
         };
-        let earlier = checkpoint.map(OwnerEvidence::Checkpoint).or(runs.ownership_evidence());
-        let saved = earlier.and_then(OwnerEvidence::reader_identity);
-        // A flag that stays on the command line is still used up after a rename.
-        let before_rename = runs.alike.iter().find_map(|mark| mark.read_by.as_deref());
-        let history = RecoveryFlagHistory {
-            in_checkpoint: saved
-                .or(before_rename)
-                .map(|saved| saved.history.flags)
-                .unwrap_or_default(),
-            ..context.flags
-        };
-        let is_run = matches!(self.role, ReaderRole::Run(_));
-        if is_run {
-            context.record_recovery_flag_removal(history);
-        }
-        let (applies, flags) = history.evaluate_recovery_flag(context.flag);
-        let recovery = self.ignore_override_if_already_used(recovery, applies, history);
-        let to_confirm = format!(
-            "run `{} --selection --accept-gap`",
-            context.format_cli_command("position set")
-        );
         let mut own = self.facts.clone();
         own.file.slot = slot.cloned();
-        if let Some((earlier, saved)) = earlier
-            .zip(saved)
-            .filter(|(_, saved)| recovery != RecoveryOverride::FromSlot && !saved.history.is_set_by_hand)
-        {
-            check_earlier_run_is_same_pipeline(&own.file, earlier, &saved.file, &to_confirm)?;
+        let facts = StartFacts {
+            context,
+            own,
+            evidence: checkpoint.map(OwnerEvidence::Checkpoint).or(runs.ownership_evidence()),
+            before_rename: runs.alike.iter().find_map(|mark| mark.read_by.as_deref()),
+            requested: recovery,
+            now_us: Timestamp::now().as_microsecond(),
+        };
+        let decision = facts.decide();
+
+        // A start that halts also counts as a start without the flag.
+        let is_run = matches!(self.role, ReaderRole::Run(_));
+        if is_run {
+            context.record_recovery_flag_removal(facts.flag_history());
         }
-        // `--from-slot` sets the position aside, but it does not confirm a narrower file.
-        let continued = saved.or(before_rename.filter(|_| recovery == RecoveryOverride::FromSlot));
-        let continued = continued
-            .filter(|earlier| earlier.file.has_overlapping_patterns(&own.file))
-            .unwrap_or(&own);
-        let left_out = continued.file.selected.difference(self.selected_patterns());
-        let destination_warnings = describe_changed_destination(&own.file, &continued.file);
-        let is_told = self
-            .has_told_destination
-            .swap(!destination_warnings.is_empty(), Ordering::Relaxed);
-        if !is_told && is_run {
-            for warning in &destination_warnings {
+        if facts.recovery() != recovery {
+            self.report_ignored_flag(context.flag, facts.flag_history());
+        }
+        let approved_start = decision?;
+        let warnings = &approved_start.destination_warnings;
+        let is_told = self.has_told_destination.swap(!warnings.is_empty(), Ordering::Relaxed);
+        if is_run && !is_told {
+            for warning in warnings {
                 tracing::warn!("{warning}");
             }
         }
-        let is_past_backfill = match checkpoint {
-            _ if context.marks.pipeline.backfill.is_none()
-                || self
-                    .selected_patterns()
-                    .selects_tables_not_in(continued.last_run_patterns()) =>
-            {
-                false
-            }
-            Some(checkpoint) => recovery != RecoveryOverride::FromSlot && checkpoint.backfill_position().is_none(),
-            None => recovery == RecoveryOverride::Nothing && continued.history.is_past_backfill,
-        };
-        let started_us = Timestamp::now().as_microsecond();
-        let is_first = earlier.is_none() && recovery == RecoveryOverride::Nothing;
-        let cleanup = context.marks.pipeline.cleanup.as_ref();
-        let keep = context.marks.pipeline.source.replay_retention();
-        let has_same_slot = continued
-            .file
-            .slot
-            .as_ref()
-            .zip(slot)
-            .is_some_and(|(earlier, own)| earlier.is_same(own));
-        let file = PipelineFileFacts {
-            slot: own.file.slot.clone().map(|slot| SlotIdentity {
-                revision: continued.file.slot.as_ref().and_then(|earlier| earlier.revision),
-                ..slot
-            }),
-            ..own.file.clone()
-        };
-        let history = ReaderHistory {
-            publication_changed_us: continued.history.publication_changed_us,
-            skipped_until_us: continued.history.skipped_until_us.clone(),
-            created_slots: if has_same_slot {
-                continued.history.created_slots
-            } else {
-                CreatedSlots::default()
-            },
-            first_run: Some(match is_first {
-                true => FirstRun {
-                    started_us,
-                    ..FirstRun::default()
-                },
-                false => continued.history.first_run.clone().unwrap_or_default(),
-            }),
-            selections: continued
-                .history
-                .selections
-                .with_current_patterns(self.selected_patterns(), started_us),
-            kept_log: keep.map(|keep| {
-                RetentionWindow::from_previous_and_retention_time(continued.history.kept_log, keep, started_us)
-            }),
-            uncleaned: cleanup.map(|cleanup| {
-                RetentionWindow::from_previous_and_retention_time(
-                    continued.history.uncleaned,
-                    cleanup.after,
-                    started_us,
-                )
-            }),
-            is_past_backfill,
-            has_left_out: continued.history.has_left_out,
-            was_ever_set_by_hand: continued.history.was_ever_set_by_hand,
-            gap_ended_us: continued.end_of_gaps_us(started_us),
-            bare_ids: continued.history.bare_ids.clone(),
-            flags,
-            replaced: None,
-            is_set_by_hand: false,
-            outbox_ids: BTreeSet::new(),
-            renamed_outboxes: BTreeMap::new(),
-        };
-        Ok(ApprovedStart {
-            recovery,
-            read_by: Some(ReaderIdentity { file, history }),
-            last_run: saved
-                .or(before_rename.filter(|_| recovery != RecoveryOverride::Nothing))
-                .cloned()
-                .map(Box::new),
-            left_out,
-            to_confirm,
-            destination_warnings,
-            gives_up_rows: self.facts.file.has_given_up_rows
-                && !saved
-                    .or(before_rename)
-                    .is_some_and(|saved| saved.file.has_given_up_rows || saved.history.is_set_by_hand),
-            bare_ids: self.outbox_with_unprefixed_ids(),
-        })
+        Ok(approved_start)
     }
 
-    /// Returns the operator's word if its flag `applies`, and otherwise says once that the flag is ignored.
-    fn ignore_override_if_already_used(
-        &self,
-        recovery: RecoveryOverride,
-        applies: bool,
-        history: RecoveryFlagHistory,
-    ) -> RecoveryOverride {
-        if applies || recovery == RecoveryOverride::Nothing {
-            return recovery;
-        }
+    /// Warns only once in a run.
+    fn report_ignored_flag(&self, given: Option<GivenFlag>, history: RecoveryFlagHistory) {
         let mut next_use = self.next_use.lock().unwrap_or_else(PoisonError::into_inner);
-        let given = self.role.context().and_then(|context| context.flag);
         let number = history.use_count().saturating_add(1);
         if let (Some(given), None) = (given, next_use.replace(number)) {
             tracing::warn!(
@@ -251,7 +136,137 @@ impl PipelineIdentity {
                 flag = given.flag
             );
         }
-        RecoveryOverride::Nothing
+    }
+}
+
+/// The facts that decide a start on every database. No method does I/O, logs or reads the clock.
+pub(super) struct StartFacts<'a> {
+    pub(super) context: &'a StartContext,
+    /// The pipeline's identity if this were its first start.
+    pub(super) own: ReaderIdentity,
+    /// The pipeline's checkpoint, or else its furthest mark.
+    pub(super) evidence: Option<OwnerEvidence<'a>>,
+    /// A pipeline that this pipeline may have been under another name.
+    pub(super) before_rename: Option<&'a ReaderIdentity>,
+    /// The operator's flag, even if an earlier start has used it.
+    pub(super) requested: RecoveryOverride,
+    pub(super) now_us: i64,
+}
+
+impl StartFacts<'_> {
+    pub(super) fn decide(&self) -> Result<ApprovedStart, Box<OwnershipError>> {
+        let recovery = self.recovery();
+        let saved = self.saved();
+        let to_confirm = format!(
+            "run `{} --selection --accept-gap`",
+            self.context.format_cli_command("position set")
+        );
+        if let Some((evidence, saved)) = self.evidence.zip(saved)
+            && recovery != RecoveryOverride::FromSlot
+            && !saved.history.is_set_by_hand
+        {
+            check_earlier_run_is_same_pipeline(&self.own.file, evidence, &saved.file, &to_confirm)?;
+        }
+        // `--from-slot` sets the position aside, but it does not confirm a narrower file.
+        let continued = saved
+            .or(self.before_rename.filter(|_| recovery == RecoveryOverride::FromSlot))
+            .filter(|earlier| earlier.file.has_overlapping_patterns(&self.own.file))
+            .unwrap_or(&self.own);
+        let mut file = self.own.file.clone();
+        if let Some(slot) = &mut file.slot {
+            slot.revision = continued.file.slot.as_ref().and_then(|earlier| earlier.revision);
+        }
+        let history = self.continue_history(continued);
+        let last_run = saved.or(self.before_rename.filter(|_| recovery != RecoveryOverride::Nothing));
+        let keeps_rows = saved
+            .or(self.before_rename)
+            .is_some_and(|saved| saved.file.has_given_up_rows || saved.history.is_set_by_hand);
+        Ok(ApprovedStart {
+            recovery,
+            last_run: last_run.cloned().map(Box::new),
+            left_out: continued.file.selected.difference(&file.selected),
+            to_confirm,
+            destination_warnings: describe_changed_destination(&file, &continued.file),
+            gives_up_rows: file.has_given_up_rows && !keeps_rows,
+            read_by: Some(ReaderIdentity { file, history }),
+        })
+    }
+
+    fn saved(&self) -> Option<&ReaderIdentity> {
+        self.evidence?.reader_identity()
+    }
+
+    pub(super) fn flag_history(&self) -> RecoveryFlagHistory {
+        // A flag that stays on the command line is still used up after a rename.
+        let last_run = self.saved().or(self.before_rename);
+        RecoveryFlagHistory {
+            in_checkpoint: last_run.map(|run| run.history.flags).unwrap_or_default(),
+            ..self.context.flags
+        }
+    }
+
+    /// The operator's flag, unless an earlier start has used it.
+    pub(super) fn recovery(&self) -> RecoveryOverride {
+        let (applies, _) = self.flag_history().evaluate_recovery_flag(self.context.flag);
+        if applies {
+            self.requested
+        } else {
+            RecoveryOverride::Nothing
+        }
+    }
+
+    /// The history after this start. It names every field, so that a new field cannot be reset by mistake.
+    fn continue_history(&self, continued: &ReaderIdentity) -> ReaderHistory {
+        let pipeline = &self.context.marks.pipeline;
+        let earlier = &continued.history;
+        let (_, flags) = self.flag_history().evaluate_recovery_flag(self.context.flag);
+        let mut first_run = earlier.first_run.clone().unwrap_or_default();
+        if self.evidence.is_none() && self.recovery() == RecoveryOverride::Nothing {
+            first_run.started_us = self.now_us;
+        }
+        let window = |earlier, keep| RetentionWindow::from_previous_and_retention_time(earlier, keep, self.now_us);
+        let keep = pipeline.source.replay_retention();
+        let cleanup = pipeline.cleanup.as_ref();
+        ReaderHistory {
+            replaced: None,
+            is_set_by_hand: false,
+            was_ever_set_by_hand: earlier.was_ever_set_by_hand,
+            gap_ended_us: continued.end_of_gaps_us(self.now_us),
+            has_left_out: earlier.has_left_out,
+            bare_ids: earlier.bare_ids.clone(),
+            flags,
+            is_past_backfill: self.is_past_backfill(continued),
+            first_run: Some(first_run),
+            selections: earlier
+                .selections
+                .with_current_patterns(&self.own.file.selected, self.now_us),
+            kept_log: keep.map(|keep| window(earlier.kept_log, keep)),
+            uncleaned: cleanup.map(|cleanup| window(earlier.uncleaned, cleanup.after)),
+            created_slots: match (&continued.file.slot, &self.own.file.slot) {
+                (Some(saved), Some(own)) if saved.is_same(own) => earlier.created_slots,
+                _ => CreatedSlots::default(),
+            },
+            publication_changed_us: earlier.publication_changed_us,
+            skipped_until_us: earlier.skipped_until_us.clone(),
+            // The source fills these two fields from `ApprovedStart::last_run`.
+            outbox_ids: BTreeSet::new(),
+            renamed_outboxes: BTreeMap::new(),
+        }
+    }
+
+    fn is_past_backfill(&self, continued: &ReaderIdentity) -> bool {
+        let selected = &self.own.file.selected;
+        if self.context.marks.pipeline.backfill.is_none()
+            || selected.selects_tables_not_in(continued.last_run_patterns())
+        {
+            return false;
+        }
+        match self.evidence {
+            Some(OwnerEvidence::Checkpoint(checkpoint)) => {
+                self.recovery() != RecoveryOverride::FromSlot && checkpoint.backfill_position().is_none()
+            }
+            _ => self.recovery() == RecoveryOverride::Nothing && continued.history.is_past_backfill,
+        }
     }
 }
 
@@ -332,6 +347,7 @@ impl ApprovedStart {
     /// then does not also confirm the file.
     pub(in crate::sources) fn into_reader_and_excluded_scope(
         mut self,
+        identity: &PipelineIdentity,
         has_gap: bool,
         source_status: &SourceStatus,
     ) -> (Option<Arc<ReaderIdentity>>, Scope) {
@@ -369,7 +385,7 @@ impl ApprovedStart {
             if self.recovery != RecoveryOverride::Nothing {
                 history.gap_ended_us = Some(Timestamp::now().as_microsecond());
             }
-            history.bare_ids = self.bare_ids.get_or_init(|| history.bare_ids.clone()).clone();
+            history.bare_ids = identity.bare_ids.get_or_init(|| history.bare_ids.clone()).clone();
         }
         (self.read_by.map(Arc::new), self.left_out)
     }

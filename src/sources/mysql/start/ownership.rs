@@ -89,28 +89,7 @@ impl BinlogOwnershipCheck<'_> {
             client.close().await;
         }
         let approved_start = self.identity.check_pipeline_may_start(None, from, &runs, recovery)?;
-        let resumable = runs.own.iter().find_map(|mark| {
-            let checkpoint = mark.checkpoint.as_ref().filter(|checkpoint| checkpoint.can_resume)?;
-            Some(EarlierRun::Continued {
-                position: checkpoint.position.clone(),
-                place: mark.place.to_string(),
-            })
-        });
-        let gone = runs.own.first().map(|mark| self.identity.checkpoint_gone_error(mark));
-        let obstacle = gone.or_else(|| {
-            runs.alike
-                .first()
-                .map(|mark| self.identity.renamed_pipeline_error(mark))
-        });
-        let earlier = match (approved_start.recovery, resumable, obstacle) {
-            (_, None, None) => EarlierRun::None,
-            (RecoveryOverride::FromSlot, ..) => EarlierRun::Skipped {
-                gap: "the marks of an earlier run are set aside because of --from-slot".to_owned(),
-            },
-            (_, Some(continued), _) => continued,
-            (RecoveryOverride::AcceptGap, None, Some(error)) => EarlierRun::Skipped { gap: error.to_string() },
-            (RecoveryOverride::Nothing, None, Some(error)) => return Err(error.into()),
-        };
+        let earlier = judge_earlier_runs(self.identity, &runs, approved_start.recovery)?;
         Ok(ApprovedBinlogStart {
             approved_start,
             earlier,
@@ -162,6 +141,32 @@ impl BinlogOwnershipCheck<'_> {
         }
         Ok(kept)
     }
+}
+
+/// Decides how a pipeline without a checkpoint goes on after its earlier `runs`. Does no I/O.
+fn judge_earlier_runs(
+    identity: &PipelineIdentity,
+    runs: &EarlierRuns,
+    recovery: RecoveryOverride,
+) -> Result<EarlierRun, MysqlError> {
+    let resumable = runs.own.iter().find_map(|mark| {
+        let checkpoint = mark.checkpoint.as_ref().filter(|checkpoint| checkpoint.can_resume)?;
+        Some(EarlierRun::Continued {
+            position: checkpoint.position.clone(),
+            place: mark.place.to_string(),
+        })
+    });
+    let gone = runs.own.first().map(|mark| identity.checkpoint_gone_error(mark));
+    let obstacle = gone.or_else(|| runs.alike.first().map(|mark| identity.renamed_pipeline_error(mark)));
+    Ok(match (recovery, resumable, obstacle) {
+        (_, None, None) => EarlierRun::None,
+        (RecoveryOverride::FromSlot, ..) => EarlierRun::Skipped {
+            gap: "the marks of an earlier run are set aside because of --from-slot".to_owned(),
+        },
+        (_, Some(continued), _) => continued,
+        (RecoveryOverride::AcceptGap, None, Some(error)) => EarlierRun::Skipped { gap: error.to_string() },
+        (RecoveryOverride::Nothing, None, Some(error)) => return Err(error.into()),
+    })
 }
 
 /// The last run's renamed outboxes, without those that have left the file or that the operator gives up now.

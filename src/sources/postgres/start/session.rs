@@ -378,7 +378,7 @@ impl StreamOpener<'_> {
         let earlier_outboxes = EarlierOutboxes::new(&watched.ids, &outbox_ids, starter.server.log_end, given_up);
         let left_out;
         (position.read_by, left_out) =
-            approved_start.into_reader_and_excluded_scope(gap.is_some(), &self.source_status);
+            approved_start.into_reader_and_excluded_scope(&self.source.identity, gap.is_some(), &self.source_status);
         if let Some(read_by) = position.read_by.as_mut().map(Arc::make_mut) {
             // After a gap, the slot may be another one with the same name.
             read_by.history.created_slots.main = creates_slot || (read_by.history.created_slots.main && gap.is_none());
