@@ -3,6 +3,7 @@
 //! The rules here are the same for every database. Each source adds what only it can ask: its slot, its lock, its log.
 
 mod admission;
+mod decision;
 mod error;
 mod first_start;
 mod identity_locks;
