@@ -11,12 +11,10 @@ use crate::sources::postgres::publication::PublicationCoverage;
 use crate::sources::postgres::publication::age::check_publication_predates_slot;
 use crate::sources::postgres::start::ownership::SlotOwnershipCheck;
 use crate::sources::postgres::start::same_log_check::SameLogCheck;
-use crate::sources::postgres::start::setup::{
-    PostgresStartPlan, StartSettings, check_slot_kind, plan_start, slot_failover_advice,
-};
+use crate::sources::postgres::start::setup::{PostgresStartPlan, StartSettings, check_slot_kind, plan_start};
 use crate::sources::postgres::start::{notice, slot_copy_decoding};
 use crate::sources::select::ChangeSelector;
-use crate::sources::{PositionOrMarks, RecoveryAction, RecoveryOverride};
+use crate::sources::{PositionOrMarks, RecoveryAction};
 
 /// Adds the findings about the slot. `connect` opens a second replication connection, if one is needed.
 ///
@@ -35,15 +33,7 @@ pub(super) async fn add_slot_findings(
     let SlotOwnershipCheck { config, control, .. } = ownership_check;
     let from = beginning.and_then(|beginning| beginning.from.as_ref());
     let database = control.query_database_name().await?;
-    let mut wanted = StartSettings {
-        slot: &config.slot,
-        database: &database,
-        create: config.create,
-        start: config.start,
-        recovery: RecoveryOverride::Nothing,
-        refused: None,
-        how_to_keep_slots: slot_failover_advice(control.version()),
-    };
+    let mut wanted = ownership_check.start_settings(&database);
     let reader = slot.and_then(|slot| slot.active_pid);
     if let Some(pid) = reader {
         let error = ownership_check.diagnose_busy_slot(pid, from.is_some()).await;

@@ -1,5 +1,6 @@
 //! The checks and decisions before a replication stream starts.
 
+mod decision;
 pub(crate) mod log_end;
 mod long_wait;
 pub(super) mod notice;

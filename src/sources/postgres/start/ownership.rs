@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use tokio::time::sleep;
 
-use super::setup::{ClusterFacts, check_same_server};
+use super::decision::{SlotEvidence, SlotRules, start_in_slot};
+use super::setup::{ClusterFacts, StartSettings, check_same_server, slot_failover_advice};
 use crate::clients::postgres::PostgresClientError;
 use crate::clients::postgres::login::application_name;
 use crate::config::{self, PostgresStart};
@@ -52,15 +53,20 @@ pub(crate) struct SlotAdmission {
     pub(crate) outboxes: WatchedOutboxes,
 }
 
-/// The position of a mark.
-#[derive(Debug, Clone, Copy)]
-struct KnownPosition {
-    position: Lsn,
-    /// Whether the run ended there. Otherwise it may have moved the slot further.
-    is_final: bool,
-}
+impl<'a> SlotOwnershipCheck<'a> {
+    /// The settings for a start without an operator's flag.
+    pub(crate) fn start_settings(self, database: &'a str) -> StartSettings<'a> {
+        StartSettings {
+            slot: &self.config.slot,
+            database,
+            create: self.config.create || self.config.slot_kind.is_temporary(),
+            start: self.config.start,
+            recovery: RecoveryOverride::Nothing,
+            refused: None,
+            how_to_keep_slots: slot_failover_advice(self.control.version()),
+        }
+    }
 
-impl SlotOwnershipCheck<'_> {
     /// Compares the pipeline with its checkpoint, or else with the `marks` of earlier runs and those on the server.
     ///
     /// # Errors
@@ -72,8 +78,16 @@ impl SlotOwnershipCheck<'_> {
         recovery: RecoveryOverride,
     ) -> Result<SlotAdmission, PostgresError> {
         let own = self.query_slot_identity().await?;
+        let rules = SlotRules {
+            identity: self.identity,
+            own: &own,
+            server: self.server,
+        };
         let runs = match from {
-            None if !self.identity.is_temporary_reader() => self.find_earlier_runs(&own, marks).await?,
+            None if !self.identity.is_temporary_reader() => {
+                let readers = readers::query_slot_readers(self.control).await?;
+                rules.select_earlier_runs(marks, readers)
+            }
             _ => EarlierRuns::default(),
         };
         let evidence = from.map(OwnerEvidence::Checkpoint).or(runs.ownership_evidence());
@@ -101,7 +115,7 @@ impl SlotOwnershipCheck<'_> {
         };
         let mut admission = SlotAdmission {
             has_run: runs.own.first().map(|mark| mark.place.to_string()),
-            reached: self.last_known_position(&runs).map(|last| last.position),
+            reached: rules.last_known_position(&runs).map(|last| last.position),
             gap: None,
             revision: earlier_slot
                 .and_then(|slot| slot.revision)
@@ -118,19 +132,9 @@ impl SlotOwnershipCheck<'_> {
             }
         } else if let Some(LogPosition::Postgres(saved)) = from.map(Position::log_position) {
             check_same_server(saved, self.server)?;
-        } else if let Some(error) = self.find_reason_to_refuse_start(&runs).await? {
-            match (admission.approved_start.recovery, &error) {
-                (_, PostgresError::Ownership(other))
-                    if matches!(
-                        **other,
-                        OwnershipError::SlotOfOther { .. } | OwnershipError::SlotSeenInUse { .. }
-                    ) =>
-                {
-                    return Err(error);
-                }
-                (RecoveryOverride::AcceptGap, _) => admission.gap = Some(error.to_string()),
-                _ => return Err(error),
-            }
+        } else {
+            let slots = self.query_slot_evidence(&runs).await?;
+            admission.gap = rules.judge_earlier_runs(&runs, slots, admission.approved_start.recovery)?;
         }
         Ok(admission)
     }
@@ -157,28 +161,15 @@ impl SlotOwnershipCheck<'_> {
         admission: &SlotAdmission,
         connect: impl Future<Output = Result<ReplicationClient, PostgresError>>,
     ) -> Result<PostgresStart, PostgresError> {
-        let has_run = admission.has_run.is_some();
-        let follows_slot = match self.config.start {
-            _ if self.identity.is_temporary_reader() => false,
-            PostgresStart::Lsn(start) => has_run && Some(start) < slot.confirmed,
-            // If the flag answers a halt or confirms a narrower file, it does not also skip the slot's events.
-            PostgresStart::Latest if admission.approved_start.recovery == RecoveryOverride::AcceptGap => {
-                has_run && (admission.gap.is_some() || admission.approved_start.has_removed_patterns())
-            }
-            // A slot that is older than the publication cannot be read.
-            PostgresStart::Latest => {
-                has_run
-                    || check_publication_predates_slot(self.control, connect, self.config, Lsn::ZERO)
-                        .await?
-                        .is_none()
-            }
-            PostgresStart::Earliest => true,
-        };
-        Ok(if follows_slot {
-            PostgresStart::Earliest
-        } else {
-            self.config.start
-        })
+        if self.identity.is_temporary_reader() {
+            return Ok(self.config.start);
+        }
+        if let Some(start) = start_in_slot(self.config.start, slot.confirmed, admission) {
+            return Ok(start);
+        }
+        // A slot that is older than the publication cannot be read.
+        let obstacle = check_publication_predates_slot(self.control, connect, self.config, Lsn::ZERO).await?;
+        Ok(obstacle.map_or(PostgresStart::Earliest, |_| self.config.start))
     }
 
     async fn query_slot_identity(self) -> Result<SlotIdentity, PostgresError> {
@@ -194,98 +185,33 @@ impl SlotOwnershipCheck<'_> {
         })
     }
 
-    /// The marks that concern this slot. The server's mark knows the slot's last reader, so it outranks all others.
-    async fn find_earlier_runs(
-        self,
-        own: &SlotIdentity,
-        mut marks: Vec<EarlierRunMark>,
-    ) -> Result<EarlierRuns, PostgresError> {
-        let is_in_log = |position: &Position| match position.log_position() {
-            LogPosition::Postgres(position) => position.system_identifier == self.server.system_identifier,
-            LogPosition::Mysql(_) => false,
-        };
-        marks.retain(|mark| self.identity.is_mark_in_own_state_folder(mark) || mark.position().is_none_or(is_in_log));
-        let mut readers = readers::query_slot_readers(self.control).await?;
-        // An upgrade or a restore keeps the comment and loses the slot, so our own mark counts on any server.
-        readers.retain(|reader| {
-            reader.system_identifier == self.server.system_identifier || reader.pipeline == self.identity.name()
-        });
-        if let Some(last) = readers.iter().find(|reader| reader.slot() == own.name) {
-            let mut runs = self
-                .identity
-                .classify_earlier_runs(vec![last.to_earlier_run_mark()], Some(own));
-            // The server's mark has no position.
-            if !runs.own.is_empty() {
-                runs.own
-                    .extend(self.identity.classify_earlier_runs(marks, Some(own)).own);
-            }
-            return Ok(runs);
-        }
-        marks.extend(readers.iter().map(readers::SlotReader::to_earlier_run_mark));
-        let mut runs = self.identity.classify_earlier_runs(marks, Some(own));
-        // An older checkpoint of another pipeline does not name its slot, so it says nothing about ours.
-        runs.alike.retain(|mark| mark.read_by.is_some());
-        Ok(runs)
-    }
-
-    /// The furthest position that the pipeline's own marks have in this log.
-    fn last_known_position(self, runs: &EarlierRuns) -> Option<KnownPosition> {
-        let mut checkpoints = runs.own.iter().filter_map(|mark| mark.checkpoint.as_ref());
-        checkpoints.find_map(|checkpoint| match checkpoint.position.log_position() {
-            LogPosition::Postgres(saved) if check_same_server(saved, self.server).is_ok() => Some(KnownPosition {
-                position: saved.base,
-                is_final: checkpoint.is_final,
-            }),
-            _ => None,
-        })
-    }
-
-    /// Why a pipeline without a checkpoint may not simply begin; `None` if it may.
-    async fn find_reason_to_refuse_start(self, runs: &EarlierRuns) -> Result<Option<PostgresError>, PostgresError> {
-        // Read the slot after the marks: another instance creates the slot first, and then its marks.
+    /// Call this after reading the marks: another instance creates the slot first, and then its marks.
+    async fn query_slot_evidence(self, runs: &EarlierRuns) -> Result<SlotEvidence, PostgresError> {
         let name = &self.config.slot;
-        let slot = self.control.query_slot(name).await?;
-        let gone = |mark: &EarlierRunMark| PostgresError::SlotAndCheckpointLost {
-            slot: name.clone(),
-            pipeline: mark.pipeline.clone(),
-            place: mark.place.to_string(),
+        let mut slots = SlotEvidence {
+            own: self.control.query_slot(name).await?,
+            ..SlotEvidence::default()
         };
-        if let Some(mark) = runs.own.first() {
-            let Some(slot) = slot else { return Ok(Some(gone(mark))) };
-            let (confirmed, last) = (slot.confirmed.unwrap_or_default(), self.last_known_position(runs));
-            let passed = last.filter(|last| last.is_final && last.position < confirmed);
-            return Ok(passed.map(|last| PostgresError::SlotAhead {
-                slot: name.clone(),
-                confirmed,
-                saved: last.position,
-            }));
+        if !runs.own.is_empty() {
+            return Ok(slots);
         }
-        let mut renamed = None;
         for mark in &runs.alike {
-            let Some((read_by, earlier)) = mark.read_by.as_ref().and_then(|by| Some((by, by.file.slot.as_ref()?)))
-            else {
+            let Some(earlier) = mark.read_by.as_ref().and_then(|read_by| read_by.file.slot.as_ref()) else {
                 continue;
             };
-            if earlier.name != *name {
-                let is_ahead = |other: &SlotFacts| slot.as_ref().is_none_or(|own| own.confirmed > other.confirmed);
-                let other = self.control.query_slot(&earlier.name).await?;
-                let is_waiting = other.is_some_and(|other| other.active_pid.is_none() && is_ahead(&other));
-                renamed = renamed.or(is_waiting.then(|| self.identity.renamed_pipeline_error(mark).into()));
-            } else if slot.is_none() {
-                return Ok(Some(gone(mark)));
-            } else {
-                let error = OwnershipError::SlotOfOther {
-                    slot: name.clone(),
-                    own: self.identity.name().to_owned(),
-                    other: mark.pipeline.clone(),
-                    selected: read_by.file.selected.clone(),
-                    place: mark.place.to_string(),
-                };
-                return Ok(Some(Box::new(error).into()));
+            if earlier.name == *name {
+                return Ok(slots);
+            }
+            if let Some(other) = self.control.query_slot(&earlier.name).await?
+                && other.active_pid.is_none()
+            {
+                slots.idle.insert(earlier.name.clone(), other.confirmed);
             }
         }
-        let seen = slot.and_then(|_| self.identity.error_if_other_pipeline_used_slot(name));
-        Ok(seen.map(PostgresError::from).or(renamed))
+        if slots.own.is_some() {
+            slots.seen_in_use = self.identity.error_if_other_pipeline_used_slot(name);
+        }
+        Ok(slots)
     }
 
     async fn warn_of_abandoned_slot(self, earlier: &SlotIdentity) -> Result<(), PostgresError> {

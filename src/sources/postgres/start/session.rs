@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
+use super::decision::describe_accepted_gap;
 use super::long_wait::{IdleConnection, StartStep};
 use super::ownership::{SlotAdmission, SlotOwnershipCheck};
 use super::same_log_check::SameLogCheck;
-use super::setup::{
-    PostgresStartPlan, StartSettings, check_slot_kind, log_identity_marker_at_start, plan_start, slot_failover_advice,
-};
+use super::setup::{PostgresStartPlan, StartSettings, check_slot_kind, log_identity_marker_at_start, plan_start};
 use super::slot_creation::{copy_slot, create_new_slot};
 use super::{notice, slot_lock};
 use crate::clients::postgres::PostgresClientError;
@@ -293,27 +292,12 @@ impl StreamOpener<'_> {
         admission: SlotAdmission,
         old_rows: Option<ExistingRowsDecision>,
     ) -> Result<(ReplicationSocket, StreamStart), PostgresError> {
-        let (config, options, recovery) = (self.config, self.source.options, admission.approved_start.recovery);
-        let ConnectedServer {
-            control, starter, slot, ..
-        } = reached;
+        let config = self.config;
+        let recovery = admission.approved_start.recovery;
+        let ConnectedServer { starter, slot, .. } = reached;
         let is_first = from.is_none() && admission.has_run.is_none();
-        let may_create = is_first || recovery != RecoveryOverride::Nothing;
-        let ensuring = publication::ensure_publication(control, config, self.selector, may_create, options.again);
-        let mut coverage = self
-            .run_publication_change_report_if_slow(Box::pin(ensuring), &mut replication)
-            .await?;
-        let doubt = coverage.missed_rows_warning(admission.revision, admission.selected.as_ref());
-        if let Some(old_rows) = old_rows
-            && let adding = publication::add_tables_needing_no_copy(control, &coverage, &old_rows)
-            && self
-                .run_publication_change_report_if_slow(adding, &mut replication)
-                .await?
-        {
-            coverage = PublicationCoverage::read(control, config, self.selector).await?;
-        }
-        let confirmed = slot.as_ref().and_then(|slot| slot.confirmed);
-        let rereads = confirmed.is_some_and(|confirmed| coverage.has_table_addition_after(confirmed));
+        let preparing = self.prepare_publication(reached, &mut replication, is_first, &admission, old_rows);
+        let (coverage, doubt) = Box::pin(preparing).await?;
         let mut wanted = self.start_settings(reached, recovery);
         if let (None, Some(slot)) = (from, slot) {
             let connect = Box::pin(ReplicationClient::connect(&config.dsn, &starter.endpoint, &starter.tls));
@@ -322,77 +306,32 @@ impl StreamOpener<'_> {
                 .choose_start_in_slot(slot, &admission, connect)
                 .await?;
         }
+
         let plan = plan_start(from, &starter.server, slot.as_ref(), wanted)?;
         let creates_slot = matches!(plan, PostgresStartPlan::CreateSlot { .. });
-        let (link, mut position, gap, recognition) = match plan {
-            PostgresStartPlan::Resume { position, gap } => {
-                if options.once && coverage.has_tables_to_add() {
-                    self.add_new_tables_to_publication(starter).await?;
-                }
-                let recognition = SameLogCheck::new(&position, confirmed.unwrap_or_default());
-                let link = match replication {
-                    ReplicationPhase::Holding(link) => link,
-                    ReplicationPhase::Asking { client, has_checkpoint } => {
-                        let start = recognition
-                            .as_ref()
-                            .map_or(position.base, SameLogCheck::required_stream_start_lsn);
-                        let start = if rereads { Lsn::ZERO } else { start };
-                        self.start_stream(reached, client, start, has_checkpoint).await?
-                    }
-                };
-                (link, position, gap, recognition)
-            }
-            PostgresStartPlan::CreateSlot { drop_first, from, gap } => {
-                let (link, position) = self.start_in_new_slot(reached, replication, drop_first, from).await?;
-                (link, position, gap, None)
-            }
-        };
-        let is_skipping = from.is_none() && slot.is_some() && wanted.start == PostgresStart::Latest;
-        let gap = gap.or(admission.gap.clone()).or_else(|| match recovery {
-            RecoveryOverride::FromSlot => {
-                Some("--from-slot: the checkpoint is set aside, and reading starts at the slot's position".to_owned())
-            }
-            RecoveryOverride::AcceptGap => {
-                is_skipping.then(|| "`start: latest` skips the events that the slot holds".to_owned())
-            }
-            RecoveryOverride::Nothing => None,
-        });
+        let skips_slot = from.is_none() && slot.is_some() && wanted.start == PostgresStart::Latest;
+        let (PostgresStartPlan::Resume { gap, .. } | PostgresStartPlan::CreateSlot { gap, .. }) = &plan;
+        let gap = gap.clone().or_else(|| describe_accepted_gap(&admission, skips_slot));
+        let confirmed = slot.as_ref().and_then(|slot| slot.confirmed);
+        let rereads = confirmed.is_some_and(|confirmed| coverage.has_table_addition_after(confirmed));
+
+        let starting = self.start_as_planned(reached, replication, plan, &coverage, rereads);
+        let (link, mut position, recognition) = Box::pin(starting).await?;
         let is_unexplained = from.is_none() && gap.is_none() && !self.source.identity.is_temporary_reader();
         let notice = is_unexplained
             .then(|| notice::no_checkpoint_notice(config, &coverage, &admission, slot.as_ref(), wanted.start));
         for warning in notice.flatten().into_iter().chain(doubt) {
             tracing::warn!("{warning}");
         }
-        let approved_start = admission.approved_start.with_publication_revision(coverage.revision());
-        self.source
-            .identity
-            .apply_delete_unpublished_setting_if_new(&approved_start)
-            .await;
-        let (outbox_ids, mut watched) = (coverage.outbox_table_oids(), admission.outboxes);
-        let given_up = approved_start
-            .accept_gap_applies_to_former_outboxes(gap.is_some())
-            .then(|| watched.stop_watching_reported_tables());
-        if !self.source.identity.is_temporary_reader() {
-            watched.warn_of_unpublished_tables();
-        }
-        let earlier_outboxes = EarlierOutboxes::new(&watched.ids, &outbox_ids, starter.server.log_end, given_up);
-        let left_out;
-        (position.read_by, left_out) =
-            approved_start.into_reader_and_excluded_scope(&self.source.identity, gap.is_some(), &self.source_status);
+        let applying = self.apply_admission(reached, admission, &coverage, gap.is_some(), &mut position);
+        let (left_out, earlier_outboxes) = Box::pin(applying).await;
         if let Some(read_by) = position.read_by.as_mut().map(Arc::make_mut) {
             // After a gap, the slot may be another one with the same name.
-            read_by.history.created_slots.main = creates_slot || (read_by.history.created_slots.main && gap.is_none());
-            read_by.history.outbox_ids = outbox_ids_to_remember(&watched.ids, &outbox_ids);
+            let created = &mut read_by.history.created_slots;
+            created.main = creates_slot || (created.main && gap.is_none());
         }
         self.register_as_slot_reader(reached, &coverage, &position).await;
-        if replay_slot::create_replay_slot_if_needed(control, config).await {
-            if let Some(read_by) = position.read_by.as_mut().map(Arc::make_mut) {
-                read_by.history.created_slots.replay = true;
-            }
-            if !is_first {
-                self.source_status.record_replay_slot_created();
-            }
-        }
+        self.ensure_replay_slot(reached, &mut position, is_first).await;
         if from.is_none() {
             self.source.report.note_first_start();
         }
@@ -415,6 +354,114 @@ impl StreamOpener<'_> {
             },
         };
         Ok((link, start))
+    }
+
+    /// Creates or completes the publication. Also returns a warning if the publication may have missed rows.
+    async fn prepare_publication<'w>(
+        &'w self,
+        reached: &'w ConnectedServer,
+        replication: &mut ReplicationPhase,
+        is_first: bool,
+        admission: &SlotAdmission,
+        old_rows: Option<ExistingRowsDecision>,
+    ) -> Result<(PublicationCoverage<'w>, Option<String>), PostgresError> {
+        let control = &reached.control;
+        let again = self.source.options.again;
+        let may_create = is_first || admission.approved_start.recovery != RecoveryOverride::Nothing;
+        let ensuring = Box::pin(publication::ensure_publication(
+            control,
+            self.config,
+            self.selector,
+            may_create,
+            again,
+        ));
+        let mut coverage = self
+            .run_publication_change_report_if_slow(ensuring, replication)
+            .await?;
+        let doubt = coverage.missed_rows_warning(admission.revision, admission.selected.as_ref());
+        if let Some(old_rows) = old_rows {
+            let adding = publication::add_tables_needing_no_copy(control, &coverage, &old_rows);
+            if self.run_publication_change_report_if_slow(adding, replication).await? {
+                coverage = PublicationCoverage::read(control, self.config, self.selector).await?;
+            }
+        }
+        Ok((coverage, doubt))
+    }
+
+    /// `rereads` says whether the stream must begin at the slot's position, even if the plan's position is later.
+    async fn start_as_planned(
+        &self,
+        reached: &ConnectedServer,
+        replication: ReplicationPhase,
+        plan: PostgresStartPlan,
+        coverage: &PublicationCoverage<'_>,
+        rereads: bool,
+    ) -> Result<(ReplicationSocket, PostgresPosition, Option<SameLogCheck>), PostgresError> {
+        let position = match plan {
+            PostgresStartPlan::Resume { position, .. } => position,
+            PostgresStartPlan::CreateSlot { drop_first, from, .. } => {
+                let (link, position) = self.start_in_new_slot(reached, replication, drop_first, from).await?;
+                return Ok((link, position, None));
+            }
+        };
+        if self.source.options.once && coverage.has_tables_to_add() {
+            self.add_new_tables_to_publication(&reached.starter).await?;
+        }
+        let confirmed = reached.slot.as_ref().and_then(|slot| slot.confirmed);
+        let recognition = SameLogCheck::new(&position, confirmed.unwrap_or_default());
+        let link = match replication {
+            ReplicationPhase::Holding(link) => link,
+            ReplicationPhase::Asking { client, has_checkpoint } => {
+                let start = recognition
+                    .as_ref()
+                    .map_or(position.base, SameLogCheck::required_stream_start_lsn);
+                let start = if rereads { Lsn::ZERO } else { start };
+                self.start_stream(reached, client, start, has_checkpoint).await?
+            }
+        };
+        Ok((link, position, recognition))
+    }
+
+    /// Puts the terms of the start into effect, and into `position`. Returns the patterns and the outboxes of earlier runs
+    /// that the stream must watch.
+    async fn apply_admission(
+        &self,
+        reached: &ConnectedServer,
+        admission: SlotAdmission,
+        coverage: &PublicationCoverage<'_>,
+        has_gap: bool,
+        position: &mut PostgresPosition,
+    ) -> (Scope, EarlierOutboxes) {
+        let identity = &self.source.identity;
+        let approved_start = admission.approved_start.with_publication_revision(coverage.revision());
+        identity.apply_delete_unpublished_setting_if_new(&approved_start).await;
+        let outbox_ids = coverage.outbox_table_oids();
+        let mut watched = admission.outboxes;
+        let given_up = approved_start
+            .accept_gap_applies_to_former_outboxes(has_gap)
+            .then(|| watched.stop_watching_reported_tables());
+        if !identity.is_temporary_reader() {
+            watched.warn_of_unpublished_tables();
+        }
+        let earlier_outboxes =
+            EarlierOutboxes::new(&watched.ids, &outbox_ids, reached.starter.server.log_end, given_up);
+        let (read_by, left_out) = approved_start.into_reader_and_excluded_scope(identity, has_gap, &self.source_status);
+        position.read_by = read_by;
+        if let Some(read_by) = position.read_by.as_mut().map(Arc::make_mut) {
+            read_by.history.outbox_ids = outbox_ids_to_remember(&watched.ids, &outbox_ids);
+        }
+        (left_out, earlier_outboxes)
+    }
+
+    async fn ensure_replay_slot(&self, reached: &ConnectedServer, position: &mut PostgresPosition, is_first: bool) {
+        if replay_slot::create_replay_slot_if_needed(&reached.control, self.config).await {
+            if let Some(read_by) = position.read_by.as_mut().map(Arc::make_mut) {
+                read_by.history.created_slots.replay = true;
+            }
+            if !is_first {
+                self.source_status.record_replay_slot_created();
+            }
+        }
     }
 
     /// Runs statements that lock tables, and reports it if they have to wait.
@@ -513,13 +560,9 @@ impl StreamOpener<'_> {
 
     fn start_settings<'w>(&'w self, reached: &'w ConnectedServer, recovery: RecoveryOverride) -> StartSettings<'w> {
         StartSettings {
-            slot: &self.config.slot,
-            database: &reached.database,
-            create: self.config.create || self.config.slot_kind.is_temporary(),
-            start: self.config.start,
             recovery,
             refused: self.source.refused.as_deref(),
-            how_to_keep_slots: slot_failover_advice(reached.control.version()),
+            ..self.slot_ownership_check(reached).start_settings(&reached.database)
         }
     }
 
