@@ -8,6 +8,8 @@ mod error;
 mod first_start;
 mod identity_locks;
 mod recovery_flag;
+#[cfg(test)]
+pub(super) mod tests;
 mod ways_out;
 
 use std::io::IsTerminal;

@@ -238,3 +238,45 @@ pub(crate) async fn first_start_notice(
          has run before, give it its earlier --state-dir and checkpoint"
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sources::ownership::tests::{Edit, MYSQL, NAME, OTHER_EVENTS, Starter, TOPIC, halt_name, mark_of};
+    use RecoveryOverride::{AcceptGap, FromSlot, Nothing};
+
+    #[test]
+    fn a_mark_decides_whether_a_start_is_the_first_continues_or_halts() {
+        let copy = mark_of(&[MYSQL]);
+        let mut exactly_once = copy.clone();
+        exactly_once.checkpoint.as_mut().unwrap().can_resume = false;
+        let stood_by = EarlierRunMark {
+            read_by: None,
+            checkpoint: None,
+            ..copy.clone()
+        };
+        let cases: &[(&EarlierRunMark, &[Edit], RecoveryOverride, &str)] = &[
+            (&copy, &[MYSQL], Nothing, "continues"),
+            (&copy, &[MYSQL], AcceptGap, "continues"),
+            (&copy, &[MYSQL], FromSlot, "accepts a gap"),
+            (&exactly_once, &[MYSQL], Nothing, "CheckpointGone"),
+            (&stood_by, &[MYSQL], Nothing, "CheckpointGone"),
+            (&stood_by, &[MYSQL], AcceptGap, "accepts a gap"),
+            (&copy, &[MYSQL, NAME], Nothing, "Renamed"),
+            (&copy, &[MYSQL, NAME], AcceptGap, "accepts a gap"),
+            (&copy, &[MYSQL, NAME, TOPIC], Nothing, "first start"),
+            (&copy, &[MYSQL, NAME, OTHER_EVENTS], Nothing, "first start"),
+        ];
+        for case @ &(mark, edits, flag, expected) in cases {
+            let identity = Starter::new(edits, flag).identity;
+            let runs = identity.classify_earlier_runs(vec![mark.clone()], None);
+            let found = match judge_earlier_runs(&identity, &runs, flag) {
+                Err(error) => halt_name(error),
+                Ok(EarlierRun::None) => "first start".to_owned(),
+                Ok(EarlierRun::Continued { .. }) => "continues".to_owned(),
+                Ok(EarlierRun::Skipped { .. }) => "accepts a gap".to_owned(),
+            };
+            assert_eq!(found, expected, "{case:?}");
+        }
+    }
+}

@@ -182,3 +182,6 @@ pub(super) fn describe_accepted_gap(admission: &SlotAdmission, skips_slot: bool)
             RecoveryOverride::Nothing => None,
         })
 }
+
+#[cfg(test)]
+mod tests;

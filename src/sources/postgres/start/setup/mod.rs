@@ -334,4 +334,4 @@ pub(crate) fn check_slot_kind(slot: &SlotFacts, wanted: StartSettings<'_>) -> Re
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn slot() -> SlotFacts {
+pub(crate) fn slot() -> SlotFacts {
     SlotFacts {
         plugin: Some("pgoutput".to_owned()),
         database: Some("shop".to_owned()),
@@ -32,7 +32,7 @@ fn saved(base: u64) -> PostgresPosition {
     }
 }
 
-fn server() -> ClusterFacts {
+pub(crate) fn server() -> ClusterFacts {
     ClusterFacts {
         system_identifier: 7,
         timeline: 1,
