@@ -29,11 +29,12 @@ pub(crate) fn config_for_temporary_reader(
         SourceConfig::Postgres(config) => {
             (config.slot_kind, config.start) = match start {
                 TemporaryReaderStart::LogEnd => (SlotKind::Temporary, PostgresStart::Latest),
-                TemporaryReaderStart::ReplaySlot => {
-                    (SlotKind::CopyOf(config.replay_slot_name()), PostgresStart::Earliest)
-                }
+                TemporaryReaderStart::ReplaySlot => (
+                    SlotKind::CopyOfReplay(config.replay_slot_name()),
+                    PostgresStart::Earliest,
+                ),
                 TemporaryReaderStart::Checkpoint | TemporaryReaderStart::LogFile(_) => {
-                    (SlotKind::CopyOf(config.slot.clone()), PostgresStart::Earliest)
+                    (SlotKind::CopyOfMain(config.slot.clone()), PostgresStart::Earliest)
                 }
             };
             config.slot = format!("tailpost_{command}_{:08x}", rand::random::<u32>());

@@ -82,13 +82,23 @@ pub enum SlotKind {
     Lasting,
     /// Begins at the end of the log, and is dropped when its connection closes.
     Temporary,
-    /// A temporary copy of the slot with this name.
-    CopyOf(String),
+    /// A temporary copy of the pipeline's own slot, which has this name.
+    CopyOfMain(String),
+    /// A temporary copy of the slot for replays, which has this name.
+    CopyOfReplay(String),
 }
 
 impl SlotKind {
     pub fn is_temporary(&self) -> bool {
         *self != Self::Lasting
+    }
+
+    /// The name of the copied slot; `None` if this slot is not a copy.
+    pub fn original(&self) -> Option<&str> {
+        match self {
+            Self::CopyOfMain(name) | Self::CopyOfReplay(name) => Some(name),
+            Self::Lasting | Self::Temporary => None,
+        }
     }
 }
 

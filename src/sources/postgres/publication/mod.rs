@@ -53,7 +53,7 @@ pub(super) async fn ensure_publication<'a>(
     if coverage.publication.is_none() {
         let statement = coverage.create_publication_sql()?;
         // A replay copies the slot of a pipeline that has run, and creates nothing whatever the file allows.
-        let is_replay = matches!(config.slot_kind, config::SlotKind::CopyOf(_));
+        let is_replay = config.slot_kind.original().is_some();
         if !config.create && !is_replay {
             return Err(PostgresError::PublicationMissing {
                 publication: name.clone(),

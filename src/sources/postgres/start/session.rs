@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::decision::describe_accepted_gap;
+use super::decision::{catch_up_with_copied_slot, describe_accepted_gap};
 use super::long_wait::{IdleConnection, StartStep};
 use super::ownership::{SlotAdmission, SlotOwnershipCheck};
 use super::same_log_check::SameLogCheck;
@@ -10,7 +10,6 @@ use super::setup::{PostgresStartPlan, StartSettings, check_slot_kind, log_identi
 use super::slot_creation::{copy_slot, create_new_slot};
 use super::{notice, slot_lock};
 use crate::clients::postgres::PostgresClientError;
-use crate::config::SlotKind;
 use crate::config::{self, PostgresStart};
 use crate::model::position::{Landmark, Lsn, Position, PostgresPosition};
 use crate::model::report::error_text::error_chain;
@@ -113,7 +112,7 @@ impl StreamOpener<'_> {
         log: &mut LogChannel,
     ) -> Result<PostgresConnection, SourceError> {
         let identity = &self.source.identity;
-        if let SlotKind::CopyOf(original) = &self.config.slot_kind {
+        if let Some(original) = self.config.slot_kind.original() {
             reached.slot = copy_slot(&reached.control, &mut client, original, &self.config.slot).await?;
         }
         reached.starter.identity_locks = Some(Arc::new(identity.identity_locks()));
@@ -247,8 +246,7 @@ impl StreamOpener<'_> {
             .backfill
             .as_ref()
             .map(|plan| ExistingRowsDecision::new(plan, from.as_ref(), recovery, is_past_backfill));
-        let reads_rows = matches!(self.config.slot_kind, SlotKind::CopyOf(_))
-            && from.as_ref().and_then(Position::backfill_position).is_some();
+        let reads_rows = from.as_ref().and_then(Position::backfill_position).is_some();
         let mut from: Option<PostgresPosition> =
             checkpoint_to_source_position(from, admission.approved_start.recovery)?;
         if let Some(from) = &mut from {
@@ -263,18 +261,8 @@ impl StreamOpener<'_> {
                 );
                 from.landmark = Some(Landmark::ChosenStart(at));
             }
-            // A replay of rows reads the log only to find unpublished rows, and the pipeline may have published more by now.
-            if let (true, Some(slot)) = (reads_rows, &reached.slot) {
-                from.base = from.base.max(slot.confirmed.unwrap_or_default());
-            }
-            // Likewise, a running pipeline may have passed the checkpoint that `tail --pending` has read.
-            let copies_main_slot =
-                matches!(&self.config.slot_kind, SlotKind::CopyOf(original) if !original.ends_with("_replay"));
-            if let Some(confirmed) = reached.slot.as_ref().and_then(|slot| slot.confirmed)
-                && copies_main_slot
-                && confirmed > from.base
-            {
-                (from.base, from.partial) = (confirmed, None);
+            if let Some(confirmed) = reached.slot.as_ref().and_then(|slot| slot.confirmed) {
+                catch_up_with_copied_slot(from, &self.config.slot_kind, confirmed, reads_rows);
             }
         }
         Ok(self

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::ownership::SlotAdmission;
 use super::setup::{ClusterFacts, check_same_server};
-use crate::config::PostgresStart;
-use crate::model::position::{LogPosition, Lsn, Position, SlotIdentity};
+use crate::config::{PostgresStart, SlotKind};
+use crate::model::position::{LogPosition, Lsn, Position, PostgresPosition, SlotIdentity};
 use crate::sources::RecoveryOverride;
 use crate::sources::ownership::{EarlierRuns, OwnershipError, PipelineIdentity};
 use crate::sources::postgres::connection::control::SlotFacts;
@@ -181,6 +181,28 @@ pub(super) fn describe_accepted_gap(admission: &SlotAdmission, skips_slot: bool)
             }
             RecoveryOverride::Nothing => None,
         })
+}
+
+/// Moves a temporary reader forward to its slot's position `confirmed`, if the reader does not need the log in between.
+pub(super) fn catch_up_with_copied_slot(
+    from: &mut PostgresPosition,
+    kind: &SlotKind,
+    confirmed: Lsn,
+    reads_rows: bool,
+) {
+    if confirmed <= from.base {
+        return;
+    }
+    match kind {
+        // A replay of rows reads the log only to find unpublished rows, and the pipeline may have published more by now.
+        SlotKind::CopyOfMain(_) | SlotKind::CopyOfReplay(_) if reads_rows => from.base = confirmed,
+        // Likewise, a running pipeline may have passed the checkpoint that `tail --pending` has read.
+        SlotKind::CopyOfMain(_) => {
+            from.base = confirmed;
+            from.partial = None;
+        }
+        SlotKind::CopyOfReplay(_) | SlotKind::Lasting | SlotKind::Temporary => {}
+    }
 }
 
 #[cfg(test)]

@@ -132,3 +132,20 @@ fn start_latest_skips_a_readable_slot_only_if_accept_gap_has_no_other_use() {
         assert_eq!(start_in_slot(Latest, Some(Lsn(100)), &admission), expected, "{case:?}");
     }
 }
+
+#[test]
+fn a_copy_of_the_main_slot_follows_the_pipeline_even_if_the_name_ends_in_replay() {
+    let main = SlotKind::CopyOfMain("orders_replay".to_owned());
+    let replay = SlotKind::CopyOfReplay("orders_replay".to_owned());
+    for case @ (kind, confirmed, reads_rows, expected) in [
+        (&main, 200, false, 200),
+        (&main, 50, false, 100),
+        (&replay, 200, false, 100),
+        (&replay, 200, true, 200),
+        (&SlotKind::Lasting, 200, true, 100),
+    ] {
+        let mut from = PostgresPosition::at_lsn(7, 1, Lsn(100));
+        catch_up_with_copied_slot(&mut from, kind, Lsn(confirmed), reads_rows);
+        assert_eq!(from.base, Lsn(expected), "{case:?}");
+    }
+}
