@@ -1,9 +1,20 @@
 //! Where a pipeline's events go: as text for people, and as short hashes for a checkpoint. A URL can hold a secret.
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 
 use super::{Pipeline, ProcessorConfig, QueueServers, QueueTarget, SchemaChoice, SinkConfig, TopicRule};
 use crate::model::position::Position;
+
+#[derive(Default)]
+struct DestinationHashes {
+    /// Each sink with each processor's `topic`.
+    topics: BTreeSet<String>,
+    /// Each sink with the `default_topic` of each processor that has no rule for its topic.
+    fallbacks: BTreeSet<String>,
+    /// Each sink alone.
+    sinks: BTreeSet<String>,
+}
 
 impl Pipeline {
     /// The topics that the file names for a sink, or else the sink's server or file.
@@ -33,6 +44,28 @@ impl Pipeline {
     /// A hash for each topic, URL and file. The servers of Kafka and of the queues are no part of it, because their
     /// addresses change.
     pub fn destination_hashes(&self) -> BTreeSet<String> {
+        let hashes = self.destination_hashes_by_kind();
+        let main = if hashes.topics.is_empty() {
+            hashes.sinks
+        } else {
+            hashes.topics
+        };
+        &main | &hashes.fallbacks
+    }
+
+    /// Whether this pipeline sends to one of another pipeline's [destinations](Self::destination_hashes). A common fallback
+    /// topic does not count if each pipeline has its own `topic`.
+    pub(crate) fn shares_destination(&self, other: &BTreeSet<String>) -> bool {
+        let own = self.destination_hashes_by_kind();
+        // Only a pipeline without any `topic` saves the hash of a sink alone.
+        let other_has_topics = other.is_disjoint(&own.sinks) && !other.is_subset(&own.fallbacks);
+        if other_has_topics && !own.topics.is_empty() {
+            return !other.is_disjoint(&own.topics);
+        }
+        !other.is_disjoint(&self.destination_hashes())
+    }
+
+    fn destination_hashes_by_kind(&self) -> DestinationHashes {
         let outboxes = self.processors.iter().filter_map(ProcessorConfig::as_outbox);
         let without_topic = outboxes.clone().filter(|outbox| outbox.topic.is_none());
         let defaults: Vec<_> = without_topic
@@ -41,7 +74,7 @@ impl Pipeline {
         let topics: Vec<_> = outboxes
             .filter_map(|outbox| outbox.topic.as_ref()?.template())
             .collect();
-        let mut places = Vec::new();
+        let mut hashes = DestinationHashes::default();
         for sink in self.sinks() {
             let place = match sink {
                 SinkConfig::Kafka(_) => "kafka".to_owned(),
@@ -51,11 +84,12 @@ impl Pipeline {
                 SinkConfig::Stdout(_) => "stdout".to_owned(),
             };
             let place = format!("{place} {}", sink.topic().map(ToString::to_string).unwrap_or_default());
-            places.extend(topics.iter().map(|topic| format!("{place} {topic}")));
-            places.extend(defaults.iter().map(|topic| format!("{place} {topic}")));
-            places.extend(topics.is_empty().then_some(place));
+            let hash = |topic: &dyn Display| crc32_hex(format!("{place} {topic}"));
+            hashes.topics.extend(topics.iter().map(|topic| hash(topic)));
+            hashes.fallbacks.extend(defaults.iter().map(|topic| hash(topic)));
+            hashes.sinks.insert(crc32_hex(place));
         }
-        places.into_iter().map(crc32_hex).collect()
+        hashes
     }
 
     /// A hash for each address of Kafka and of the queues, with the part of that server that the pipeline uses.

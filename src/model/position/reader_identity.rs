@@ -219,10 +219,6 @@ impl PipelineFileFacts {
     pub fn has_overlapping_patterns(&self, other: &Self) -> bool {
         self.conflicting_default_databases(other).is_none() && self.selected.overlaps(&other.selected)
     }
-
-    pub fn shares_destination(&self, other: &Self) -> bool {
-        !self.destinations.is_disjoint(&other.destinations)
-    }
 }
 
 /// The one outbox whose own ids go to a queue without the outbox's name in front.

@@ -51,7 +51,7 @@ impl PipelineIdentity {
         let is_alike = |read_by: &ReaderIdentity| {
             has_slot(read_by, SlotIdentity::is_same_database) != Some(false)
                 && read_by.file.has_overlapping_patterns(own)
-                && read_by.file.shares_destination(own)
+                && context.marks.pipeline.shares_destination(&read_by.file.destinations)
         };
         marks.sort_by_key(|mark| Reverse(mark.position().map(Position::log_coordinates)));
         for mark in marks {

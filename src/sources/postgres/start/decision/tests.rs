@@ -149,3 +149,26 @@ fn a_copy_of_the_main_slot_follows_the_pipeline_even_if_the_name_ends_in_replay(
         assert_eq!(from.base, Lsn(expected), "{case:?}");
     }
 }
+
+#[test]
+fn a_common_fallback_topic_is_no_sign_of_a_rename_if_both_pipelines_have_their_own_topics() {
+    const FALLBACK: Edit = (
+        "topic: events}",
+        "topic: events, tables: [a]}, {type: outbox, default_topic: unrouted}",
+    );
+    const ONLY_FALLBACK: Edit = ("topic: events", "default_topic: unrouted");
+    const FALLBACK_AS_TOPIC: Edit = ("topic: events", "topic: unrouted");
+    let cases: &[(Edit, &[Edit], &str)] = &[
+        (FALLBACK, &[NAME, SLOT, FALLBACK, TOPIC], "first start"),
+        (FALLBACK, &[NAME, SLOT, FALLBACK], "Renamed"),
+        (FALLBACK, &[NAME, SLOT, ONLY_FALLBACK], "Renamed"),
+        (ONLY_FALLBACK, &[NAME, SLOT, FALLBACK], "Renamed"),
+        (ONLY_FALLBACK, &[NAME, SLOT, ONLY_FALLBACK], "Renamed"),
+        (FALLBACK_AS_TOPIC, &[NAME, SLOT, FALLBACK], "Renamed"),
+    ];
+    for case @ &(before, now, expected) in cases {
+        let marks = vec![mark_of(&[before])];
+        let found = outcome(&Starter::new(now, Nothing), marks, vec![], slots(None));
+        assert_eq!(found, expected, "{case:?}");
+    }
+}
