@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use tokio::time::sleep;
 
-use super::decision::{SlotEvidence, SlotRules, start_in_slot};
+use super::decision::{BusySlot, SlotEvidence, SlotRules, start_in_slot};
 use super::setup::{ClusterFacts, StartSettings, check_same_server, slot_failover_advice};
 use crate::clients::postgres::PostgresClientError;
 use crate::clients::postgres::login::application_name;
@@ -16,7 +16,7 @@ use crate::model::report::error_text::error_chain;
 use crate::model::scope::Scope;
 use crate::sources::RecoveryOverride;
 use crate::sources::ownership::{
-    ApprovedStart, EarlierRuns, IdentityLocks, LockHolder, OwnerEvidence, OwnershipError, PipelineIdentity, SECOND_LOOK,
+    ApprovedStart, EarlierRuns, IdentityLocks, LockHolder, OwnerEvidence, PipelineIdentity, SECOND_LOOK,
 };
 use crate::sources::postgres::connection::client::ReplicationClient;
 use crate::sources::postgres::connection::control::{ControlConnection, SlotFacts, column_value, first_cell};
@@ -246,35 +246,20 @@ impl<'a> SlotOwnershipCheck<'a> {
             _ => Vec::new(),
         };
         let last_reader = last_reader.into_iter().find(|reader| reader.slot() == slot);
-        // The badge cannot compare wildcards, but the server's mark has the patterns themselves.
-        let is_apart =
-            |reader: &readers::SlotReader| !reader.read_by.file.selected.overlaps(self.identity.selected_patterns());
-        if holder == LockHolder::Similar && last_reader.as_ref().is_some_and(is_apart) {
-            holder = LockHolder::OtherScope;
-        }
-        let is_vouched_for = match holder {
-            LockHolder::Similar => self.identity.owns_similar_reader(has_checkpoint),
-            _ => is_older_self,
+        let busy = BusySlot {
+            slot,
+            pid,
+            holder,
+            application,
+            last_reader,
+            is_older_self,
         };
-        let other = match (holder, application) {
-            (LockHolder::Similar | LockHolder::Unknown, Some(application)) if !is_vouched_for => {
-                return Ok(PostgresError::SlotBusy { slot, pid, application });
-            }
-            (LockHolder::SamePipeline | LockHolder::Similar | LockHolder::Unknown, _) => {
-                return Ok(PostgresError::SlotActive { slot, pid });
-            }
-            (LockHolder::OtherScope, _) => "another pipeline with the same name and other events".to_owned(),
-            (LockHolder::OtherName, _) => match last_reader.filter(|reader| reader.pipeline != self.identity.name()) {
-                Some(reader) => format!("pipeline `{}`", reader.pipeline),
-                None => "a pipeline with another name".to_owned(),
-            },
-        };
-        if !has_checkpoint {
+        let error = busy.into_error(self.identity, has_checkpoint);
+        if !has_checkpoint && matches!(error, PostgresError::Ownership(_)) {
             self.identity
-                .write_state_file_for_later_starts(StateFileKind::ForeignSlot, &slot);
+                .write_state_file_for_later_starts(StateFileKind::ForeignSlot, &self.config.slot);
         }
-        let own = self.identity.name().to_owned();
-        Ok(Box::new(OwnershipError::SlotReadByOther { slot, own, other, pid }).into())
+        Ok(error)
     }
 
     /// Identifies a process by its badge. Also returns its `application_name`, which is `None` if the process has ended.

@@ -7,7 +7,7 @@ use super::setup::{ClusterFacts, check_same_server};
 use crate::config::{PostgresStart, SlotKind};
 use crate::model::position::{LogPosition, Lsn, Position, PostgresPosition, SlotIdentity};
 use crate::sources::RecoveryOverride;
-use crate::sources::ownership::{EarlierRuns, OwnershipError, PipelineIdentity};
+use crate::sources::ownership::{EarlierRuns, LockHolder, OwnershipError, PipelineIdentity};
 use crate::sources::postgres::connection::control::SlotFacts;
 use crate::sources::postgres::error::PostgresError;
 use crate::sources::postgres::publication::readers::SlotReader;
@@ -144,6 +144,56 @@ impl SlotRules<'_> {
             }
         }
         slots.seen_in_use.map_or(Ok(renamed), Err)
+    }
+}
+
+/// A slot that another process is reading.
+pub(super) struct BusySlot {
+    pub(super) slot: String,
+    pub(super) pid: i32,
+    pub(super) holder: LockHolder,
+    /// The `application_name` of the process; `None` if the process has ended.
+    pub(super) application: Option<String>,
+    pub(super) last_reader: Option<SlotReader>,
+    /// Whether the process may be this pipeline in a version without badges.
+    pub(super) is_older_self: bool,
+}
+
+impl BusySlot {
+    /// The error that makes the pipeline stand by, wait or halt.
+    pub(super) fn into_error(self, identity: &PipelineIdentity, has_checkpoint: bool) -> PostgresError {
+        let Self {
+            slot,
+            pid,
+            mut holder,
+            application,
+            last_reader,
+            is_older_self,
+        } = self;
+        // The badge cannot compare wildcards, but the server's mark has the patterns themselves.
+        let is_apart = |reader: &SlotReader| !reader.read_by.file.selected.overlaps(identity.selected_patterns());
+        if holder == LockHolder::Similar && last_reader.as_ref().is_some_and(is_apart) {
+            holder = LockHolder::OtherScope;
+        }
+        let is_vouched_for = match holder {
+            LockHolder::Similar => identity.owns_similar_reader(has_checkpoint),
+            _ => is_older_self,
+        };
+        let other = match (holder, application) {
+            (LockHolder::Similar | LockHolder::Unknown, Some(application)) if !is_vouched_for => {
+                return PostgresError::SlotBusy { slot, pid, application };
+            }
+            (LockHolder::SamePipeline | LockHolder::Similar | LockHolder::Unknown, _) => {
+                return PostgresError::SlotActive { slot, pid };
+            }
+            (LockHolder::OtherScope, _) => "another pipeline with the same name and other events".to_owned(),
+            (LockHolder::OtherName, _) => match last_reader.filter(|reader| reader.pipeline != identity.name()) {
+                Some(reader) => format!("pipeline `{}`", reader.pipeline),
+                None => "a pipeline with another name".to_owned(),
+            },
+        };
+        let own = identity.name().to_owned();
+        Box::new(OwnershipError::SlotReadByOther { slot, own, other, pid }).into()
     }
 }
 

@@ -172,3 +172,26 @@ fn a_common_fallback_topic_is_no_sign_of_a_rename_if_both_pipelines_have_their_o
         assert_eq!(found, expected, "{case:?}");
     }
 }
+
+#[test]
+fn a_pipeline_stands_by_for_itself_waits_for_an_unknown_reader_and_halts_for_another_pipeline() {
+    let identity = Starter::new(&[], Nothing).identity;
+    for case @ (holder, is_older_self, expected) in [
+        (LockHolder::SamePipeline, false, "SlotActive"),
+        (LockHolder::Unknown, true, "SlotActive"),
+        (LockHolder::Unknown, false, "SlotBusy"),
+        (LockHolder::Similar, false, "SlotBusy"),
+        (LockHolder::OtherName, true, "SlotReadByOther"),
+        (LockHolder::OtherScope, false, "SlotReadByOther"),
+    ] {
+        let busy = BusySlot {
+            slot: "one".to_owned(),
+            pid: 1,
+            holder,
+            application: Some("reader".to_owned()),
+            last_reader: None,
+            is_older_self,
+        };
+        assert_eq!(halt_name(busy.into_error(&identity, false)), expected, "{case:?}");
+    }
+}
