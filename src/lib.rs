@@ -13,6 +13,7 @@ pub mod json;
 pub mod model;
 pub mod observe;
 pub mod processors;
+mod readers;
 pub mod relay;
 pub mod sinks;
 pub mod sources;

@@ -15,10 +15,10 @@ use crate::config::{LoadedPipeline, Pipeline};
 use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
 use crate::observe::logs::{self, LogFormat};
+use crate::readers::unpublished;
 use crate::sources::SourceError;
 use crate::sources::cleanup::{CleanupContext, ManualCleanup, ReplayedRowsError, ReplayedSink, UnsentRowCounts};
 use crate::supervisor::new_pipeline_status;
-use crate::supervisor::unpublished;
 
 #[derive(Debug, Args)]
 pub(super) struct CleanupArguments {

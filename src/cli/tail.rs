@@ -12,7 +12,7 @@ use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
 use crate::observe::logs;
 use crate::observe::logs::LogFormat;
-use crate::supervisor::tail;
+use crate::readers::tail;
 
 #[derive(Debug, Args)]
 pub(super) struct TailArguments {

@@ -93,6 +93,8 @@ const MOVED: &[(&str, &str)] = &[
     ("supervisor::census", "supervisor::metric_tasks"),
     ("supervisor::optional_sink", "supervisor::several_sinks::optional_sink"),
     ("cli::progress", "cli::shared::progress"),
+    ("supervisor::replay", "readers::replay"),
+    ("supervisor::tail", "readers::tail"),
 ];
 
 /// Switches off the logs of client libraries, unless a filter names them. They repeat tailpost's own messages, and at

@@ -9,7 +9,6 @@
 mod claim;
 mod clean_stop;
 mod connect;
-mod direct_source;
 mod errors;
 mod give_up;
 mod loss_note;
@@ -17,15 +16,13 @@ mod metric_tasks;
 mod parts;
 mod pipeline_sink;
 mod relays;
-pub(crate) mod replay;
 mod saver;
 mod session;
 mod several_sinks;
-pub(crate) mod tail;
 #[cfg(test)]
 mod tests;
-pub(crate) mod unpublished;
 mod upkeep;
+pub(crate) mod without_checkpoint;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -47,13 +44,15 @@ use crate::stores::dead_letters::notifier::WebhookNotifier;
 use clean_stop::CleanStopMarker;
 use connect::{enter_stand_by, report_restart};
 use errors::SessionError;
-use parts::{PartsFactory, PipelineParts};
+use parts::PipelineParts;
 use pipeline_sink::PipelineSink;
 use session::SessionCarryOver;
 use upkeep::MaintenanceTasks;
 
 pub use errors::PipelineError;
+pub(crate) use parts::PartsFactory;
 pub use pipeline_sink::new_pipeline_status;
+pub(crate) use several_sinks::sink_progress::SinkIndex;
 
 /// How long an instance stands by after it was fenced twice in a row, so that the other instance can work.
 const FENCED_WAIT: Duration = Duration::from_secs(30);

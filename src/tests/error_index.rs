@@ -26,7 +26,11 @@ const PAGES: [(&str, &str, &[&str]); 8] = [
     ("kafka", "Kafka", &["sinks/kafka", "clients/kafka"]),
     ("targets", "other targets and logins", &["sinks", "clients"]),
     ("stores", "checkpoints, dead letters and the audit log", &["stores"]),
-    ("commands", "commands and pipeline files", &["cli", "config", "convert"]),
+    (
+        "commands",
+        "commands and pipeline files",
+        &["cli", "config", "convert", "readers"],
+    ),
     ("events", "events and running pipelines", &[""]),
 ];
 

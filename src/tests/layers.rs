@@ -17,6 +17,7 @@ const LAYERS: &[&[&str]] = &[
     &["sources", "processors", "sinks"],
     &["relay"],
     &["supervisor"],
+    &["readers"],
     &["observe"],
     &["convert"],
     &["cli"],

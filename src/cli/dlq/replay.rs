@@ -33,14 +33,14 @@ use crate::model::receipt::{RowDigest, SchemaStamps};
 use crate::model::record::{Header, OrderingKey, REPLAYED_AT, Record};
 use crate::model::time::calendar::format_rfc3339_millis;
 use crate::processors::with_remedy_for_masked_event;
+use crate::readers::replay::newer_records::{
+    MAY_ERASE_NEWER_RECORD, NewerRecordGuard, ReplayedTopics, warn_if_newer_records_may_be_erased,
+};
 use crate::sinks::read_back::NewerIf;
 use crate::sources::cleanup::{ReplayedRowsFile, ReplayedSink};
 use crate::status::trace::span::ParentSpan;
 use crate::stores::audit::{AuditEntry, AuditOutcome, DispatchLog};
 use crate::stores::dead_letters::{DeadLetterId, ListedDeadLetter, PUBLISHED, StoredDeadLetter, replay_marker_record};
-use crate::supervisor::replay::newer_records::{
-    MAY_ERASE_NEWER_RECORD, NewerRecordGuard, ReplayedTopics, warn_if_newer_records_may_be_erased,
-};
 
 const REPLAY_OF: &str = "tailpost-replay-of";
 

@@ -29,6 +29,7 @@ use crate::model::report::diagnosis::Diagnosis;
 use crate::model::report::error_text::error_chain;
 use crate::model::report::leftover::{Leftover, LeftoverKind, ReasonToKeep};
 use crate::model::report::shell::pipeline_arguments;
+use crate::readers::unpublished::read_batches_to_log_end;
 use crate::sources::cleanup::{CleanupContext, KeptRowSet};
 use crate::sources::database::keeps_log_before_checkpoint;
 use crate::sources::database::leftovers::{
@@ -40,7 +41,6 @@ use crate::stores::leftovers::{self, StoreRemoval};
 use crate::stores::marks::{EarlierRunSearch, PipelinePresence};
 use crate::stores::state_files::StateFileKind;
 use crate::supervisor::new_pipeline_status;
-use crate::supervisor::unpublished::read_batches_to_log_end;
 
 /// The search for waiting events ends at this number.
 const MOST_COUNTED_EVENTS: usize = 10_000;

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use super::ReplayError;
 use crate::cli::verify::find_kept_rows_in_target;
 use crate::config::Pipeline;
+use crate::readers::past_events::PastEventSelection;
 use crate::sources::cleanup::{CleanupContext, KeptRowSet, ReplayedRowsError, ReplayedRowsFile, ReplayedSink};
 use crate::sources::replay::SharedReplayFindings;
 use crate::stores::delivered::{DeliveryNote, DeliveryNotes};
-use crate::supervisor::replay::PastEventSelection;
 
 const ROWS_IN_TRANSACTION: usize = 50_000;
 

@@ -17,11 +17,11 @@ use crate::model::position::{FirstRun, Position, RetentionWindow};
 use crate::model::report::shell::quote_for_shell;
 use crate::model::scope::Scope;
 use crate::processors::WantedEventIds;
+use crate::readers::past_events::{PastEventSelection, ReplayOrigin};
 use crate::sources::cleanup::KeptRowSet;
 use crate::sources::database::{self, ReplayableLog};
 use crate::sources::replay::PublishHistory;
 use crate::sources::{SourceError, TimeRange};
-use crate::supervisor::replay::{PastEventSelection, ReplayOrigin};
 
 pub(in crate::cli) const KEEP_THE_LOG: &str = "PostgreSQL keeps no log of published events for this pipeline: add `replay: {keep: 24h}` to \
                             `spec`, so that later events can be read again";

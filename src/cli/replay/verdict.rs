@@ -10,9 +10,9 @@ use super::gaps::{CoverageReport, RangeCoverageGaps};
 use crate::cli::shared::output::print_and_report_write_error;
 use crate::cli::{FAILURE, SUCCESS};
 use crate::processors::DeadLetteredEvents;
+use crate::readers::replay::newer_records::{MAY_ERASE_NEWER_RECORD, NewerRecordGuard};
 use crate::sources::TimeRange;
 use crate::status::Totals;
-use crate::supervisor::replay::newer_records::{MAY_ERASE_NEWER_RECORD, NewerRecordGuard};
 
 pub(super) struct ReplaySummary {
     pub(super) gaps: RangeCoverageGaps,

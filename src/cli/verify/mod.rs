@@ -22,8 +22,8 @@ use crate::config::{LoadedPipeline, Pipeline};
 use crate::model::delivery::DeliveryError;
 use crate::model::report::error_text::error_chain;
 use crate::observe::logs::{self, LogFormat};
+use crate::readers::scan::ScanError;
 use crate::sources::SourceError;
-use crate::supervisor::replay::scan::ScanError;
 use rehearsal::RehearsalArguments;
 
 pub(super) use past::kept_rows::find_kept_rows_in_target;

@@ -6,7 +6,7 @@ use crate::config::CommitPolicy;
 use crate::model::position::Position;
 
 /// The index of a sink in its pipeline. The leading sink has index 0.
-pub(in crate::supervisor) type SinkIndex = usize;
+pub(crate) type SinkIndex = usize;
 
 /// The batches of one session that do not satisfy the commit policy yet.
 #[derive(Debug)]

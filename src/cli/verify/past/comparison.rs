@@ -19,8 +19,8 @@ use crate::config::Pipeline;
 use crate::model::delivery::DeliveryError;
 use crate::model::receipt::SchemaStamps;
 use crate::model::record::{OrderingKey, REPLAYED_AT, Record};
+use crate::readers::scan::{ScanOutcome, ScannedEvent};
 use crate::sinks::read_back::{ReadPurpose, StartTimeByTopic, TargetReader, UnverifiableRange};
-use crate::supervisor::replay::scan::{ScanOutcome, ScannedEvent};
 
 const UNRECOGNISABLE_ROW: &str = "its record has no id that the row tells: verify from the log";
 const AMBIGUOUS: &str = "other events have an equal record, and not all are there: verify without --id and --where";

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use crate::cli::dlq::given_up::{has_given_up_events_file, with_given_up_events_store};
 use crate::cli::dlq::{DlqError, read_unreplayed_from_store};
 use crate::config::Pipeline;
+use crate::readers::scan::{ScanOutcome, ScannedEvent};
 use crate::stores::dead_letters::ListedDeadLetter;
-use crate::supervisor::replay::scan::{ScanOutcome, ScannedEvent};
 
 /// A description of each dead letter.
 #[derive(Default)]

@@ -10,8 +10,8 @@ use crate::cli::verify::VerifyError;
 use crate::config::Pipeline;
 use crate::model::receipt::{RowFingerprint, SchemaStamps};
 use crate::model::report::error_text::error_chain;
-use crate::supervisor::replay::PastEventSelection;
-use crate::supervisor::replay::scan::{EventScan, ScanOutcome};
+use crate::readers::past_events::PastEventSelection;
+use crate::readers::scan::{EventScan, ScanOutcome};
 
 /// `take` gets the table, the print and the schemas of each row whose record the target has.
 ///

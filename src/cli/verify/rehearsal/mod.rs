@@ -21,8 +21,8 @@ use crate::cli::shared::progress::ProgressBar;
 use crate::config::Pipeline;
 use crate::config::syntax::quantity::parse_duration;
 use crate::model::report::error_text::error_chain;
+use crate::readers::scan::{EventScan, ScanOutcome, ScannedEvent};
 use crate::sinks::read_back::{ReadPurpose, StartTimeByTopic, TargetReader, UnverifiableCause};
-use crate::supervisor::replay::scan::{EventScan, ScanOutcome, ScannedEvent};
 use pairing::RecordPairing;
 use report::RehearsalReport;
 

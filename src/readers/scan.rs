@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::{PastEventSelection, ReplayOrigin, backfill_fraction_done, pipeline_for_replay};
+use super::direct_source::{DirectSource, ReadUntil, SourcePlan};
+use super::isolation::pipeline_without_side_effects;
+use super::past_events::{PastEventSelection, ReplayOrigin, pipeline_for_replay};
 use crate::clients::schema_registry::{RegistryError, SchemaFetcher};
 use crate::config::{ErrorPolicies, ErrorPolicy, Pipeline, ProcessorConfig};
 use crate::model::event::ChangeEvent;
@@ -17,8 +19,6 @@ use crate::model::skip::SkipReason;
 use crate::processors::{EventProblem, ProcessError, ProcessOutcome, ProcessorChain};
 use crate::sources::SourceError;
 use crate::sources::database::{self, TemporaryPublication, TemporaryReaderStart};
-use crate::supervisor::direct_source::{DirectSource, ReadUntil, SourcePlan};
-use crate::supervisor::tail::pipeline_without_side_effects;
 
 const COMMAND: &str = "verify";
 const REGISTRY_PATIENCE: Duration = Duration::from_secs(30);
@@ -253,4 +253,10 @@ impl EventScan {
         }
         self.last_unpublished_row != Some(row.identity)
     }
+}
+
+/// `None` for a position in the log, and until the rows are counted.
+fn backfill_fraction_done(position: &Position) -> Option<f64> {
+    let backfill = position.backfill_position()?;
+    Some(backfill.rows as f64 / backfill.total?.max(1) as f64)
 }

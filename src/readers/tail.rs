@@ -6,23 +6,18 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-use super::parts::PartsFactory;
-use super::pipeline_sink::PipelineSink;
-use super::several_sinks::sink_progress::SinkIndex;
-use super::{PipelineError, Supervisor};
-use crate::config::{
-    CheckpointConfig, CommitPolicy, DeadLetterConfig, DeadLetterStorage, ErrorPolicy, OversizedDeadLetter, Pipeline,
-    SchemaRegistration,
-};
+use super::isolation::{pipeline_without_side_effects, unique_reader_identity};
+use crate::config::{DeadLetterConfig, DeadLetterStorage, ErrorPolicy, OversizedDeadLetter, Pipeline};
 use crate::model::acks::Acks;
 use crate::model::position::Position;
 use crate::sinks::{AnySink, SinkError, SinkFactory};
 use crate::sources::backfill::BackfillPurpose;
 use crate::sources::database::{self, SourceFactory, TemporaryReaderStart};
-use crate::sources::{LogChannel, PipelineIdentity, RecoveryOverride, SourceError, SourceOptions};
+use crate::sources::{LogChannel, SourceError, SourceOptions};
 use crate::status::PipelineStatus;
-use crate::stores::audit::AuditHandle;
-use crate::stores::checkpoints::{CheckpointError, CheckpointStore};
+use crate::stores::checkpoints::CheckpointError;
+use crate::supervisor::without_checkpoint::{NullCheckpointStore, run_without_checkpoint};
+use crate::supervisor::{PartsFactory, PipelineError, SinkIndex, new_pipeline_status};
 
 /// Prints new events until stopped. `closed` is cancelled when the reader of standard output goes away, which is not a
 /// failure.
@@ -42,7 +37,7 @@ pub(crate) async fn print_new_events(
         return Ok(());
     };
     let publication = created?;
-    let status = crate::supervisor::new_pipeline_status(&pipeline);
+    let status = new_pipeline_status(&pipeline);
     let parts = TailParts {
         from: None,
         source: SourceFactory::new(
@@ -62,75 +57,11 @@ pub(crate) async fn print_new_events(
     ended
 }
 
-/// An identity with a unique name, because the real pipeline may be running and holding its own lock.
-pub(super) fn unique_reader_identity(pipeline: &Pipeline, command: &str) -> PipelineIdentity {
-    let name = format!("{} {command} {:08x}", pipeline.name, rand::random::<u32>());
-    PipelineIdentity::for_temporary_reader(name, pipeline)
-}
-
-/// Runs a pipeline that has no audit log, and whose parts store no position. With `once`, it ends at the end of the log.
-pub(super) async fn run_without_checkpoint(
-    parts: impl PartsFactory<Store = NullCheckpointStore>,
-    pipeline: Pipeline,
-    status: &Arc<PipelineStatus>,
-    once: bool,
-    stop: CancellationToken,
-) -> Result<(), PipelineError> {
-    let supervisor = Supervisor {
-        parts: Arc::new(parts),
-        sinks: PipelineSink::all_from_pipeline(&pipeline, status),
-        pipeline,
-        once,
-        recovery: RecoveryOverride::Nothing,
-        audit: AuditHandle::default(),
-        status: Arc::clone(status),
-        stop,
-    };
-    supervisor.run().await
-}
-
-/// Builds a pipeline without side effects from the settings that shape the leading sink's records.
-pub(super) fn pipeline_without_side_effects(
-    mut pipeline: Pipeline,
-    command: &str,
-    start: &TemporaryReaderStart,
-) -> Pipeline {
-    pipeline.sink.disable_exactly_once();
-    pipeline.set_schema_registration(SchemaRegistration::Simulated);
-    // Every field is named, so that the compiler asks whether a visit needs a new feature.
-    Pipeline {
-        name: pipeline.name,
-        tenant: pipeline.tenant,
-        labels: pipeline.labels,
-        annotations: pipeline.annotations,
-        source: database::config_for_temporary_reader(pipeline.source, command, start),
-        processors: pipeline.processors,
-        sink: pipeline.sink,
-        errors: pipeline.errors,
-        delivery: pipeline.delivery,
-        restart: pipeline.restart,
-        dead_letter: pipeline
-            .dead_letter
-            .map(|config| DeadLetterConfig { notify: None, ..config }),
-        // A visit only reads these three settings, and starts no task for them.
-        backfill: pipeline.backfill,
-        existing_rows: pipeline.existing_rows,
-        cleanup: pipeline.cleanup,
-        settings_checksum: pipeline.settings_checksum,
-        further_sinks: Vec::new(),
-        // A quorum needs the other sinks.
-        commit_policy: CommitPolicy::Required,
-        audit: None,
-        dispatches: None,
-        checkpoint: CheckpointConfig::File,
-    }
-}
-
 /// Prints the events from the checkpoint to the present end of the log. An event that an error policy halts at is printed
 /// as a dead letter.
 ///
 /// # Errors
-/// As [`tail`].
+/// As [`print_new_events`].
 pub(crate) async fn print_pending_events(
     pipeline: Pipeline,
     mut checkpoint: Position,
@@ -152,7 +83,7 @@ pub(crate) async fn print_pending_events(
         notify: None,
     });
     let (status, identity) = (
-        super::new_pipeline_status(&pipeline),
+        new_pipeline_status(&pipeline),
         unique_reader_identity(&pipeline, "tail"),
     );
     if pipeline.source.server_keeps_position() {
@@ -192,20 +123,5 @@ impl PartsFactory for TailParts {
 
     async fn run_source(&self, options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {
         self.source.run(options, log).await
-    }
-}
-
-/// A checkpoint store that stores nothing. It holds the position to start from, if there is one.
-pub(super) struct NullCheckpointStore(pub(super) Option<Position>);
-
-impl CheckpointStore for NullCheckpointStore {
-    const IS_DURABLE: bool = false;
-
-    async fn load(&mut self) -> Result<Option<Position>, CheckpointError> {
-        Ok(self.0.clone())
-    }
-
-    async fn save(&mut self, _position: &Position) -> Result<(), CheckpointError> {
-        Ok(())
     }
 }

@@ -6,7 +6,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::tail::unique_reader_identity;
+use super::isolation::unique_reader_identity;
 use crate::config::Pipeline;
 use crate::model::batch::LogBatch;
 use crate::model::position::Position;
@@ -15,6 +15,7 @@ use crate::sources::database::SourceFactory;
 use crate::sources::replay::ReplayFilter;
 use crate::sources::{BatchSender, LogChannel, RecoveryOverride, SourceError, SourceOptions, StartPositionSource};
 use crate::status::{PipelineStatus, SourceStatus};
+use crate::supervisor::new_pipeline_status;
 
 /// How a source reads the wanted events.
 pub(super) struct SourcePlan {
@@ -52,7 +53,7 @@ impl DirectSource {
     /// `reader` must be a pipeline without side effects.
     pub(super) fn start(reader: &Pipeline, command: &str, plan: SourcePlan, until: ReadUntil) -> Self {
         let ((sender, batches), (confirming, confirmed)) = (mpsc::channel(1), watch::channel(None));
-        let status = super::new_pipeline_status(reader);
+        let status = new_pipeline_status(reader);
         let mut log = LogChannel {
             batches: BatchSender::new(sender, plan.from),
             confirmed,

@@ -1,7 +1,7 @@
 //! Reads the log after a pipeline's checkpoint, beside the pipeline. Those events are still on their way.
 
 use super::direct_source::{DirectSource, ReadUntil, SourcePlan};
-use super::tail::pipeline_without_side_effects;
+use super::isolation::pipeline_without_side_effects;
 use crate::config::Pipeline;
 use crate::model::batch::LogBatch;
 use crate::model::position::Position;

@@ -2,56 +2,37 @@
 //! and saves no checkpoint.
 
 pub(crate) mod newer_records;
-pub(crate) mod scan;
 mod sink;
 
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-use super::PipelineError;
 use super::direct_source::SourcePlan;
-use super::parts::PartsFactory;
-use super::several_sinks::sink_progress::SinkIndex;
-use super::tail::{NullCheckpointStore, pipeline_without_side_effects, run_without_checkpoint, unique_reader_identity};
-use crate::config::pipeline::BrokenRuleAction;
-use crate::config::{ErrorPolicy, Pipeline, ProcessorConfig, SchemaRegistration};
+use super::isolation::unique_reader_identity;
+use super::past_events::{PastEventSelection, pipeline_for_replay};
+use crate::config::{Pipeline, SchemaRegistration};
 use crate::model::acks::Acks;
-use crate::model::position::{BackfillPosition, Position};
-use crate::processors::{DeadLetteredEvents, ProcessorChain, WantedEventIds};
+use crate::model::position::Position;
+use crate::processors::{DeadLetteredEvents, ProcessorChain};
 use crate::sinks::{SinkError, SinkFactory};
-use crate::sources::backfill::{BackfillPurpose, RowReplay};
-use crate::sources::cleanup::KeptRowSet;
-use crate::sources::database::{SourceFactory, TemporaryReaderStart};
-use crate::sources::replay::{PublishHistory, PublishedRange, ReplayFilter, SharedReplayFindings};
-use crate::sources::{LogChannel, SourceError, SourceOptions, TimeRange};
+use crate::sources::database::SourceFactory;
+use crate::sources::replay::ReplayFilter;
+use crate::sources::{LogChannel, SourceError, SourceOptions};
 use crate::status::{PipelineStatus, Totals};
 use crate::stores::checkpoints::CheckpointError;
 use crate::stores::delivered::DeliveryNotes;
+use crate::supervisor::without_checkpoint::{NullCheckpointStore, run_without_checkpoint};
+use crate::supervisor::{PartsFactory, PipelineError, SinkIndex, new_pipeline_status};
 use newer_records::{NewerRecordGuard, ReplayedTopics, warn_if_newer_records_may_be_erased};
 use sink::{ReplayRecordChanges, ReplaySink};
 
 /// The time between two reports of the progress.
 const REPORT: Duration = Duration::from_millis(200);
-
-/// A choice among a pipeline's earlier events.
-#[derive(Debug, Clone)]
-pub(crate) struct PastEventSelection {
-    pub(crate) times: TimeRange,
-    /// Each field with the text that it must have.
-    pub(crate) conditions: Vec<(String, String)>,
-    /// `None` if any id is wanted.
-    pub(crate) ids: Option<Arc<WantedEventIds>>,
-    pub(crate) origin: ReplayOrigin,
-    /// The pipeline's checkpoint. Later events are not published yet.
-    pub(crate) published: Position,
-    pub(crate) past: PublishHistory,
-    pub(crate) tally: SharedReplayFindings,
-}
 
 /// The events to replay, and where they go.
 pub(crate) struct ReplayRequest {
@@ -75,23 +56,6 @@ pub(crate) struct ReplayProgress {
     pub(crate) fraction: Option<f64>,
 }
 
-/// Where a replay finds its events.
-#[derive(Debug, Clone)]
-pub(crate) enum ReplayOrigin {
-    /// The log that the server has kept.
-    Log(TemporaryReaderStart),
-    /// The rows that the outbox tables still have.
-    Rows {
-        time_column: Option<String>,
-        order_by: Vec<String>,
-        /// See [`RowReplay`] for these two.
-        cleaned_until_us: i64,
-        takes_every_row: bool,
-        /// `None` unless only the rows that the clean-up keeps are wanted.
-        kept: Option<Arc<KeptRowSet>>,
-    },
-}
-
 /// Replays the events for the pipeline's leading sink. Returns the counts.
 ///
 /// # Errors
@@ -112,7 +76,7 @@ pub(crate) async fn replay(
     if request.to.is_some() {
         pipeline.set_dummy_destinations();
     }
-    let status = crate::supervisor::new_pipeline_status(&pipeline);
+    let status = new_pipeline_status(&pipeline);
     let SourcePlan { purpose, from, filter } = events.plan_source(&pipeline);
     let (topics, new_topics) = ReplayedTopics::channel();
     let warning = stop
@@ -159,99 +123,6 @@ pub(crate) async fn replay(
                 .or(of_log),
         });
     }
-}
-
-/// `None` for a position in the log, and until the rows are counted.
-fn backfill_fraction_done(position: &Position) -> Option<f64> {
-    let backfill = position.backfill_position()?;
-    Some(backfill.rows as f64 / backfill.total?.max(1) as f64)
-}
-
-impl PastEventSelection {
-    fn plan_source(&self, pipeline: &Pipeline) -> SourcePlan {
-        let (times, past, tally) = (self.times, self.past.clone(), self.tally.clone());
-        match &self.origin {
-            ReplayOrigin::Rows {
-                time_column,
-                order_by,
-                cleaned_until_us,
-                takes_every_row,
-                kept,
-            } => {
-                // A backfill leaves out the rows that the log has after its position, and those are the unpublished ones.
-                let from = BackfillPosition::before_first_row(self.published.log_position().into());
-                let rows = RowReplay {
-                    times,
-                    time_column: time_column.clone(),
-                    order_by: order_by.clone(),
-                    past,
-                    cleaned_until_us: *cleaned_until_us,
-                    takes_every_row: *takes_every_row,
-                    backfill: pipeline.backfill.clone(),
-                    tally,
-                };
-                SourcePlan {
-                    purpose: BackfillPurpose::Replay(Box::new(rows)),
-                    from: Some(Position::Backfill(Box::new(from))),
-                    filter: kept.clone().map(ReplayFilter::Kept),
-                }
-            }
-            ReplayOrigin::Log(_) => {
-                let range = PublishedRange::new(times, self.published.clone(), past, tally);
-                SourcePlan {
-                    purpose: BackfillPurpose::None,
-                    from: None,
-                    filter: Some(ReplayFilter::Log(Box::new(range))),
-                }
-            }
-        }
-    }
-
-    fn create_processor_chain(&self, pipeline: &Pipeline, refused: Option<Arc<DeadLetteredEvents>>) -> ProcessorChain {
-        // The checkpoint's choice gives an event the id of its first delivery.
-        let bare_ids = self
-            .published
-            .reader_identity()
-            .map(|read_by| OnceLock::from(read_by.history.bare_ids.clone()));
-        let chain = ProcessorChain::with_event_metadata(pipeline, Arc::new(bare_ids.unwrap_or_default()));
-        chain.with_replay_filter(pipeline, &self.conditions, self.ids.clone(), refused)
-    }
-}
-
-/// Changes the pipeline so that it reads the wanted events, and stores nothing.
-fn pipeline_for_replay(pipeline: Pipeline, command: &str, origin: &ReplayOrigin) -> Pipeline {
-    let start = match origin {
-        ReplayOrigin::Log(start) => start,
-        ReplayOrigin::Rows { .. } => &TemporaryReaderStart::Checkpoint,
-    };
-    let mut pipeline = pipeline_without_side_effects(pipeline, command, start);
-    // A replay stores nothing. It counts the events that fail.
-    pipeline.dead_letter = None;
-    let errors = &mut pipeline.errors;
-    for policy in [&mut errors.invalid, &mut errors.unroutable, &mut errors.rejected] {
-        if *policy == ErrorPolicy::DeadLetter {
-            *policy = ErrorPolicy::Skip;
-        }
-    }
-    let has_holes = matches!(origin, ReplayOrigin::Rows { kept: Some(_), .. });
-    for processor in &mut pipeline.processors {
-        let ProcessorConfig::Validate(validate) = processor else {
-            continue;
-        };
-        if let Some(rule) = validate.sequence.as_mut().filter(|_| has_holes) {
-            rule.on_gap = BrokenRuleAction::Ignore;
-        }
-        let of_sequence = validate
-            .sequence
-            .iter_mut()
-            .flat_map(|rule| [&mut rule.on_repeat, &mut rule.on_gap, &mut rule.on_backwards]);
-        // Only a dead letter has kept an event from the target while the checkpoint passed it.
-        let actions = of_sequence.chain(validate.unique.iter_mut().map(|rule| &mut rule.on_conflict));
-        actions
-            .filter(|action| **action != BrokenRuleAction::DeadLetter)
-            .for_each(|action| *action = BrokenRuleAction::Ignore);
-    }
-    pipeline
 }
 
 struct ReplayParts {
