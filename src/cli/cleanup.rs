@@ -11,6 +11,7 @@ use super::position::{PositionError, peek_checkpoint};
 use super::shared::output::{print_and_report_write_error, print_json};
 use super::shared::pipeline_choice::OnePipelineArguments;
 use super::shared::progress::ProgressBar;
+use super::shared::signals::stop_on_signals;
 use crate::config::{LoadedPipeline, Pipeline};
 use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
@@ -144,8 +145,7 @@ impl CleanupArguments {
             let mut bar = ProgressBar::new("rows deleted");
             let show_progress = move |count| bar.update(count, Some(count as f64 / rows as f64));
             let stop = CancellationToken::new();
-            let _signals =
-                AbortOnDropHandle::new(super::run::stop_on_signals(stop.clone()).map_err(CleanupError::Signals)?);
+            let _signals = AbortOnDropHandle::new(stop_on_signals(stop.clone()).map_err(CleanupError::Signals)?);
             deleted = manual_cleanup.delete_scanned_old_rows(&stop, show_progress).await?;
             self.print_unless_json(format!("deleted {deleted} rows\n"));
             if deleted < rows {

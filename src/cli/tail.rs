@@ -6,7 +6,9 @@ use std::process::ExitCode;
 use clap::Args;
 use tokio_util::sync::CancellationToken;
 
-use super::shared::pipeline_choice::OnePipelineArguments;
+use super::position::peek_checkpoint;
+use super::shared::pipeline_choice::{OnePipelineArguments, narrow_pipeline_to_sink};
+use super::shared::signals::stop_on_signals;
 use crate::config::Pipeline;
 use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
@@ -51,8 +53,7 @@ pub(super) fn run(arguments: &TailArguments) -> ExitCode {
             false => None,
         };
         let stop = CancellationToken::new();
-        let signals =
-            super::run::stop_on_signals(stop.clone()).map_err(|error| format!("cannot listen for signals: {error}"))?;
+        let signals = stop_on_signals(stop.clone()).map_err(|error| format!("cannot listen for signals: {error}"))?;
         let tailed = match checkpoint {
             Some(checkpoint) => {
                 Box::pin(tail::print_pending_events(
@@ -87,7 +88,7 @@ pub(super) fn run(arguments: &TailArguments) -> ExitCode {
 }
 
 async fn read_log_checkpoint(pipeline: &Pipeline, state_dir: &Path) -> Result<Position, String> {
-    let saved = super::position::peek_checkpoint(pipeline, state_dir).await;
+    let saved = peek_checkpoint(pipeline, state_dir).await;
     match saved.map_err(|error| error_chain(&error))? {
         None => Err("the pipeline has no checkpoint: check --state-dir".to_owned()),
         Some(saved) if saved.backfill_position().is_some() => Err(format!(
@@ -95,15 +96,4 @@ async fn read_log_checkpoint(pipeline: &Pipeline, state_dir: &Path) -> Result<Po
         )),
         Some(saved) => Ok(saved),
     }
-}
-
-pub(super) fn narrow_pipeline_to_sink(pipeline: Pipeline, id: Option<&str>) -> Result<Pipeline, String> {
-    let Some(id) = id else { return Ok(pipeline) };
-    let found = pipeline
-        .single_sink_pipelines()
-        .find(|pipeline| pipeline.sink.id() == id);
-    found.ok_or_else(|| {
-        let ids: Vec<&str> = pipeline.sinks().map(|sink| sink.id()).collect();
-        format!("--sink {id}: expected one of the file's sinks ({})", ids.join(", "))
-    })
 }

@@ -95,6 +95,7 @@ const MOVED: &[(&str, &str)] = &[
     ("cli::progress", "cli::shared::progress"),
     ("supervisor::replay", "readers::replay"),
     ("supervisor::tail", "readers::tail"),
+    ("cli::run::signals", "cli::shared::signals"),
 ];
 
 /// Switches off the logs of client libraries, unless a filter names them. They repeat tailpost's own messages, and at

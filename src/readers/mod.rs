@@ -3,6 +3,7 @@
 //! A reader has its own connection, and saves no checkpoint. So the pipeline may be running.
 
 mod direct_source;
+pub(crate) mod id_list;
 mod isolation;
 pub(crate) mod past_events;
 pub(crate) mod replay;

@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 
 use super::row_dry_run::ExampleRecord;
 use crate::cli::shared::output::{
-    colour_by_level, escape_control_chars, print_and_report_write_error, stdout_shows_colours,
+    colour_by_level, escape_control_chars, format_count_with_noun, print_and_report_write_error, stdout_shows_colours,
 };
 use crate::config::LoadedPipeline;
 use crate::model::record::Record;
@@ -203,10 +203,6 @@ impl CheckReport {
     fn colour_by_level(&self, verdict: FindingLevel, text: &str) -> String {
         colour_by_level(text, self.has_colours.then_some(verdict))
     }
-}
-
-pub(super) fn format_count_with_noun(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 #[cfg(test)]

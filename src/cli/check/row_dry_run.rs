@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::schemas::ReadOnlySchemaFetcher;
+use crate::cli::shared::output::format_count_with_noun;
 use crate::clients::schema_registry::RegistryError;
 use crate::config::syntax::template::column_of_path;
 use crate::config::{ErrorPolicy, Pipeline, ProcessorConfig, SinkConfig};
@@ -210,7 +211,7 @@ impl ProcessedRows {
         let tried = format!(
             "{} tried ({choice}), {}",
             rows.count,
-            super::report::format_count_with_noun(self.records.len(), "record")
+            format_count_with_noun(self.records.len(), "record")
         );
         let halting = self
             .errors

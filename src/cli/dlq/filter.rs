@@ -3,9 +3,8 @@
 use std::time::SystemTime;
 
 use clap::{Args, ValueEnum};
-use jiff::Timestamp;
 
-use crate::config::syntax::quantity::{DURATION, parse_duration};
+use crate::cli::shared::option_values::parse_time_argument;
 use crate::model::time::calendar::format_rfc3339_millis;
 use crate::stores::dead_letters::{ListedDeadLetter, StoredDeadLetter};
 
@@ -101,19 +100,6 @@ impl DlqFilterArguments {
         }
         letters.truncate(self.limit.unwrap_or(usize::MAX));
     }
-}
-
-/// The error for a text that is neither a timestamp nor a duration.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("expected a time such as 2026-11-28T05:17:01Z, or an age, which is {DURATION}")]
-pub(in crate::cli) struct ParseTimeError;
-
-pub(in crate::cli) fn parse_time_argument(text: &str) -> Result<SystemTime, ParseTimeError> {
-    if let Some(back) = parse_duration(text) {
-        return SystemTime::now().checked_sub(back).ok_or(ParseTimeError);
-    }
-    let timestamp: Timestamp = text.parse().map_err(|_| ParseTimeError)?;
-    timestamp.try_into().map_err(|_| ParseTimeError)
 }
 
 #[cfg(test)]
@@ -262,21 +248,5 @@ mod tests {
         assert_eq!(chosen(Some(YesNo::Yes), None), "2");
         assert_eq!(chosen(Some(YesNo::No), Some(2)), "13");
         assert_eq!(chosen(None, Some(9)), "1234");
-    }
-
-    #[test]
-    fn a_time_argument_is_a_timestamp_or_a_duration_before_now() {
-        assert_eq!(
-            parse_time_argument("1970-01-01T00:00:05Z"),
-            Ok(UNIX_EPOCH + Duration::from_secs(5))
-        );
-        assert_eq!(
-            parse_time_argument("1970-01-01T01:00:05+01:00"),
-            Ok(UNIX_EPOCH + Duration::from_secs(5))
-        );
-        assert!(parse_time_argument("2h").is_ok_and(|moment| moment < SystemTime::now()));
-        for text in ["", "yesterday", "2026-11-28", "-2h"] {
-            assert_eq!(parse_time_argument(text), Err(ParseTimeError), "{text}");
-        }
     }
 }

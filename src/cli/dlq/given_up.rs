@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::cli::position::{PositionError, peek_checkpoint};
-use crate::cli::run::stop_on_signals;
+use crate::cli::shared::signals::stop_on_signals;
 use crate::config::{
     DeadLetterConfig, DeadLetterFile, DeadLetterStorage, LoadedPipeline, OversizedDeadLetter, Pipeline,
 };

@@ -29,8 +29,6 @@ use crate::observe::logs::LogFormat;
 use crate::stores::dead_letters::DeadLetterId;
 use crate::stores::state_files::StateFileKind;
 
-pub(super) use filter::parse_time_argument;
-
 pub(super) use error::DlqError;
 use filter::DlqFilterArguments;
 use letter_store::OpenedDeadLetters;

@@ -26,6 +26,7 @@ use super::sender::{ReplayDelivery, ReplaySender};
 use crate::cli;
 use crate::cli::shared::output;
 use crate::cli::shared::progress::ProgressBar;
+use crate::cli::shared::signals::stop_on_signals;
 use crate::config::syntax::quantity::{DURATION, parse_duration};
 use crate::config::{DispatchOutputConfig, Pipeline, SchemaRegistration, SinkConfig};
 use crate::model::dead_letter::dead_letter_headers;
@@ -167,7 +168,7 @@ pub(super) async fn run(
     let mut replayer = DeadLetterReplayer::new(pipeline, stored, arguments)?;
     let mut result = Ok(());
     let stop = CancellationToken::new();
-    let _signals = AbortOnDropHandle::new(cli::run::stop_on_signals(stop.clone()).map_err(DlqError::Signals)?);
+    let _signals = AbortOnDropHandle::new(stop_on_signals(stop.clone()).map_err(DlqError::Signals)?);
     for (done, ListedDeadLetter { id, letter, .. }) in (0..).zip(&letters) {
         if stop.is_cancelled() {
             result = Err(DlqError::Stopped);

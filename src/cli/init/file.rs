@@ -5,6 +5,7 @@ use std::path::Path;
 
 use super::InitArguments;
 use super::error::InitError;
+use super::placeholder::{format_placeholder, text_node_with_dollars_escaped};
 use super::processor::ProcessorPlan;
 use super::target::{SinkTarget, SinkType};
 use super::variable::SecretVariable;
@@ -158,15 +159,6 @@ fn type_and_config_mapping(kind: &str, config: YamlMapping) -> YamlMapping {
     };
     mapping.set("config", config, "");
     mapping
-}
-
-/// A text in which the reader of the file finds no placeholder.
-pub(super) fn text_node_with_dollars_escaped(text: &str) -> YamlNode {
-    YamlNode::text(text.replace('$', "$$"))
-}
-
-pub(super) fn format_placeholder(name: &str) -> String {
-    format!("${{{name}}}")
 }
 
 /// A name that differs for each outbox and target, because two pipelines with one name would share a slot.

@@ -7,6 +7,7 @@ mod error;
 mod field;
 mod file;
 mod mapping;
+mod placeholder;
 mod processor;
 mod report;
 mod table_choice;

@@ -3,8 +3,8 @@
 use super::dialogue::{UserDialogue, quoted_list};
 use super::error::InitError;
 use super::field::{ColumnChoice, EventField, matches_any_ignoring_affixes};
-use super::file::{format_placeholder, text_node_with_dollars_escaped};
 use super::mapping::ColumnMapping;
+use super::placeholder::{format_placeholder, text_node_with_dollars_escaped};
 use super::table_choice::{has_columns, recognize_library_layout};
 use super::target::{SinkTarget, SinkType};
 use super::{InitArguments, topic, warnings};

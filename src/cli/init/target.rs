@@ -1,7 +1,7 @@
 //! Reads `--to`, and gives the keys of the sink.
 
 use super::error::InitError;
-use super::file::text_node_with_dollars_escaped;
+use super::placeholder::text_node_with_dollars_escaped;
 use super::variable::SecretVariable;
 use crate::convert::yaml::{YamlMapping, YamlNode};
 

@@ -6,8 +6,8 @@ use std::collections::HashSet;
 
 use super::dialogue::UserDialogue;
 use super::field::EventField;
-use super::file::{format_placeholder, text_node_with_dollars_escaped};
 use super::mapping::ColumnMapping;
+use super::placeholder::{format_placeholder, text_node_with_dollars_escaped};
 use super::target::SinkType;
 use crate::config::syntax::route::compile_anchored;
 use crate::convert::yaml::{YamlMapping, YamlNode};

@@ -10,6 +10,7 @@ use secrecy::{ExposeSecret, SecretString};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use crate::cli::shared::option_values::parse_token;
 use crate::cli::shared::pipeline_choice::quoted_list;
 use crate::clients::http;
 use crate::config::syntax::url::{PORT_AS_HOST, host_is_port_number};
@@ -256,14 +257,6 @@ async fn require_success_status(url: Url, answer: Result<Response, reqwest::Erro
 pub(crate) fn block_on<T>(work: impl Future<Output = T>) -> Result<T, ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     Ok(runtime.map_err(crate::cli::report_runtime_error)?.block_on(work))
-}
-
-/// Parses a bearer token, and accepts only characters that are valid in an HTTP header.
-pub(crate) fn parse_token(text: &str) -> Result<SecretString, &'static str> {
-    let is_plain = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
-    is_plain
-        .then(|| SecretString::from(text))
-        .ok_or("expected a token of visible ASCII characters without spaces")
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! The commands that talk to a running `tailpost run`.
 
 pub(super) mod alert;
-pub(super) mod client;
+mod client;
 pub(super) mod give_up;
 pub(super) mod pause;
 pub(super) mod reload;

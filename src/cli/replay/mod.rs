@@ -1,9 +1,6 @@
 //! `tailpost replay`: sends events that a pipeline has published once more, while the pipeline goes on.
 
 mod evidence;
-pub(super) mod gaps;
-pub(super) mod id_list;
-pub(super) mod selection;
 mod verdict;
 
 use std::process::ExitCode;
@@ -16,9 +13,12 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::dlq::{DlqError, read_dead_lettered_events};
-use super::position::PositionError;
-use super::shared::pipeline_choice::OnePipelineArguments;
+use super::position::{PositionError, peek_checkpoint};
+use super::shared::coverage_gaps::{CommandVerbForms, RangeCoverageGaps};
+use super::shared::event_selection::{EventSelection, ReplayFrom};
+use super::shared::pipeline_choice::{OnePipelineArguments, narrow_pipeline_to_sink};
 use super::shared::progress::ProgressBar;
+use super::shared::signals::stop_on_signals;
 use crate::config::syntax::url::{PORT_AS_HOST, host_is_port_number};
 use crate::config::{LoadedPipeline, Pipeline, SinkConfig};
 use crate::model::position::Position;
@@ -36,8 +36,6 @@ use crate::sources::{LogEnd, SourceError};
 use crate::status::Totals;
 use crate::supervisor::{PipelineError, new_pipeline_status};
 use evidence::ReplayEvidence;
-use gaps::{CommandVerbForms, RangeCoverageGaps};
-use selection::{EventSelection, ReplayFrom};
 use verdict::ReplaySummary;
 
 const WORDS: CommandVerbForms = CommandVerbForms {
@@ -123,8 +121,7 @@ impl ReplayArguments {
     async fn run_replay(&self, file: &LoadedPipeline) -> Result<ExitCode, ReplayError> {
         let whole = &file.pipeline;
         let selection = &self.selection;
-        let pipeline = super::tail::narrow_pipeline_to_sink(whole.clone(), selection.sink.as_deref())
-            .map_err(ReplayError::Usage)?;
+        let pipeline = narrow_pipeline_to_sink(whole.clone(), selection.sink.as_deref()).map_err(ReplayError::Usage)?;
         self.warn_or_fail_if_sinks_left_out(&pipeline)
             .map_err(ReplayError::Usage)?;
         let place = selection
@@ -254,7 +251,7 @@ impl ReplayArguments {
     ) -> Result<Totals, ReplayError> {
         let mut bar = ProgressBar::new(if self.dry_run { "events counted" } else { "events sent" });
         let stop = CancellationToken::new();
-        let signals = super::run::stop_on_signals(stop.clone()).map_err(ReplayError::Signals)?;
+        let signals = stop_on_signals(stop.clone()).map_err(ReplayError::Signals)?;
         let guard = request.guard.clone();
         let mut save_evidence = || {
             evidence
@@ -293,7 +290,7 @@ impl ReplayArguments {
             Instant::now() + CHECKPOINT_PATIENCE,
         );
         loop {
-            let saved = super::position::peek_checkpoint(pipeline, self.pipeline.state_dir()).await?;
+            let saved = peek_checkpoint(pipeline, self.pipeline.state_dir()).await?;
             let saved = saved.ok_or(ReplayError::NoCheckpoint)?;
             if end.is_reached_at(&saved) == Some(true) || Instant::now() >= deadline {
                 return match saved.backfill_position() {

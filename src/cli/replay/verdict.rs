@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use serde_json::json;
 
-use super::gaps::{CoverageReport, RangeCoverageGaps};
+use crate::cli::shared::coverage_gaps::{CoverageReport, RangeCoverageGaps};
 use crate::cli::shared::output::print_and_report_write_error;
 use crate::cli::{FAILURE, SUCCESS};
 use crate::processors::DeadLetteredEvents;

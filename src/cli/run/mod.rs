@@ -4,7 +4,6 @@ mod abandoned_slots;
 mod pipelines;
 mod reload_watcher;
 mod restarts;
-mod signals;
 mod systemd;
 
 use std::net::SocketAddr;
@@ -17,9 +16,10 @@ use clap::Args;
 use secrecy::SecretString;
 use tokio_util::sync::CancellationToken;
 
-use super::remote::client::parse_token;
 use super::shared::group_options::{self, GroupArguments};
+use super::shared::option_values::parse_token;
 use super::shared::pipeline_choice::PipelineListArguments;
+use super::shared::signals::stop_on_signals;
 use crate::clients::kafka::group::{GroupCluster, GroupMembership};
 use crate::clients::otlp::{CollectorEndpoint, DispatchLogExporters, OtlpError, TraceExporter};
 use crate::config::{LoadedPipeline, PipelineFiles};
@@ -33,8 +33,6 @@ use crate::observe::{http, logs};
 use crate::sources::{GivenFlag, ReadAhead};
 use crate::supervisor::RunOptions;
 use pipelines::{MonitoringSettings, RunningPipelines};
-
-pub(super) use signals::stop_on_signals;
 
 #[derive(Debug, Args)]
 pub(super) struct RunArguments {

@@ -1,7 +1,11 @@
 //! The options and the output that several commands share.
 
+pub(super) mod coverage_gaps;
+pub(super) mod event_selection;
 pub(super) mod group_options;
 pub(super) mod new_file;
+pub(super) mod option_values;
 pub(super) mod output;
 pub(super) mod pipeline_choice;
 pub(super) mod progress;
+pub(super) mod signals;

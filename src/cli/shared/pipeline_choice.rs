@@ -241,3 +241,14 @@ fn find_file_by_pipeline_name(name: &str, state_dir: &Path) -> Result<PathBuf, P
 pub(in crate::cli) fn quoted_list(items: impl Iterator<Item = impl std::fmt::Display>) -> String {
     Vec::from_iter(items.map(|item| format!("`{item}`"))).join(", ")
 }
+
+pub(in crate::cli) fn narrow_pipeline_to_sink(pipeline: Pipeline, id: Option<&str>) -> Result<Pipeline, String> {
+    let Some(id) = id else { return Ok(pipeline) };
+    let found = pipeline
+        .single_sink_pipelines()
+        .find(|pipeline| pipeline.sink.id() == id);
+    found.ok_or_else(|| {
+        let ids: Vec<&str> = pipeline.sinks().map(|sink| sink.id()).collect();
+        format!("--sink {id}: expected one of the file's sinks ({})", ids.join(", "))
+    })
+}

@@ -13,7 +13,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::shared::output::{print_and_report_write_error, print_json};
-use super::shared::pipeline_choice::{StateFolderArgument, resolve_pipeline_path};
+use super::shared::pipeline_choice::{StateFolderArgument, narrow_pipeline_to_sink, resolve_pipeline_path};
 use crate::clients::schema_registry::{RegistryFolder, RegistryFolderError};
 use crate::config::ConfigError;
 use crate::config::test_file::{TestCase, TestFile, list_test_files};
@@ -173,7 +173,7 @@ fn run_test(
 ) -> Result<(TestRun, Vec<String>), ConfigError> {
     let pipeline = match &test.sink {
         None => file.pipeline.clone(),
-        Some(sink) => super::tail::narrow_pipeline_to_sink(file.pipeline.clone(), Some(&sink.value))
+        Some(sink) => narrow_pipeline_to_sink(file.pipeline.clone(), Some(&sink.value))
             .map_err(|message| file.error_at(sink, message.trim_start_matches('-')))?,
     };
     let expected = match &test.expect {

@@ -15,9 +15,9 @@ use clap::Args;
 
 use super::dlq::DlqError;
 use super::position::PositionError;
-use super::replay::selection::EventSelection;
+use super::shared::event_selection::EventSelection;
 use super::shared::output::{escape_control_chars, print};
-use super::shared::pipeline_choice::OnePipelineArguments;
+use super::shared::pipeline_choice::{OnePipelineArguments, narrow_pipeline_to_sink};
 use crate::config::{LoadedPipeline, Pipeline};
 use crate::model::delivery::DeliveryError;
 use crate::model::report::error_text::error_chain;
@@ -125,7 +125,7 @@ pub(super) fn run(arguments: &VerifyArguments) -> ExitCode {
 
 async fn verify(arguments: &VerifyArguments, file: &LoadedPipeline) -> Result<VerifyVerdict, VerifyError> {
     let sink = arguments.selection.sink.as_deref();
-    let pipeline = super::tail::narrow_pipeline_to_sink(file.pipeline.clone(), sink).map_err(VerifyError::Usage)?;
+    let pipeline = narrow_pipeline_to_sink(file.pipeline.clone(), sink).map_err(VerifyError::Usage)?;
     match arguments.rehearsal.follow {
         true => Box::pin(rehearsal::compare_live_with_other_relay(arguments, &pipeline)).await,
         false => Box::pin(past::verify_past_time_range(arguments, file, &pipeline)).await,

@@ -10,7 +10,6 @@ use super::fate::{self, EventFate, ExplainedFate, MissingRecordEvidence, Orderin
 use super::labels::{EventLabel, EventLabelFile, EventRefusal, KeptRowLabel};
 use super::matching::{ExpectedRecord, FoundCopies, RangeMatches, TargetRecord, id_or_content_hash, match_records};
 use super::tally::FateTally;
-use crate::cli::replay::id_list::is_valid_in_id_list;
 use crate::cli::shared::progress::ProgressBar;
 use crate::cli::verify::fingerprint::{Fingerprinter, checksum};
 use crate::cli::verify::reencoder::{Reencoder, UnencodedPart};
@@ -19,6 +18,7 @@ use crate::config::Pipeline;
 use crate::model::delivery::DeliveryError;
 use crate::model::receipt::SchemaStamps;
 use crate::model::record::{OrderingKey, REPLAYED_AT, Record};
+use crate::readers::id_list::is_valid_in_id_list;
 use crate::readers::scan::{ScanOutcome, ScannedEvent};
 use crate::sinks::read_back::{ReadPurpose, StartTimeByTopic, TargetReader, UnverifiableRange};
 

@@ -19,8 +19,8 @@ use jiff::Timestamp;
 
 use super::{MOST_TOPICS, VerifyArguments, VerifyError, VerifyVerdict, print_json, print_lines};
 use crate::cli::position::peek_checkpoint;
-use crate::cli::replay::gaps::{CommandVerbForms, RangeCoverageGaps};
-use crate::cli::replay::selection::{KEEP_THE_LOG, ReplayFrom, format_shell_option};
+use crate::cli::shared::coverage_gaps::{CommandVerbForms, RangeCoverageGaps};
+use crate::cli::shared::event_selection::{KEEP_THE_LOG, ReplayFrom, format_shell_option};
 use crate::cli::shared::output::escape_control_chars;
 use crate::cli::shared::progress::ProgressBar;
 use crate::config::{ErrorPolicy, LoadedPipeline, Pipeline};

@@ -20,9 +20,9 @@ pub(in crate::cli) struct CommandVerbForms {
 
 pub(in crate::cli) struct RangeCoverageGaps {
     pub(super) words: CommandVerbForms,
-    pub(super) times: TimeRange,
+    pub(in crate::cli) times: TimeRange,
     pub(super) ids: Option<Arc<WantedEventIds>>,
-    pub(super) tally: SharedReplayFindings,
+    pub(in crate::cli) tally: SharedReplayFindings,
     failures: Vec<String>,
     notes: Vec<String>,
     /// The reasons why events of the range may be gone. They do not matter if each wanted id is found.
@@ -61,7 +61,7 @@ impl RangeCoverageGaps {
         self.doubts.push(text);
     }
 
-    pub(super) fn print_note(&mut self, text: String) {
+    pub(in crate::cli) fn print_note(&mut self, text: String) {
         complain!("note: {text}");
         self.notes.push(text);
     }

@@ -8,15 +8,15 @@ use clap::{Args, ValueEnum};
 use jiff::{RoundMode, Timestamp, TimestampRound, Unit};
 use tokio::time::sleep;
 
-use super::gaps::RangeCoverageGaps;
-use super::id_list::{listed_ids, read_id_list};
-use crate::cli::dlq::parse_time_argument;
+use super::coverage_gaps::RangeCoverageGaps;
+use super::option_values::parse_time_argument;
 use crate::config::Pipeline;
 use crate::config::syntax::quantity::format_duration;
 use crate::model::position::{FirstRun, Position, RetentionWindow};
 use crate::model::report::shell::quote_for_shell;
 use crate::model::scope::Scope;
 use crate::processors::WantedEventIds;
+use crate::readers::id_list::{listed_ids, read_id_list};
 use crate::readers::past_events::{PastEventSelection, ReplayOrigin};
 use crate::sources::cleanup::KeptRowSet;
 use crate::sources::database::{self, ReplayableLog};

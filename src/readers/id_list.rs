@@ -9,7 +9,7 @@ use encoding_rs::UTF_8;
 const MOST_MIB: u64 = 64;
 
 /// Reads the file, or standard input for `-`.
-pub(super) fn read_id_list(path: &Path) -> Result<String, String> {
+pub(crate) fn read_id_list(path: &Path) -> Result<String, String> {
     let text = match path == Path::new("-") {
         true => read_text(io::stdin()),
         false => File::open(path).and_then(read_text),
@@ -33,7 +33,7 @@ fn read_text(input: impl Read) -> io::Result<String> {
 }
 
 /// The ids, without the spaces and quotes that `psql` or `jq` put around them.
-pub(super) fn listed_ids(list: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn listed_ids(list: &str) -> impl Iterator<Item = &str> {
     let lines = list.split(['\n', '\r']).map(str::trim);
     lines
         .map(|line| {
@@ -45,7 +45,7 @@ pub(super) fn listed_ids(list: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Whether an id can be printed, and read again from a list, without a change.
-pub(in crate::cli) fn is_valid_in_id_list(id: &str) -> bool {
+pub(crate) fn is_valid_in_id_list(id: &str) -> bool {
     !id.contains(char::is_control) && listed_ids(id).eq([id])
 }
 
