@@ -7,7 +7,6 @@ use serde_json::json;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::position::{PositionError, peek_checkpoint};
 use super::shared::output::{print_and_report_write_error, print_json};
 use super::shared::pipeline_choice::OnePipelineArguments;
 use super::shared::progress::ProgressBar;
@@ -19,6 +18,7 @@ use crate::observe::logs::{self, LogFormat};
 use crate::readers::unpublished;
 use crate::sources::SourceError;
 use crate::sources::cleanup::{CleanupContext, ManualCleanup, ReplayedRowsError, ReplayedSink, UnsentRowCounts};
+use crate::stores::checkpoints::{CheckpointError, read_saved_position};
 use crate::supervisor::new_pipeline_status;
 
 #[derive(Debug, Args)]
@@ -71,7 +71,7 @@ enum CleanupError {
     #[error("cannot listen for signals")]
     Signals(#[source] std::io::Error),
     #[error(transparent)]
-    Checkpoint(#[from] PositionError),
+    Checkpoint(#[from] CheckpointError),
     #[error(transparent)]
     Source(#[from] SourceError),
     #[error(transparent)]
@@ -193,7 +193,7 @@ impl CleanupArguments {
     }
 
     async fn read_checkpoint(&self, pipeline: &Pipeline) -> Result<Position, CleanupError> {
-        match peek_checkpoint(pipeline, self.pipeline.state_dir()).await? {
+        match read_saved_position(pipeline, self.pipeline.state_dir()).await? {
             None => Err(CleanupError::NoCheckpoint),
             Some(saved) if saved.backfill_position().is_some() => Err(CleanupError::InBackfill),
             Some(saved) => Ok(saved),

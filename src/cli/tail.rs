@@ -6,7 +6,6 @@ use std::process::ExitCode;
 use clap::Args;
 use tokio_util::sync::CancellationToken;
 
-use super::position::peek_checkpoint;
 use super::shared::pipeline_choice::{OnePipelineArguments, narrow_pipeline_to_sink};
 use super::shared::signals::stop_on_signals;
 use crate::config::Pipeline;
@@ -15,6 +14,7 @@ use crate::model::report::error_text::error_chain;
 use crate::observe::logs;
 use crate::observe::logs::LogFormat;
 use crate::readers::tail;
+use crate::stores::checkpoints::read_saved_position;
 
 #[derive(Debug, Args)]
 pub(super) struct TailArguments {
@@ -88,7 +88,7 @@ pub(super) fn run(arguments: &TailArguments) -> ExitCode {
 }
 
 async fn read_log_checkpoint(pipeline: &Pipeline, state_dir: &Path) -> Result<Position, String> {
-    let saved = peek_checkpoint(pipeline, state_dir).await;
+    let saved = read_saved_position(pipeline, state_dir).await;
     match saved.map_err(|error| error_chain(&error))? {
         None => Err("the pipeline has no checkpoint: check --state-dir".to_owned()),
         Some(saved) if saved.backfill_position().is_some() => Err(format!(

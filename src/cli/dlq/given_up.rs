@@ -7,7 +7,6 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::cli::position::{PositionError, peek_checkpoint};
 use crate::cli::shared::signals::stop_on_signals;
 use crate::config::{
     DeadLetterConfig, DeadLetterFile, DeadLetterStorage, LoadedPipeline, OversizedDeadLetter, Pipeline,
@@ -15,6 +14,7 @@ use crate::config::{
 use crate::observe::give_up::{GiveUp, GivenUp};
 use crate::sources::{ReadAhead, RecoveryOverride};
 use crate::status::{PipelineStatus, PlannedGiveUp, State};
+use crate::stores::checkpoints::{CheckpointError, read_saved_position};
 use crate::stores::leftovers::has_pipeline_used_state_folder;
 use crate::stores::marks::PipelinePresence;
 use crate::stores::state_files::StateFileKind;
@@ -47,7 +47,7 @@ pub(in crate::cli) enum StoppedGiveUpError {
     #[error("cannot listen for signals")]
     Signals(#[source] std::io::Error),
     #[error(transparent)]
-    Checkpoint(#[from] PositionError),
+    Checkpoint(#[from] CheckpointError),
 }
 
 /// The pipeline with the file of given-up events as its store for dead letters. The error policies stay.
@@ -93,7 +93,7 @@ pub(in crate::cli) async fn run_pipeline_to_give_up_event(
     if PipelinePresence::is_checkpoint_file_locked(state_dir, &pipeline.name) {
         return Err(StoppedGiveUpError::Running);
     }
-    peek_checkpoint(&pipeline, state_dir)
+    read_saved_position(&pipeline, state_dir)
         .await?
         .ok_or(StoppedGiveUpError::NoCheckpoint)?;
     let is_local = pipeline

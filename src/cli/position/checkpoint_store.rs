@@ -6,13 +6,12 @@ use std::sync::Arc;
 
 use super::error::PositionError;
 use super::{CheckpointArguments, StoreKind};
-use crate::config::{CheckpointConfig, CheckpointTopic, KafkaConfig, Pipeline, SharedStorage};
+use crate::config::{CheckpointTopic, Pipeline};
 use crate::model::position::Position;
 use crate::model::report::error_text::error_chain;
 use crate::stores::checkpoints::file::FileStore;
-use crate::stores::checkpoints::kafka::{KafkaStore, WrittenBy};
-use crate::stores::checkpoints::shared::SharedCheckpointStore;
-use crate::stores::checkpoints::{AnyCheckpointStore, CheckpointError, CheckpointOwner, CheckpointStore, Document};
+use crate::stores::checkpoints::kafka::WrittenBy;
+use crate::stores::checkpoints::{CheckpointError, CheckpointLocation, CheckpointOwner, CheckpointStore, Document};
 use crate::stores::state_files::StateFileKind;
 
 /// A pipeline and the checkpoint store to use: the store in the pipeline file, unless `--store` names another.
@@ -20,13 +19,6 @@ pub(super) struct PipelineCheckpoint<'p> {
     pub(super) pipeline: &'p Pipeline,
     state_dir: &'p Path,
     place: CheckpointLocation<'p>,
-}
-
-/// The location of a checkpoint: a file, a Kafka topic or a shared store.
-pub(super) enum CheckpointLocation<'p> {
-    File,
-    Topic(&'p KafkaConfig, CheckpointTopic),
-    Shared(&'p Arc<SharedStorage>),
 }
 
 /// What an operator's command changes in a checkpoint.
@@ -42,33 +34,18 @@ pub(super) enum CheckpointChange {
 
 impl<'p> PipelineCheckpoint<'p> {
     pub(super) fn new(pipeline: &'p Pipeline, target: &'p CheckpointArguments) -> Result<Self, PositionError> {
-        Self::with_store_override(pipeline, target.pipeline.state_dir(), target.store)
-    }
-
-    /// `store` overrides the pipeline file's checkpoint store.
-    pub(super) fn with_store_override(
-        pipeline: &'p Pipeline,
-        state_dir: &'p Path,
-        store: Option<StoreKind>,
-    ) -> Result<Self, PositionError> {
-        let in_topic = |topic| {
-            Ok(CheckpointLocation::Topic(
-                pipeline.sink.as_kafka().ok_or(PositionError::NoCluster)?,
-                topic,
-            ))
-        };
-        let place: Result<_, PositionError> = match (store, &pipeline.checkpoint) {
-            (Some(StoreKind::File), _) | (None, CheckpointConfig::File) => Ok(CheckpointLocation::File),
-            (None, CheckpointConfig::Shared(place)) => Ok(CheckpointLocation::Shared(place)),
-            (Some(StoreKind::Kafka) | None, CheckpointConfig::Kafka(topic)) => in_topic(topic.clone()),
-            (Some(StoreKind::Kafka), CheckpointConfig::File | CheckpointConfig::Shared(_)) => {
-                in_topic(CheckpointTopic::default())
+        let place = match (target.store, CheckpointLocation::from_pipeline(pipeline)) {
+            (Some(StoreKind::File), _) => CheckpointLocation::File,
+            (Some(StoreKind::Kafka), CheckpointLocation::File | CheckpointLocation::Shared(_)) => {
+                let cluster = pipeline.sink.as_kafka().ok_or(PositionError::NoCluster)?;
+                CheckpointLocation::Topic(cluster, CheckpointTopic::default())
             }
+            (Some(StoreKind::Kafka) | None, configured) => configured,
         };
         Ok(Self {
             pipeline,
-            state_dir,
-            place: place?,
+            state_dir: target.pipeline.state_dir(),
+            place,
         })
     }
 
@@ -112,31 +89,7 @@ impl<'p> PipelineCheckpoint<'p> {
 
     /// Reads the last saved position without shutting out a running instance.
     pub(super) async fn peek_position(&self) -> Result<Option<Position>, CheckpointError> {
-        let (name, source) = (&self.pipeline.name, self.pipeline.source.id());
-        match &self.place {
-            CheckpointLocation::File => Ok(FileStore::peek_position(self.state_dir, name, source)?),
-            CheckpointLocation::Topic(cluster, topic) => {
-                self.kafka_store(cluster, topic, self.checkpoint_owner())
-                    .peek_position()
-                    .await
-            }
-            CheckpointLocation::Shared(place) => Ok(SharedCheckpointStore::new(place, self.checkpoint_owner())
-                .peek_position()
-                .await?),
-        }
-    }
-
-    /// Opens the checkpoint store for saving. Once the store is loaded, all other writers are shut out.
-    fn open_store(&self, checkpoint_owner: CheckpointOwner) -> Result<AnyCheckpointStore, CheckpointError> {
-        Ok(match &self.place {
-            CheckpointLocation::File => AnyCheckpointStore::File(FileStore::open(self.state_dir, checkpoint_owner)?),
-            CheckpointLocation::Topic(cluster, topic) => {
-                AnyCheckpointStore::Kafka(self.kafka_store(cluster, topic, checkpoint_owner))
-            }
-            CheckpointLocation::Shared(place) => {
-                AnyCheckpointStore::Shared(SharedCheckpointStore::new(place, checkpoint_owner))
-            }
-        })
+        self.place.read_saved_position(self.pipeline, self.state_dir).await
     }
 
     /// Locks and returns the checkpoint file of a pipeline whose position goes to a server. Returns `None` if there is no
@@ -160,7 +113,7 @@ impl<'p> PipelineCheckpoint<'p> {
     ) -> Result<(SavedCheckpoint, Position), PositionError> {
         let mut tries = 1;
         loop {
-            let mut store = self.open_store(self.checkpoint_owner())?;
+            let mut store = self.place.open(self.pipeline, self.state_dir, WrittenBy::Operator)?;
             let saved = SavedCheckpoint::load(&mut store).await?;
             let position = choose(&saved)?;
             let kept = match change {
@@ -175,20 +128,6 @@ impl<'p> PipelineCheckpoint<'p> {
                 }
             }
         }
-    }
-
-    fn kafka_store(
-        &self,
-        cluster: &KafkaConfig,
-        topic: &CheckpointTopic,
-        checkpoint_owner: CheckpointOwner,
-    ) -> KafkaStore {
-        KafkaStore::new(
-            Arc::new(cluster.clone()),
-            topic.clone(),
-            checkpoint_owner,
-            WrittenBy::Operator,
-        )
     }
 }
 

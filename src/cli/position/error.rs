@@ -6,7 +6,7 @@ use crate::sources::database::GivenPositionError;
 use crate::stores::checkpoints::{CheckpointError, DocumentError};
 
 #[derive(Debug, thiserror::Error)]
-pub(in crate::cli) enum PositionError {
+pub(super) enum PositionError {
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
     #[error(transparent)]

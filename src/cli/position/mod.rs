@@ -11,7 +11,6 @@ mod show;
 
 use std::fmt::Display;
 use std::io::Read;
-use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -25,9 +24,9 @@ use crate::observe::logs;
 use crate::observe::logs::LogFormat;
 use crate::sources::database::{self, GivenPosition};
 use crate::stores::checkpoints::file::FileStore;
-use crate::stores::checkpoints::{CheckpointError, Document};
-use checkpoint_store::{CheckpointChange, CheckpointLocation, PipelineCheckpoint, SavedCheckpoint};
-pub(super) use error::PositionError;
+use crate::stores::checkpoints::{CheckpointError, CheckpointLocation, Document};
+use checkpoint_store::{CheckpointChange, PipelineCheckpoint, SavedCheckpoint};
+use error::PositionError;
 use set::PositionSetArguments;
 
 /// The size limit for an imported checkpoint. A typical one has a few hundred bytes, or some kilobytes with a large
@@ -240,13 +239,6 @@ fn parse_exported_position(pipeline: &Pipeline, text: &[u8], as_this: bool) -> R
     }
     database::require_same_database_kind(&pipeline.source, &document.position)?;
     Ok(document.position)
-}
-
-/// Reads a pipeline's checkpoint without shutting out a running instance.
-pub(super) async fn peek_checkpoint(pipeline: &Pipeline, state_dir: &Path) -> Result<Option<Position>, PositionError> {
-    Ok(PipelineCheckpoint::with_store_override(pipeline, state_dir, None)?
-        .peek_position()
-        .await?)
 }
 
 /// Prints the previous and the new position or selection.

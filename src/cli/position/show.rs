@@ -2,10 +2,11 @@
 
 use serde_json::json;
 
-use super::checkpoint_store::{CheckpointLocation, PipelineCheckpoint};
+use super::checkpoint_store::PipelineCheckpoint;
 use super::error::PositionError;
 use crate::model::position::Position;
 use crate::sources::database;
+use crate::stores::checkpoints::CheckpointLocation;
 
 pub(super) async fn run(stored: &PipelineCheckpoint<'_>, as_json: bool) -> Result<(), PositionError> {
     let position = stored.peek_position().await?;

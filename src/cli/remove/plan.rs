@@ -15,7 +15,6 @@ use super::RemoveArguments;
 use super::obstacle::RemovalObstacle;
 use crate::cli::dlq::delete_all_dead_letters;
 use crate::cli::dlq::given_up::with_given_up_events_store;
-use crate::cli::position::{PositionError, peek_checkpoint};
 use crate::cli::shared::pipeline_choice::pipeline_file_of_last_run;
 use crate::clients::kafka::group::leftovers::ControlTopic;
 use crate::config::environment::OptionalSecrets;
@@ -36,6 +35,7 @@ use crate::sources::database::leftovers::{
     DatabaseRemovalStep, NeighbourPipeline, OwnershipEvidence, find_database_objects_to_remove,
 };
 use crate::sources::{PipelineIdentity, SourceError};
+use crate::stores::checkpoints::{CheckpointError, read_saved_position};
 use crate::stores::dead_letters::DeadLetterCounter;
 use crate::stores::leftovers::{self, StoreRemoval};
 use crate::stores::marks::{EarlierRunSearch, PipelinePresence};
@@ -56,7 +56,7 @@ pub(super) enum RemovalStep {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RemovalSurveyError {
     #[error(transparent)]
-    Checkpoint(#[from] PositionError),
+    Checkpoint(#[from] CheckpointError),
     #[error(transparent)]
     Source(#[from] SourceError),
     #[error(transparent)]
@@ -90,7 +90,7 @@ impl<'a> RemovalPlan<'a> {
             unchecked: Vec::new(),
             finished_count: 0,
         };
-        let checkpoint = peek_checkpoint(pipeline, state_dir).await?;
+        let checkpoint = read_saved_position(pipeline, state_dir).await?;
         let copy = leftovers::read_checkpoint_copies(state_dir).find(|copy| copy.pipeline == pipeline.name);
         let saved = checkpoint.as_ref().or(copy.as_ref().map(|copy| &copy.position));
         let is_last_reader = Box::pin(plan.plan_database_object_removal(saved)).await?;

@@ -13,7 +13,6 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::dlq::{DlqError, read_dead_lettered_events};
-use super::position::{PositionError, peek_checkpoint};
 use super::shared::coverage_gaps::{CommandVerbForms, RangeCoverageGaps};
 use super::shared::event_selection::{EventSelection, ReplayFrom};
 use super::shared::pipeline_choice::{OnePipelineArguments, narrow_pipeline_to_sink};
@@ -34,6 +33,7 @@ use crate::sources::cleanup::{CleanupContext, KeptRowSet, ReplayedRowsError};
 use crate::sources::replay::PublishHistory;
 use crate::sources::{LogEnd, SourceError};
 use crate::status::Totals;
+use crate::stores::checkpoints::{CheckpointError, read_saved_position};
 use crate::supervisor::{PipelineError, new_pipeline_status};
 use evidence::ReplayEvidence;
 use verdict::ReplaySummary;
@@ -88,7 +88,7 @@ enum ReplayError {
     #[error("cannot listen for signals")]
     Signals(#[source] std::io::Error),
     #[error(transparent)]
-    Checkpoint(#[from] PositionError),
+    Checkpoint(#[from] CheckpointError),
     #[error("cannot read the dead letters, whose events a replay must leave out")]
     DeadLetters(#[from] Box<DlqError>),
     #[error(transparent)]
@@ -290,7 +290,7 @@ impl ReplayArguments {
             Instant::now() + CHECKPOINT_PATIENCE,
         );
         loop {
-            let saved = peek_checkpoint(pipeline, self.pipeline.state_dir()).await?;
+            let saved = read_saved_position(pipeline, self.pipeline.state_dir()).await?;
             let saved = saved.ok_or(ReplayError::NoCheckpoint)?;
             if end.is_reached_at(&saved) == Some(true) || Instant::now() >= deadline {
                 return match saved.backfill_position() {

@@ -14,7 +14,6 @@ use std::process::ExitCode;
 use clap::Args;
 
 use super::dlq::DlqError;
-use super::position::PositionError;
 use super::shared::event_selection::EventSelection;
 use super::shared::output::{escape_control_chars, print};
 use super::shared::pipeline_choice::{OnePipelineArguments, narrow_pipeline_to_sink};
@@ -24,6 +23,7 @@ use crate::model::report::error_text::error_chain;
 use crate::observe::logs::{self, LogFormat};
 use crate::readers::scan::ScanError;
 use crate::sources::SourceError;
+use crate::stores::checkpoints::CheckpointError;
 use rehearsal::RehearsalArguments;
 
 pub(super) use past::kept_rows::find_kept_rows_in_target;
@@ -96,7 +96,7 @@ enum VerifyError {
     #[error("cannot write to stdout")]
     Output(#[source] io::Error),
     #[error(transparent)]
-    Checkpoint(#[from] PositionError),
+    Checkpoint(#[from] CheckpointError),
     #[error("cannot read the dead letters, whose events would look missing")]
     DeadLetters(#[from] Box<DlqError>),
     #[error(transparent)]

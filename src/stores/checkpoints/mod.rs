@@ -6,11 +6,11 @@ mod checkpoint_owner;
 mod document;
 pub mod file;
 pub mod kafka;
+mod location;
 pub mod shared;
 
 use std::future::Future;
 use std::path::Path;
-use std::sync::Arc;
 
 use crate::config::{CheckpointConfig, Pipeline};
 use crate::model::position::Position;
@@ -26,6 +26,7 @@ pub use checkpoint_owner::CheckpointOwner;
 pub use document::{Document, DocumentError};
 pub use file::FileStoreError;
 pub use kafka::KafkaStoreError;
+pub(crate) use location::{CheckpointLocation, read_saved_position};
 pub use shared::SharedStoreError;
 
 /// Durable storage for one pipeline's checkpoint.
@@ -83,16 +84,16 @@ pub(crate) async fn peek_checkpoint(
     state_dir: &Path,
 ) -> Result<Option<Document>, CheckpointError> {
     let (name, checkpoint_owner) = (&pipeline.name, CheckpointOwner::from_pipeline(pipeline));
-    let document = match (&pipeline.checkpoint, pipeline.sink.as_kafka()) {
-        (CheckpointConfig::Kafka(topic), Some(cluster)) => {
-            kafka::read_uncommitted_checkpoint(cluster, topic, &checkpoint_owner).await?
+    let document = match CheckpointLocation::from_pipeline(pipeline) {
+        CheckpointLocation::Topic(cluster, topic) => {
+            kafka::read_uncommitted_checkpoint(cluster, &topic, &checkpoint_owner).await?
         }
-        (CheckpointConfig::Shared(place), _) => {
+        CheckpointLocation::Shared(place) => {
             SharedCheckpointStore::new(place, checkpoint_owner.clone())
                 .read_document()
                 .await?
         }
-        (CheckpointConfig::File | CheckpointConfig::Kafka(_), _) => file::read_checkpoint_file(
+        CheckpointLocation::File => file::read_checkpoint_file(
             &StateFileKind::Checkpoint.path(state_dir, name),
             name,
             pipeline.source.id(),
@@ -221,30 +222,16 @@ impl AnyCheckpointStore {
     /// # Errors
     /// The checkpoint file cannot be locked, or it exists although the checkpoint is kept elsewhere.
     pub fn open(pipeline: &Pipeline, state_dir: &Path) -> Result<Self, CheckpointError> {
-        let (checkpoint_owner, by_sink) = (
-            CheckpointOwner::from_pipeline(pipeline),
-            pipeline.sink.is_exactly_once(),
-        );
-        let store = match (&pipeline.checkpoint, pipeline.sink.as_kafka()) {
-            (CheckpointConfig::Kafka(topic), Some(cluster)) => {
-                let writer = if by_sink { WrittenBy::Sink } else { WrittenBy::Own };
-                Self::Kafka(KafkaStore::new(
-                    Arc::new(cluster.clone()),
-                    topic.clone(),
-                    checkpoint_owner,
-                    writer,
-                ))
-            }
-            (CheckpointConfig::Shared(place), _) if by_sink => {
-                Self::Shared(SharedCheckpointStore::new(place, checkpoint_owner).into_read_only())
-            }
-            (CheckpointConfig::Shared(place), _) => Self::Shared(SharedCheckpointStore::new(place, checkpoint_owner)),
-            (CheckpointConfig::File | CheckpointConfig::Kafka(_), _) => {
-                return Ok(Self::File(FileStore::open(state_dir, checkpoint_owner)?));
-            }
+        let writer = if pipeline.sink.is_exactly_once() {
+            WrittenBy::Sink
+        } else {
+            WrittenBy::Own
         };
-        // Ignoring a leftover file would silently restart the stream without its position.
-        FileStore::check_no_leftover_file(state_dir, &pipeline.name)?;
+        let store = CheckpointLocation::from_pipeline(pipeline).open(pipeline, state_dir, writer)?;
+        if !matches!(store, Self::File(_)) {
+            // Ignoring a leftover file would silently restart the stream without its position.
+            FileStore::check_no_leftover_file(state_dir, &pipeline.name)?;
+        }
         Ok(store)
     }
 

@@ -18,7 +18,6 @@ mod tally;
 use jiff::Timestamp;
 
 use super::{MOST_TOPICS, VerifyArguments, VerifyError, VerifyVerdict, print_json, print_lines};
-use crate::cli::position::peek_checkpoint;
 use crate::cli::shared::coverage_gaps::{CommandVerbForms, RangeCoverageGaps};
 use crate::cli::shared::event_selection::{KEEP_THE_LOG, ReplayFrom, format_shell_option};
 use crate::cli::shared::output::escape_control_chars;
@@ -31,6 +30,7 @@ use crate::readers::scan::{EventScan, ScanOutcome};
 use crate::sources::TimeRange;
 use crate::sources::database::{self, TemporaryReaderStart};
 use crate::sources::replay::PublishHistory;
+use crate::stores::checkpoints::read_saved_position;
 use comparison::PastEventsComparison;
 use dead_letters::DeadLetterIndex;
 use fate::EventFate;
@@ -175,7 +175,7 @@ async fn select_events_to_verify(
         .resolve_range_and_await_its_end()
         .await
         .map_err(VerifyError::Usage)?;
-    let checkpoint = peek_checkpoint(pipeline, arguments.pipeline.state_dir())
+    let checkpoint = read_saved_position(pipeline, arguments.pipeline.state_dir())
         .await?
         .ok_or(VerifyError::NoCheckpoint)?;
     if checkpoint.backfill_position().is_some() {
