@@ -6,20 +6,12 @@ use std::time::Duration;
 use rdkafka::error::KafkaError;
 
 use crate::clients::otlp::OtlpError;
-use crate::model::delivery::DeliveryError;
 use crate::sinks::SinkError;
-use crate::stores::dead_letters::{DeadLetterId, DeadLetterStoreError, DeadLetterTopicError};
+use crate::stores::dead_letters::DeadLetterId;
+use crate::stores::dead_letters::access::DeadLetterAccessError;
 
 #[derive(Debug, thiserror::Error)]
-pub(in crate::cli) enum DlqError {
-    #[error("pipeline `{pipeline}` stores no dead letters: its pipeline file has no `spec.dead_letter`")]
-    NoDeadLetterStore { pipeline: String },
-    #[error(
-        "{path} does not exist, and the pipeline creates it at its start: run this command on the pipeline's machine, with its \
-         --state-dir. If `dead_letter` is new, start the pipeline first. \
-         If the file is lost, replay with a copy of the pipeline file that has no `dead_letter`"
-    )]
-    FileElsewhere { path: String },
+pub(super) enum DlqError {
     #[error("{place} has no dead letter {id} of pipeline `{pipeline}`")]
     Unknown {
         id: DeadLetterId,
@@ -90,15 +82,9 @@ pub(in crate::cli) enum DlqError {
     #[error("cannot start the export of dispatch records")]
     Dispatches(#[from] OtlpError),
     #[error(transparent)]
-    Store(#[from] DeadLetterStoreError),
-    #[error(transparent)]
-    Shared(DeliveryError),
-    #[error(transparent)]
-    Topic(#[from] DeadLetterTopicError),
+    Access(#[from] DeadLetterAccessError),
     #[error("cannot delete records of topic `{topic}`")]
     Delete { topic: String, source: KafkaError },
-    #[error("cannot read the dead letters: {reason}")]
-    Task { reason: String },
     #[error("cannot format the output as JSON")]
     Json(#[source] serde_json::Error),
     #[error("cannot read the confirmation from stdin")]
@@ -112,7 +98,7 @@ impl DlqError {
     pub(super) fn is_usage_error(&self) -> bool {
         matches!(
             self,
-            Self::NoDeadLetterStore { .. }
+            Self::Access(DeadLetterAccessError::NoDeadLetterStore { .. })
                 | Self::NothingChosen
                 | Self::IdAndFilter
                 | Self::NoUrl { .. }

@@ -8,10 +8,9 @@ mod encoder;
 mod error;
 mod filter;
 mod formatting;
-pub(super) mod given_up;
 mod letter_store;
 mod purge;
-pub(super) mod rebuild;
+mod rebuild;
 mod replay;
 mod sender;
 mod stats;
@@ -26,13 +25,12 @@ use crate::config::Pipeline;
 use crate::model::report::error_text::error_chain;
 use crate::observe::logs;
 use crate::observe::logs::LogFormat;
-use crate::stores::dead_letters::DeadLetterId;
+use crate::stores::dead_letters::{DeadLetterId, given_up};
 use crate::stores::state_files::StateFileKind;
 
-pub(super) use error::DlqError;
+use error::DlqError;
 use filter::DlqFilterArguments;
 use letter_store::OpenedDeadLetters;
-pub(super) use letter_store::{delete_all_dead_letters, read_dead_lettered_events, read_unreplayed_from_store};
 use purge::PurgeArguments;
 use replay::DlqReplayArguments;
 

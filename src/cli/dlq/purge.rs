@@ -8,11 +8,12 @@ use serde_json::json;
 
 use super::error::DlqError;
 use super::filter::DlqFilterArguments;
-use super::letter_store::{OpenedDeadLetterStore, OpenedDeadLetters};
+use super::letter_store::OpenedDeadLetters;
 use super::{DlqStoreArguments, print};
 use crate::clients::kafka::admin::KafkaAdmin;
 use crate::config::KafkaConfig;
 use crate::model::time::calendar::format_rfc3339_millis;
+use crate::stores::dead_letters::access::OpenedDeadLetterStore;
 use crate::stores::dead_letters::{DeadLetterId, ListedDeadLetter, StoredDeadLetter};
 
 #[derive(Debug, Args)]

@@ -19,8 +19,7 @@ use super::DlqStoreArguments;
 use super::encoder::ReplayEncoder;
 use super::error::DlqError;
 use super::filter::{DlqFilterArguments, YesNo};
-use super::given_up::uses_given_up_events_store;
-use super::letter_store::{OpenedDeadLetterStore, OpenedDeadLetters};
+use super::letter_store::OpenedDeadLetters;
 use super::rebuild::{RebuildOptions, RebuildOutcome, rebuild_record};
 use super::sender::{ReplayDelivery, ReplaySender};
 use crate::cli;
@@ -41,6 +40,8 @@ use crate::sinks::read_back::NewerIf;
 use crate::sources::cleanup::{ReplayedRowsFile, ReplayedSink};
 use crate::status::trace::span::ParentSpan;
 use crate::stores::audit::{AuditEntry, AuditOutcome, DispatchLog};
+use crate::stores::dead_letters::access::OpenedDeadLetterStore;
+use crate::stores::dead_letters::given_up::uses_given_up_events_store;
 use crate::stores::dead_letters::{DeadLetterId, ListedDeadLetter, PUBLISHED, StoredDeadLetter, replay_marker_record};
 
 const REPLAY_OF: &str = "tailpost-replay-of";
@@ -546,7 +547,7 @@ async fn store_replay_outcome(
     };
     let (OpenedDeadLetterStore::Topic { name, .. }, DeadLetterId::Record { partition, offset }) = (&stored.store, id)
     else {
-        return stored.store.record_replay_outcome(id, now, &outcome).await;
+        return Ok(stored.store.record_replay_outcome(id, now, &outcome).await?);
     };
     let unmarked = |why: String| DlqError::Mark {
         id,

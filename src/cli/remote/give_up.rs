@@ -7,7 +7,7 @@ use clap::Args;
 use serde_json::json;
 
 use super::client::{self, ClientError, ServerArguments, TailpostApiClient, TokenArgument};
-use crate::cli::dlq::given_up::run_pipeline_to_give_up_event;
+use super::give_up_stopped::run_pipeline_to_give_up_event;
 use crate::cli::shared::output;
 use crate::cli::shared::pipeline_choice::{OnePipelineArguments, narrow_pipeline_to_sink};
 use crate::model::report::error_text::error_chain;

@@ -13,8 +13,6 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::RemoveArguments;
 use super::obstacle::RemovalObstacle;
-use crate::cli::dlq::delete_all_dead_letters;
-use crate::cli::dlq::given_up::with_given_up_events_store;
 use crate::cli::shared::pipeline_choice::pipeline_file_of_last_run;
 use crate::clients::kafka::group::leftovers::ControlTopic;
 use crate::config::environment::OptionalSecrets;
@@ -37,6 +35,8 @@ use crate::sources::database::leftovers::{
 use crate::sources::{PipelineIdentity, SourceError};
 use crate::stores::checkpoints::{CheckpointError, read_saved_position};
 use crate::stores::dead_letters::DeadLetterCounter;
+use crate::stores::dead_letters::access::delete_all_dead_letters;
+use crate::stores::dead_letters::given_up::with_given_up_events_store;
 use crate::stores::leftovers::{self, StoreRemoval};
 use crate::stores::marks::{EarlierRunSearch, PipelinePresence};
 use crate::stores::state_files::StateFileKind;

@@ -12,7 +12,6 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::dlq::{DlqError, read_dead_lettered_events};
 use super::shared::coverage_gaps::{CommandVerbForms, RangeCoverageGaps};
 use super::shared::event_selection::{EventSelection, ReplayFrom};
 use super::shared::pipeline_choice::{OnePipelineArguments, narrow_pipeline_to_sink};
@@ -25,6 +24,7 @@ use crate::model::report::error_text::error_chain;
 use crate::model::skip::SkipReason;
 use crate::observe::logs::{self, LogFormat};
 use crate::processors::DeadLetteredEvents;
+use crate::readers::dead_letters::read_dead_lettered_events;
 use crate::readers::past_events::PastEventSelection;
 use crate::readers::replay::newer_records::NewerRecordGuard;
 use crate::readers::replay::{ReplayProgress, ReplayRequest, replay};
@@ -34,6 +34,7 @@ use crate::sources::replay::PublishHistory;
 use crate::sources::{LogEnd, SourceError};
 use crate::status::Totals;
 use crate::stores::checkpoints::{CheckpointError, read_saved_position};
+use crate::stores::dead_letters::access::DeadLetterAccessError;
 use crate::supervisor::{PipelineError, new_pipeline_status};
 use evidence::ReplayEvidence;
 use verdict::ReplaySummary;
@@ -90,7 +91,7 @@ enum ReplayError {
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
     #[error("cannot read the dead letters, whose events a replay must leave out")]
-    DeadLetters(#[from] Box<DlqError>),
+    DeadLetters(#[from] Box<DeadLetterAccessError>),
     #[error(transparent)]
     Source(#[from] SourceError),
     #[error(transparent)]

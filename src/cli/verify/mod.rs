@@ -13,7 +13,6 @@ use std::process::ExitCode;
 
 use clap::Args;
 
-use super::dlq::DlqError;
 use super::shared::event_selection::EventSelection;
 use super::shared::output::{escape_control_chars, print};
 use super::shared::pipeline_choice::{OnePipelineArguments, narrow_pipeline_to_sink};
@@ -24,6 +23,7 @@ use crate::observe::logs::{self, LogFormat};
 use crate::readers::scan::ScanError;
 use crate::sources::SourceError;
 use crate::stores::checkpoints::CheckpointError;
+use crate::stores::dead_letters::access::DeadLetterAccessError;
 use rehearsal::RehearsalArguments;
 
 pub(super) use past::kept_rows::find_kept_rows_in_target;
@@ -98,7 +98,7 @@ enum VerifyError {
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
     #[error("cannot read the dead letters, whose events would look missing")]
-    DeadLetters(#[from] Box<DlqError>),
+    DeadLetters(#[from] Box<DeadLetterAccessError>),
     #[error(transparent)]
     Scan(#[from] ScanError),
     #[error(transparent)]

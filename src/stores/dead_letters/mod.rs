@@ -1,6 +1,8 @@
 //! Dead letters as an operator sees them, whether they are stored in an SQLite file, a Kafka topic or a shared store.
 
+pub(crate) mod access;
 mod counter;
+pub(crate) mod given_up;
 pub(crate) mod notifier;
 mod shared;
 mod store;

@@ -5,11 +5,11 @@ use std::path::Path;
 
 use bytes::Bytes;
 
-use crate::cli::dlq::given_up::{has_given_up_events_file, with_given_up_events_store};
-use crate::cli::dlq::{DlqError, read_unreplayed_from_store};
 use crate::config::Pipeline;
 use crate::readers::scan::{ScanOutcome, ScannedEvent};
 use crate::stores::dead_letters::ListedDeadLetter;
+use crate::stores::dead_letters::access::{DeadLetterAccessError, read_unreplayed_from_store};
+use crate::stores::dead_letters::given_up::{has_given_up_events_file, with_given_up_events_store};
 
 /// A description of each dead letter.
 #[derive(Default)]
@@ -21,7 +21,7 @@ pub(super) struct DeadLetterIndex {
 
 impl DeadLetterIndex {
     /// `pipeline` is the whole file's.
-    pub(super) async fn read(pipeline: &Pipeline, sink: &str, state_dir: &Path) -> Result<Self, DlqError> {
+    pub(super) async fn read(pipeline: &Pipeline, sink: &str, state_dir: &Path) -> Result<Self, DeadLetterAccessError> {
         let mut index = Self::default();
         index.add(read_unreplayed_from_store(pipeline, sink, state_dir).await?, "dlq list");
         if has_given_up_events_file(pipeline, state_dir) {

@@ -8,22 +8,20 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::cli::shared::signals::stop_on_signals;
-use crate::config::{
-    DeadLetterConfig, DeadLetterFile, DeadLetterStorage, LoadedPipeline, OversizedDeadLetter, Pipeline,
-};
+use crate::config::{DeadLetterStorage, LoadedPipeline};
 use crate::observe::give_up::{GiveUp, GivenUp};
 use crate::sources::{ReadAhead, RecoveryOverride};
 use crate::status::{PipelineStatus, PlannedGiveUp, State};
 use crate::stores::checkpoints::{CheckpointError, read_saved_position};
+use crate::stores::dead_letters::given_up::with_given_up_events_store;
 use crate::stores::leftovers::has_pipeline_used_state_folder;
 use crate::stores::marks::PipelinePresence;
-use crate::stores::state_files::StateFileKind;
 use crate::supervisor::{self, RunOptions};
 
 const STATE_POLL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, thiserror::Error)]
-pub(in crate::cli) enum StoppedGiveUpError {
+pub(super) enum StoppedGiveUpError {
     #[error("the pipeline has no checkpoint, so no event waits there. Remedy: check --state-dir")]
     NoCheckpoint,
     #[error(
@@ -50,36 +48,8 @@ pub(in crate::cli) enum StoppedGiveUpError {
     Checkpoint(#[from] CheckpointError),
 }
 
-/// The pipeline with the file of given-up events as its store for dead letters. The error policies stay.
-pub(in crate::cli) fn with_given_up_events_store(pipeline: Pipeline) -> Pipeline {
-    let owner = pipeline.name.clone();
-    with_given_up_events_store_of(&owner, pipeline)
-}
-
-/// `owner` is the pipeline's name, now or before a renaming.
-pub(super) fn with_given_up_events_store_of(owner: &str, mut pipeline: Pipeline) -> Pipeline {
-    let path = StateFileKind::GivenUpEvents.file_name(owner).into();
-    pipeline.dead_letter = Some(DeadLetterConfig {
-        place: DeadLetterStorage::File(DeadLetterFile { path, retention: None }),
-        oversized: OversizedDeadLetter::Halt,
-        notify: None,
-    });
-    pipeline
-}
-
-pub(super) fn uses_given_up_events_store(pipeline: &Pipeline) -> bool {
-    let place = pipeline.dead_letter.as_ref().map(|config| &config.place);
-    // The file may have the pipeline's earlier name.
-    let ending = StateFileKind::GivenUpEvents.file_name("");
-    matches!(place, Some(DeadLetterStorage::File(file)) if file.path.to_string_lossy().ends_with(&ending))
-}
-
-pub(in crate::cli) fn has_given_up_events_file(pipeline: &Pipeline, state_dir: &Path) -> bool {
-    StateFileKind::GivenUpEvents.path(state_dir, &pipeline.name).exists()
-}
-
 /// Runs the pipeline up to the event. So the lock, the audit log and the order of writes are those of any other run.
-pub(in crate::cli) async fn run_pipeline_to_give_up_event(
+pub(super) async fn run_pipeline_to_give_up_event(
     file: LoadedPipeline,
     state_dir: &Path,
     GiveUp { event, sink }: GiveUp,
