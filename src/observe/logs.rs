@@ -96,6 +96,7 @@ const MOVED: &[(&str, &str)] = &[
     ("supervisor::replay", "readers::replay"),
     ("supervisor::tail", "readers::tail"),
     ("cli::run::signals", "cli::shared::signals"),
+    ("cli::verify::reencoder", "readers::comparison::reencoder"),
 ];
 
 /// Switches off the logs of client libraries, unless a filter names them. They repeat tailpost's own messages, and at

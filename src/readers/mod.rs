@@ -2,6 +2,7 @@
 //!
 //! A reader has its own connection, and saves no checkpoint. So the pipeline may be running.
 
+pub(crate) mod comparison;
 pub(crate) mod dead_letters;
 mod direct_source;
 pub(crate) mod id_list;

@@ -5,8 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::ReplayError;
-use crate::cli::verify::find_kept_rows_in_target;
+use crate::cli::shared::progress::start_progress;
 use crate::config::Pipeline;
+use crate::readers::comparison::kept_rows::find_kept_rows_in_target;
 use crate::readers::past_events::PastEventSelection;
 use crate::sources::cleanup::{CleanupContext, KeptRowSet, ReplayedRowsError, ReplayedRowsFile, ReplayedSink};
 use crate::sources::replay::SharedReplayFindings;
@@ -71,7 +72,7 @@ impl ReplayEvidence {
             let found = std::mem::take(found);
             self.save_with(|file, sink| file.add_rows(sink, found, schemas.iter().map(Vec::as_slice)));
         };
-        let looking = find_kept_rows_in_target(pipeline, rows, |table, print, stamps| {
+        let looking = find_kept_rows_in_target(pipeline, rows, start_progress, |table, print, stamps| {
             kept.remove(table, &print);
             schemas.insert(stamps.0);
             found.push(print.digest(table));

@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
 use super::output::{print_to_stderr, terminal_columns};
+use crate::readers::comparison::ShowProgress;
 
 const REDRAW: Duration = Duration::from_millis(200);
 const LOG_LINE: Duration = Duration::from_secs(5);
@@ -82,6 +83,12 @@ impl Drop for ProgressBar {
     fn drop(&mut self) {
         self.erase();
     }
+}
+
+/// A bar for a step of a comparison.
+pub(in crate::cli) fn start_progress(counted: &'static str) -> ShowProgress {
+    let mut bar = ProgressBar::new(counted);
+    Box::new(move |count, fraction| bar.update(count, fraction))
 }
 
 fn percent(fraction: f64) -> usize {

@@ -3,9 +3,7 @@
 //! [`past`] compares checksums, so that it can take any number of events. [`rehearsal`] compares whole records as they
 //! come, so that it can explain each difference.
 
-mod fingerprint;
 mod past;
-mod reencoder;
 mod rehearsal;
 
 use std::io;
@@ -20,22 +18,16 @@ use crate::config::{LoadedPipeline, Pipeline};
 use crate::model::delivery::DeliveryError;
 use crate::model::report::error_text::error_chain;
 use crate::observe::logs::{self, LogFormat};
+use crate::readers::comparison::{MOST_TOPICS, describe_temporary_file_error};
 use crate::readers::scan::ScanError;
 use crate::sources::SourceError;
 use crate::stores::checkpoints::CheckpointError;
 use crate::stores::dead_letters::access::DeadLetterAccessError;
 use rehearsal::RehearsalArguments;
 
-pub(super) use past::kept_rows::find_kept_rows_in_target;
-
 pub(super) const EXAMPLE: &str = "Example:\n  tailpost verify orders.yaml --since 2h --where aggregate_id=42\n  tailpost \
     verify orders.yaml --follow --for 10m\n\nExit codes: 0 all events have arrived; 1 events are missing or wrong; 2 the \
     options or the file are invalid; 3 tailpost cannot know; 4 nothing is lost, but events wait or are dead letters.";
-/// The clocks of the database and of the target may differ by this much.
-const CLOCK_SKEW_MS: i64 = 60_000;
-/// A template can make up a topic for each event.
-const MOST_TOPICS: usize = 100_000;
-const MOST_SHOWN_BYTES: usize = 4096;
 
 #[derive(Debug, Args)]
 #[command(mut_arg("since", |since| since.required_unless_present("follow")))]
@@ -89,7 +81,7 @@ enum VerifyError {
     InBackfill,
     #[error("the events go to more than {MOST_TOPICS} topics. Remedy: verify a shorter time")]
     TooManyTopics,
-    #[error("cannot use a temporary file: {0}. Remedy: set TMPDIR to a writable folder with free space")]
+    #[error("{}", describe_temporary_file_error(.0))]
     TemporaryFile(io::Error),
     #[error("cannot listen for signals")]
     Signals(#[source] io::Error),
@@ -154,14 +146,4 @@ fn print_lines(lines: &[String]) -> Result<(), VerifyError> {
 
 fn print_json(report: &impl serde::Serialize) -> Result<(), VerifyError> {
     print(format!("{:#}\n", serde_json::json!(report))).map_err(VerifyError::Output)
-}
-
-/// The start of a key, a header's value or a payload, for `--show-values`.
-fn format_bytes_preview(bytes: Option<&[u8]>) -> String {
-    let Some(bytes) = bytes else { return "(none)".to_owned() };
-    let (start, rest) = bytes.split_at(bytes.len().min(MOST_SHOWN_BYTES));
-    let text = start
-        .utf8_chunks()
-        .map(|chunk| format!("{}{}", chunk.valid(), chunk.invalid().escape_ascii()));
-    String::from_iter(text) + if rest.is_empty() { "" } else { "..." }
 }

@@ -3,39 +3,30 @@
 //! The checkpoint is read first, and the target last. So the target had acknowledged each event before that checkpoint
 //! when its topics were read.
 
-mod checksum_set;
-mod comparison;
-mod dead_letters;
-mod disk_sort;
-mod earlier_encodings;
-mod fate;
-pub(super) mod kept_rows;
-mod labels;
-mod matching;
 mod report;
-mod tally;
 
 use jiff::Timestamp;
 
-use super::{MOST_TOPICS, VerifyArguments, VerifyError, VerifyVerdict, print_json, print_lines};
+use super::{VerifyArguments, VerifyError, VerifyVerdict, print_json, print_lines};
 use crate::cli::shared::coverage_gaps::{CommandVerbForms, RangeCoverageGaps};
 use crate::cli::shared::event_selection::{KEEP_THE_LOG, ReplayFrom, format_shell_option};
 use crate::cli::shared::output::escape_control_chars;
-use crate::cli::shared::progress::ProgressBar;
+use crate::cli::shared::progress::{ProgressBar, start_progress};
 use crate::config::{ErrorPolicy, LoadedPipeline, Pipeline};
 use crate::model::position::Position;
 use crate::model::row::NameCase;
+use crate::readers::comparison::MOST_TOPICS;
+use crate::readers::comparison::dead_letters::DeadLetterIndex;
+use crate::readers::comparison::fate::EventFate;
+use crate::readers::comparison::past::PastEventsComparison;
+use crate::readers::comparison::tally::FateTally;
 use crate::readers::past_events::{PastEventSelection, ReplayOrigin};
 use crate::readers::scan::{EventScan, ScanOutcome};
 use crate::sources::TimeRange;
 use crate::sources::database::{self, TemporaryReaderStart};
 use crate::sources::replay::PublishHistory;
 use crate::stores::checkpoints::read_saved_position;
-use comparison::PastEventsComparison;
-use dead_letters::DeadLetterIndex;
-use fate::EventFate;
 use report::{PastEventsReport, choose_verdict};
-use tally::FateTally;
 
 const WORDS: CommandVerbForms = CommandVerbForms {
     verb: "verify",
@@ -59,7 +50,7 @@ pub(super) async fn verify_past_time_range(
     let letters = DeadLetterIndex::read(&file.pipeline, pipeline.sink.id(), arguments.pipeline.state_dir()).await;
     let letters = letters.map_err(Box::new)?;
     let tally = FateTally::new(arguments.limit, arguments.show_values);
-    let mut comparison = PastEventsComparison::connect(tally, pipeline, letters, is_from_rows)
+    let mut comparison = PastEventsComparison::connect(tally, pipeline, letters, is_from_rows, start_progress)
         .await
         .map_err(VerifyError::TemporaryFile)?;
     let capture_faults =

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::fate::EventFate;
 use crate::cli::verify::VerifyVerdict;
+use crate::readers::comparison::fate::EventFate;
+use crate::readers::comparison::tally::ListedEvent;
 
 #[derive(Serialize)]
 pub(super) struct PastEventsReport {
@@ -21,21 +22,6 @@ pub(super) struct PastEventsReport {
     pub(super) notes: Vec<String>,
     /// The shell command that sends the missing events.
     pub(super) replay: Option<String>,
-}
-
-#[derive(Serialize)]
-pub(super) struct ListedEvent {
-    pub(super) id: String,
-    pub(super) position: String,
-    pub(super) time: String,
-    pub(super) fate: EventFate,
-    pub(super) topic: Option<String>,
-    pub(super) place: Option<String>,
-    pub(super) partition: Option<i32>,
-    pub(super) offset: Option<u64>,
-    pub(super) reason: Option<String>,
-    pub(super) expected: Option<String>,
-    pub(super) found: Option<String>,
 }
 
 /// At-least-once delivery allows a doubled event.

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::cli::verify::fingerprint::headers_stable_across_deliveries;
-use crate::cli::verify::format_bytes_preview;
-use crate::cli::verify::reencoder::schema_id_of;
 use crate::model::record::Record;
 use crate::processors::ProcessError;
+use crate::readers::comparison::fingerprint::headers_stable_across_deliveries;
+use crate::readers::comparison::format_bytes_preview;
+use crate::readers::comparison::reencoder::schema_id_of;
 
 const TOPIC_KEYS: &str = "change `topic` or `route`";
 /// A shown value begins this many bytes before its first difference.

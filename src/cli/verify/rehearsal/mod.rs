@@ -13,14 +13,15 @@ use jiff::Timestamp;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::fingerprint::Fingerprinter;
-use super::reencoder::Reencoder;
-use super::{CLOCK_SKEW_MS, MOST_TOPICS, VerifyArguments, VerifyError, VerifyVerdict};
+use super::{VerifyArguments, VerifyError, VerifyVerdict};
 use crate::cli::shared::progress::ProgressBar;
 use crate::cli::shared::signals::stop_on_signals;
 use crate::config::Pipeline;
 use crate::config::syntax::quantity::parse_duration;
 use crate::model::report::error_text::error_chain;
+use crate::readers::comparison::fingerprint::Fingerprinter;
+use crate::readers::comparison::reencoder::Reencoder;
+use crate::readers::comparison::{CLOCK_SKEW_MS, MOST_TOPICS};
 use crate::readers::scan::{EventScan, ScanOutcome, ScannedEvent};
 use crate::sinks::read_back::{ReadPurpose, StartTimeByTopic, TargetReader, UnverifiableCause};
 use pairing::RecordPairing;

@@ -8,9 +8,9 @@ use bytes::Bytes;
 
 use super::difference;
 use super::report::RehearsalReport;
-use crate::cli::verify::fingerprint::{Fingerprint, Fingerprinter, checksum};
-use crate::cli::verify::reencoder::Reencoder;
 use crate::model::record::Record;
+use crate::readers::comparison::fingerprint::{Fingerprint, Fingerprinter, checksum};
+use crate::readers::comparison::reencoder::Reencoder;
 use crate::sinks::RECORD_OVERHEAD;
 use crate::sinks::read_back::{RecordPlace, TargetReader};
 

@@ -13,7 +13,7 @@ use crate::stores::dead_letters::given_up::{has_given_up_events_file, with_given
 
 /// A description of each dead letter.
 #[derive(Default)]
-pub(super) struct DeadLetterIndex {
+pub(crate) struct DeadLetterIndex {
     by_position: HashMap<String, String>,
     /// For rows, which do not tell their position in the log.
     by_id_and_key: HashMap<(String, Option<Bytes>), String>,
@@ -21,7 +21,7 @@ pub(super) struct DeadLetterIndex {
 
 impl DeadLetterIndex {
     /// `pipeline` is the whole file's.
-    pub(super) async fn read(pipeline: &Pipeline, sink: &str, state_dir: &Path) -> Result<Self, DeadLetterAccessError> {
+    pub(crate) async fn read(pipeline: &Pipeline, sink: &str, state_dir: &Path) -> Result<Self, DeadLetterAccessError> {
         let mut index = Self::default();
         index.add(read_unreplayed_from_store(pipeline, sink, state_dir).await?, "dlq list");
         if has_given_up_events_file(pipeline, state_dir) {
@@ -44,7 +44,7 @@ impl DeadLetterIndex {
     }
 
     /// One line for each dead letter that has one of these sorted ids or positions.
-    pub(super) fn describe_letters_with_ids<'a>(&'a self, ids: &'a [String]) -> impl Iterator<Item = String> + 'a {
+    pub(crate) fn describe_letters_with_ids<'a>(&'a self, ids: &'a [String]) -> impl Iterator<Item = String> + 'a {
         let by_id = self.by_id_and_key.iter().map(|((id, _), text)| (id, text));
         let listed = by_id
             .chain(&self.by_position)

@@ -14,17 +14,17 @@ const DELIVERY_HEADERS: [&str; 3] = [REPLAYED_AT, "tailpost-replay-of", "tailpos
 const DEBEZIUM_CONTEXT: &str = "__debezium.context.";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Fingerprint {
+pub(crate) struct Fingerprint {
     /// `None` if no header has the event's id.
-    pub(super) id: Option<u64>,
-    pub(super) topic: u64,
-    pub(super) key: u64,
+    pub(crate) id: Option<u64>,
+    pub(crate) topic: u64,
+    pub(crate) key: u64,
     /// `None` if values are not compared.
-    pub(super) value: Option<u64>,
-    pub(super) headers: u64,
+    pub(crate) value: Option<u64>,
+    pub(crate) headers: u64,
 }
 
-pub(super) struct Fingerprinter {
+pub(crate) struct Fingerprinter {
     id_headers: Vec<String>,
     has_debezium_envelope: bool,
     has_debezium_cloudevent: bool,
@@ -32,11 +32,11 @@ pub(super) struct Fingerprinter {
     is_from_rows: bool,
     /// An encoding changes the content type, and an older record may lack the encoding.
     ignores_content_type: bool,
-    pub(super) compares_values: bool,
+    pub(crate) compares_values: bool,
 }
 
 impl Fingerprinter {
-    pub(super) fn new(pipeline: &Pipeline, is_from_rows: bool) -> Self {
+    pub(crate) fn new(pipeline: &Pipeline, is_from_rows: bool) -> Self {
         let outboxes = || pipeline.processors.iter().filter_map(ProcessorConfig::as_outbox);
         let own_headers = outboxes().filter_map(|outbox| outbox.header_names.event_id.as_deref());
         let envelope = pipeline.sink.envelope();
@@ -54,7 +54,7 @@ impl Fingerprinter {
         }
     }
 
-    pub(super) fn fingerprint(&self, record: &Record) -> Fingerprint {
+    pub(crate) fn fingerprint(&self, record: &Record) -> Fingerprint {
         let named = |name: &String| {
             record
                 .headers
@@ -107,14 +107,14 @@ impl Fingerprinter {
 }
 
 /// The headers that are the same in each delivery of an event.
-pub(super) fn headers_stable_across_deliveries(record: &Record) -> impl Iterator<Item = &Header> {
+pub(crate) fn headers_stable_across_deliveries(record: &Record) -> impl Iterator<Item = &Header> {
     record
         .headers
         .iter()
         .filter(|header| !DELIVERY_HEADERS.contains(&&*header.name) && !header.name.starts_with(DEBEZIUM_CONTEXT))
 }
 
-pub(super) fn checksum(value: impl Hash) -> u64 {
+pub(crate) fn checksum(value: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);
     hasher.finish()

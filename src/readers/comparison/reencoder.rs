@@ -16,7 +16,7 @@ const MOST_SCHEMAS: usize = 10_000;
 const MOST_FAILED_REQUESTS: usize = 3;
 
 /// `None` if the key or value is null, or not in the wire format.
-pub(super) fn schema_id_of(part: Option<&[u8]>) -> Option<RegistrySchemaId> {
+pub(crate) fn schema_id_of(part: Option<&[u8]>) -> Option<RegistrySchemaId> {
     RegistrySchemaId::from_wire_prefix(part?)
 }
 
@@ -33,7 +33,7 @@ pub(super) enum ReencodeError {
     DoesNotFit,
 }
 
-pub(super) struct Reencoder {
+pub(crate) struct Reencoder {
     encoding: SinkEncoding,
     /// A subject of today's records. Its context in the registry also has the ids of the earlier ones.
     subject: String,
@@ -44,7 +44,7 @@ pub(super) struct Reencoder {
 
 impl Reencoder {
     /// `None` if the leading sink encodes nothing.
-    pub(super) fn for_sink(pipeline: &Pipeline) -> Option<Self> {
+    pub(crate) fn for_sink(pipeline: &Pipeline) -> Option<Self> {
         let encoding = pipeline.sink.encoding();
         encoding.is_set().then(|| Self {
             encoding: encoding.clone(),
@@ -99,7 +99,7 @@ impl Reencoder {
     }
 
     /// Whether `found` has the value of `built`, by a schema that may have been `latest` for its writer.
-    pub(super) async fn is_same_value_in_other_schema(&mut self, built: &Record, found: &Record) -> bool {
+    pub(crate) async fn is_same_value_in_other_schema(&mut self, built: &Record, found: &Record) -> bool {
         self.learn_registry_context_from(built);
         let choice = self
             .encoding_config_of(RecordPart::Value)

@@ -2,9 +2,9 @@
 
 use serde::Serialize;
 
+use super::CLOCK_SKEW_MS;
 use super::labels::{EventLabel, EventRefusal};
 use super::matching::FoundCopies;
-use crate::cli::verify::CLOCK_SKEW_MS;
 use crate::config::{ErrorPolicy, Pipeline};
 use crate::processors::ProcessError;
 use crate::sinks::read_back::{RecordPlace, UnverifiableCause, UnverifiableRange};
@@ -12,7 +12,7 @@ use crate::sinks::read_back::{RecordPlace, UnverifiableCause, UnverifiableRange}
 /// Each event has exactly one fate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum EventFate {
+pub(crate) enum EventFate {
     Found,
     Missing,
     Doubled,
@@ -37,7 +37,7 @@ impl EventFate {
         Self::CannotKnow,
     ];
 
-    pub(super) fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Found => "found",
             Self::Missing => "missing",

@@ -9,9 +9,9 @@ use std::io::{self, BufReader, BufWriter, Seek};
 
 use super::checksum_set::ChecksumBloomFilter;
 use super::disk_sort::{DiskEntry, DiskSort, SortedEntries, create_temporary_file, struct_as_disk_entry};
+use super::fingerprint::{Fingerprint, Fingerprinter, checksum};
 use super::matching::{TargetRecord, id_or_content_hash};
-use crate::cli::verify::fingerprint::{Fingerprint, Fingerprinter, checksum};
-use crate::cli::verify::reencoder::{ReencodeError, Reencoder, UnencodedPart, schema_id_of};
+use super::reencoder::{ReencodeError, Reencoder, UnencodedPart, schema_id_of};
 use crate::encoding::RegistrySchemaId;
 use crate::model::record::Record;
 use crate::model::record::encoded::RecordPart;

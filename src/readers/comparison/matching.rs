@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::io;
 
 use super::disk_sort::{DiskEntry, DiskSort, SortedEntries, struct_as_disk_entry};
-use crate::cli::verify::fingerprint::{Fingerprint, checksum};
+use super::fingerprint::{Fingerprint, checksum};
 use crate::sinks::read_back::RecordPlace;
 
 /// Bounds the search for a similar record if an application gives one id to very many events.

@@ -38,7 +38,7 @@ struct_as_disk_entry!(EventRefusal: is_skipped, reason);
 struct_as_disk_entry!(EventLabel: id, position, time_us, is_before_checkpoint, dead_letter, refusal, topic, partition, earliest_ms, kept_row);
 struct_as_disk_entry!(KeptRowLabel: table, print, stamps);
 
-pub(super) struct EventLabelFile {
+pub(crate) struct EventLabelFile {
     file: BufWriter<File>,
     length: u64,
     encoded: Vec<u8>,

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, HashMap};
 use std::io;
 
 use jiff::Timestamp;
+use serde::Serialize;
 
 use super::fate::{EventFate, ExplainedFate};
+use super::format_bytes_preview;
 use super::labels::EventLabelFile;
-use super::report::ListedEvent;
-use crate::cli::verify::format_bytes_preview;
 use crate::model::record::Record;
 use crate::model::record::encoded::RecordPart;
 use crate::sinks::read_back::RecordPlace;
@@ -17,14 +17,14 @@ use crate::sinks::read_back::RecordPlace;
 const MOST_COPIES: usize = 8;
 
 /// Knows an event by the offset of its label.
-pub(super) struct FateTally {
+pub(crate) struct FateTally {
     limit: usize,
     keeps_values: bool,
-    pub(super) counts: BTreeMap<EventFate, u64>,
+    pub(crate) counts: BTreeMap<EventFate, u64>,
     /// The number of missing events whose replay could erase a newer record.
-    pub(super) unsafe_to_replay: u64,
+    pub(crate) unsafe_to_replay: u64,
     /// The number of events whose record has another schema than today's, or none.
-    pub(super) with_earlier_encoding: u64,
+    pub(crate) with_earlier_encoding: u64,
     first_events: BTreeMap<EventFate, BTreeMap<u64, ExplainedFate>>,
     /// The identity and the text of the first events' records.
     expected_values: HashMap<u64, (u64, String)>,
@@ -33,7 +33,7 @@ pub(super) struct FateTally {
 }
 
 impl FateTally {
-    pub(super) fn new(limit: usize, keeps_values: bool) -> Self {
+    pub(crate) fn new(limit: usize, keeps_values: bool) -> Self {
         Self {
             limit,
             keeps_values,
@@ -75,7 +75,7 @@ impl FateTally {
     }
 
     /// All events if they are few, and otherwise the first ones of each problem. They are in the order of the source.
-    pub(super) fn list_events(&self, labels: &mut EventLabelFile) -> io::Result<Vec<ListedEvent>> {
+    pub(crate) fn list_events(&self, labels: &mut EventLabelFile) -> io::Result<Vec<ListedEvent>> {
         let are_few = self.counts.values().sum::<u64>() <= self.limit as u64;
         let events = self.first_events.values().flatten();
         let events =
@@ -121,4 +121,19 @@ fn format_record(record: &Record) -> String {
         "key {key}; headers {}; value {value}{inputs}",
         Vec::from_iter(headers).join(", ")
     )
+}
+
+#[derive(Serialize)]
+pub(crate) struct ListedEvent {
+    pub(crate) id: String,
+    pub(crate) position: String,
+    pub(crate) time: String,
+    pub(crate) fate: EventFate,
+    pub(crate) topic: Option<String>,
+    pub(crate) place: Option<String>,
+    pub(crate) partition: Option<i32>,
+    pub(crate) offset: Option<u64>,
+    pub(crate) reason: Option<String>,
+    pub(crate) expected: Option<String>,
+    pub(crate) found: Option<String>,
 }

@@ -2,11 +2,10 @@
 
 use jiff::Timestamp;
 
-use super::comparison::PastEventsComparison;
 use super::dead_letters::DeadLetterIndex;
+use super::past::PastEventsComparison;
 use super::tally::FateTally;
-use crate::cli::shared::progress::ProgressBar;
-use crate::cli::verify::VerifyError;
+use super::{StartProgress, describe_temporary_file_error};
 use crate::config::Pipeline;
 use crate::model::receipt::{RowFingerprint, SchemaStamps};
 use crate::model::report::error_text::error_chain;
@@ -17,17 +16,24 @@ use crate::readers::scan::{EventScan, ScanOutcome};
 ///
 /// # Errors
 /// The reason why the look has failed, or would prove nothing.
-pub(in crate::cli) async fn find_kept_rows_in_target(
+pub(crate) async fn find_kept_rows_in_target(
     pipeline: &Pipeline,
     rows: PastEventSelection,
+    start_progress: StartProgress,
     mut take: impl FnMut(&str, RowFingerprint, SchemaStamps),
 ) -> Result<(), String> {
-    let file_error = |error| VerifyError::TemporaryFile(error).to_string();
-    let connecting =
-        PastEventsComparison::connect(FateTally::new(0, false), pipeline, DeadLetterIndex::default(), true);
+    let file_error = |error| describe_temporary_file_error(&error);
+    let connecting = PastEventsComparison::connect(
+        FateTally::new(0, false),
+        pipeline,
+        DeadLetterIndex::default(),
+        true,
+        start_progress,
+    );
     let mut comparison = connecting.await.map_err(file_error)?;
     comparison.explain_why_records_prove_nothing().map_or(Ok(()), Err)?;
-    let (begun_us, mut bar) = (Timestamp::now().as_microsecond(), ProgressBar::new("kept rows read"));
+    let begun_us = Timestamp::now().as_microsecond();
+    let mut show_progress = start_progress("kept rows read");
     let mut scan = EventScan::open_past_events(pipeline, rows);
     while let Some(events) = scan.next_events().await.map_err(|error| error_chain(&error))? {
         for mut event in events {
@@ -39,7 +45,7 @@ pub(in crate::cli) async fn find_kept_rows_in_target(
                 comparison.add_event(event).map_err(file_error)?;
             }
         }
-        bar.update(scan.read_count, scan.fraction);
+        show_progress(scan.read_count, scan.fraction);
     }
     let finding =
         comparison.find_kept_rows(|row| take(&row.table, RowFingerprint(row.print.into()), SchemaStamps(row.stamps)));

@@ -7,13 +7,12 @@ use super::dead_letters::DeadLetterIndex;
 use super::disk_sort::DiskSort;
 use super::earlier_encodings::EarlierEncodings;
 use super::fate::{self, EventFate, ExplainedFate, MissingRecordEvidence, OrderingKeyHistory};
+use super::fingerprint::{Fingerprinter, checksum};
 use super::labels::{EventLabel, EventLabelFile, EventRefusal, KeptRowLabel};
 use super::matching::{ExpectedRecord, FoundCopies, RangeMatches, TargetRecord, id_or_content_hash, match_records};
+use super::reencoder::{Reencoder, UnencodedPart};
 use super::tally::FateTally;
-use crate::cli::shared::progress::ProgressBar;
-use crate::cli::verify::fingerprint::{Fingerprinter, checksum};
-use crate::cli::verify::reencoder::{Reencoder, UnencodedPart};
-use crate::cli::verify::{CLOCK_SKEW_MS, MOST_TOPICS};
+use super::{CLOCK_SKEW_MS, MOST_TOPICS, StartProgress};
 use crate::config::Pipeline;
 use crate::model::delivery::DeliveryError;
 use crate::model::receipt::SchemaStamps;
@@ -31,18 +30,18 @@ const ROW_CLOCK_LEAD_MS: i64 = 15 * 3_600_000;
 /// By the checksum of their topic.
 type UnverifiableRangesByTopicHash = HashMap<u64, Vec<UnverifiableRange>>;
 
-pub(super) struct PastEventsComparison {
+pub(crate) struct PastEventsComparison {
     /// The error says why the target cannot be read.
     target: Result<TargetReader, DeliveryError>,
-    pub(super) fingerprinter: Fingerprinter,
-    pub(super) dead_letters: DeadLetterIndex,
+    pub(crate) fingerprinter: Fingerprinter,
+    pub(crate) dead_letters: DeadLetterIndex,
     is_from_rows: bool,
     has_ordering_setting: bool,
     /// `None` if the sink encodes nothing.
     encodings: Option<EarlierEncodings>,
     /// See [`fate::explain_possible_silent_skip`].
     traceless_skip: Option<String>,
-    pub(super) topics: StartTimeByTopic,
+    pub(crate) topics: StartTimeByTopic,
     /// The topics of the events outside the selection. They are read only if a wanted event has them too.
     unwanted_topics: StartTimeByTopic,
     /// The answers of [`TargetReader::may_keep_only_newest_per_key`] by topic.
@@ -52,17 +51,19 @@ pub(super) struct PastEventsComparison {
     /// The time of the last event that has one. The record of a later non-transactional message is not older.
     last_commit_ms: i64,
     /// The number of records that have no header with their id.
-    pub(super) count_without_id: u64,
+    pub(crate) count_without_id: u64,
     labels: EventLabelFile,
     tally: FateTally,
+    start_progress: StartProgress,
 }
 
 impl PastEventsComparison {
-    pub(super) async fn connect(
+    pub(crate) async fn connect(
         tally: FateTally,
         pipeline: &Pipeline,
         dead_letters: DeadLetterIndex,
         is_from_rows: bool,
+        start_progress: StartProgress,
     ) -> io::Result<Self> {
         let target = TargetReader::connect(pipeline, ReadPurpose::Proof).await;
         let may_rename = target.as_ref().is_ok_and(TargetReader::may_rename_topics);
@@ -84,10 +85,11 @@ impl PastEventsComparison {
             count_without_id: 0,
             labels: EventLabelFile::create()?,
             tally,
+            start_progress,
         })
     }
 
-    pub(super) fn add_event(&mut self, event: ScannedEvent) -> io::Result<()> {
+    pub(crate) fn add_event(&mut self, event: ScannedEvent) -> io::Result<()> {
         if !event.position.is_outside_transaction() {
             self.last_commit_ms = event.time_us.div_euclid(1000);
         }
@@ -255,7 +257,9 @@ impl PastEventsComparison {
         // A topic counts as renamed until a record shows that the server keeps its name.
         let may_rename = self.target.as_ref().is_ok_and(TargetReader::may_rename_topics);
         let mut renamed: HashSet<u64> = self.topics.keys().filter(|_| may_rename).map(checksum).collect();
-        let (mut bar, mut count, mut written) = (ProgressBar::new("records read from the target"), 0_u64, Ok(()));
+        let mut show_progress = (self.start_progress)("records read from the target");
+        let mut count = 0_u64;
+        let mut written = Ok(());
         let mut take = |record: Record, place| {
             let fingerprint = self.fingerprinter.fingerprint(&record);
             let identity = id_or_content_hash(&fingerprint);
@@ -280,7 +284,7 @@ impl PastEventsComparison {
             }
             count += 1;
             // The topics may have many more records than the wanted ones.
-            bar.update(
+            show_progress(
                 count,
                 (count <= self.expected_count).then(|| count as f64 / self.expected_count as f64),
             );
@@ -358,7 +362,7 @@ impl PastEventsComparison {
     }
 
     /// `take_missing` gets the text by which `replay --id` finds exactly that event, if its replay is safe.
-    pub(super) async fn match_and_tally_events(
+    pub(crate) async fn match_and_tally_events(
         mut self,
         mut take_missing: impl FnMut(String),
     ) -> io::Result<(FateTally, EventLabelFile)> {
