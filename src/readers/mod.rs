@@ -10,5 +10,6 @@ mod isolation;
 pub(crate) mod past_events;
 pub(crate) mod replay;
 pub(crate) mod scan;
+pub(crate) mod schemas;
 pub(crate) mod tail;
 pub(crate) mod unpublished;

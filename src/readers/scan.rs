@@ -8,7 +8,8 @@ use tokio::time::timeout;
 use super::direct_source::{DirectSource, ReadUntil, SourcePlan};
 use super::isolation::pipeline_without_side_effects;
 use super::past_events::{PastEventSelection, ReplayOrigin, pipeline_for_replay};
-use crate::clients::schema_registry::{RegistryError, SchemaFetcher};
+use super::schemas::{ProcessedEvent, process_to_end};
+use crate::clients::schema_registry::{RegistryError, SchemaFetcher, SchemaRequest};
 use crate::config::{ErrorPolicies, ErrorPolicy, Pipeline, ProcessorConfig};
 use crate::model::event::ChangeEvent;
 use crate::model::position::{EventPosition, Position, RowIdentity};
@@ -16,7 +17,7 @@ use crate::model::receipt::DeliveryReceipt;
 use crate::model::record::Record;
 use crate::model::record::encoded::RecordPart;
 use crate::model::skip::SkipReason;
-use crate::processors::{EventProblem, ProcessError, ProcessOutcome, ProcessorChain};
+use crate::processors::{EventProblem, ProcessError, ProcessorChain};
 use crate::sources::SourceError;
 use crate::sources::database::{self, TemporaryPublication, TemporaryReaderStart};
 
@@ -192,28 +193,24 @@ impl EventScan {
         let reads_kept_rows = matches!(origin, Some(ReplayOrigin::Rows { kept: Some(_), .. }));
         let kept_row = event.receipt.as_ref().filter(|_| reads_kept_rows).cloned();
         let unfiltered = self.has_filters.then(|| event.clone());
-        let mut result = Some(self.chain.process(event));
-        while let Some(Ok(ProcessOutcome::Wait)) = result {
-            let asking =
-                self.lookups
-                    .wait_for_answer(self.chain.pending_schema_request(), time_us, &self.source.status);
-            let answer = timeout(REGISTRY_PATIENCE, Box::pin(asking))
-                .await
-                .map_err(|_| ScanError::SilentRegistry)??;
-            self.chain.accept_registry_answer(answer);
-            result = self.chain.resume_event_awaiting_schema();
-        }
-        let (id, outcome) = match result {
-            Some(Ok(ProcessOutcome::Publish(record))) => (
+        let fetch = async |request: &SchemaRequest| {
+            let asking = self
+                .lookups
+                .wait_for_answer(Some(request), time_us, &self.source.status);
+            let answer = timeout(REGISTRY_PATIENCE, asking).await;
+            answer.map_err(|_| ScanError::SilentRegistry)?.map_err(ScanError::from)
+        };
+        let (id, outcome) = match process_to_end(&mut self.chain, event, fetch).await? {
+            ProcessedEvent::Record(record) => (
                 record.about.as_ref().map(|about| about.event_id.clone()),
                 ScanOutcome::Record(record),
             ),
-            Some(Ok(ProcessOutcome::Skip(SkipReason::Filtered))) => {
+            ProcessedEvent::Skipped(SkipReason::Filtered) => {
                 let about = unfiltered.and_then(|event| self.chain.predict_partial_record(&event).about);
                 let filter = self.chain.take_id_of_filter_that_dropped_event().unwrap_or_default();
                 (about.map(|about| about.event_id), ScanOutcome::Filtered(filter))
             }
-            Some(Err(mut error)) => {
+            ProcessedEvent::Refused(mut error) => {
                 let policy = error.policy(&self.policies);
                 if matches!(*error.problem, EventProblem::Updated { .. }) && policy != ErrorPolicy::Halt {
                     return Ok(None);
@@ -223,7 +220,7 @@ impl EventScan {
                     ScanOutcome::Refused(Box::new(error), policy),
                 )
             }
-            Some(Ok(ProcessOutcome::Skip(_) | ProcessOutcome::Wait)) | None => return Ok(None),
+            ProcessedEvent::Skipped(_) => return Ok(None),
         };
         let id = id.unwrap_or_else(|| position.to_string());
         let error = match &outcome {

@@ -4,14 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::schemas::ReadOnlySchemaFetcher;
 use crate::cli::shared::output::format_count_with_noun;
-use crate::clients::schema_registry::RegistryError;
+use crate::clients::schema_registry::{RegistryError, SchemaRequest};
 use crate::config::syntax::template::column_of_path;
 use crate::config::{ErrorPolicy, Pipeline, ProcessorConfig, SinkConfig};
 use crate::model::event::{ChangeEvent, SelectedAs};
 use crate::model::record::Record;
 use crate::model::report::error_text::error_chain;
 use crate::model::report::finding::Finding;
-use crate::processors::{ProcessError, ProcessOutcome, ProcessorChain};
+use crate::processors::{ProcessError, ProcessorChain};
+use crate::readers::schemas::{ProcessedEvent, process_to_end};
 use crate::sources::backfill::sample::{RowChoice, SampledRows, TableRowSampler, TableSample};
 
 const SUBJECT: &str = "rows";
@@ -153,16 +154,9 @@ async fn dry_run_processors(
     for event in events {
         // A new chain compares no sequence numbers. The rows are not in commit order, and some may have been deleted.
         let mut chain = ProcessorChain::new(pipeline);
-        let mut outcome = chain.process(event.clone());
-        while let Some(request) = chain.pending_schema_request() {
-            let answer = schemas.fetch_or_simulate_registration(request).await?;
-            chain.accept_registry_answer(answer);
-            outcome = chain
-                .resume_event_awaiting_schema()
-                .expect("the chain keeps an event that waits");
-        }
-        match outcome {
-            Ok(ProcessOutcome::Publish(record)) => {
+        let fetch = async |request: &SchemaRequest| schemas.fetch_or_simulate_registration(request).await;
+        match process_to_end(&mut chain, event.clone(), fetch).await? {
+            ProcessedEvent::Record(record) => {
                 let id = String::from_utf8_lossy(chain.event_id(&record)).into_owned();
                 // The rows of a table without a primary key share one position here, but not in the log.
                 if !id.is_empty() && !id.contains(&event.position.to_string()) {
@@ -170,8 +164,8 @@ async fn dry_run_processors(
                 }
                 processed.records.push(record);
             }
-            Ok(ProcessOutcome::Skip(_) | ProcessOutcome::Wait) => {}
-            Err(error) => processed.errors.push(error),
+            ProcessedEvent::Skipped(_) => {}
+            ProcessedEvent::Refused(error) => processed.errors.push(error),
         }
     }
     Ok(processed)

@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::rebuild::{RebuildOutcome, fetch_schema};
-use crate::clients::schema_registry::SchemaFetcher;
+use crate::clients::schema_registry::{SchemaFetcher, SchemaRequest};
 use crate::config::Pipeline;
 use crate::model::record::Record;
-use crate::processors::{EncodingFailure, EncodingStep};
+use crate::processors::EncodingStep;
+use crate::readers::schemas::encode_to_end;
 use crate::status::PipelineStatus;
 
 /// The encodings of one sink. Its schemas are fetched once for all dead letters.
@@ -37,26 +38,15 @@ impl ReplayEncoder {
         mut record: Box<Record>,
         original_topic: Option<&str>,
     ) -> Result<RebuildOutcome, String> {
-        while let Some(step) = &mut self.step {
-            match step.encode(&mut record, original_topic) {
-                Ok(()) => break,
-                Err(EncodingFailure::Refused(problem)) => {
-                    let (reason, _) = problem.dead_letter_reason_and_detail();
-                    return Ok(RebuildOutcome::Invalid(format!("{}: {problem}", reason.label())));
-                }
-                Err(EncodingFailure::Waits) => {
-                    // Every event was committed before this command began, so each of its answers is new enough.
-                    let answer = fetch_schema(
-                        step.pending_schema_request(),
-                        0,
-                        &mut self.lookups,
-                        &self.status,
-                        self.patience,
-                    )
-                    .await?;
-                    step.accept_registry_answer(answer);
-                }
-            }
+        // Every event was committed before this command began, so each of its answers is new enough.
+        let fetch = async |request: &SchemaRequest| {
+            fetch_schema(request, 0, &mut self.lookups, &self.status, self.patience).await
+        };
+        if let Some(step) = &mut self.step
+            && let Err(problem) = encode_to_end(step, &mut record, original_topic, fetch).await?
+        {
+            let (reason, _) = problem.dead_letter_reason_and_detail();
+            return Ok(RebuildOutcome::Invalid(format!("{}: {problem}", reason.label())));
         }
         Ok(RebuildOutcome::Record(record))
     }

@@ -10,7 +10,8 @@ use crate::clients::schema_registry::{RegistryAnswer, SchemaFetcher, SchemaReque
 use crate::config::Pipeline;
 use crate::model::record::Record;
 use crate::model::report::error_text::error_chain;
-use crate::processors::{ProcessError, ProcessOutcome, ProcessorChain, RestoredEvent, schema_fields_of_dead_letter};
+use crate::processors::{ProcessorChain, RestoredEvent, schema_fields_of_dead_letter};
+use crate::readers::schemas::{ProcessedEvent, process_to_end};
 use crate::sources::layouts;
 use crate::status::PipelineStatus;
 use crate::stores::dead_letters::StoredDeadLetter;
@@ -78,37 +79,28 @@ pub(super) async fn rebuild_record(
     // Use a new processor chain for each event, so that no sequence numbers are compared: the running pipeline owns
     // them and has moved on.
     let mut chain = ProcessorChain::new(&pipeline).without_encoding_step();
-    let mut outcome = chain.process(event);
-    let (mut lookups, status) = (
-        SchemaFetcher::without_refresher(),
-        crate::supervisor::new_pipeline_status(&pipeline),
-    );
-    loop {
-        match outcome {
-            Ok(ProcessOutcome::Publish(mut record)) => {
-                if let Some(to) = options.to {
-                    // Drop the partition number, which belongs to the event's original topic.
-                    (record.topic, record.partition) = (Arc::from(to), None);
-                }
-                return Ok(RebuildOutcome::Record(Box::new(record)));
+    let mut lookups = SchemaFetcher::without_refresher();
+    let status = crate::supervisor::new_pipeline_status(&pipeline);
+    let committed_us = event.commit_time_us;
+    let fetch = async |request: &SchemaRequest| {
+        fetch_schema(request, committed_us, &mut lookups, &status, options.patience).await
+    };
+    Ok(match process_to_end(&mut chain, event, fetch).await? {
+        ProcessedEvent::Record(mut record) => {
+            if let Some(to) = options.to {
+                record.topic = Arc::from(to);
+                // The partition number belongs to the event's original topic.
+                record.partition = None;
             }
-            Ok(ProcessOutcome::Skip(reason)) => {
-                return Ok(RebuildOutcome::LeftOut(format!(
-                    "the pipeline file skips its event ({})",
-                    reason.label()
-                )));
-            }
-            Err(error) => {
-                return Ok(RebuildOutcome::Invalid(format!(
-                    "{}: {error}",
-                    error.dead_letter_reason().label()
-                )));
-            }
-            Ok(ProcessOutcome::Wait) => {
-                outcome = fetch_schema_and_resume_event(&mut chain, &mut lookups, &status, options.patience).await?
-            }
+            RebuildOutcome::Record(Box::new(record))
         }
-    }
+        ProcessedEvent::Skipped(reason) => {
+            RebuildOutcome::LeftOut(format!("the pipeline file skips its event ({})", reason.label()))
+        }
+        ProcessedEvent::Refused(error) => {
+            RebuildOutcome::Invalid(format!("{}: {error}", error.dead_letter_reason().label()))
+        }
+    })
 }
 
 fn reuse_stored_record(letter: &StoredDeadLetter, to: Option<&str>) -> RebuildOutcome {
@@ -125,30 +117,15 @@ fn reuse_stored_record(letter: &StoredDeadLetter, to: Option<&str>) -> RebuildOu
     }
 }
 
-/// Fetches the schema that the chain's event waits for, and goes on with the event.
-pub(in crate::cli) async fn fetch_schema_and_resume_event(
-    chain: &mut ProcessorChain,
-    lookups: &mut SchemaFetcher,
-    status: &PipelineStatus,
-    patience: Duration,
-) -> Result<Result<ProcessOutcome, ProcessError>, String> {
-    let committed_us = chain.event_awaiting_schema().map_or(0, |event| event.commit_time_us);
-    let answer = fetch_schema(chain.pending_schema_request(), committed_us, lookups, status, patience).await?;
-    chain.accept_registry_answer(answer);
-    chain.resume_event_awaiting_schema().ok_or_else(|| {
-        "the schema registry answered, but no event is waiting for a schema; this is a bug in tailpost".to_owned()
-    })
-}
-
 /// Like [`SchemaFetcher::wait_for_answer`], but gives up after `patience`.
 pub(super) async fn fetch_schema(
-    request: Option<&SchemaRequest>,
+    request: &SchemaRequest,
     committed_us: i64,
     lookups: &mut SchemaFetcher,
     status: &PipelineStatus,
     patience: Duration,
 ) -> Result<RegistryAnswer, String> {
-    let answer = tokio::time::timeout(patience, lookups.wait_for_answer(request, committed_us, status)).await;
+    let answer = tokio::time::timeout(patience, lookups.wait_for_answer(Some(request), committed_us, status)).await;
     let answer = answer.map_err(|_| {
         format!(
             "the schema registry gave no answer within {} s (--timeout)",

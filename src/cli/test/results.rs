@@ -1,17 +1,21 @@
 //! Runs the events of one test through the processors and the error policies.
 
+use std::convert::Infallible;
 use std::fmt;
 use std::time::UNIX_EPOCH;
 
+use futures_util::FutureExt;
+
 use super::record_line::format_record;
-use crate::clients::schema_registry::RegistryFolder;
+use crate::clients::schema_registry::{RegistryFolder, SchemaRequest};
 use crate::config::{ErrorPolicy, Pipeline};
 use crate::model::batch::LogBatch;
 use crate::model::dead_letter::DeadLetterReason;
 use crate::model::event::ChangeEvent;
 use crate::model::record::Record;
 use crate::model::skip::SkipReason;
-use crate::processors::{DeadLetterBuilder, ProcessError, ProcessOutcome, ProcessorChain};
+use crate::processors::{DeadLetterBuilder, ProcessError, ProcessorChain};
+use crate::readers::schemas::{ProcessedEvent, process_to_end};
 
 pub(super) struct TestRun {
     pub(super) results: Vec<EventResult>,
@@ -110,22 +114,13 @@ fn process_event(
     schemas: &RegistryFolder,
     event: ChangeEvent,
 ) -> Result<EventResult, ProcessError> {
-    let mut outcome = chain.process(event)?;
-    loop {
-        match outcome {
-            ProcessOutcome::Publish(record) => return Ok(EventResult::Published(record)),
-            ProcessOutcome::Skip(reason) => return Ok(EventResult::skipped(reason)),
-            ProcessOutcome::Wait => {
-                let request = chain
-                    .pending_schema_request()
-                    .expect("an event waits only for a schema");
-                let answer = schemas.answer_query(&request.query);
-                chain.accept_registry_answer(answer);
-                outcome = chain
-                    .resume_event_awaiting_schema()
-                    .expect("the chain keeps an event that waits")?;
-            }
-        }
+    let fetch = async |request: &SchemaRequest| Ok::<_, Infallible>(schemas.answer_query(&request.query));
+    let finished = process_to_end(chain, event, fetch).now_or_never();
+    let Ok(processed) = finished.expect("the folder answers at once");
+    match processed {
+        ProcessedEvent::Record(record) => Ok(EventResult::Published(record)),
+        ProcessedEvent::Skipped(reason) => Ok(EventResult::skipped(reason)),
+        ProcessedEvent::Refused(error) => Err(error),
     }
 }
 
