@@ -95,23 +95,7 @@ pub(super) async fn verify_past_time_range(
             )),
         }
     }
-    if [EventFate::Missing, EventFate::Different, EventFate::Skipped]
-        .iter()
-        .any(|fate| tally.counts[fate] > 0)
-    {
-        notes.extend(warning_if_pipeline_file_changed(file, &checkpoint, times));
-    }
-    if let count @ 1.. = tally.with_earlier_encoding {
-        notes.push(format!(
-            "records with another schema than today's, or without one: {count}"
-        ));
-    }
-    if let count @ 1.. = tally.unsafe_to_replay {
-        notes.push(format!(
-            "no replay is named for {count} missing events: their topic keeps only a key's last records, or hides its \
-             settings. Let the application write the present state again, or replay them with --to another topic"
-        ));
-    }
+    notes.extend(describe_tally_caveats(&tally, file, &checkpoint, times));
     let coverage = gaps.into_report();
     if arguments.json {
         notes.extend(coverage.notes);
@@ -137,15 +121,21 @@ pub(super) async fn verify_past_time_range(
         notes,
         replay: (!missing.is_empty()).then(|| replay_command_for_missing(arguments, times, missing)),
     };
-    match (arguments.missing_ids, arguments.json) {
-        (true, _) => report
-            .summary_lines()
-            .iter()
-            .for_each(|line| complain!("{}", escape_control_chars(line))),
-        (false, true) => print_json(&report)?,
-        (false, false) => print_lines(&report.to_text_lines())?,
-    }
+    print_report(arguments, &report)?;
     Ok(report.verdict)
+}
+
+fn print_report(arguments: &VerifyArguments, report: &PastEventsReport) -> Result<(), VerifyError> {
+    if arguments.missing_ids {
+        for line in report.summary_lines() {
+            complain!("{}", escape_control_chars(&line));
+        }
+        Ok(())
+    } else if arguments.json {
+        print_json(report)
+    } else {
+        print_lines(&report.to_text_lines())
+    }
 }
 
 async fn select_events_to_verify(
@@ -295,6 +285,33 @@ fn describe_comparison_caveats(comparison: &PastEventsComparison, is_from_rows: 
         .filter(|(applies, _)| *applies)
         .map(|(_, text)| text.to_owned())
         .collect()
+}
+
+fn describe_tally_caveats(
+    tally: &FateTally,
+    file: &LoadedPipeline,
+    checkpoint: &Position,
+    times: TimeRange,
+) -> Vec<String> {
+    let mut notes = Vec::new();
+    if [EventFate::Missing, EventFate::Different, EventFate::Skipped]
+        .iter()
+        .any(|fate| tally.counts[fate] > 0)
+    {
+        notes.extend(warning_if_pipeline_file_changed(file, checkpoint, times));
+    }
+    if let count @ 1.. = tally.with_earlier_encoding {
+        notes.push(format!(
+            "records with another schema than today's, or without one: {count}"
+        ));
+    }
+    if let count @ 1.. = tally.unsafe_to_replay {
+        notes.push(format!(
+            "no replay is named for {count} missing events: their topic keeps only a key's last records, or hides its \
+             settings. Let the application write the present state again, or replay them with --to another topic"
+        ));
+    }
+    notes
 }
 
 /// A pipeline that has lost its state makes a second first start, and may skip events by that.
