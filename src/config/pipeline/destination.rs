@@ -65,6 +65,12 @@ impl Pipeline {
         !other.is_disjoint(&self.destination_hashes())
     }
 
+    /// Whether the events choose their topics, and the file names only a fallback.
+    pub(crate) fn names_only_fallback_topics(&self) -> bool {
+        let hashes = self.destination_hashes_by_kind();
+        hashes.topics.is_empty() && !hashes.fallbacks.is_empty()
+    }
+
     fn destination_hashes_by_kind(&self) -> DestinationHashes {
         let outboxes = self.processors.iter().filter_map(ProcessorConfig::as_outbox);
         let without_topic = outboxes.clone().filter(|outbox| outbox.topic.is_none());

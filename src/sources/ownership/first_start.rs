@@ -48,10 +48,17 @@ impl PipelineIdentity {
         let fits = |read_by: &ReaderIdentity| {
             has_slot(read_by, SlotIdentity::is_same) != Some(false) && read_by.file.has_overlapping_patterns(own)
         };
+        // A fallback topic says little about where the events go, so it does not outweigh these two differences.
+        let is_separate = |read_by: &ReaderIdentity| {
+            context.marks.pipeline.names_only_fallback_topics()
+                && has_slot(read_by, |saved, own| saved.publication == own.publication) == Some(false)
+                && read_by.file.selected != own.selected
+        };
         let is_alike = |read_by: &ReaderIdentity| {
             has_slot(read_by, SlotIdentity::is_same_database) != Some(false)
                 && read_by.file.has_overlapping_patterns(own)
                 && context.marks.pipeline.shares_destination(&read_by.file.destinations)
+                && !is_separate(read_by)
         };
         marks.sort_by_key(|mark| Reverse(mark.position().map(Position::log_coordinates)));
         for mark in marks {

@@ -157,6 +157,8 @@ fn a_common_fallback_topic_is_no_sign_of_a_rename_if_both_pipelines_have_their_o
         "topic: events, tables: [a]}, {type: outbox, default_topic: unrouted}",
     );
     const ONLY_FALLBACK: Edit = ("topic: events", "default_topic: unrouted");
+    const OWN_PUBLICATION: Edit = ("slot: one", "slot: two, publication: own");
+    const OVERLAPPING: Edit = ("[a, b]", "[b, c]");
     const FALLBACK_AS_TOPIC: Edit = ("topic: events", "topic: unrouted");
     let cases: &[(Edit, &[Edit], &str)] = &[
         (FALLBACK, &[NAME, SLOT, FALLBACK, TOPIC], "first start"),
@@ -164,6 +166,13 @@ fn a_common_fallback_topic_is_no_sign_of_a_rename_if_both_pipelines_have_their_o
         (FALLBACK, &[NAME, SLOT, ONLY_FALLBACK], "Renamed"),
         (ONLY_FALLBACK, &[NAME, SLOT, FALLBACK], "Renamed"),
         (ONLY_FALLBACK, &[NAME, SLOT, ONLY_FALLBACK], "Renamed"),
+        (
+            ONLY_FALLBACK,
+            &[NAME, OWN_PUBLICATION, OVERLAPPING, ONLY_FALLBACK],
+            "first start",
+        ),
+        (ONLY_FALLBACK, &[NAME, OWN_PUBLICATION, ONLY_FALLBACK], "Renamed"),
+        (TOPIC, &[NAME, OWN_PUBLICATION, OVERLAPPING, TOPIC], "Renamed"),
         (FALLBACK_AS_TOPIC, &[NAME, SLOT, FALLBACK], "Renamed"),
     ];
     for case @ &(before, now, expected) in cases {
