@@ -124,12 +124,13 @@ fn verify_audit_logs(arguments: &VerifyArguments, paths: &[PathBuf]) -> Result<E
     for path in audit_logs {
         verifications.push(AuditVerification::run(path, arguments.expect_last)?);
     }
-    let text = match arguments.json {
-        true => format!(
+    let text = if arguments.json {
+        format!(
             "{:#}\n",
             Value::from_iter(verifications.iter().map(AuditVerification::to_json))
-        ),
-        false => verifications.iter().map(AuditVerification::to_text).collect(),
+        )
+    } else {
+        verifications.iter().map(AuditVerification::to_text).collect()
     };
     output::print_and_report_write_error(text);
     verifications
@@ -137,9 +138,10 @@ fn verify_audit_logs(arguments: &VerifyArguments, paths: &[PathBuf]) -> Result<E
         .filter_map(AuditVerification::describe_problem)
         .for_each(|problem| complain!("{problem}"));
     let is_intact = |verification: &AuditVerification| verification.describe_problem().is_none();
-    Ok(match verifications.iter().all(is_intact) {
-        true => super::SUCCESS,
-        false => ExitCode::from(super::FAILURE),
+    Ok(if verifications.iter().all(is_intact) {
+        super::SUCCESS
+    } else {
+        ExitCode::from(super::FAILURE)
     })
 }
 

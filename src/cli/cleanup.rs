@@ -129,9 +129,10 @@ impl CleanupArguments {
             self.print_unless_json(format!("{filtered} rows stay, because a filter has dropped them\n"));
         }
         let rows = counts.iter().map(|(_, rows)| rows).sum::<u64>() - spared;
-        let mut code = match self.yes && spared > filtered {
-            true => ExitCode::from(super::FAILURE),
-            false => super::SUCCESS,
+        let mut code = if self.yes && spared > filtered {
+            ExitCode::from(super::FAILURE)
+        } else {
+            super::SUCCESS
         };
         let mut deleted = 0;
         if self.dry_run || !self.yes {
@@ -149,9 +150,10 @@ impl CleanupArguments {
             deleted = manual_cleanup.delete_scanned_old_rows(&stop, show_progress).await?;
             self.print_unless_json(format!("deleted {deleted} rows\n"));
             if deleted < rows {
-                let cause = match stop.is_cancelled() {
-                    true => "not reached before the stop",
-                    false => "locked, changed or already gone",
+                let cause = if stop.is_cancelled() {
+                    "not reached before the stop"
+                } else {
+                    "locked, changed or already gone"
                 };
                 complain!("error: {} rows were {cause}: run the command again", rows - deleted);
                 code = ExitCode::from(super::FAILURE);

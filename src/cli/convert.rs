@@ -159,15 +159,17 @@ fn read_file_or_stdin(path: &Path) -> Result<String, ConvertCommandError> {
         file: path_text(path),
         error,
     };
-    let reader: Box<dyn Read> = match path == Path::new("-") {
-        true => Box::new(io::stdin().lock()),
-        false => Box::new(File::open(path).map_err(of_path)?),
+    let reader: Box<dyn Read> = if path == Path::new("-") {
+        Box::new(io::stdin().lock())
+    } else {
+        Box::new(File::open(path).map_err(of_path)?)
     };
     let mut text = String::new();
     reader.take(MAX_BYTES + 1).read_to_string(&mut text).map_err(of_path)?;
-    match text.len() as u64 > MAX_BYTES {
-        true => Err(ConvertCommandError::TooLarge { file: path_text(path) }),
-        false => Ok(text),
+    if text.len() as u64 > MAX_BYTES {
+        Err(ConvertCommandError::TooLarge { file: path_text(path) })
+    } else {
+        Ok(text)
     }
 }
 

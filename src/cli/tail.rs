@@ -48,9 +48,10 @@ pub(super) fn run(arguments: &TailArguments) -> ExitCode {
     };
     let closed = CancellationToken::new();
     let ended = runtime.block_on(async {
-        let checkpoint = match arguments.pending {
-            true => Some(read_log_checkpoint(&whole, arguments.pipeline.state_dir()).await?),
-            false => None,
+        let checkpoint = if arguments.pending {
+            Some(read_log_checkpoint(&whole, arguments.pipeline.state_dir()).await?)
+        } else {
+            None
         };
         let stop = CancellationToken::new();
         let signals = stop_on_signals(stop.clone()).map_err(|error| format!("cannot listen for signals: {error}"))?;

@@ -29,9 +29,10 @@ pub(super) fn run(arguments: &ValidateArguments) -> ExitCode {
         Ok(paths) => paths,
         Err(code) => return code,
     };
-    let result = match arguments.no_secrets {
-        true => config::load_all(&paths, &OptionalSecrets(ProcessEnvironment)),
-        false => config::load_all(&paths, &ProcessEnvironment),
+    let result = if arguments.no_secrets {
+        config::load_all(&paths, &OptionalSecrets(ProcessEnvironment))
+    } else {
+        config::load_all(&paths, &ProcessEnvironment)
     };
     if arguments.json {
         print_json(&to_json(&result));

@@ -274,9 +274,10 @@ fn find_transactional_id_conflicts(loaded: &[LoadedPipeline]) -> Vec<ConfigError
         };
         if let Some(other) = brokers.split(',').find_map(|broker| first.get(&(broker, id))) {
             let (id, other) = (id.to_owned(), other.to_path_buf());
-            let path = match file.pipeline.further_sinks.is_empty() {
-                true => "spec.sinks[0].config.transactional_id",
-                false => "spec.sinks",
+            let path = if file.pipeline.further_sinks.is_empty() {
+                "spec.sinks[0].config.transactional_id"
+            } else {
+                "spec.sinks"
             };
             errors.push(file.file_conflict_error(None, path, FileProblem::SameTransactionalId { id, other }));
         }

@@ -91,10 +91,7 @@ impl PayloadSchemas {
         if faults.len() > 1 {
             faults.retain(|fault| !matches!(fault.fault, SchemaFault::Empty));
         }
-        match faults.is_empty() {
-            true => Ok(schemas),
-            false => Err(faults),
-        }
+        if faults.is_empty() { Ok(schemas) } else { Err(faults) }
     }
 
     fn read_file(&mut self, of_type: &Path, version: &str, file: &Path) -> Result<(), SchemaFault> {

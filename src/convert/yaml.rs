@@ -180,10 +180,11 @@ pub(crate) fn needs_escape(character: char) -> bool {
 fn format_double_quoted(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 8);
     for character in serde_json::Value::from(text).to_string().chars() {
-        match needs_escape(character) {
+        if needs_escape(character) {
             // Every character that needs an escape fits in 16 bits. Writing to a String cannot fail.
-            true => drop(write!(out, "\\u{:04x}", u32::from(character))),
-            false => out.push(character),
+            drop(write!(out, "\\u{:04x}", u32::from(character)))
+        } else {
+            out.push(character)
         }
     }
     out

@@ -34,18 +34,20 @@ impl<'a> MemberName<'a> {
     /// The member's name with its escapes decoded; `None` if it contains half a surrogate pair.
     pub(crate) fn decoded_text(self) -> Option<Cow<'a, str>> {
         let Self(written) = self;
-        match written.has_escapes {
-            false => Some(Cow::Borrowed(written.unquoted)),
-            true => decode_string(written.quoted).ok(),
+        if written.has_escapes {
+            decode_string(written.quoted).ok()
+        } else {
+            Some(Cow::Borrowed(written.unquoted))
         }
     }
 
     /// Whether the member's decoded name equals `name`. A name with half a surrogate pair equals nothing.
     pub(crate) fn equals_text(self, name: &str) -> bool {
         let Self(written) = self;
-        match written.has_escapes {
-            false => written.unquoted == name,
-            true => decode_string(written.quoted).is_ok_and(|text| text == name),
+        if written.has_escapes {
+            decode_string(written.quoted).is_ok_and(|text| text == name)
+        } else {
+            written.unquoted == name
         }
     }
 }

@@ -206,8 +206,9 @@ impl<'a> JsonReader<'a> {
 #[cfg_attr(not(debug_assertions), inline(always))]
 fn decode_scanned_string(scanned: Option<RawJsonString<'_>>) -> Result<Cow<'_, str>, JsonReadError> {
     let written = scanned.ok_or(JsonReadError::Syntax)?;
-    match written.has_escapes {
-        false => Ok(Cow::Borrowed(written.unquoted)),
-        true => decode_string(written.quoted).map_err(|_| JsonReadError::LoneSurrogate),
+    if written.has_escapes {
+        decode_string(written.quoted).map_err(|_| JsonReadError::LoneSurrogate)
+    } else {
+        Ok(Cow::Borrowed(written.unquoted))
     }
 }

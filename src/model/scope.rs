@@ -96,9 +96,12 @@ impl fmt::Display for Scope {
         let prefixes = self.prefixes.iter().map(|pattern| format!("prefix `{pattern}`"));
         let tables = self.outboxes.union(&self.tables);
         let all: Vec<String> = prefixes
-            .chain(tables.map(|pattern| match pattern.contains('.') {
-                true => format!("table `{pattern}`"),
-                false => format!("table `*.{pattern}`"),
+            .chain(tables.map(|pattern| {
+                if pattern.contains('.') {
+                    format!("table `{pattern}`")
+                } else {
+                    format!("table `*.{pattern}`")
+                }
             }))
             .collect();
         f.write_str(&all.join(", "))

@@ -219,9 +219,10 @@ fn format_counts_by_reason(counts: &BTreeMap<String, u64>) -> String {
     let total: u64 = counts.values().sum();
     let reasons = counts.iter().filter(|(_, count)| **count > 0);
     let reasons: Vec<String> = reasons.map(|(reason, count)| format!("{reason} {count}")).collect();
-    match reasons.is_empty() {
-        true => total.to_string(),
-        false => format!("{total} ({})", reasons.join(", ")),
+    if reasons.is_empty() {
+        total.to_string()
+    } else {
+        format!("{total} ({})", reasons.join(", "))
     }
 }
 

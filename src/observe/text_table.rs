@@ -20,9 +20,10 @@ pub(crate) fn pipeline_table_row(pipeline: &PipelineReport, now: u64) -> [String
     };
     [
         pipeline.name.clone(),
-        match is_pipeline_stuck(pipeline) {
-            true => "stuck".to_owned(),
-            false => pipeline.source.name().replace('_', " "),
+        if is_pipeline_stuck(pipeline) {
+            "stuck".to_owned()
+        } else {
+            pipeline.source.name().replace('_', " ")
         },
         format_age(now.saturating_sub(pipeline.since)),
         pipeline.states.published.to_string(),

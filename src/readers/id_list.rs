@@ -10,9 +10,10 @@ const MOST_MIB: u64 = 64;
 
 /// Reads the file, or standard input for `-`.
 pub(crate) fn read_id_list(path: &Path) -> Result<String, String> {
-    let text = match path == Path::new("-") {
-        true => read_text(io::stdin()),
-        false => File::open(path).and_then(read_text),
+    let text = if path == Path::new("-") {
+        read_text(io::stdin())
+    } else {
+        File::open(path).and_then(read_text)
     };
     text.map_err(|error| format!("cannot read --ids {}: {error}", path.display()))
 }

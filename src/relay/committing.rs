@@ -19,13 +19,17 @@ impl<S: Sink> Relay<S> {
         }
         let due = transaction.commit_due_at()?;
         let quiet = !self.intake.has_batch() && nothing_waits;
-        Some(match transaction.has_records() {
-            true if ending || paused || (self.unsent.is_some() && self.window.needs_commit()) => {
-                due.min(Instant::now())
-            }
-            true if quiet => due.min(transaction.commit_deadline_when_idle()),
-            false if ending && quiet => due.min(Instant::now()),
-            _ => due,
+        let is_urgent = if transaction.has_records() {
+            ending || paused || (self.unsent.is_some() && self.window.needs_commit())
+        } else {
+            ending && quiet
+        };
+        Some(if is_urgent {
+            due.min(Instant::now())
+        } else if quiet && transaction.has_records() {
+            due.min(transaction.commit_deadline_when_idle())
+        } else {
+            due
         })
     }
 
@@ -45,9 +49,10 @@ impl<S: Sink> Relay<S> {
         let Some(point) = transaction.take_resume_point_to_commit(handled) else {
             return false;
         };
-        match self.gates.prepare_commit(&point.0) {
-            true => transaction.held = Some(point),
-            false => self.begin_commit(point),
+        if self.gates.prepare_commit(&point.0) {
+            transaction.held = Some(point)
+        } else {
+            self.begin_commit(point)
         }
         true
     }

@@ -88,9 +88,10 @@ impl RelayErrorPolicies {
     /// letter, whatever `errors.rejected` says.
     pub(super) fn report_refusal_and_choose_policy(&self, error: &DeliveryError) -> ErrorPolicy {
         self.status.record_refused_event(error);
-        match error.is_given_up() {
-            true => ErrorPolicy::DeadLetter,
-            false => self.errors.rejected,
+        if error.is_given_up() {
+            ErrorPolicy::DeadLetter
+        } else {
+            self.errors.rejected
         }
     }
 
@@ -122,18 +123,19 @@ impl RelayErrorPolicies {
             at.to_string(),
         );
         // A processing error already contains the event's position, so do not repeat it.
-        self.status.record_dead_letter_cause(&match error.cause.contains(&at) {
-            true => format!("event dead-lettered: {error}"),
-            false => format!("event at {at} dead-lettered: {error}"),
+        self.status.record_dead_letter_cause(&if error.cause.contains(&at) {
+            format!("event dead-lettered: {error}")
+        } else {
+            format!("event at {at} dead-lettered: {error}")
         });
     }
 
     fn log_skipped_event(&mut self, error: &ProcessError) {
-        let due = match error.is_likely_to_recur() {
-            true => self
-                .log_throttle
-                .suppressed_count_if_may_log(&error.event, Instant::now()),
-            false => Some(0),
+        let due = if error.is_likely_to_recur() {
+            self.log_throttle
+                .suppressed_count_if_may_log(&error.event, Instant::now())
+        } else {
+            Some(0)
         };
         if let Some(spared) = due {
             let (reason, spared) = (error.skip_reason().label(), (spared > 0).then_some(spared));
@@ -145,9 +147,10 @@ impl RelayErrorPolicies {
 impl<S: Sink> Relay<S> {
     /// Applies the error policy to an event that the processors could not turn into a record.
     pub(super) fn apply_policy_to_process_error(&mut self, error: ProcessError, commit_time_us: i64) {
-        let policy = match self.policy.status.is_give_up_planned_for(&error.position) {
-            true => ErrorPolicy::DeadLetter,
-            false => error.policy(&self.policy.errors),
+        let policy = if self.policy.status.is_give_up_planned_for(&error.position) {
+            ErrorPolicy::DeadLetter
+        } else {
+            error.policy(&self.policy.errors)
         };
         match (policy, &mut self.policy.dead_letters) {
             (ErrorPolicy::DeadLetter, Some(dead_letters)) => {

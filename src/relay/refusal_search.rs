@@ -85,10 +85,12 @@ impl RefusalSearchProgress {
         let mut further = false;
         for ((known, least), search_state) in self.0.iter_mut().zip(search_state) {
             let narrowed = search_state.suspects > 0 && search_state.suspects < *least;
-            match search_state.known_refused.len() > *known {
-                true => (*known, *least) = (search_state.known_refused.len(), u64::MAX),
-                false if narrowed => *least = search_state.suspects,
-                false => continue,
+            if search_state.known_refused.len() > *known {
+                (*known, *least) = (search_state.known_refused.len(), u64::MAX)
+            } else if narrowed {
+                *least = search_state.suspects
+            } else {
+                continue;
             }
             further = true;
         }
@@ -177,12 +179,15 @@ impl RefusalSearch {
         // During a search, the replacement for a refused record is sent alone, so that no other record fails with it.
         // The last accepted record is also sent alone: if the first group then fails, the group's start is known.
         let goes_alone = self.group == 1 || self.at_begin || !unsent.refusals.is_empty();
-        match self.alone.is_some() || (is_on && goes_alone) {
-            true => InFlightLimit::Alone { is_searched: is_on },
-            false if is_on => InFlightLimit::Group(self.group),
+        if self.alone.is_some() || (is_on && goes_alone) {
+            InFlightLimit::Alone { is_searched: is_on }
+        } else if is_on {
+            InFlightLimit::Group(self.group)
+        } else if self.at_end {
             // Wait for the last suspect group, or its failure could not be told apart from a failure of later records.
-            false if self.at_end => InFlightLimit::Group(1),
-            false => InFlightLimit::Unlimited,
+            InFlightLimit::Group(1)
+        } else {
+            InFlightLimit::Unlimited
         }
     }
 

@@ -253,9 +253,10 @@ impl<S: Sink> Relay<S> {
 
     /// The point after the last sent or skipped event of the current batch; `None` if no event was handled yet.
     pub(super) fn take_resume_point_after_last_handled(&mut self) -> Option<ResumePoint> {
-        match self.is_current_event_blocked() {
-            true => self.intake.take_resume_point_before_current(),
-            false => self.intake.take_resume_point_after_current(),
+        if self.is_current_event_blocked() {
+            self.intake.take_resume_point_before_current()
+        } else {
+            self.intake.take_resume_point_after_current()
         }
     }
 

@@ -89,9 +89,10 @@ impl SentEvents {
 pub(super) fn describe_waiting_event(seq: Option<Seq>, at: &EventPosition, target: &str, id: &[u8]) -> WaitingEvent {
     WaitingEvent {
         seq,
-        id: Some(match id.is_empty() {
-            true => at.to_string(),
-            false => String::from_utf8_lossy(id).into_owned(),
+        id: Some(if id.is_empty() {
+            at.to_string()
+        } else {
+            String::from_utf8_lossy(id).into_owned()
         }),
         position: at.to_string(),
         target: (!target.is_empty()).then(|| describe_target(target)),
@@ -100,11 +101,12 @@ pub(super) fn describe_waiting_event(seq: Option<Seq>, at: &EventPosition, targe
 
 /// A topic, or only the server of a URL: the path and the query can contain a secret or event data.
 pub(super) fn describe_target(target: &str) -> String {
-    match target.contains("://") {
-        true => Url::parse(target)
+    if target.contains("://") {
+        Url::parse(target)
             .map(|url| url.origin().ascii_serialization())
-            .unwrap_or_default(),
-        false => target.to_owned(),
+            .unwrap_or_default()
+    } else {
+        target.to_owned()
     }
 }
 

@@ -95,9 +95,10 @@ impl SinkTransaction {
     /// interval indicate a backlog, so the commit waits briefly for the source's next batch; a commit in every pause
     /// would cost too much.
     pub(super) fn commit_deadline_when_idle(&self) -> Instant {
-        match self.last_event_age() > self.interval {
-            true => self.last + LULL,
-            false => self.last,
+        if self.last_event_age() > self.interval {
+            self.last + LULL
+        } else {
+            self.last
         }
     }
 

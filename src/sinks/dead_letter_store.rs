@@ -75,9 +75,12 @@ impl BlockingWriter<DeadLetter> for DeadLetterWriter {
     fn write(&mut self, dead_letters: &[DeadLetter]) -> Result<(), DeliveryError> {
         let letters: Vec<StoredDeadLetter> = dead_letters.iter().map(StoredDeadLetter::from).collect();
         match self {
-            Self::File(store) => store.insert(&letters).map_err(|error| match error.is_transient() {
-                true => DeliveryError::unavailable(error_chain(&error)),
-                false => DeliveryError::fatal(error_chain(&error)),
+            Self::File(store) => store.insert(&letters).map_err(|error| {
+                if error.is_transient() {
+                    DeliveryError::unavailable(error_chain(&error))
+                } else {
+                    DeliveryError::fatal(error_chain(&error))
+                }
             }),
             Self::Shared {
                 place,

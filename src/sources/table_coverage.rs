@@ -44,13 +44,13 @@ impl TableCoverageResult {
             .chain(self.mistakes)
             .map(|text| Finding::bad("tables", text));
         let warnings = self.warnings.into_iter().map(|text| Finding::warning("tables", text));
-        let unmatched =
-            self.unmatched.into_iter().map(
-                |(pattern, text)| match may_start_without_table(&pattern, is_first_start) {
-                    true => Finding::warning("tables", text),
-                    false => Finding::bad("tables", text),
-                },
-            );
+        let unmatched = self.unmatched.into_iter().map(|(pattern, text)| {
+            if may_start_without_table(&pattern, is_first_start) {
+                Finding::warning("tables", text)
+            } else {
+                Finding::bad("tables", text)
+            }
+        });
         faults.chain(unmatched).chain(warnings).collect()
     }
 }
@@ -165,9 +165,10 @@ impl ReportedFaults {
         } = self.last.clone().unwrap_or_default();
         warnings.extend(mistakes);
         for (pattern, text) in unmatched {
-            match self.awaited.contains(pattern.as_str()) {
-                true => warnings.push(text),
-                false => faults.push(text),
+            if self.awaited.contains(pattern.as_str()) {
+                warnings.push(text)
+            } else {
+                faults.push(text)
             }
         }
         faults.extend(self.losses.iter().cloned());

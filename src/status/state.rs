@@ -178,9 +178,10 @@ pub(crate) fn not_ready_reasons(
     let blocking = blocked_parts
         .into_iter()
         .find_map(|(part, trouble)| trouble.map(|_| part));
-    let waiting_part = match troubles.is_source_waiting_for_room {
-        true => blocking.unwrap_or(PipelinePart::Sink),
-        false => retry.map_or(PipelinePart::Source, |retry| retry.part),
+    let waiting_part = if troubles.is_source_waiting_for_room {
+        blocking.unwrap_or(PipelinePart::Sink)
+    } else {
+        retry.map_or(PipelinePart::Source, |retry| retry.part)
     };
     let of_state = match state {
         State::Streaming | State::Paused => None,
@@ -216,9 +217,10 @@ pub(crate) fn not_ready_reasons(
         .map(|line| (PipelinePart::Source, Some(line.as_str())));
     let of_parts = not_captured.chain(of_parts).filter(|_| is_at_work);
     let of_parts = of_parts.filter_map(|(part, trouble)| Some((part, trouble?.to_owned())));
-    let (before, after) = match troubles.is_source_waiting_for_room {
-        true => (None, of_state),
-        false => (of_state, None),
+    let (before, after) = if troubles.is_source_waiting_for_room {
+        (None, of_state)
+    } else {
+        (of_state, None)
     };
     let all = paused.into_iter().chain(before).chain(of_parts).chain(after);
     all.map(|(part, reason)| NotReady::new(part, reason)).collect()

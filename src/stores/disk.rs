@@ -142,9 +142,10 @@ fn nearest_existing_path(path: &Path) -> &Path {
 
 /// Replaces an empty path, which is the parent of a bare file name, with the current directory.
 fn current_dir_if_empty(path: &Path) -> &Path {
-    match path.as_os_str().is_empty() {
-        true => Path::new("."),
-        false => path,
+    if path.as_os_str().is_empty() {
+        Path::new(".")
+    } else {
+        path
     }
 }
 
@@ -159,15 +160,16 @@ fn check_free_space(subject: String, found: &str, at: &Path) -> Finding {
 
 fn free_space_finding(subject: String, found: &str, free: u64) -> Finding {
     let left = format!("{found}; free on its disk: {} MiB", free >> 20);
-    match free < LITTLE_ROOM {
-        true => Finding::warning(
+    if free < LITTLE_ROOM {
+        Finding::warning(
             subject,
             format!(
                 "{left}, expected at least {}. Remedy: free up disk space",
                 LITTLE_ROOM >> 20
             ),
-        ),
-        false => Finding::good(subject, left),
+        )
+    } else {
+        Finding::good(subject, left)
     }
 }
 

@@ -239,10 +239,7 @@ impl<P: PartsFactory> Supervisor<P> {
             let (labels, annotations) = (&self.pipeline.labels, &self.pipeline.annotations);
             tracing::info!(?labels, ?annotations, "pipeline starting");
         }
-        let from = match store.is_shared() {
-            true => None,
-            false => store.load().await?,
-        };
+        let from = if store.is_shared() { None } else { store.load().await? };
         if !store.is_shared() {
             self.report_loaded_checkpoint(from.as_ref(), &mut store);
         }

@@ -51,9 +51,10 @@ impl PipelineSink {
     /// Makes a refusal of this access a passing failure, if the pipeline waits for it.
     pub(super) fn make_denial_retryable_if_allowed(&self, error: SinkError, access: RequiredAccess) -> SinkError {
         let reason = error_chain(&error);
-        match error.is_access_denied() && self.status.record_denial_if_allowed_to_wait(access, &reason) {
-            true => SinkError::Denied { reason },
-            false => error,
+        if error.is_access_denied() && self.status.record_denial_if_allowed_to_wait(access, &reason) {
+            SinkError::Denied { reason }
+        } else {
+            error
         }
     }
 

@@ -111,9 +111,10 @@ impl<P: PartsFactory> Supervisor<P> {
             let optional = OptionalSink {
                 sink_index,
                 in_quorum,
-                first_search: match in_quorum {
-                    true => mem::take(&mut search_state[sink_index]),
-                    false => RefusalSearchState::default(),
+                first_search: if in_quorum {
+                    mem::take(&mut search_state[sink_index])
+                } else {
+                    RefusalSearchState::default()
                 },
                 search_state: None,
                 configured: configured.clone(),

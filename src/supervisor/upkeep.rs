@@ -64,9 +64,10 @@ impl MaintenanceTasks {
             }
         }
         if let Some(slot) = database::configured_replay_slot(&pipeline.source, status) {
-            match options.once {
-                true => maintenance.replay_slot = Some(slot),
-                false => drop(maintenance.endless.spawn(slot.advance_periodically().in_current_span())),
+            if options.once {
+                maintenance.replay_slot = Some(slot)
+            } else {
+                drop(maintenance.endless.spawn(slot.advance_periodically().in_current_span()))
             }
         }
         maintenance

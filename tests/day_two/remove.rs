@@ -348,9 +348,10 @@ fn remove_refuses_while_an_open_transaction_has_written_a_row_or_a_message() {
         let relay = relay_that_has_run(&bed, if reads_table { &for_table } else { ANY_OUTBOX });
         let mut app = bed.app();
         app.begin();
-        match reads_table {
-            true => kept_rows::insert(&mut app, 0..1),
-            false => app.emit(&Event::of("1")),
+        if reads_table {
+            kept_rows::insert(&mut app, 0..1)
+        } else {
+            app.emit(&Event::of("1"))
         }
         assert_refused_without_a_statement(&relay, "is still open");
         app.rollback();

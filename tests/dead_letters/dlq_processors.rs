@@ -177,13 +177,16 @@ fn a_change_of_an_ordinary_table_is_replayed_in_its_envelope() {
 
 #[test]
 fn dlq_replay_validates_events_against_a_schema_registered_after_they_failed() {
-    let registry = Target::new(|request, _| match request.path.ends_with("/types") {
-        true => Answer::Full(200, String::new(), r#"["JSON"]"#.to_owned()),
-        false => Answer::Full(
-            404,
-            String::new(),
-            r#"{"error_code": 40401, "message": "no such subject"}"#.to_owned(),
-        ),
+    let registry = Target::new(|request, _| {
+        if request.path.ends_with("/types") {
+            Answer::Full(200, String::new(), r#"["JSON"]"#.to_owned())
+        } else {
+            Answer::Full(
+                404,
+                String::new(),
+                r#"{"error_code": 40401, "message": "no such subject"}"#.to_owned(),
+            )
+        }
     });
     let validate = format!(
         "processors:\n    - {{type: validate, schemas: {{registry: {{url: '{}', subject: orders}}}}}}",

@@ -236,9 +236,12 @@ fn the_pipeline_continues_at_an_imported_debezium_offset_under_load() {
     let pipeline = converted(&connect, user.pass().unwrap());
     let lines: Vec<&str> = pipeline
         .lines()
-        .map(|line| match line.trim_start().starts_with("dsn:") {
-            true => "      <own dsn>",
-            false => line,
+        .map(|line| {
+            if line.trim_start().starts_with("dsn:") {
+                "      <own dsn>"
+            } else {
+                line
+            }
         })
         .collect();
     let relay = bed.relay(&lines.join("\n").replace("<own dsn>", &dsn));

@@ -63,12 +63,13 @@ fn an_auto_increment_column_is_the_event_id_unless_its_counter_can_restart(db: D
         relay.wait_published(2 * number);
     }
     for (ids, (table, restarts)) in ids(&bed, "events", 2 * tables.len()).chunks(2).zip(tables) {
-        match restarts {
-            true => assert!(
+        if restarts {
+            assert!(
                 ids[0] != ids[1] && ids.iter().all(|id| id.ends_with(".outbox/1")),
                 "{table}: {ids:?}"
-            ),
-            false => assert_eq!(ids, ["1", "2"], "{table}"),
+            )
+        } else {
+            assert_eq!(ids, ["1", "2"], "{table}")
         }
     }
     // The table may be missing for a moment between its DROP and its CREATE.

@@ -169,9 +169,10 @@ fn take_over_under_load(db: Db, count: usize) {
         let mut reader = bed.committed_reader(&[name]);
         let account =
             committed.account(reader.until("all events", |records| committed.account(records).lost.is_empty()));
-        match number.is_multiple_of(2) {
-            true => account.assert_exact(),
-            false => account.assert_sound(),
+        if number.is_multiple_of(2) {
+            account.assert_exact()
+        } else {
+            account.assert_sound()
         }
     }
     machines.iter_mut().for_each(|machine| machine.relay.stop());

@@ -90,9 +90,10 @@ fn join(near: TcpStream, far: TcpStream, shared: &Arc<Mutex<Shared>>) {
     let shared = Arc::clone(shared);
     thread::spawn(move || {
         while let Some(packet) = read(&mut from_server) {
-            let packet = match *dumps.lock().unwrap() {
-                true => shared.lock().unwrap().filter(packet),
-                false => packet,
+            let packet = if *dumps.lock().unwrap() {
+                shared.lock().unwrap().filter(packet)
+            } else {
+                packet
             };
             if to_client.write_all(&packet).is_err() {
                 break;

@@ -38,9 +38,10 @@ fn commands() -> Vec<String> {
             continue;
         }
         // Each second part between backquotes is code.
-        let code: Vec<&str> = match is_fenced {
-            true => line.split('#').take(1).collect(),
-            false => line.split('`').skip(1).step_by(2).collect(),
+        let code: Vec<&str> = if is_fenced {
+            line.split('#').take(1).collect()
+        } else {
+            line.split('`').skip(1).step_by(2).collect()
         };
         for command in code.into_iter().map(str::trim) {
             if command.starts_with("tailpost ") && !commands.iter().any(|known| known == command) {

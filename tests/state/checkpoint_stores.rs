@@ -240,9 +240,10 @@ fn a_kafka_checkpoint_is_found_behind_thousands_of_newer_records_of_another_pipe
             neighbour.send(record).map_err(|(error, _)| error).unwrap();
         }
         neighbour.flush(ANSWER).unwrap();
-        match commits {
-            true => neighbour.commit_transaction(ANSWER).unwrap(),
-            false => neighbour.abort_transaction(ANSWER).unwrap(),
+        if commits {
+            neighbour.commit_transaction(ANSWER).unwrap()
+        } else {
+            neighbour.abort_transaction(ANSWER).unwrap()
         }
     }
     assert_eq!(positions.saved("p").unwrap(), Some(at(1)));

@@ -185,9 +185,10 @@ fn a_gap_from_position_set_is_reported_only_by_the_next_start() {
 fn kept_in_kafka(exactly_once: bool) -> String {
     let checkpoint = "spec:\n  checkpoint: {type: kafka, config: {topic: <name>.positions, replication_factor: 1}}\n";
     let text = ANY_OUTBOX.replace("spec:\n", checkpoint);
-    match exactly_once {
-        true => text.replace("id: k1,", "id: k1, exactly_once: true,"),
-        false => text,
+    if exactly_once {
+        text.replace("id: k1,", "id: k1, exactly_once: true,")
+    } else {
+        text
     }
 }
 

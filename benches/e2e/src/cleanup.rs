@@ -73,9 +73,10 @@ impl KeptRows for postgres::Backlog<'_> {
     }
 
     fn set_logged(&mut self, is_logged: bool) -> Result<(), BenchError> {
-        self.execute(&match is_logged {
-            true => format!("ALTER TABLE kept SET LOGGED; ALTER PUBLICATION {PUBLICATION} ADD TABLE kept"),
-            false => format!("ALTER PUBLICATION {PUBLICATION} DROP TABLE kept; ALTER TABLE kept SET UNLOGGED"),
+        self.execute(&if is_logged {
+            format!("ALTER TABLE kept SET LOGGED; ALTER PUBLICATION {PUBLICATION} ADD TABLE kept")
+        } else {
+            format!("ALTER PUBLICATION {PUBLICATION} DROP TABLE kept; ALTER TABLE kept SET UNLOGGED")
         })
     }
 }

@@ -138,9 +138,10 @@ impl Debezium {
                 request = request.json(&body);
             }
             let answer = request.send().await?;
-            match answer.status().is_success() {
-                true => Ok(()),
-                false => Err(answer.text().await?.into()),
+            if answer.status().is_success() {
+                Ok(())
+            } else {
+                Err(answer.text().await?.into())
             }
         })
     }

@@ -133,13 +133,19 @@ async fn collect_findings(
     let is_first_start = beginning.map(|beginning| beginning.from.is_none());
     let saved = beginning.and_then(|beginning| beginning.from.as_ref());
     let halts = is_first_start == Some(true) && pipeline.errors.invalid == config::ErrorPolicy::Halt;
-    let judge = |flaw: &UnreadableReason, selection| match pipeline
-        .single_sink_pipelines()
-        .any(|pipeline| ProcessorChain::new(&pipeline).is_event_invalidated_by(flaw, selection))
-    {
-        false => FindingLevel::Good,
-        true if halts => FindingLevel::Bad,
-        true => FindingLevel::Warning,
+    let judge = |flaw: &UnreadableReason, selection| {
+        if pipeline
+            .single_sink_pipelines()
+            .any(|pipeline| ProcessorChain::new(&pipeline).is_event_invalidated_by(flaw, selection))
+        {
+            if halts {
+                FindingLevel::Bad
+            } else {
+                FindingLevel::Warning
+            }
+        } else {
+            FindingLevel::Good
+        }
     };
     let first_start = (is_first_start != Some(false)).then_some(FirstStart { judge: &judge });
     let mut findings = database::check_source_setup(&pipeline.source, identity, first_start, beginning).await;

@@ -108,9 +108,10 @@ impl SampleRowDryRun {
         };
         for single in pipeline.single_sink_pipelines() {
             let sink = single.sink.id().to_owned();
-            let subject = match pipeline.further_sinks.is_empty() {
-                true => subject.clone(),
-                false => format!("{subject} for sink {sink}"),
+            let subject = if pipeline.further_sinks.is_empty() {
+                subject.clone()
+            } else {
+                format!("{subject} for sink {sink}")
             };
             let processed = match dry_run_processors(&single, &rows.events, &mut self.schemas).await {
                 Ok(processed) => processed,
@@ -222,9 +223,10 @@ impl ProcessedRows {
                 self.errors.len(),
                 error.problem
             );
-            return match halting.is_some() || self.records.is_empty() {
-                true => Finding::bad(subject, text),
-                false => Finding::warning(subject, text),
+            return if halting.is_some() || self.records.is_empty() {
+                Finding::bad(subject, text)
+            } else {
+                Finding::warning(subject, text)
             };
         }
         let is_number = |record: &Record| {

@@ -222,9 +222,10 @@ impl FixedSubjectSchema {
             (Ok(RegistryAnswer::Unusable(fault)), _) => format!("{selector} {fault}"),
             (Err(error), _) => error.to_string(),
         };
-        match self.is_required {
-            true => Finding::bad(subject, problem),
-            false => Finding::warning(subject, problem),
+        if self.is_required {
+            Finding::bad(subject, problem)
+        } else {
+            Finding::warning(subject, problem)
         }
     }
 }

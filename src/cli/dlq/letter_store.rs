@@ -36,9 +36,12 @@ impl<'p> OpenedDeadLetters<'p> {
         let (owner, wanted) = (self.owner.clone(), filter.clone());
         // One dead letter of each other pipeline is enough to name it.
         let mut others = BTreeSet::new();
-        let is_wanted = move |_, letter: &StoredDeadLetter| match letter.pipeline == owner {
-            true => wanted.matches_dead_letter(letter),
-            false => others.insert(letter.pipeline.clone()),
+        let is_wanted = move |_, letter: &StoredDeadLetter| {
+            if letter.pipeline == owner {
+                wanted.matches_dead_letter(letter)
+            } else {
+                others.insert(letter.pipeline.clone())
+            }
         };
         let letters = self.store.read_dead_letters(is_wanted).await?.letters.into_iter();
         let (mut own, others): (Vec<_>, Vec<_>) = letters.partition(|listed| listed.letter.pipeline == self.owner);

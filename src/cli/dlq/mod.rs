@@ -179,17 +179,19 @@ async fn run_subcommand(pipeline: &Pipeline, command: &DlqCommand) -> Result<Exi
     match command {
         DlqCommand::List(arguments) => {
             let letters = stored.read_matching(&arguments.filter).await?;
-            match arguments.json {
-                true => print(&[formatting::to_json_array(&letters)?, b"\n".to_vec()].concat())?,
-                false => print(formatting::format_table(&letters).as_bytes())?,
+            if arguments.json {
+                print(&[formatting::to_json_array(&letters)?, b"\n".to_vec()].concat())?
+            } else {
+                print(formatting::format_table(&letters).as_bytes())?
             }
             stored.report_dead_letters_of_other_pipelines();
         }
         DlqCommand::Show(arguments) => {
             let listed = stored.read_by_id(arguments.id).await?;
-            match arguments.json {
-                true => print(&[formatting::to_pretty_json(&listed)?, b"\n".to_vec()].concat())?,
-                false => print(formatting::format_details(&listed).as_bytes())?,
+            if arguments.json {
+                print(&[formatting::to_pretty_json(&listed)?, b"\n".to_vec()].concat())?
+            } else {
+                print(formatting::format_details(&listed).as_bytes())?
             }
         }
         DlqCommand::Replay(arguments) => return replay::run(pipeline, &mut stored, arguments).await,
@@ -197,9 +199,10 @@ async fn run_subcommand(pipeline: &Pipeline, command: &DlqCommand) -> Result<Exi
         DlqCommand::Stats(arguments) => {
             let letters = stored.read_matching(&arguments.filter).await?;
             let stats = stats::DeadLetterStats::from_dead_letters(&letters);
-            match arguments.json {
-                true => print(&[stats.to_json()?, b"\n".to_vec()].concat())?,
-                false => print(stats.to_text().as_bytes())?,
+            if arguments.json {
+                print(&[stats.to_json()?, b"\n".to_vec()].concat())?
+            } else {
+                print(stats.to_text().as_bytes())?
             }
         }
         DlqCommand::Export(arguments) => {

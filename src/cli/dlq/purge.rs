@@ -57,9 +57,10 @@ pub(super) async fn run(stored: &mut OpenedDeadLetters<'_>, arguments: &PurgeArg
     if arguments.all_pipelines {
         return Err(DlqError::NoTopic);
     }
-    let mut letters = match arguments.ids.is_empty() {
-        true => stored.read_matching(&arguments.filter).await?,
-        false => Vec::new(),
+    let mut letters = if arguments.ids.is_empty() {
+        stored.read_matching(&arguments.filter).await?
+    } else {
+        Vec::new()
     };
     for id in BTreeSet::from_iter(&arguments.ids) {
         letters.push(stored.read_by_id(*id).await?);

@@ -213,9 +213,10 @@ pub(super) async fn run(
         (false, _) => format!("{published} published, {failed} failed, {left_out} left out\n"),
     })?;
     result?;
-    Ok(match failed == 0 || arguments.dry_run {
-        true => cli::SUCCESS,
-        false => ExitCode::from(cli::FAILURE),
+    Ok(if failed == 0 || arguments.dry_run {
+        cli::SUCCESS
+    } else {
+        ExitCode::from(cli::FAILURE)
     })
 }
 
@@ -250,9 +251,10 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
         stored: &'a mut OpenedDeadLetters<'p>,
         arguments: &'a DlqReplayArguments,
     ) -> Result<Self, DlqError> {
-        let newer_if = match uses_given_up_events_store(pipeline) {
-            true => NewerIf::OtherEvent,
-            false => NewerIf::LaterTimestamp,
+        let newer_if = if uses_given_up_events_store(pipeline) {
+            NewerIf::OtherEvent
+        } else {
+            NewerIf::LaterTimestamp
         };
         let sinks = pipeline.single_sink_pipelines().map(|mut pipeline| {
             if arguments.dry_run {
@@ -275,9 +277,10 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
             stored,
             arguments,
             sinks: sinks.collect(),
-            dispatches: match arguments.dry_run {
-                true => None,
-                false => DispatchLog::open(pipeline, arguments.target.chosen.state_dir(), arguments.otlp.as_deref())?,
+            dispatches: if arguments.dry_run {
+                None
+            } else {
+                DispatchLog::open(pipeline, arguments.target.chosen.state_dir(), arguments.otlp.as_deref())?
             },
             pace: arguments.rate.map(|rate| {
                 let mut pace = interval(Duration::from_secs(1) / rate);

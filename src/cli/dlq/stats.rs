@@ -30,9 +30,10 @@ impl<'a> DeadLetterStats<'a> {
         };
         for listed in letters {
             let letter = &listed.letter;
-            match listed.is_replayed() {
-                true => stats.replayed += 1,
-                false => stats.not_replayed += 1,
+            if listed.is_replayed() {
+                stats.replayed += 1
+            } else {
+                stats.not_replayed += 1
             }
             let at = letter.parked_at.as_str();
             stats.oldest = Some(stats.oldest.map_or(at, |oldest| oldest.min(at)));

@@ -153,9 +153,10 @@ fn single_key_mapping(key: &str, node: YamlNode) -> YamlMapping {
 
 fn type_and_config_mapping(kind: &str, config: YamlMapping) -> YamlMapping {
     let mut mapping = single_key_mapping("type", YamlNode::text(kind));
-    let config = match config.is_empty() {
-        true => YamlNode::Plain("{}".to_owned()),
-        false => YamlNode::Mapping(config),
+    let config = if config.is_empty() {
+        YamlNode::Plain("{}".to_owned())
+    } else {
+        YamlNode::Mapping(config)
     };
     mapping.set("config", config, "");
     mapping

@@ -20,9 +20,10 @@ pub(super) fn print_notes_and_warnings(dialogue: &UserDialogue) {
 }
 
 pub(super) fn print_database_setup_steps(setup: &ServerSetup) {
-    match setup.statements.is_empty() {
-        true => complain!("\nThe database needs no SQL.\n"),
-        false => complain!("\n{}", format_sql_script(setup)),
+    if setup.statements.is_empty() {
+        complain!("\nThe database needs no SQL.\n")
+    } else {
+        complain!("\n{}", format_sql_script(setup))
     }
     setup
         .other_steps

@@ -108,9 +108,10 @@ pub(super) fn choose_outbox_table<'t>(
         .map(|(_, table)| format!("--table {}", table.full_name()))
         .collect();
     flags.extend((highest.0 != OutboxEvidence::NameOrLayout).then(|| "--new-outbox".to_owned()));
-    let chosen = best.get(match wanted.is_some() || highest.0 == OutboxEvidence::Resemblance {
-        true => dialogue.ask_user_to_choose(problem, &flags)?,
-        false => dialogue.ask_user_or_choose_first(problem, &best[0].1.full_name(), &flags),
+    let chosen = best.get(if wanted.is_some() || highest.0 == OutboxEvidence::Resemblance {
+        dialogue.ask_user_to_choose(problem, &flags)?
+    } else {
+        dialogue.ask_user_or_choose_first(problem, &best[0].1.full_name(), &flags)
     });
     Ok(chosen.map_or(TableChoice::NewOutbox, |(_, table)| TableChoice::Table(table)))
 }

@@ -79,9 +79,10 @@ pub(super) fn add_topic_rule(
             .next()
             .and_then(|name| TopicRenameRule::joining_segments_with_dots(name)),
     ];
-    let problem = match may_name_classes {
-        true => format!("`{path}` may have names of classes"),
-        false => format!("`{path}` has characters that no topic may have"),
+    let problem = if may_name_classes {
+        format!("`{path}` may have names of classes")
+    } else {
+        format!("`{path}` has characters that no topic may have")
     };
     let Some(renaming) = renamings
         .into_iter()

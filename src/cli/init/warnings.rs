@@ -79,9 +79,10 @@ pub(super) fn add_column_mapping_warnings(
     if let Some(column) =
         payload.filter(|column| !has_structured_content(column) && column.non_null_samples().next().is_some())
     {
-        let found = match column.all_samples_match(|value| value.iter().all(u8::is_ascii_digit)) {
-            true => "only numbers, as Hibernate's @Lob writes for large objects",
-            false => "text that is no JSON or XML document",
+        let found = if column.all_samples_match(|value| value.iter().all(u8::is_ascii_digit)) {
+            "only numbers, as Hibernate's @Lob writes for large objects"
+        } else {
+            "text that is no JSON or XML document"
         };
         dialogue.add_warning(format!(
             "`{}` has {found}. tailpost sends the column as it is.",

@@ -95,9 +95,10 @@ impl<'p> PipelineCheckpoint<'p> {
     /// Locks and returns the checkpoint file of a pipeline whose position goes to a server. Returns `None` if there is no
     /// such file.
     pub(super) fn open_checkpoint_file_if_exists(&self) -> Result<Option<FileStore>, CheckpointError> {
-        match self.file_path().exists() {
-            true => Ok(Some(FileStore::open(self.state_dir, self.checkpoint_owner())?)),
-            false => Ok(None),
+        if self.file_path().exists() {
+            Ok(Some(FileStore::open(self.state_dir, self.checkpoint_owner())?))
+        } else {
+            Ok(None)
         }
     }
 

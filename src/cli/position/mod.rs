@@ -171,16 +171,20 @@ async fn import_checkpoint(stored: &PipelineCheckpoint<'_>, arguments: &ImportAr
     let mut text = Vec::new();
     let mut stdin = std::io::stdin().lock().take(MAX_DOCUMENT_BYTES);
     stdin.read_to_end(&mut text).map_err(PositionError::Input)?;
-    let position = match arguments.debezium {
-        true => resolve_debezium_offset(stored.pipeline, &text, arguments.as_this).await?,
-        false => parse_exported_position(stored.pipeline, &text, arguments.as_this)?,
+    let position = if arguments.debezium {
+        resolve_debezium_offset(stored.pipeline, &text, arguments.as_this).await?
+    } else {
+        parse_exported_position(stored.pipeline, &text, arguments.as_this)?
     };
-    let free = |saved: &SavedCheckpoint, place: String| match arguments.replace || saved.is_empty_or_equal(&position) {
-        true => Ok(()),
-        false => Err(PositionError::Occupied {
-            place,
-            saved: saved.to_string(),
-        }),
+    let free = |saved: &SavedCheckpoint, place: String| {
+        if arguments.replace || saved.is_empty_or_equal(&position) {
+            Ok(())
+        } else {
+            Err(PositionError::Occupied {
+                place,
+                saved: saved.to_string(),
+            })
+        }
     };
     // Keep the checkpoint file locked until the import ends, so that no running pipeline saves to it meanwhile.
     let mut leftover = match stored.location() {

@@ -10,9 +10,10 @@ use crate::stores::checkpoints::CheckpointLocation;
 
 pub(super) async fn run(stored: &PipelineCheckpoint<'_>, as_json: bool) -> Result<(), PositionError> {
     let position = stored.peek_position().await?;
-    let text = match as_json {
-        true => format_json(stored, position.as_ref())?,
-        false => format_text(stored, position.as_ref()),
+    let text = if as_json {
+        format_json(stored, position.as_ref())?
+    } else {
+        format_text(stored, position.as_ref())
     };
     crate::cli::shared::output::print(text + "\n").map_err(PositionError::Output)
 }

@@ -42,9 +42,10 @@ pub(crate) fn run(arguments: GiveUpArguments) -> ExitCode {
         event: arguments.event.clone(),
         sink: arguments.sink.clone(),
     };
-    match arguments.stopped {
-        true => arguments.give_up_event_in_this_process(request),
-        false => arguments.send_to_running_process(&request).unwrap_or_else(|code| code),
+    if arguments.stopped {
+        arguments.give_up_event_in_this_process(request)
+    } else {
+        arguments.send_to_running_process(&request).unwrap_or_else(|code| code)
     }
 }
 

@@ -48,12 +48,13 @@ pub(crate) fn run(arguments: StatusArguments) -> ExitCode {
     };
     let asked = client::block_on(async {
         let process = TailpostApiClient::new(arguments.server.http)?;
-        match arguments.alive {
-            true => process.check_health().await.map(|()| None),
-            false => process
+        if arguments.alive {
+            process.check_health().await.map(|()| None)
+        } else {
+            process
                 .fetch_status_of_pipelines(&names, arguments.http_token.as_ref())
                 .await
-                .map(Some),
+                .map(Some)
         }
     });
     let (json, report) = match asked {
@@ -70,10 +71,13 @@ pub(crate) fn run(arguments: StatusArguments) -> ExitCode {
         (None, _) if arguments.json => (format!("{json:#}\n"), report.is_ready()),
         (None, _) if is_short && !report.pipelines.is_empty() => (render_table(&report), report.is_ready()),
         (None, _) => (render_details(&report), report.is_ready()),
-        (Some(name), Some(group)) if name.as_str() == group.name => match arguments.json {
-            true => (format!("{:#}\n", json["group"]), group.not_ready_because.is_none()),
-            false => (text::render_machine_group(group), group.not_ready_because.is_none()),
-        },
+        (Some(name), Some(group)) if name.as_str() == group.name => {
+            if arguments.json {
+                (format!("{:#}\n", json["group"]), group.not_ready_because.is_none())
+            } else {
+                (text::render_machine_group(group), group.not_ready_because.is_none())
+            }
+        }
         (Some(name), group) => {
             let found = group
                 .as_ref()

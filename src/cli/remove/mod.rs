@@ -60,10 +60,12 @@ pub(super) fn run(arguments: &RemoveArguments) -> ExitCode {
             Box::pin(plan.execute_steps()).await;
         }
         report::print(&plan);
-        match arguments.yes {
-            true if !plan.obstacles.is_empty() => ExitCode::from(super::FAILURE),
-            true if plan.needs_manual_slot_removal() => ExitCode::from(SLOT_STAYS),
-            _ => super::SUCCESS,
+        if arguments.yes && !plan.obstacles.is_empty() {
+            ExitCode::from(super::FAILURE)
+        } else if arguments.yes && plan.needs_manual_slot_removal() {
+            ExitCode::from(SLOT_STAYS)
+        } else {
+            super::SUCCESS
         }
     })
 }

@@ -144,12 +144,13 @@ impl ReplayArguments {
             evidence.accepts_filtered = self.accept_filtered && drops_only_by_filters;
         }
         let published = self.wait_for_checkpoint_to_catch_up(whole).await?;
-        let refused = match self.kept {
+        let refused = if self.kept {
             // The row may have more of the event than its dead letter.
-            true => DeadLetteredEvents::default(),
-            false => read_dead_lettered_events(whole, pipeline.sink.id(), self.pipeline.state_dir(), ids.is_some())
+            DeadLetteredEvents::default()
+        } else {
+            read_dead_lettered_events(whole, pipeline.sink.id(), self.pipeline.state_dir(), ids.is_some())
                 .await
-                .map_err(Box::new)?,
+                .map_err(Box::new)?
         };
         // A range of time also sends the later events of a key, and single events do not.
         let is_guarded = (ids.is_some() || self.kept) && !self.overwrite;
@@ -235,12 +236,13 @@ impl ReplayArguments {
     }
 
     fn report_filtered_events(&self, count: u64) {
-        match self.accept_filtered {
-            true => complain!("note: a filter dropped {count} events, and the clean-up may delete their rows"),
-            false => complain!(
+        if self.accept_filtered {
+            complain!("note: a filter dropped {count} events, and the clean-up may delete their rows")
+        } else {
+            complain!(
                 "warning: a filter dropped {count} events, so their rows stay. Remedy: if no other pipeline needs them, \
                  repeat this replay with --accept-filtered"
-            ),
+            )
         }
     }
 

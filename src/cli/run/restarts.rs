@@ -41,9 +41,10 @@ impl RestartPlan {
     }
 
     pub(super) fn schedule_restart(&mut self, status: &PipelineStatus) {
-        self.failures = match self.started.elapsed() < GOOD_RUN {
-            true => self.failures.saturating_add(1),
-            false => 1,
+        self.failures = if self.started.elapsed() < GOOD_RUN {
+            self.failures.saturating_add(1)
+        } else {
+            1
         };
         let wait = retry_delay(&WAITS, self.failures);
         self.due = Some(Instant::now() + wait);

@@ -244,11 +244,12 @@ impl EventSelection {
         }
         if database::selects_log_messages(source) || source.selects_non_outbox_tables() {
             let text = format!("only the rows of outbox tables are {done}, and no messages or other changes");
-            match self.from.is_some() || kept.is_some() {
-                true => gaps.print_note(text),
-                false => gaps.add_failure(format!(
+            if self.from.is_some() || kept.is_some() {
+                gaps.print_note(text)
+            } else {
+                gaps.add_failure(format!(
                     "{text}: {KEEP_THE_LOG}. Give --from rows if the rows are enough"
-                )),
+                ))
             }
         }
         let order_by = match (&pipeline.backfill, self.order_by.is_empty()) {
@@ -323,9 +324,10 @@ impl EventSelection {
             run.map(|run| gaps.overlaps_requested_range(run.row_time_lower_bound_us(), run.backfilled_us.unwrap_or(0)));
         if has_backfilled.unwrap_or(pipeline.backfill.is_some()) {
             let text = "the log does not have the rows of a backfill; --from rows reads those too";
-            match self.from.is_none() && has_backfilled.is_some() {
-                true => gaps.add_failure(format!("{text}. Give --from log if the log is enough")),
-                false => gaps.print_note(text.to_owned()),
+            if self.from.is_none() && has_backfilled.is_some() {
+                gaps.add_failure(format!("{text}. Give --from log if the log is enough"))
+            } else {
+                gaps.print_note(text.to_owned())
             }
         }
         Ok(ReplayOrigin::Log(start))

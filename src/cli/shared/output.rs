@@ -71,9 +71,12 @@ pub(in crate::cli) fn colour_by_level(text: &str, level: Option<FindingLevel>) -
 
 /// Keeps an application's text from controlling the terminal.
 pub(in crate::cli) fn escape_control_chars(text: &str) -> String {
-    let escape = |char: char| match char.is_control() {
-        true => char.escape_default().to_string(),
-        false => char.to_string(),
+    let escape = |char: char| {
+        if char.is_control() {
+            char.escape_default().to_string()
+        } else {
+            char.to_string()
+        }
     };
     text.chars().map(escape).collect()
 }

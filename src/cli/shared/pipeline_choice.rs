@@ -223,12 +223,13 @@ fn find_file_by_pipeline_name(name: &str, state_dir: &Path) -> Result<PathBuf, P
         [] => Err(PipelineChoiceError::UnknownName {
             name: name.escape_debug().to_string(),
             searched: quoted_list(places.iter().map(|place| place.display())),
-            known: match others.is_empty() {
-                true => String::new(),
-                false => format!(
+            known: if others.is_empty() {
+                String::new()
+            } else {
+                format!(
                     " (found {})",
                     quoted_list(others.iter().map(|file| file.name.escape_debug()))
-                ),
+                )
             },
         }),
         _ => Err(PipelineChoiceError::AmbiguousName {

@@ -65,9 +65,10 @@ impl ProgressBar {
             return;
         }
         self.shown_at = Instant::now();
-        match self.is_terminal {
-            true => self.redraw(count, fraction),
-            false => log(),
+        if self.is_terminal {
+            self.redraw(count, fraction)
+        } else {
+            log()
         }
     }
 

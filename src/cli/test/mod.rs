@@ -76,9 +76,10 @@ pub(super) fn run(arguments: &TestArguments) -> ExitCode {
     if counts.unusable_files > 0 {
         summary += &format!("; files with errors: {}", counts.unusable_files);
     }
-    match arguments.json {
-        true => print_json(&json!(counts)),
-        false => print_and_report_write_error(summary + "\n"),
+    if arguments.json {
+        print_json(&json!(counts))
+    } else {
+        print_and_report_write_error(summary + "\n")
     }
     match (counts.unusable_files, counts.failed) {
         (0, 0) => super::SUCCESS,
@@ -130,10 +131,12 @@ fn run_test_file(path: &Path, arguments: &TestArguments, counts: &mut TestSummar
     let (mut report, mut updates) = (format!("{}\n", path.display()), Vec::new());
     for (index, test) in file.suite.tests.iter().enumerate() {
         let (run, differences) = run_test(&file, &log, &schemas, &test.value)?;
-        let verdict = match differences.is_empty() {
-            true => "ok",
-            false if update => "updated",
-            false => "FAIL",
+        let verdict = if differences.is_empty() {
+            "ok"
+        } else if update {
+            "updated"
+        } else {
+            "FAIL"
         };
         counts.tests.push(json!({
             "file": path.to_string_lossy(),

@@ -118,9 +118,10 @@ pub(super) fn run(arguments: &VerifyArguments) -> ExitCode {
 async fn verify(arguments: &VerifyArguments, file: &LoadedPipeline) -> Result<VerifyVerdict, VerifyError> {
     let sink = arguments.selection.sink.as_deref();
     let pipeline = narrow_pipeline_to_sink(file.pipeline.clone(), sink).map_err(VerifyError::Usage)?;
-    match arguments.rehearsal.follow {
-        true => Box::pin(rehearsal::compare_live_with_other_relay(arguments, &pipeline)).await,
-        false => Box::pin(past::verify_past_time_range(arguments, file, &pipeline)).await,
+    if arguments.rehearsal.follow {
+        Box::pin(rehearsal::compare_live_with_other_relay(arguments, &pipeline)).await
+    } else {
+        Box::pin(past::verify_past_time_range(arguments, file, &pipeline)).await
     }
 }
 

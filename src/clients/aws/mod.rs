@@ -77,14 +77,15 @@ impl AwsClient {
         let (status, body) = answer.await.map_err(|error| {
             let (origin, is_unsent) = (self.endpoint.origin().ascii_serialization(), error.is_connect());
             let why = error_chain(&error.without_url());
-            match is_unsent {
-                true => AwsFailure::Unsent(DeliveryError::unavailable(format!(
+            if is_unsent {
+                AwsFailure::Unsent(DeliveryError::unavailable(format!(
                     "cannot connect to {origin} ({why}), expected a connection. Remedy: check the network, and \
                      `region` and `endpoint` of the sink"
-                ))),
-                false => AwsFailure::Cut(format!(
+                )))
+            } else {
+                AwsFailure::Cut(format!(
                     "the connection to {origin} broke ({why}); tailpost connects again"
-                )),
+                ))
             }
         })?;
         Ok((status.as_u16(), body))

@@ -43,9 +43,12 @@ pub(crate) async fn fetch_token(
 }
 
 fn client_id_and_secret(client: &OauthClient, is_url_encoded: bool) -> [String; 2] {
-    [&client.client_id, client.client_secret.expose_secret()].map(|text| match is_url_encoded {
-        true => utf8_percent_encode(text, RESERVED).to_string(),
-        false => text.to_owned(),
+    [&client.client_id, client.client_secret.expose_secret()].map(|text| {
+        if is_url_encoded {
+            utf8_percent_encode(text, RESERVED).to_string()
+        } else {
+            text.to_owned()
+        }
     })
 }
 

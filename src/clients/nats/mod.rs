@@ -206,10 +206,11 @@ fn classify_connect_error(name: &str, error: &ConnectError) -> DeliveryError {
 /// The error for a missing permission; `None` if the server's error is another one.
 pub(crate) fn parse_permission_error(name: &str, error: &str) -> Option<DeliveryError> {
     let lower = error.to_lowercase();
-    let (error, right) = match lower.contains("violation for subscription") {
+    let (error, right) = if lower.contains("violation for subscription") {
         // The inbox has another name in each connection.
-        true => ("Permissions Violation for Subscription", "subscribe to `_INBOX.>`"),
-        false => (error, "publish to that subject"),
+        ("Permissions Violation for Subscription", "subscribe to `_INBOX.>`")
+    } else {
+        (error, "publish to that subject")
     };
     let text = format!("{name} answers `{error}`, expected a permission. Remedy: allow the user to {right}");
     lower

@@ -34,9 +34,10 @@ pub(super) fn spawn_span_export_task(
         .with_http()
         .with_http_client(client.clone())
         .with_protocol(opentelemetry_otlp::Protocol::HttpBinary)
-        .with_endpoint(match collector.is_exact {
-            true => collector.url.clone(),
-            false => format!("{}/v1/traces", collector.url.trim_end_matches('/')),
+        .with_endpoint(if collector.is_exact {
+            collector.url.clone()
+        } else {
+            format!("{}/v1/traces", collector.url.trim_end_matches('/'))
         })
         .build();
     let mut exporter = exporter.map_err(|error| OtlpError::Settings {

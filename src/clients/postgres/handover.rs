@@ -55,9 +55,10 @@ impl AsyncRead for AuthenticatedSocket {
 
 impl AsyncWrite for AuthenticatedSocket {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        match self.is_welcomed {
-            true => Pin::new(&mut self.transport).poll_write(cx, buf),
-            false => Poll::Ready(Ok(buf.len())),
+        if self.is_welcomed {
+            Pin::new(&mut self.transport).poll_write(cx, buf)
+        } else {
+            Poll::Ready(Ok(buf.len()))
         }
     }
 

@@ -278,12 +278,11 @@ fn choose_channel_binding(
     match (plus, end_point) {
         (true, Some(hash)) if wanted != ChannelBinding::Disable => Ok(ScramChannelBinding::EndPoint(hash)),
         _ if wanted == ChannelBinding::Require => Err(PostgresClientError::ChannelBinding {
-            reason: match plus {
-                true => {
-                    "the signature algorithm of the server's certificate has no hash function that channel binding \
+            reason: if plus {
+                "the signature algorithm of the server's certificate has no hash function that channel binding \
                      can use"
-                }
-                false => "the server does not offer SCRAM-SHA-256-PLUS",
+            } else {
+                "the server does not offer SCRAM-SHA-256-PLUS"
             },
         }),
         (false, Some(_)) if plain && wanted != ChannelBinding::Disable => Ok(ScramChannelBinding::NotOffered),

@@ -163,9 +163,10 @@ impl Sentinels {
         wait: RedisDurability,
     ) {
         let Some(status) = &self.status else { return };
-        match is_on_all_replicas {
-            true => track_replicated_writes(status, server, info),
-            false => track_unreplicated_writes(status, server, info, info.own_replication_offset()),
+        if is_on_all_replicas {
+            track_replicated_writes(status, server, info)
+        } else {
+            track_unreplicated_writes(status, server, info, info.own_replication_offset())
         }
         status.set_replica_warning(warning_if_info_denied(info, wait));
     }

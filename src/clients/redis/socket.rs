@@ -108,9 +108,10 @@ impl RedisSocket {
     }
 
     fn mark_busy_or_fail_if_interrupted(&mut self) -> io::Result<()> {
-        match std::mem::replace(&mut self.is_interrupted, true) {
-            true => Err(io::Error::other("an earlier command was interrupted")),
-            false => Ok(()),
+        if std::mem::replace(&mut self.is_interrupted, true) {
+            Err(io::Error::other("an earlier command was interrupted"))
+        } else {
+            Ok(())
         }
     }
 }

@@ -147,13 +147,17 @@ async fn poll_replica_state(
     let slowest = info.slowest_replica_offset().or(info.own_replication_offset());
     // A restarted primary counts anew, and its replicas have made a whole copy.
     let awaited = last_write().filter(|(history, _)| info.text_field("master_replid") == Some(history));
-    match has_all.ok()? {
-        _ if info.was_info_command_denied() => {}
-        true if slowest >= awaited.map(|(_, offset)| offset) => track_replicated_writes(status, server, &info),
-        true => {}
-        // With too few replicas no write is acknowledged, so none can be lost.
-        false if nodes.config.wait.replicas as usize > info.connected_replicas()? => return None,
-        false => track_unreplicated_writes(status, server, &info, slowest),
+    let has_all = has_all.ok()?;
+    if !info.was_info_command_denied() {
+        if !has_all {
+            // With too few replicas no write is acknowledged, so none can be lost.
+            if nodes.config.wait.replicas as usize > info.connected_replicas()? {
+                return None;
+            }
+            track_unreplicated_writes(status, server, &info, slowest);
+        } else if slowest >= awaited.map(|(_, offset)| offset) {
+            track_replicated_writes(status, server, &info);
+        }
     }
     status.set_replica_warning(warning_if_info_denied(&info, nodes.config.wait));
     Some(primary)

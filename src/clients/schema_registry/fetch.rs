@@ -287,9 +287,10 @@ impl RegistryClient {
         subject: &str,
     ) -> Result<Option<StoredSchema>, RegistryError> {
         let has_context = subject.starts_with(":.");
-        let kind = match has_context {
-            true => RegistryRequestKind::ReadWith("subject", subject),
-            false => RegistryRequestKind::Read,
+        let kind = if has_context {
+            RegistryRequestKind::ReadWith("subject", subject)
+        } else {
+            RegistryRequestKind::Read
         };
         match self
             .request_json::<StoredSchema>(&["schemas", "ids", &id.to_string()], kind)

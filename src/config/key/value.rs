@@ -122,9 +122,12 @@ impl<T: 'static> ConfigValueParser<T> {
     /// Accepts a second type as well. `is_other` tells from the YAML value whether the second type applies.
     pub(in crate::config) fn or(self, other: Self, is_other: fn(&NodeValue) -> bool) -> Self {
         let takes = ValueDescription::Either(vec![self.accepted_values(), other.accepted_values()]);
-        Self::new(takes, move |reader, field| match is_other(&field.node.value) {
-            true => other.read(reader, field),
-            false => self.read(reader, field),
+        Self::new(takes, move |reader, field| {
+            if is_other(&field.node.value) {
+                other.read(reader, field)
+            } else {
+                self.read(reader, field)
+            }
         })
     }
 }
@@ -133,9 +136,12 @@ impl<T: 'static> ConfigValueParser<Vec<T>> {
     /// Rejects an empty list. `expected` is for the error message, such as "at least one rule".
     pub(in crate::config) fn reject_empty_list(self, expected: &'static str) -> Self {
         self.with_documented_length(1..=usize::MAX)
-            .and_then(move |reader, field, items| match items.is_empty() {
-                true => Err(reader.report_unexpected_value(field, expected, "an empty list".to_owned())),
-                false => Ok(items),
+            .and_then(move |reader, field, items| {
+                if items.is_empty() {
+                    Err(reader.report_unexpected_value(field, expected, "an empty list".to_owned()))
+                } else {
+                    Ok(items)
+                }
             })
     }
 
@@ -173,9 +179,10 @@ pub(in crate::config) fn integer<T: TryFrom<i64> + 'static>(range: RangeInclusiv
 
 /// A number that may have a fraction. A range that starts at `f64::MIN_POSITIVE` means "above 0".
 pub(in crate::config) fn number(range: RangeInclusive<f64>) -> ConfigValueParser<f64> {
-    let expected = match *range.start() == f64::MIN_POSITIVE {
-        true => format!("a number above 0 and at most {}", range.end()),
-        false => format!("a number from {} to {}", range.start(), range.end()),
+    let expected = if *range.start() == f64::MIN_POSITIVE {
+        format!("a number above 0 and at most {}", range.end())
+    } else {
+        format!("a number from {} to {}", range.start(), range.end())
     };
     ConfigValueParser::new(ValueDescription::Number(range.clone()), move |reader, field| {
         reader.read_number(field, range.clone(), &expected)

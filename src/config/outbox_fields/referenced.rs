@@ -197,9 +197,10 @@ fn fields_named_in_columns(
             "aggregate_type",
             Some(&columns.aggregate_type),
             Some(&defaults.aggregate_type),
-            match outbox.raw_payload && outbox.header_names.aggregate_type.is_none() {
-                true => FieldPurpose::Unsent,
-                false => Optional,
+            if outbox.raw_payload && outbox.header_names.aggregate_type.is_none() {
+                FieldPurpose::Unsent
+            } else {
+                Optional
             },
         ),
         (

@@ -146,12 +146,15 @@ fn is_reserved_for_hash_chain(name: &str) -> bool {
 }
 
 fn audit_field_name_parser() -> ConfigValueParser<String> {
-    non_empty_text().and_then(|reader, field, name| match is_reserved_for_hash_chain(&name) {
-        true => Err(reader.refuse_value(
-            field,
-            format!("`{name}` is reserved for the hash chain of the audit log: choose another name"),
-        )),
-        false => Ok(name),
+    non_empty_text().and_then(|reader, field, name| {
+        if is_reserved_for_hash_chain(&name) {
+            Err(reader.refuse_value(
+                field,
+                format!("`{name}` is reserved for the hash chain of the audit log: choose another name"),
+            ))
+        } else {
+            Ok(name)
+        }
     })
 }
 

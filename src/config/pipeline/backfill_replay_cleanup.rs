@@ -77,9 +77,12 @@ keys! {
 
 /// The value of `start.backfill`. It is recorded as a fact, because it belongs to the whole pipeline.
 pub(super) fn backfill_parser() -> ConfigValueParser<()> {
-    let whole = boolean().and_then(|reader, field, is_wanted| match is_wanted {
-        true => Ok(BackfillConfig::default()),
-        false => Err(reader.refuse_value(field, "expected `true` or a mapping: for no backfill, remove `start`")),
+    let whole = boolean().and_then(|reader, field, is_wanted| {
+        if is_wanted {
+            Ok(BackfillConfig::default())
+        } else {
+            Err(reader.refuse_value(field, "expected `true` or a mapping: for no backfill, remove `start`"))
+        }
     });
     let either = whole.or(mapping(BackfillKeys::section().map_to_settings()), is_mapping);
     either.and_then(|reader, field, backfill| {

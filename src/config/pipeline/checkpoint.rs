@@ -50,11 +50,12 @@ pub(super) fn checkpoint_parser() -> ConfigValueParser<ParsedCheckpointConfig> {
         TypeTagVariant::new(&["kafka"], Section::from_key(config).map(CheckpointConfig::Kafka)),
     ];
     choices.extend(shared_stores::shared_storage_types().map(|shared| {
-        let config = match shared.needs_config {
-            true => mapping(shared.keys)
+        let config = if shared.needs_config {
+            mapping(shared.keys)
                 .with_missing_key_hint("a mapping with a dsn")
-                .required(),
-            false => mapping(shared.keys).or_empty_mapping(),
+                .required()
+        } else {
+            mapping(shared.keys).or_empty_mapping()
         };
         TypeTagVariant::new(
             shared.words,

@@ -99,9 +99,12 @@ fn envelope_type_key() -> TypeTagKey<Envelope> {
 }
 
 fn change_type_format_section() -> Section<ChangeTypeFormat> {
-    Section::new(Vec::new(), |reader, _| match reader.is_deltaforge_file() {
-        true => Ok(ChangeTypeFormat::Operation),
-        false => Ok(ChangeTypeFormat::TableAndOperation),
+    Section::new(Vec::new(), |reader, _| {
+        if reader.is_deltaforge_file() {
+            Ok(ChangeTypeFormat::Operation)
+        } else {
+            Ok(ChangeTypeFormat::TableAndOperation)
+        }
     })
 }
 

@@ -224,9 +224,10 @@ pub(super) fn fill_in_default_error_policies(
     keys: ErrorPolicyKeys,
     dead_letter: &KeyValue<Option<DeadLetterConfig>>,
 ) -> ReadResult<ErrorPolicies> {
-    let default = match dead_letter.is_set() {
-        true => ErrorPolicy::DeadLetter,
-        false => ErrorPolicy::Halt,
+    let default = if dead_letter.is_set() {
+        ErrorPolicy::DeadLetter
+    } else {
+        ErrorPolicy::Halt
     };
     let [invalid, unroutable, rejected] = [keys.invalid, keys.unroutable, keys.rejected].map(|mut key| {
         let is_possible = dead_letter.is_set() || !matches!(key.value, Ok(Some(ErrorPolicy::DeadLetter)));

@@ -174,13 +174,15 @@ pub(super) fn topic_template_parser() -> ConfigValueParser<Template> {
                 TemplatePart::Field(_) => None,
             })
             .collect();
-        let legal = match template.is_constant() {
-            true => is_valid_topic_name(&literals),
-            false => is_valid_topic_fragment(&literals),
+        let legal = if template.is_constant() {
+            is_valid_topic_name(&literals)
+        } else {
+            is_valid_topic_fragment(&literals)
         };
-        match legal {
-            true => Ok(template),
-            false => Err(reader.report_unexpected_value(field, TOPIC, describe_value(&field.node.value))),
+        if legal {
+            Ok(template)
+        } else {
+            Err(reader.report_unexpected_value(field, TOPIC, describe_value(&field.node.value)))
         }
     })
 }

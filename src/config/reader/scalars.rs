@@ -81,13 +81,14 @@ impl ConfigReader<'_> {
             NodeValue::Text(source) => {
                 let text = self.expand_placeholders(field, source)?;
                 let number = text.value.parse::<i128>().ok();
-                match text.expanded {
-                    true => (number, text.describe_for_error(), None),
-                    false => (
+                if text.expanded {
+                    (number, text.describe_for_error(), None)
+                } else {
+                    (
                         None,
                         text.describe_for_error(),
                         number.map(|_| "remove the quotes".to_owned()),
-                    ),
+                    )
                 }
             }
             _ => return Err(self.report_wrong_type(field, &expected)),
@@ -122,13 +123,14 @@ impl ConfigReader<'_> {
             NodeValue::Text(source) => {
                 let text = self.expand_placeholders(field, source)?;
                 let number = text.value.parse::<f64>().ok();
-                match text.expanded {
-                    true => (number, text.describe_for_error(), None),
-                    false => (
+                if text.expanded {
+                    (number, text.describe_for_error(), None)
+                } else {
+                    (
                         None,
                         text.describe_for_error(),
                         number.map(|_| "remove the quotes".to_owned()),
-                    ),
+                    )
                 }
             }
             _ => return Err(self.report_wrong_type(field, expected)),

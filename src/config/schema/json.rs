@@ -78,9 +78,10 @@ fn property_schemas(keys: &[KeyDescription]) -> Map<String, Value> {
         let property = match properties.remove(key.name) {
             None => property_schema(key),
             Some(other) => {
-                let (own, theirs) = match key.is_deltaforge_only() {
-                    true => (other, property_schema(key)),
-                    false => (property_schema(key), other),
+                let (own, theirs) = if key.is_deltaforge_only() {
+                    (other, property_schema(key))
+                } else {
+                    (property_schema(key), other)
                 };
                 json!({"description": own["description"], "anyOf": [own, theirs]})
             }

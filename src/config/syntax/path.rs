@@ -111,9 +111,10 @@ fn parse_name_step(text: &str) -> Result<(Option<PathStep>, &str), PathError> {
         return Err(PathError::EmptyName);
     }
     let is_plain = |c: char| !c.is_whitespace() && !c.is_control() && !"]*?@(),'\"".contains(c);
-    match name.chars().all(is_plain) {
-        true => Ok((Some(PathStep::Member(name.to_owned())), rest)),
-        false => Err(PathError::Character),
+    if name.chars().all(is_plain) {
+        Ok((Some(PathStep::Member(name.to_owned())), rest))
+    } else {
+        Err(PathError::Character)
     }
 }
 

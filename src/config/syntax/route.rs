@@ -147,9 +147,10 @@ fn describe_capture_groups(regex: &Regex) -> String {
     let groups: Vec<String> = groups
         .map(|(at, name)| format!("`{}`", name.map_or_else(|| at.to_string(), str::to_owned)))
         .collect();
-    match groups.is_empty() {
-        true => "none".to_owned(),
-        false => groups.join(", "),
+    if groups.is_empty() {
+        "none".to_owned()
+    } else {
+        groups.join(", ")
     }
 }
 

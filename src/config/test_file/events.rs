@@ -119,12 +119,15 @@ pub(super) fn scalar_text_parser() -> ConfigValueParser<String> {
 
 /// Between braces, YAML ends `numeric(10,2)` at its comma.
 fn column_type_parser() -> ConfigValueParser<String> {
-    unexpanded_text().and_then(|reader, field, text| match text.contains('(') && !text.contains(')') {
-        true => Err(reader.refuse_value(
-            field,
-            "the type has no closing parenthesis: quote a type that has a comma",
-        )),
-        false => Ok(text),
+    unexpanded_text().and_then(|reader, field, text| {
+        if text.contains('(') && !text.contains(')') {
+            Err(reader.refuse_value(
+                field,
+                "the type has no closing parenthesis: quote a type that has a comma",
+            ))
+        } else {
+            Ok(text)
+        }
     })
 }
 

@@ -42,12 +42,13 @@ impl TestFile {
         }
         let line_end = if text.contains("\r\n") { "\r\n" } else { "\n" };
         let new_text = lines.join(line_end) + line_end;
-        match self.parses_to_updated_expectations(&new_text, updates) {
-            true => Ok(new_text),
-            false => Err(invalid_path_error(
+        if self.parses_to_updated_expectations(&new_text, updates) {
+            Ok(new_text)
+        } else {
+            Err(invalid_path_error(
                 &self.path,
                 format!("{NEEDS_BLOCK_STYLE}, and keep the file below 1 MiB"),
-            )),
+            ))
         }
     }
 

@@ -160,15 +160,15 @@ impl ConnectorCaptureLists {
             tables.extend(remaining_patterns);
         }
         tables = dedup_patterns(tables);
-        match tables == self.tables {
-            true if is_expressible => conversion.report_not_needed(
+        let excludes_nothing = tables == self.tables;
+        // If no other list selects tables, this list is reported later as the option that selects them.
+        if !excludes_nothing && !self.is_every_table {
+            conversion.report_converted(&given.option, TABLES);
+        } else if excludes_nothing && is_expressible {
+            conversion.report_not_needed(
                 &given.option,
                 "this option excludes none of the tables that tailpost reads",
-            ),
-            // If no other list selects tables, this list is reported later as the option that selects them.
-            false if self.is_every_table => {}
-            false => conversion.report_converted(&given.option, TABLES),
-            true => {}
+            );
         }
         self.tables = tables;
     }
@@ -212,15 +212,15 @@ impl ConnectorCaptureLists {
         };
         let mut taken = Vec::new();
         for table in &self.tables {
-            match table.contains(['*', '?']) {
-                false if predicate.accepts_topic(&self.topic_for_table(prefix, table))? => taken.push(table.clone()),
-                false => {}
-                true if self.delimiter != "." => return None,
-                true => {
-                    for chosen in predicate.accepted_table_patterns(prefix)? {
-                        taken.extend(name_patterns::table_pattern_intersection(table, &chosen).ok()?);
-                    }
+            if table.contains(['*', '?']) {
+                if self.delimiter != "." {
+                    return None;
                 }
+                for chosen in predicate.accepted_table_patterns(prefix)? {
+                    taken.extend(name_patterns::table_pattern_intersection(table, &chosen).ok()?);
+                }
+            } else if predicate.accepts_topic(&self.topic_for_table(prefix, table))? {
+                taken.push(table.clone());
             }
         }
         Some(dedup_patterns(taken))

@@ -68,8 +68,9 @@ pub(super) fn convert_column_format_options(
         }
         (None, _) => {}
     }
-    match modes.is_empty() {
-        true => YamlNode::text("debezium"),
-        false => YamlNode::Mapping(modes),
+    if modes.is_empty() {
+        YamlNode::text("debezium")
+    } else {
+        YamlNode::Mapping(modes)
     }
 }

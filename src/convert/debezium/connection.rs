@@ -116,9 +116,10 @@ fn build_postgres_dsn(conversion: &mut ConversionState, options: &mut Vec<String
 /// Quotes a DSN value by libpq's rules, if it needs quotes.
 fn quote_dsn_value(value: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-/:".contains(c);
-    match !value.is_empty() && value.chars().all(is_plain) {
-        true => value.to_owned(),
-        false => format!("'{}'", value.replace('\\', r"\\").replace('\'', r"\'")),
+    if !value.is_empty() && value.chars().all(is_plain) {
+        value.to_owned()
+    } else {
+        format!("'{}'", value.replace('\\', r"\\").replace('\'', r"\'"))
     }
 }
 
@@ -131,9 +132,10 @@ fn build_mysql_dsn(conversion: &mut ConversionState, database: ConnectorDatabase
     let port = take_option_value_for_dsn(conversion, "database.port", options);
     let user = conversion.take_option("database.user").map(|given| {
         options.push(given.option.clone());
-        match given.value.contains("${") {
-            true => conversion.value_in_pipeline_syntax(&given),
-            false => percent_encode(&given.value),
+        if given.value.contains("${") {
+            conversion.value_in_pipeline_syntax(&given)
+        } else {
+            percent_encode(&given.value)
         }
     });
     let password = take_secret_as_placeholder(conversion, "database.password", options);
@@ -171,9 +173,10 @@ fn build_mysql_dsn(conversion: &mut ConversionState, database: ConnectorDatabase
         ConnectorDatabase::Mysql | ConnectorDatabase::Postgres => "mysql",
     };
     let port = port.map_or(String::new(), |port| format!(":{port}"));
-    let query = match queries.is_empty() {
-        true => String::new(),
-        false => format!("?{}", queries.join("&")),
+    let query = if queries.is_empty() {
+        String::new()
+    } else {
+        format!("?{}", queries.join("&"))
     };
     format!("{scheme}://{credentials}{host}{port}/{query}")
 }

@@ -210,9 +210,12 @@ fn variable_name_for_option(option: &str) -> String {
     let option = option
         .trim_start_matches("debezium.source.")
         .trim_start_matches("producer.override.");
-    let upper = |c: char| match c.is_ascii_alphanumeric() {
-        true => c.to_ascii_uppercase(),
-        false => '_',
+    let upper = |c: char| {
+        if c.is_ascii_alphanumeric() {
+            c.to_ascii_uppercase()
+        } else {
+            '_'
+        }
     };
     option.chars().map(upper).collect()
 }

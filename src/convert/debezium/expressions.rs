@@ -107,9 +107,10 @@ fn split_at_closing_brace(text: &str) -> Option<(&str, &str)> {
 /// Returns the name of the environment variable that corresponds to a property name.
 fn env_variable_name(name: &str) -> String {
     let is_variable = |c: char| c.is_ascii_alphanumeric() || c == '_';
-    match name.chars().all(is_variable) {
-        true => name.to_owned(),
-        false => name.replace(|c| !is_variable(c), "_").to_ascii_uppercase(),
+    if name.chars().all(is_variable) {
+        name.to_owned()
+    } else {
+        name.replace(|c| !is_variable(c), "_").to_ascii_uppercase()
     }
 }
 

@@ -86,18 +86,14 @@ pub(super) fn parse_connector(text: &str) -> Result<ConnectorInput, InputError> 
         .any(|(name, _)| name.starts_with(SOURCE) || name.starts_with(SINK));
     let mut settings = ConnectorOptions::default();
     for (name, value) in &properties {
-        match is_server {
-            true => {
-                let value = expressions::expand_property_value(name, value, &properties)?;
-                settings.insert(debezium_server_to_connect_name(name), name, &value);
-            }
-            false => settings.insert(normalize_producer_override_name(name), name, value),
+        if is_server {
+            let value = expressions::expand_property_value(name, value, &properties)?;
+            settings.insert(debezium_server_to_connect_name(name), name, &value);
+        } else {
+            settings.insert(normalize_producer_override_name(name), name, value)
         }
     }
-    let platform = match is_server {
-        true => Platform::Server,
-        false => Platform::Connect,
-    };
+    let platform = if is_server { Platform::Server } else { Platform::Connect };
     Ok(ConnectorInput { platform, settings })
 }
 
@@ -141,9 +137,10 @@ pub(super) fn parse_worker_properties(text: &str) -> Result<ConnectorOptions, In
     for (name, value) in parse_properties(text.trim_start_matches('\u{feff}'))? {
         settings.insert(name.clone(), name, &value);
     }
-    match KNOWN.iter().any(|name| settings.get(name).is_some()) {
-        true => Ok(settings),
-        false => Err(InputError::NoWorker),
+    if KNOWN.iter().any(|name| settings.get(name).is_some()) {
+        Ok(settings)
+    } else {
+        Err(InputError::NoWorker)
     }
 }
 

@@ -288,9 +288,10 @@ impl TopicPrefix {
 fn build_metadata(conversion: &mut ConversionState, prefix: &TopicPrefix) -> YamlMapping {
     let given = conversion.take_option("name").unwrap_or_else(|| prefix.given.clone());
     let (name, option) = (conversion.value_in_pipeline_syntax(&given), given.option);
-    let ours = match name.contains("${") {
-        true => name.clone(),
-        false => sanitize_pipeline_name(&name),
+    let ours = if name.contains("${") {
+        name.clone()
+    } else {
+        sanitize_pipeline_name(&name)
     };
     if ours == name {
         conversion.report_converted(&option, "metadata.name");
@@ -315,10 +316,7 @@ fn sanitize_pipeline_name(name: &str) -> String {
     };
     let name: String = name.chars().map(allowed).collect();
     let name: String = name.trim_start_matches(['.', '_', '-']).chars().take(63).collect();
-    match name.is_empty() {
-        true => "outbox".to_owned(),
-        false => name,
-    }
+    if name.is_empty() { "outbox".to_owned() } else { name }
 }
 
 /// A connector's transforms, grouped by their role in the conversion.
@@ -406,21 +404,17 @@ fn assign_outboxes_to_router(
     let is_known = !is_everything && !tables.is_empty();
     let is_asked = !is_known && !takes_messages;
     if is_known || is_asked {
-        let patterns = match is_asked {
-            true => {
-                let what = match is_everything {
-                    true => {
-                        "the connector reads every table, and its configuration does not say which table is the \
+        let patterns = if is_asked {
+            let what = if is_everything {
+                "the connector reads every table, and its configuration does not say which table is the \
                          outbox"
-                    }
-                    false => {
-                        "none of the connector's tables can be written as a pattern, or the predicate matches none \
+            } else {
+                "none of the connector's tables can be written as a pattern, or the predicate matches none \
                          of them"
-                    }
-                };
-                vec![conversion.placeholder_for_missing_value("table.include.list", "OUTBOX_TABLE", what)]
-            }
-            false => tables,
+            };
+            vec![conversion.placeholder_for_missing_value("table.include.list", "OUTBOX_TABLE", what)]
+        } else {
+            tables
         };
         shares.push(RouterAssignment {
             router,
@@ -450,13 +444,15 @@ fn split_outboxes_and_tables(
         patterns
     };
     let (outboxes, prefixes) = (patterns_of(false), patterns_of(true));
-    let ordinary = match takes_all {
-        true => Vec::new(),
-        false => captured.non_outbox_tables(&outboxes),
+    let ordinary = if takes_all {
+        Vec::new()
+    } else {
+        captured.non_outbox_tables(&outboxes)
     };
-    let option = match captured.tables_option.is_empty() {
-        true => by_default!("table.include.list"),
-        false => &captured.tables_option,
+    let option = if captured.tables_option.is_empty() {
+        by_default!("table.include.list")
+    } else {
+        &captured.tables_option
     };
     if captured.is_every_table && !ordinary.is_empty() {
         let own = match database {
@@ -473,9 +469,10 @@ fn split_outboxes_and_tables(
             ),
         );
     } else if !captured.tables_option.is_empty() && !captured.tables.is_empty() {
-        let place = match ordinary.is_empty() {
-            true => "spec.source.config.outbox.tables",
-            false => "spec.source.config.outbox.tables and .tables",
+        let place = if ordinary.is_empty() {
+            "spec.source.config.outbox.tables"
+        } else {
+            "spec.source.config.outbox.tables and .tables"
         };
         conversion.report_converted(option, place);
     }

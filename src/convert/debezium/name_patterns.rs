@@ -149,9 +149,10 @@ pub(super) fn name_part_intersection(one: &str, other: &str) -> Result<Option<St
     let is_literal = |text: &str| !text.contains(WILD);
     let are_apart =
         is_literal(one) || is_literal(other) || differ(&begin(one), &begin(other)) || differ(&end(one), &end(other));
-    match are_apart {
-        true => Ok(None),
-        false => Err(InexpressiblePatternError),
+    if are_apart {
+        Ok(None)
+    } else {
+        Err(InexpressiblePatternError)
     }
 }
 
@@ -225,9 +226,10 @@ fn matches_any_character(hir: &Hir) -> bool {
 /// Converts one expanded alternative of a regular expression into table patterns, each with exactly one dot.
 fn regex_alternative_to_table_patterns(text: &str) -> Option<Vec<String>> {
     // Without an escaped dot, take the first unescaped `.` as the separator, as in `public.outbox`.
-    let text = match text.contains('.') {
-        true => text.to_owned(),
-        false => text.replacen(ANY, ".", 1),
+    let text = if text.contains('.') {
+        text.to_owned()
+    } else {
+        text.replacen(ANY, ".", 1)
     };
     let text = text.replace(ANY, "?");
     match text.matches('.').count() {

@@ -50,15 +50,16 @@ pub(super) fn build_queue_sink(
         ..
     } = options;
     for (name, given) in conversion.settings.take_with_prefix(&prefix) {
-        match ["retr", "timeout", "async", "batch", "buffer", "memory", "heartbeat"]
+        if ["retr", "timeout", "async", "batch", "buffer", "memory", "heartbeat"]
             .iter()
             .any(|word| name.to_lowercase().contains(word))
         {
-            true => conversion.report_not_needed(
+            conversion.report_not_needed(
                 &given.option,
                 "tailpost batches by itself, and retries until the target takes the event",
-            ),
-            false => conversion.report_unknown(&given.option),
+            )
+        } else {
+            conversion.report_unknown(&given.option)
         }
     }
     if let Some((prefix, database)) = ordinary {

@@ -278,9 +278,10 @@ pub(super) fn report_remaining_options(conversion: &mut ConversionState) {
             continue;
         }
         if let Some((_, why, fate, text)) = OF_TABLES.iter().find(|(names, ..)| names.iter().any(fits)) {
-            match conversion.has_ordinary {
-                true => conversion.report.add(*fate, given.option, *text),
-                false => conversion.report_not_needed(&given.option, why),
+            if conversion.has_ordinary {
+                conversion.report.add(*fate, given.option, *text)
+            } else {
+                conversion.report_not_needed(&given.option, why)
             }
             continue;
         }
@@ -302,53 +303,69 @@ fn classify_option_by_value(
 ) -> Option<(OptionOutcome, &'static str)> {
     let needs_nothing = |why| Some((OptionOutcome::NotNeeded, why));
     match name {
-        name if OF_VALUES.contains(&name) => match conversion.has_ordinary || conversion.has_placed {
-            true => Some((
-                OptionOutcome::Different,
-                "tailpost ignores this option: check that the consumers can read such columns in additional fields and \
+        name if OF_VALUES.contains(&name) => {
+            if conversion.has_ordinary || conversion.has_placed {
+                Some((
+                    OptionOutcome::Different,
+                    "tailpost ignores this option: check that the consumers can read such columns in additional fields and \
                  non-outbox tables",
-            )),
-            false => needs_nothing("the records have no additional fields"),
-        },
+                ))
+            } else {
+                needs_nothing("the records have no additional fields")
+            }
+        }
         "database.connectionTimeZone" | "database.serverTimezone" => {
             needs_nothing("the binlog stores a TIMESTAMP in UTC, and tailpost sends it in UTC")
         }
-        "slot.stream.params" => match given.value.is_empty() {
-            true => needs_nothing("the option has no value"),
-            false if given.value.contains("origin") => Some((
-                OptionOutcome::NotPossible,
-                "tailpost publishes rows of any origin, including rows that the server received by replication: \
+        "slot.stream.params" => {
+            if given.value.is_empty() {
+                needs_nothing("the option has no value")
+            } else if given.value.contains("origin") {
+                Some((
+                    OptionOutcome::NotPossible,
+                    "tailpost publishes rows of any origin, including rows that the server received by replication: \
                  leave them out of the publication",
-            )),
-            false => Some((
-                OptionOutcome::NotPossible,
-                "tailpost cannot pass custom options to the replication stream",
-            )),
-        },
+                ))
+            } else {
+                Some((
+                    OptionOutcome::NotPossible,
+                    "tailpost cannot pass custom options to the replication stream",
+                ))
+            }
+        }
         "event.processing.failure.handling.mode"
         | "event.deserialization.failure.handling.mode"
-        | "inconsistent.schema.handling.mode" => match given.value_eq_ignore_case("fail") {
-            true => needs_nothing(LOGGED),
-            false => Some((
-                OptionOutcome::Different,
-                "Debezium skips events that it cannot read, but tailpost halts the pipeline: name a topic for such \
+        | "inconsistent.schema.handling.mode" => {
+            if given.value_eq_ignore_case("fail") {
+                needs_nothing(LOGGED)
+            } else {
+                Some((
+                    OptionOutcome::Different,
+                    "Debezium skips events that it cannot read, but tailpost halts the pipeline: name a topic for such \
                  events in `spec.dead_letter`, or set `errors: {invalid: skip, unroutable: skip}`",
-            )),
-        },
-        "provide.transaction.metadata" => match given.value_eq_ignore_case("true") {
-            true => Some((
-                OptionOutcome::Different,
-                "tailpost does not publish transaction metadata to `<topic.prefix>.transaction`",
-            )),
-            false => needs_nothing(NAMING),
-        },
-        "include.schema.changes" => match given.value_eq_ignore_case("true") {
-            true => Some((
-                OptionOutcome::Different,
-                "tailpost does not publish schema changes to the topic `<topic.prefix>`",
-            )),
-            false => needs_nothing(HISTORY),
-        },
+                ))
+            }
+        }
+        "provide.transaction.metadata" => {
+            if given.value_eq_ignore_case("true") {
+                Some((
+                    OptionOutcome::Different,
+                    "tailpost does not publish transaction metadata to `<topic.prefix>.transaction`",
+                ))
+            } else {
+                needs_nothing(NAMING)
+            }
+        }
+        "include.schema.changes" => {
+            if given.value_eq_ignore_case("true") {
+                Some((
+                    OptionOutcome::Different,
+                    "tailpost does not publish schema changes to the topic `<topic.prefix>`",
+                ))
+            } else {
+                needs_nothing(HISTORY)
+            }
+        }
         name if name.starts_with("notification.") => Some((
             OptionOutcome::Different,
             "tailpost does not send these notifications: see /status and the logs",

@@ -160,14 +160,13 @@ fn set_exactly_once(conversion: &mut ConversionState, config: &mut YamlMapping) 
     let Some(given) = conversion.take_option("exactly.once.support") else {
         return;
     };
-    match given.value_eq_ignore_case("required") {
-        true => {
-            conversion.set_key_and_report_converted(config, PATH, "exactly_once", YamlNode::flag(true), &given.option)
-        }
-        false => conversion.report_not_needed(
+    if given.value_eq_ignore_case("required") {
+        conversion.set_key_and_report_converted(config, PATH, "exactly_once", YamlNode::flag(true), &given.option)
+    } else {
+        conversion.report_not_needed(
             &given.option,
             "tailpost delivers at least once by default: see `exactly_once` of the sink",
-        ),
+        )
     }
 }
 
@@ -380,12 +379,13 @@ fn set_confluent_cloud_credentials(conversion: &mut ConversionState, conf: &mut 
 /// Checks Debezium Server's sink type, which is not that of a queue.
 fn report_debezium_server_sink_type(conversion: &mut ConversionState) {
     if let Some(given) = conversion.take_option("sink.type") {
-        match given.value_eq_ignore_case("kafka") {
-            true => conversion.report_converted(&given.option, "spec.sinks[].type"),
-            false => conversion.report_unsupported(
+        if given.value_eq_ignore_case("kafka") {
+            conversion.report_converted(&given.option, "spec.sinks[].type")
+        } else {
+            conversion.report_unsupported(
                 &given.option,
                 "only a sink of type `kafka`, `nats-jetstream`, `rabbitmq`, `sqs`, `sns` or `redis` can be converted",
-            ),
+            )
         }
     } else if conversion.platform == Platform::Server {
         conversion.report_unsupported(

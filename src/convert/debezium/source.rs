@@ -32,9 +32,10 @@ pub(super) fn build_source(
         ConnectorDatabase::Mysql | ConnectorDatabase::Mariadb => convert_mysql_options(conversion, &mut config),
     }
     if !chosen.ordinary.is_empty() {
-        let option = match captured.tables_option.is_empty() {
-            true => by_default!("table.include.list"),
-            false => &captured.tables_option,
+        let option = if captured.tables_option.is_empty() {
+            by_default!("table.include.list")
+        } else {
+            &captured.tables_option
         };
         config.set("tables", YamlNode::Texts(chosen.ordinary), option);
     }
@@ -83,27 +84,27 @@ fn convert_postgres_options(conversion: &mut ConversionState, config: &mut YamlM
     config.set("publication", YamlNode::text(publication), &option);
     conversion.report_converted(&option, &format!("{PATH}.publication"));
     if let Some(given) = conversion.take_option("publication.autocreate.mode") {
-        match given.value_eq_ignore_case("disabled") {
-            true => {
-                conversion.set_key_and_report_converted(config, PATH, "create", YamlNode::flag(false), &given.option)
-            }
-            false => conversion.report_not_needed(
+        if given.value_eq_ignore_case("disabled") {
+            conversion.set_key_and_report_converted(config, PATH, "create", YamlNode::flag(false), &given.option)
+        } else {
+            conversion.report_not_needed(
                 &given.option,
                 "tailpost uses an existing publication unchanged; if there is none, it creates one with only the \
                  tables that it reads",
-            ),
+            )
         }
     }
     if let Some((given, flag)) = conversion.settings.take_flag("slot.failover") {
         conversion.set_key_and_report_converted(config, PATH, "failover", YamlNode::flag(flag), &given.option);
     }
     if let Some((given, flag)) = conversion.settings.take_flag("slot.drop.on.stop") {
-        match flag {
-            true => conversion.report_behavior_difference(
+        if flag {
+            conversion.report_behavior_difference(
                 &given.option,
                 "tailpost never drops a slot: drop it by hand when you retire the pipeline",
-            ),
-            false => conversion.report_not_needed(&given.option, "tailpost never drops a slot"),
+            )
+        } else {
+            conversion.report_not_needed(&given.option, "tailpost never drops a slot")
         }
     }
 }
@@ -137,13 +138,14 @@ fn report_snapshot_and_saved_offset(conversion: &mut ConversionState, database: 
     let reads_rows = !["never", "no_data", "schema_only", "schema_only_recovery", "recovery"]
         .iter()
         .any(|known| mode.eq_ignore_ascii_case(known));
-    match reads_rows {
-        true => conversion.report_behavior_difference(
+    if reads_rows {
+        conversion.report_behavior_difference(
             option,
             "the pipeline takes no snapshot, because the connector has already sent the rows that it read. For a new \
              start without the connector's position, add `start: {backfill: true}`",
-        ),
-        false => conversion.report_not_needed(option, "the pipeline takes no snapshot either"),
+        )
+    } else {
+        conversion.report_not_needed(option, "the pipeline takes no snapshot either")
     }
     match database {
         ConnectorDatabase::Postgres => conversion.report_not_needed(

@@ -89,10 +89,11 @@ impl MysqlPosition {
         let is_located =
             |position: &Self| matches!(position.base, MysqlBase::Mariadb(_)) && position.mark.last_file.is_some();
         (is_located(self) && is_located(other) && self.server.is_same(&other.server)).then(|| {
-            match self.base == other.base {
+            if self.base == other.base {
                 // The offset also moves inside a transaction.
-                true => Ordering::Equal,
-                false => self.place.log_coordinates().cmp(&other.place.log_coordinates()),
+                Ordering::Equal
+            } else {
+                self.place.log_coordinates().cmp(&other.place.log_coordinates())
             }
         })
     }

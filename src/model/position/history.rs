@@ -100,9 +100,12 @@ impl RetentionWindow {
     /// The span of a pipeline that now runs with `keep`. A longer time brings no events back.
     pub(crate) fn from_previous_and_retention_time(earlier: Option<Self>, keep: Duration, now_us: i64) -> Self {
         let keep_seconds = keep.as_secs();
-        let since_us = earlier.map_or(0, |earlier| match earlier.keep_seconds < keep_seconds {
-            true => earlier.retention_start_us(now_us),
-            false => earlier.since_us,
+        let since_us = earlier.map_or(0, |earlier| {
+            if earlier.keep_seconds < keep_seconds {
+                earlier.retention_start_us(now_us)
+            } else {
+                earlier.since_us
+            }
         });
         Self { since_us, keep_seconds }
     }

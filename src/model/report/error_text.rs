@@ -27,9 +27,10 @@ const MAX_SHOWN: usize = 300;
 pub fn one_line_excerpt(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(&bytes[..bytes.len().min(MAX_SHOWN)]);
     let text = text.trim().replace(|c: char| c.is_control(), " ");
-    match bytes.len() > MAX_SHOWN {
-        true => format!("{text}…"),
-        false => text,
+    if bytes.len() > MAX_SHOWN {
+        format!("{text}…")
+    } else {
+        text
     }
 }
 

@@ -142,9 +142,10 @@ fn parse_whole_and_billionths(text: &str) -> Option<(i64, i64)> {
     let point = usize::try_from(point).unwrap_or(0);
     let whole = digits_to_number(digits.by_ref().take(point))?;
     let billionths = digits_to_number(std::iter::repeat_n(b'0', zeros).chain(digits).take(BILLIONTHS))?;
-    Some(match is_negative {
-        true => (-whole, -billionths),
-        false => (whole, billionths),
+    Some(if is_negative {
+        (-whole, -billionths)
+    } else {
+        (whole, billionths)
     })
 }
 

@@ -41,12 +41,13 @@ impl FromStr for MetricPrefix {
             && text.bytes().all(|byte| plain(byte) || byte.is_ascii_digit())
             && !text.ends_with('_')
             && text.len() <= 64;
-        match is_name {
-            true => Ok(Self(text.to_owned())),
-            false => Err(
+        if is_name {
+            Ok(Self(text.to_owned()))
+        } else {
+            Err(
                 "expected a name of at most 64 characters (a-z, A-Z, 0-9 and `_`) that does not begin with a digit \
                  or end with `_`",
-            ),
+            )
         }
     }
 }

@@ -41,15 +41,14 @@ pub(super) fn render(view: &PipelineView<'_>, now: u64, is_below_overview: bool)
         health.badge_html(),
     );
     let headline = headline_text(view, now);
-    let alarm = match health.causes.is_empty() || is_below_overview {
-        true => String::new(),
-        false => {
-            let advice = errors::render_give_up_advice(view).unwrap_or_default();
-            format!(
-                "<div class=\"alarm\">{}{advice}</div>\n",
-                errors::render_fault_causes(view)
-            )
-        }
+    let alarm = if health.causes.is_empty() || is_below_overview {
+        String::new()
+    } else {
+        let advice = errors::render_give_up_advice(view).unwrap_or_default();
+        format!(
+            "<div class=\"alarm\">{}{advice}</div>\n",
+            errors::render_fault_causes(view)
+        )
     };
     let rows = remaining_status_lines(view).into_iter().map(|fact| {
         let (about, text) = (HtmlEscaped(fact.about), escape_with_code_spans(&fact.text));

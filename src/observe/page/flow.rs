@@ -158,8 +158,9 @@ fn render_positions(pipeline: &PipelineReport, fault: Option<&str>) -> String {
     });
     let fault = fault.map(|fault| format!(r#"<span class="badge trouble"><i>✕</i>{fault}</span>"#));
     let steps: String = fault.into_iter().chain(steps).collect();
-    match steps.is_empty() {
-        true => steps,
-        false => format!("<div class=\"back\"><p>{steps}</p></div>\n"),
+    if steps.is_empty() {
+        steps
+    } else {
+        format!("<div class=\"back\"><p>{steps}</p></div>\n")
     }
 }

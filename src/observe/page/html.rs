@@ -24,9 +24,12 @@ pub(super) fn escape_with_code_spans(text: &str) -> String {
         return HtmlEscaped(text).to_string();
     }
     let parts = text.split('`').zip([false, true].into_iter().cycle());
-    let parts = parts.map(|(part, is_code)| match is_code {
-        true => format!("<code>{}</code>", HtmlEscaped(part)),
-        false => HtmlEscaped(part).to_string(),
+    let parts = parts.map(|(part, is_code)| {
+        if is_code {
+            format!("<code>{}</code>", HtmlEscaped(part))
+        } else {
+            HtmlEscaped(part).to_string()
+        }
     });
     parts.collect()
 }

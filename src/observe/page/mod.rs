@@ -62,9 +62,10 @@ pub(super) fn render(
     let mut views: Vec<PipelineView<'_>> = views.collect();
     views.sort_by_key(|view| (view.health.level, &view.report.name));
     let ready = report.pipelines.iter().filter(|pipeline| pipeline.ready).count();
-    let (refresh, switch) = match query.refreshes {
-        true => (REFRESH, "Stop reloading"),
-        false => ("", "Reload every 5 s"),
+    let (refresh, switch) = if query.refreshes {
+        (REFRESH, "Stop reloading")
+    } else {
+        ("", "Reload every 5 s")
     };
     let switched = PageQuery {
         refreshes: !query.refreshes,

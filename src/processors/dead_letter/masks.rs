@@ -37,10 +37,10 @@ impl AppliedMasks {
             for rule in &mask.rules {
                 let has_failed = progress.processor == Some(*at) && progress.mask.failed_paths.contains(&rule.path);
                 let has_many_values = has_two_rows || rule.path.steps().contains(&PathStep::EveryItem);
-                match has_failed {
-                    false => applied.push(rule_name(rule)),
-                    true if has_many_values && progress.mask.has_changed && !is_idempotent(rule) => return None,
-                    true => {}
+                if !has_failed {
+                    applied.push(rule_name(rule));
+                } else if has_many_values && progress.mask.has_changed && !is_idempotent(rule) {
+                    return None;
                 }
             }
         }

@@ -207,9 +207,12 @@ impl RowChangeMetadata {
 
     /// One cell for each column, as far as the JSON gives it. `member` names the row in a change envelope.
     fn parse_cells(&self, value: &[u8], member: &str) -> Vec<CellValue> {
-        let object = std::str::from_utf8(value).ok().and_then(|text| match self.outbox {
-            true => Some(text),
-            false => json::find_member(text, member),
+        let object = std::str::from_utf8(value).ok().and_then(|text| {
+            if self.outbox {
+                Some(text)
+            } else {
+                json::find_member(text, member)
+            }
         });
         let written: HashMap<String, &str> = object.and_then(parse_json_members).into_iter().flatten().collect();
         let cell = |StoredColumn(name, kind, _): &StoredColumn| parse_json_cell(written.get(name)?, *kind);

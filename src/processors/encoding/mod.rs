@@ -118,9 +118,10 @@ impl EncodingStep {
     }
 
     fn strip_rabbitmq_exchange<'t>(&self, topic: &'t str) -> &'t str {
-        match self.has_exchange {
-            true => topic.split_once('/').map_or(topic, |(_, routing_key)| routing_key),
-            false => topic,
+        if self.has_exchange {
+            topic.split_once('/').map_or(topic, |(_, routing_key)| routing_key)
+        } else {
+            topic
         }
     }
 

@@ -200,9 +200,10 @@ impl PartEncoder {
                 EventProblem::SchemaUnusable { schema, fault }
             }
         };
-        Err(match self.schemas.request_again_if_maybe_stale() {
-            true => EncodingFailure::Waits,
-            false => EncodingFailure::Refused(problem),
+        Err(if self.schemas.request_again_if_maybe_stale() {
+            EncodingFailure::Waits
+        } else {
+            EncodingFailure::Refused(problem)
         })
     }
 

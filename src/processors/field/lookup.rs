@@ -274,9 +274,10 @@ fn find_cell<'a>(
             Operation::Delete => side != RowSide::After,
             Operation::Insert | Operation::Truncate => false,
         };
-        return match was_there {
-            true => FieldLookupResult::NotLogged,
-            false => FieldLookupResult::Field(FieldValue::Missing),
+        return if was_there {
+            FieldLookupResult::NotLogged
+        } else {
+            FieldLookupResult::Field(FieldValue::Missing)
         };
     };
     let fields = names.row_fields(&change.table, row, old);

@@ -17,10 +17,9 @@ pub(super) fn round_decimal(text: &str, digits: u32) -> Option<RoundedNumber> {
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     let all = [whole, fraction].concat().into_bytes();
     // Saturate an exponent beyond 64 bits. No mantissa is long enough for the difference to matter.
-    let exponent = exponent.parse::<i64>().unwrap_or(match exponent.starts_with('-') {
-        true => i64::MIN,
-        false => i64::MAX,
-    });
+    let exponent = exponent
+        .parse::<i64>()
+        .unwrap_or(if exponent.starts_with('-') { i64::MIN } else { i64::MAX });
     // The last digit of the mantissa has the place value 10^last.
     let last = exponent.saturating_sub_unsigned(fraction.len() as u64);
     let surplus = i64::from(digits).saturating_add(last).saturating_neg();

@@ -16,9 +16,10 @@ pub(super) fn encode_json_string(text: &str) -> Bytes {
 
 /// Encodes a field's text as JSON. A number or a boolean stays unquoted.
 pub(super) fn encode_json_scalar(field: FieldValue<'_>, text: FieldText<'_>) -> Bytes {
-    match field.is_number_or_boolean() {
-        true => text.into_bytes(),
-        false => encode_json_string(text.as_str()),
+    if field.is_number_or_boolean() {
+        text.into_bytes()
+    } else {
+        encode_json_string(text.as_str())
     }
 }
 

@@ -213,9 +213,10 @@ fn register_outbox_column_names(
             .trace
             .as_ref()
             .map(|name| TraceColumn::new(names.register_name_or_dotted_path(name))),
-        retry: match sink.retries {
-            true => RetryFieldSlots::new(&config.columns.retry, names),
-            false => RetryFieldSlots::new(&pipeline::RetryColumns::default(), names),
+        retry: if sink.retries {
+            RetryFieldSlots::new(&config.columns.retry, names)
+        } else {
+            RetryFieldSlots::new(&pipeline::RetryColumns::default(), names)
         },
     }
 }

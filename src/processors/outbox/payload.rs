@@ -66,12 +66,13 @@ impl PayloadEncoder {
         if self.tombstone_on_empty && self.is_null_or_blank(payload, name)? {
             return Ok(None);
         }
-        let value = match self.members.is_empty() {
-            true => match self.encode_like_debezium(payload, fields) {
+        let value = if self.members.is_empty() {
+            match self.encode_like_debezium(payload, fields) {
                 None => self.encode_payload_only(payload, name)?,
                 encoded => encoded,
-            },
-            false => Some(self.encode_payload_with_extra_fields(payload, name, fields)?),
+            }
+        } else {
+            Some(self.encode_payload_with_extra_fields(payload, name, fields)?)
         };
         Ok(match (&self.schema, value) {
             (Some(schema), Some(value)) => Some(schema.wrap_value(&value)),

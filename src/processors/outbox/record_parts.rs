@@ -343,9 +343,10 @@ impl RecordMapping {
             (Some(value), HeaderEncoding::Json) => value.into_json(),
             (None, _) => as_printed()?,
         };
-        Some(match self.headers.has_schemas {
-            true => debezium.wrap_field_with_schema(fields, slot, self.names.name(slot), &value),
-            false => value,
+        Some(if self.headers.has_schemas {
+            debezium.wrap_field_with_schema(fields, slot, self.names.name(slot), &value)
+        } else {
+            value
         })
     }
 

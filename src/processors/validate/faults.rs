@@ -28,9 +28,12 @@ fn describe_violation(fault: &ValidationError<'_>) -> String {
     let place = match fault.instance_path().as_str() {
         "" => "it".to_owned(),
         place => {
-            let hide_key = |step| match is_list_index(step) || is_named_by_schema(fault, step) {
-                true => format!("/{step}"),
-                false => "/*".to_owned(),
+            let hide_key = |step| {
+                if is_list_index(step) || is_named_by_schema(fault, step) {
+                    format!("/{step}")
+                } else {
+                    "/*".to_owned()
+                }
             };
             quote_name(&place.split('/').skip(1).map(hide_key).collect::<String>())
         }

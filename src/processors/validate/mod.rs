@@ -369,11 +369,12 @@ impl EventRequirements {
         };
         let missing = self.fields.iter().filter(|(_, path)| is_missing(path));
         let missing: Vec<String> = missing.map(|(name, _)| format!("`{name}`")).collect();
-        match missing.is_empty() {
-            true => Ok(()),
-            false => Err(EventProblem::FieldsMissing {
+        if missing.is_empty() {
+            Ok(())
+        } else {
+            Err(EventProblem::FieldsMissing {
                 fields: missing.join(", "),
-            }),
+            })
         }
     }
 }

@@ -179,9 +179,10 @@ impl EarlierEncodings {
                 })?;
             }
         }
-        match has_earlier {
-            true => replace_variant_fingerprints(stored.read_sorted()?, variants.read_sorted()?),
-            false => Ok(stored),
+        if has_earlier {
+            replace_variant_fingerprints(stored.read_sorted()?, variants.read_sorted()?)
+        } else {
+            Ok(stored)
         }
     }
 

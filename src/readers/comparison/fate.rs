@@ -81,17 +81,19 @@ pub(super) fn classify_undelivered_event(label: &EventLabel) -> Option<Explained
 impl EventRefusal {
     pub(super) fn new(error: &ProcessError, policy: ErrorPolicy) -> Self {
         let (problem, is_skipped) = (&error.problem, policy == ErrorPolicy::Skip);
-        let reason = match is_skipped {
-            true => format!("by `{}`: {problem}", error.policy_config_key()),
-            false => format!("it has no open dead letter, and today's pipeline file makes no record of it: {problem}"),
+        let reason = if is_skipped {
+            format!("by `{}`: {problem}", error.policy_config_key())
+        } else {
+            format!("it has no open dead letter, and today's pipeline file makes no record of it: {problem}")
         };
         Self { is_skipped, reason }
     }
 
     fn fate(&self) -> ExplainedFate {
-        match self.is_skipped {
-            true => EventFate::Skipped.with_reason(&self.reason),
-            false => EventFate::CannotKnow.with_reason(&self.reason),
+        if self.is_skipped {
+            EventFate::Skipped.with_reason(&self.reason)
+        } else {
+            EventFate::CannotKnow.with_reason(&self.reason)
         }
     }
 }

@@ -130,9 +130,10 @@ pub(super) fn match_records(
             events.push(event);
         }
         while let Some(record) = stored.next_if(|record| record.identity <= identity)? {
-            match record.identity == identity {
-                true => records.push(record),
-                false => matched.remember_unmatched_record(&record),
+            if record.identity == identity {
+                records.push(record)
+            } else {
+                matched.remember_unmatched_record(&record)
             }
         }
         match_records_with_same_id(&events, &records, renamed_topics, &mut matched)?;

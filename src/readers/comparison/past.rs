@@ -394,13 +394,15 @@ impl PastEventsComparison {
                 has_changed_twin: event.key_and_time.is_some_and(|own| matches.unclaimed.contains(&own)),
             };
             let mut fate = fate::classify_undelivered_event(&label).unwrap_or_else(|| {
-                match self.is_from_rows && label.id == label.position {
-                    true => EventFate::CannotKnow.with_reason(UNRECOGNISABLE_ROW),
-                    false if event.is_ambiguous => EventFate::CannotKnow.with_reason(AMBIGUOUS),
-                    false => self.mark_unknown_if_fault_uncertain(
+                if self.is_from_rows && label.id == label.position {
+                    EventFate::CannotKnow.with_reason(UNRECOGNISABLE_ROW)
+                } else if event.is_ambiguous {
+                    EventFate::CannotKnow.with_reason(AMBIGUOUS)
+                } else {
+                    self.mark_unknown_if_fault_uncertain(
                         event.label,
                         history.classify_missing_event(&label, spots, clues),
-                    ),
+                    )
                 }
             });
             if fate.fate == EventFate::Missing && self.may_replay_overwrite_newer(&label).await {

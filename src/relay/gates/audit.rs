@@ -48,9 +48,10 @@ struct DraftAuditEntry {
 
 impl DraftAuditEntry {
     fn is_event_finished(&self, low: Seq) -> bool {
-        match self.is_sent {
-            true => self.seq < low.0,
-            false => self.seq <= low.0,
+        if self.is_sent {
+            self.seq < low.0
+        } else {
+            self.seq <= low.0
         }
     }
 }

@@ -54,13 +54,15 @@ async fn sessions(
             let refused_here = |label: &String| refuses.contains(&label.as_str());
             let fails = sent[answered..].iter().any(|(_, label)| refused_here(label));
             for (seq, label) in &sent[answered..] {
-                let kind = match refused_here(label) {
-                    true => DeliveryErrorKind::Record(RecordFault::TooLarge),
-                    false => DeliveryErrorKind::Unavailable,
+                let kind = if refused_here(label) {
+                    DeliveryErrorKind::Record(RecordFault::TooLarge)
+                } else {
+                    DeliveryErrorKind::Unavailable
                 };
-                match fails {
-                    true => bench.acks.report_failed(*seq, refused(kind)),
-                    false => bench.acks.report_acked(*seq),
+                if fails {
+                    bench.acks.report_failed(*seq, refused(kind))
+                } else {
+                    bench.acks.report_acked(*seq)
                 }
             }
             answered = sent.len();

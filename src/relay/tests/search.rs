@@ -126,10 +126,12 @@ impl Run {
                 answered += size;
                 let is_refused = |label: &String| label.parse().is_ok_and(|number| self.refused.contains(&number));
                 let is_cut = cut.is_some_and(|cut| answered > cut);
-                let kind = match request.iter().any(|(_, label)| is_refused(label)) {
-                    _ if fails || is_cut => Some(DeliveryErrorKind::Unavailable),
-                    true => Some(DeliveryErrorKind::Record(RecordFault::Refused)),
-                    false => None,
+                let kind = if fails || is_cut {
+                    Some(DeliveryErrorKind::Unavailable)
+                } else if request.iter().any(|(_, label)| is_refused(label)) {
+                    Some(DeliveryErrorKind::Record(RecordFault::Refused))
+                } else {
+                    None
                 };
                 fails |= kind.is_some();
                 if is_cut {
@@ -180,9 +182,10 @@ impl Run {
             assert!(sessions < 40, "it comes to no end: {:?}", session.search_state);
             had = had.max(session.had);
             let ends: Vec<u64> = self.ends().into_iter().filter(|end| *end <= had).collect();
-            from = match self.leads {
-                true => had,
-                false => ends.into_iter().rev().nth(lag).unwrap_or(0).max(from),
+            from = if self.leads {
+                had
+            } else {
+                ends.into_iter().rev().nth(lag).unwrap_or(0).max(from)
             };
             search_state = session.search_state.without_events_up_to(Some(&place(from)));
         }

@@ -285,13 +285,13 @@ impl<C: TargetClient> Dispatcher<C> {
     }
 
     fn adapt_concurrency(&mut self, verdicts: &AttemptVerdicts, took: Duration) {
-        match matches!(verdicts, AttemptVerdicts::All(DeliveryVerdict::Later { .. }))
+        if matches!(verdicts, AttemptVerdicts::All(DeliveryVerdict::Later { .. }))
             || took > self.retry.attempt_timeout / 10
         {
-            true => self.concurrency.record_slow_or_failed_attempt(Instant::now()),
-            false => self
-                .concurrency
-                .record_fast_response(self.under_way.len() + 1, Instant::now()),
+            self.concurrency.record_slow_or_failed_attempt(Instant::now())
+        } else {
+            self.concurrency
+                .record_fast_response(self.under_way.len() + 1, Instant::now())
         }
     }
 
@@ -453,9 +453,10 @@ impl<C: TargetClient> Dispatcher<C> {
             self.clear_retry_status(&mut job);
             let why =
                 Diagnosis::from_message(why).append_cause_and_remedy("; ", format!("it was tried {attempts} times"));
-            return match is_batch {
-                true => self.queues.requeue_records_individually(job),
-                false => self.report_job_refused(job, why.to_string(), said, how.to_record_fault()),
+            return if is_batch {
+                self.queues.requeue_records_individually(job)
+            } else {
+                self.report_job_refused(job, why.to_string(), said, how.to_record_fault())
             };
         }
         job.items
@@ -499,13 +500,15 @@ impl<C: TargetClient> Dispatcher<C> {
             .set_earliest_failed_attempts(self.retried.failed_attempts_of_oldest_jobs());
         // The level of a log line must be a constant.
         let (error, message) = (&*why, "the delivery failed and will be retried");
-        match is_news {
-            true => tracing::warn!(error, attempts, most, events, wait_ms, "{message}"),
-            false => tracing::debug!(error, attempts, most, events, wait_ms, "{message}"),
+        if is_news {
+            tracing::warn!(error, attempts, most, events, wait_ms, "{message}")
+        } else {
+            tracing::debug!(error, attempts, most, events, wait_ms, "{message}")
         }
-        match self.is_job_cancelled(&job) {
-            true => self.fail_cancelled_job(job),
-            false => self.schedule_job_retry(Instant::now() + wait, job),
+        if self.is_job_cancelled(&job) {
+            self.fail_cancelled_job(job)
+        } else {
+            self.schedule_job_retry(Instant::now() + wait, job)
         }
     }
 

@@ -326,9 +326,10 @@ impl OrderingQueues {
                 ..DeliveryJob::default()
             };
             self.add_record_to_job(&mut part, item);
-            match may_share(&label) {
-                true => shared.push((label, part)),
-                false => single.push((label, part)),
+            if may_share(&label) {
+                shared.push((label, part))
+            } else {
+                single.push((label, part))
             }
         }
         self.finish_job(job);

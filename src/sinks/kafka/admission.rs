@@ -183,9 +183,10 @@ impl KafkaSink {
 
     /// The answer for a record that must wait for a slow step. Asks for a commit first if a transaction is open.
     fn return_reason_for_deferral(&self) -> ReturnReason {
-        match self.transactions.as_ref().is_some_and(KafkaTransactionState::is_open) {
-            true => ReturnReason::CommitFirst,
-            false => ReturnReason::NoRoom,
+        if self.transactions.as_ref().is_some_and(KafkaTransactionState::is_open) {
+            ReturnReason::CommitFirst
+        } else {
+            ReturnReason::NoRoom
         }
     }
 }

@@ -198,14 +198,15 @@ impl KafkaSink {
 
     fn fatal_error(&self) -> Option<KafkaSinkError> {
         let (code, reason) = self.producer.client().fatal_error()?;
-        Some(match is_fenced(code) {
-            true => KafkaSinkError::Fenced {
+        Some(if is_fenced(code) {
+            KafkaSinkError::Fenced {
                 transactional_id: self.settings.config.transactional_id.clone(),
                 reason,
-            },
-            false => KafkaSinkError::Fatal {
+            }
+        } else {
+            KafkaSinkError::Fatal {
                 reason: format!("{code}: {reason}"),
-            },
+            }
         })
     }
 
@@ -339,10 +340,12 @@ impl Sink for KafkaSink {
         if dropped.is_err() || try_join_all(closing_extras).await.is_err() {
             tracing::error!("the Kafka producer failed while it was closed");
         }
-        match waited {
-            true => Ok(()),
-            false if commits => Err(KafkaSinkError::Uncommitted.into()),
-            false => Err(KafkaSinkError::Unacknowledged { count }.into()),
+        if waited {
+            Ok(())
+        } else if commits {
+            Err(KafkaSinkError::Uncommitted.into())
+        } else {
+            Err(KafkaSinkError::Unacknowledged { count }.into())
         }
     }
 }

@@ -134,12 +134,13 @@ fn check_missing_topic(
             configured_client_property(kafka, &["allow.auto.create.topics"]),
         ];
         let remedy = admin.provider().missing_topic_remedy();
-        return match switches.contains(&Some("false")) {
-            true => Finding::bad(
+        return if switches.contains(&Some("false")) {
+            Finding::bad(
                 subject,
                 format!("does not exist, and automatic creation is off. Remedy: {remedy}"),
-            ),
-            false => Finding::warning(subject, format!("does not exist. Remedy: {remedy}")),
+            )
+        } else {
+            Finding::warning(subject, format!("does not exist. Remedy: {remedy}"))
         };
     };
     match create_event_topic(admin.client.inner(), name, wanted, TopicCreationMode::Trial) {
@@ -164,17 +165,21 @@ fn check_sample_records(kafka: &config::KafkaConfig, samples: &[&Record], settin
         "takes up to {limit} bytes, but a tried row has {largest} before any compression. Remedy: raise \
          max.message.bytes of the topic, or make the payload smaller"
     );
-    (largest > limit).then(|| match RecordSizeChecker::new(kafka).is_compressed() {
-        true => Finding::warning(subject, text),
-        false => Finding::bad(subject, text),
+    (largest > limit).then(|| {
+        if RecordSizeChecker::new(kafka).is_compressed() {
+            Finding::warning(subject, text)
+        } else {
+            Finding::bad(subject, text)
+        }
     })
 }
 
 fn check_topic_replicas(admin: &KafkaAdmin, metadata: &Metadata, topic: &str) -> Option<Finding> {
     let ReplicaShortage { text, is_certain } = replicas::find_replica_shortage(admin, metadata, |name| name == topic)?;
-    Some(match is_certain {
-        true => Finding::bad("replicas", text),
-        false => Finding::warning("replicas", text),
+    Some(if is_certain {
+        Finding::bad("replicas", text)
+    } else {
+        Finding::warning("replicas", text)
     })
 }
 

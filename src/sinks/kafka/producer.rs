@@ -149,11 +149,11 @@ async fn probe_brokers(producer: Weak<Producer>, activity: Arc<ProducerActivity>
             // The producer's request waits behind its records, or at a frozen broker. A new client's request does not.
             let answered = bootstrap.fetch_metadata(producer.client(), None, PROBE).is_ok()
                 || !unreachable && fetch_cluster_metadata(&kafka, PROBE).is_ok();
-            match answered {
-                true if unreachable => context.note_answer(),
-                // Leave the status as it is: it may show another problem.
-                true => {}
-                false => context.set_wait_reason(Some(SinkWaitReason::NoAnswer)),
+            // An answer clears only the report of unreachable brokers: the status may show another problem.
+            if !answered {
+                context.set_wait_reason(Some(SinkWaitReason::NoAnswer));
+            } else if unreachable {
+                context.note_answer();
             }
             answered
         });

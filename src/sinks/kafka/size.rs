@@ -85,9 +85,10 @@ impl RecordSizeChecker {
         };
         let (provider, name) = (context.bootstrap.provider(), &record.topic);
         let text = if !topic.is_limit_assumed && smallest > topic.limit {
-            let (setting, remedy) = match topic.is_limited_by_segment {
-                true => ("segment.bytes", "raise segment.bytes of the topic"),
-                false => ("max.message.bytes", provider.message_size_limit_remedy()),
+            let (setting, remedy) = if topic.is_limited_by_segment {
+                ("segment.bytes", "raise segment.bytes of the topic")
+            } else {
+                ("max.message.bytes", provider.message_size_limit_remedy())
             };
             format!(
                 "a record of {size} for topic `{name}` is over its {setting} of {}. Remedy: {remedy}, or make the \

@@ -15,9 +15,10 @@ pub(super) fn event_id(record: &Record) -> &str {
 
 /// The id itself if it has 1 to `longest` printable ASCII characters, and else its SHA-256 in hexadecimal digits.
 pub(super) fn printable_or_hashed_id(id: &[u8], longest: usize) -> String {
-    match (1..=longest).contains(&id.len()) && id.iter().all(u8::is_ascii_graphic) {
-        true => String::from_utf8_lossy(id).into_owned(),
-        false => reqsign_core::hash::hex_sha256(id),
+    if (1..=longest).contains(&id.len()) && id.iter().all(u8::is_ascii_graphic) {
+        String::from_utf8_lossy(id).into_owned()
+    } else {
+        reqsign_core::hash::hex_sha256(id)
     }
 }
 

@@ -50,14 +50,15 @@ pub(super) fn start(
         QueueTarget::Nats(nats) => {
             let longest = nats.max_in_flight_per_key;
             let settings = settings(BATCH_BYTES, BatchTopics::Any, RecordsPerKey::OneOrRun { longest });
-            match nats.jetstream {
-                true => EngineSink::start(
+            if nats.jetstream {
+                EngineSink::start(
                     nats::JetstreamClient::new(nats, settings.retry.attempt_timeout),
                     settings,
                     acks,
                     status,
-                ),
-                false => EngineSink::start(nats::CoreNatsClient::new(nats), settings, acks, status),
+                )
+            } else {
+                EngineSink::start(nats::CoreNatsClient::new(nats), settings, acks, status)
             }
         }
         QueueTarget::Rabbitmq(rabbitmq) => {

@@ -188,9 +188,10 @@ fn find_unverifiable_ranges(info: &StreamInfo) -> Vec<UnverifiableRange> {
         .get("first-entry")
         .and_then(|entry| time_ms(entry.as_sequence()?.first()?));
     // A server before Redis 7 does not count the added entries, so its streams may always have been trimmed.
-    let mut spots = match info.get("entries-added") == info.get("length") {
-        true => vec![UnverifiableCause::YoungStream.into_unverifiable_range_until(first)],
-        false => vec![UnverifiableCause::Retention.into_unverifiable_range_until(first)],
+    let mut spots = if info.get("entries-added") == info.get("length") {
+        vec![UnverifiableCause::YoungStream.into_unverifiable_range_until(first)]
+    } else {
+        vec![UnverifiableCause::Retention.into_unverifiable_range_until(first)]
     };
     if let deleted @ Some(1..) = info.get("max-deleted-entry-id").and_then(time_ms) {
         spots.push(UnverifiableCause::Deletion.into_unverifiable_range_until(deleted));

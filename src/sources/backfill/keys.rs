@@ -160,15 +160,16 @@ impl<'a> KeyPageReader<'a> {
         group.sort_by_key(is_new);
         let listed: Arc<[_]> = group.iter().map(|row| row.identity.low_64_bits_be()).collect();
         for (row, count) in group.iter_mut().zip(1..).filter(|(row, _)| is_new(row)) {
-            let cursor = match count < listed.len() {
-                true => self.planned.build_cursor(
+            let cursor = if count < listed.len() {
+                self.planned.build_cursor(
                     &before,
                     Some(TiedRows {
                         group: Arc::clone(&listed),
                         count,
                     }),
-                ),
-                false => self.planned.build_cursor(&self.after, None),
+                )
+            } else {
+                self.planned.build_cursor(&self.after, None)
             };
             keys.push(RowKey {
                 identity: row.identity,

@@ -80,13 +80,13 @@ impl TableToBackfill {
                 })?;
         }
         self.tied.clone_from(&cursor.tied);
-        self.after = match cursor.is_sealed {
-            true => self
-                .seal
+        self.after = if cursor.is_sealed {
+            self.seal
                 .as_ref()
                 .and_then(|seal| seal.decrypt(cursor.values.first()?))
-                .ok_or(TableError::Sealed)?,
-            false => cursor.values.clone(),
+                .ok_or(TableError::Sealed)?
+        } else {
+            cursor.values.clone()
         };
         Ok(())
     }

@@ -111,12 +111,13 @@ impl RowReplay {
             table.column_index(id.split_once('.').map_or(id, |(column, _)| column), remedy)?;
         }
         let (history, now) = (self.table_history(table), Timestamp::now());
-        let (in_range, earlier) = match self.takes_every_row {
-            true => ("TRUE".to_owned(), "FALSE".to_owned()),
-            false => (
+        let (in_range, earlier) = if self.takes_every_row {
+            ("TRUE".to_owned(), "FALSE".to_owned())
+        } else {
+            (
                 table.time_condition(time, self.times),
                 self.unpublished_old_rows_sql_filter(table, fields, time),
-            ),
+            )
         };
         let outside_range = |times| format!("({}) AND ({in_range}) IS NOT TRUE", table.time_condition(time, times));
         let future = TimeRange {
@@ -260,9 +261,10 @@ impl RowReplay {
             return "FALSE".to_owned();
         }
         // A table that was there from the start may have been renamed since, so the oldest row of all tables counts.
-        let (oldest_us, first_us) = match added_us.is_some() && !run.has_reached_tracked_outbox_limit() {
-            true => (history.oldest_row_us, history.first_us),
-            false => (run.oldest_row_us, Some(run.commit_time_lower_bound_us())),
+        let (oldest_us, first_us) = if added_us.is_some() && !run.has_reached_tracked_outbox_limit() {
+            (history.oldest_row_us, history.first_us)
+        } else {
+            (run.oldest_row_us, Some(run.commit_time_lower_bound_us()))
         };
         let or_start = |micros: Option<i64>| micros.map_or(started_us, |micros| micros.min(started_us));
         let backfill = self

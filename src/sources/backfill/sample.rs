@@ -71,15 +71,16 @@ impl<'a> TableRowSampler<'a> {
         let denied = UnreadRows::Denied {
             grant: table.grant_select_sql(),
         };
-        let rows = match table.hides_columns || table.hides_rows {
-            true => Err(denied),
-            false => self
-                .read_rows(&table)
-                .await
-                .map_err(|error| match error.is_table_access_denied() {
-                    true => denied,
-                    false => UnreadRows::Failed(Box::new(error)),
-                }),
+        let rows = if table.hides_columns || table.hides_rows {
+            Err(denied)
+        } else {
+            self.read_rows(&table).await.map_err(|error| {
+                if error.is_table_access_denied() {
+                    denied
+                } else {
+                    UnreadRows::Failed(Box::new(error))
+                }
+            })
         };
         let nulls = vec![CellValue::Null; table.columns.len()];
         Some(TableSample {

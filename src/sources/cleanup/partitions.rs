@@ -52,9 +52,10 @@ impl OutboxCleaner {
             has_detached |= partition.attachment != PartitionAttachment::Attached;
         }
         // A partition may have more rows than the notes can hold.
-        match self.context.is_delivered_row_store_nearly_full() {
-            true => self.switch_to_row_deletes(cleaned),
-            false => drop(self.by_partition.insert(Arc::clone(&table.name), has_detached)),
+        if self.context.is_delivered_row_store_nearly_full() {
+            self.switch_to_row_deletes(cleaned)
+        } else {
+            drop(self.by_partition.insert(Arc::clone(&table.name), has_detached))
         }
         Ok(())
     }

@@ -186,9 +186,10 @@ impl ReplayedRowsFile {
                 Ok(keeps(row, &lacking))
             })
         };
-        match self.path.exists() {
-            true => self.in_transaction(|file| compare(Some(file))),
-            false => compare(None).map_err(|error| self.to_error(io::Error::other(error))),
+        if self.path.exists() {
+            self.in_transaction(|file| compare(Some(file)))
+        } else {
+            compare(None).map_err(|error| self.to_error(io::Error::other(error)))
         }
     }
 

@@ -313,13 +313,12 @@ impl OutboxCleaner {
         {
             let mut has_failed = false;
             for batch in rows.chunks(self.context.max_rows_per_statement()) {
-                let deleted = match has_failed {
-                    true => Ok(DeletedBatch::default()),
-                    false => {
-                        table
-                            .delete_unchanged_rows(connection, columns, batch, self.context.rows_per_second)
-                            .await
-                    }
+                let deleted = if has_failed {
+                    Ok(DeletedBatch::default())
+                } else {
+                    table
+                        .delete_unchanged_rows(connection, columns, batch, self.context.rows_per_second)
+                        .await
                 };
                 has_failed |= deleted.is_err();
                 let deleted = deleted

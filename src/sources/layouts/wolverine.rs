@@ -43,12 +43,13 @@ pub(super) fn unpack_row(row: LibraryRow<'_>, named_brokers: &[String]) -> Resul
     };
     let topic = header_text(&headers, "topic-name").unwrap_or_else(of_endpoint);
     let is_tombstone = header_text(&headers, "message-type").is_some_and(|name| name == TOMBSTONE);
-    let key = match is_tombstone {
-        true => str::from_utf8(&payload)
+    let key = if is_tombstone {
+        str::from_utf8(&payload)
             .ok()
             .and_then(|json| json_string_member(json, "key"))
-            .ok_or(LayoutError::Malformed("body"))?,
-        false => header_text(&headers, "partition-key").unwrap_or_else(|| id.clone()),
+            .ok_or(LayoutError::Malformed("body"))?
+    } else {
+        header_text(&headers, "partition-key").unwrap_or_else(|| id.clone())
     };
     let group_id = header_text(&headers, "group-id")
         .filter(|_| !is_tombstone)

@@ -192,18 +192,19 @@ fn describe_changed_destination(own: &PipelineFileFacts, earlier: &PipelineFileF
         return vec![OTHER_DESTINATION];
     }
     // A new destination can bring its own encodings.
-    let (has_other_keys, has_other_values) = match own.destinations == earlier.destinations {
-        true => (
+    let (has_other_keys, has_other_values) = if own.destinations == earlier.destinations {
+        (
             own.key_encodings != earlier.key_encodings,
             own.value_formats != earlier.value_formats,
-        ),
-        false => (
+        )
+    } else {
+        (
             !own.key_encodings.is_superset(&earlier.key_encodings),
             earlier
                 .value_formats
                 .iter()
                 .any(|format| !own.value_formats.contains(format)),
-        ),
+        )
     };
     let warnings = [
         has_other_keys.then_some(OTHER_KEY_ENCODING),

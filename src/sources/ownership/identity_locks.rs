@@ -57,9 +57,12 @@ impl LockHolder {
 
 impl IdentityLocks {
     pub(in crate::sources) fn new(name: &str, scope: &Scope) -> Self {
-        let exact = |pattern: &str| match pattern.contains(['*', '%', '?']) {
-            true => WILDCARD.to_owned(),
-            false => pattern.to_lowercase(),
+        let exact = |pattern: &str| {
+            if pattern.contains(['*', '%', '?']) {
+                WILDCARD.to_owned()
+            } else {
+                pattern.to_lowercase()
+            }
         };
         let prefixes = scope.prefixes.iter().map(|prefix| ("prefix", "", prefix.as_str()));
         let tables = scope.table_patterns().map(|(schema, table)| ("table", schema, table));

@@ -307,9 +307,10 @@ fn flag_removal_file_kind() -> StateFileKind {
     let is_service = std::process::id() == 1
         || std::env::var_os("NOTIFY_SOCKET").is_some()
         || std::env::var_os("INVOCATION_ID").is_some() && !std::io::stdin().is_terminal();
-    match is_service {
-        true => StateFileKind::FlagsRemovedInService,
-        false => StateFileKind::FlagsRemoved,
+    if is_service {
+        StateFileKind::FlagsRemovedInService
+    } else {
+        StateFileKind::FlagsRemoved
     }
 }
 

@@ -418,12 +418,13 @@ impl PostgresError {
                 .as_server_error()
                 .is_some_and(|answer| matches!(&*answer.code, "25006" | "0A000")),
         };
-        match primary_may_do {
-            true => Self::OnStandby {
+        if primary_may_do {
+            Self::OnStandby {
                 address,
                 source: Box::new(self),
-            },
-            false => self,
+            }
+        } else {
+            self
         }
     }
 

@@ -413,13 +413,14 @@ impl LeftoverRemovalPlanner<'_> {
                 .any(|reader| self.is_this_pipeline(&reader));
             // The mark protects a slot for as long as that slot exists.
             if has_mark && stays && slot_stays.is_none() {
-                let removal = match may_change {
-                    true => Ok(self.build_removal_step(DatabaseChange::ForgetReader {
+                let removal = if may_change {
+                    Ok(self.build_removal_step(DatabaseChange::ForgetReader {
                         publication: name.to_owned(),
-                    })),
-                    false => Err(ReasonToKeep::still_needed(
+                    }))
+                } else {
+                    Err(ReasonToKeep::still_needed(
                         "only the owner can change it, on the primary",
-                    )),
+                    ))
                 };
                 found.push(Leftover::new(
                     LeftoverKind::Mark,

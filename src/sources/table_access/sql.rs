@@ -86,9 +86,10 @@ impl TimeRange {
 pub(in crate::sources) fn join_with_and(conditions: impl IntoIterator<Item = Option<String>>) -> String {
     let conditions = conditions.into_iter().flatten();
     let conditions: Vec<String> = conditions.map(|condition| format!("({condition}\n)")).collect();
-    match conditions.is_empty() {
-        true => "TRUE".to_owned(),
-        false => conditions.join(" AND "),
+    if conditions.is_empty() {
+        "TRUE".to_owned()
+    } else {
+        conditions.join(" AND ")
     }
 }
 
@@ -163,9 +164,10 @@ impl TableDescription {
         let pairs = order.iter().zip(values).rev();
         pairs.fold(String::new(), |later, (at, value)| {
             let (name, value) = (&self.columns[*at].quoted, self.sql_literal(*at, value));
-            match later.is_empty() {
-                true => format!("{name} > {value}"),
-                false => format!("{name} > {value} OR {name} = {value} AND ({later})"),
+            if later.is_empty() {
+                format!("{name} > {value}")
+            } else {
+                format!("{name} > {value} OR {name} = {value} AND ({later})")
             }
         })
     }

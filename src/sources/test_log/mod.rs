@@ -93,14 +93,15 @@ impl<'f> TestLog<'f> {
                     .unwrap_or(self.file.suite.commit_time)
                     .as_microsecond(),
                 selection,
-                change: match bytes > limit {
-                    true => Change::Oversized(OversizedChange {
+                change: if bytes > limit {
+                    Change::Oversized(OversizedChange {
                         origin,
                         bytes,
                         limit,
                         outline: None,
-                    }),
-                    false => change,
+                    })
+                } else {
+                    change
                 },
                 replicated_from: None,
                 receipt: None,
@@ -124,9 +125,10 @@ impl<'f> TestLog<'f> {
                     content: content.clone().into(),
                 }),
                 origin: ChangeOrigin::Prefix(prefix.clone()),
-                selection: match self.selector.selects_prefix(prefix) {
-                    true => Ok(SelectedAs::Outbox),
-                    false => Err(SkipReason::ForeignPrefix),
+                selection: if self.selector.selects_prefix(prefix) {
+                    Ok(SelectedAs::Outbox)
+                } else {
+                    Err(SkipReason::ForeignPrefix)
                 },
             }),
             TestChange::Row(row) => {

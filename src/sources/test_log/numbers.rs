@@ -23,12 +23,13 @@ pub(super) fn format_decimal(text: &str, scale: Option<usize>) -> Option<String>
         .ok()
         .filter(|exponent| exponent.unsigned_abs() <= 1000)?;
     let shift = usize::from(exponent.unsigned_abs());
-    let (digits, point) = match exponent < 0 {
-        true => ("0".repeat(shift) + &digits, whole.len()),
-        false => (
+    let (digits, point) = if exponent < 0 {
+        ("0".repeat(shift) + &digits, whole.len())
+    } else {
+        (
             digits + &"0".repeat(shift.saturating_sub(fraction.len())),
             whole.len() + shift,
-        ),
+        )
     };
     let (whole, fraction) = digits.split_at(point);
     let scale = scale.unwrap_or(fraction.len());

@@ -106,9 +106,12 @@ impl DeclaredTable {
 
     fn logged_part_of_old_row(&self, row: &Row) -> Row {
         let cells = row.values.iter().zip(&self.table.columns);
-        let values = cells.map(|(value, column)| match self.logs_whole_old_rows || column.key {
-            true => value.clone(),
-            false => CellValue::Absent,
+        let values = cells.map(|(value, column)| {
+            if self.logs_whole_old_rows || column.key {
+                value.clone()
+            } else {
+                CellValue::Absent
+            }
         });
         Row {
             values: values.collect(),

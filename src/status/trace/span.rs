@@ -66,9 +66,10 @@ impl ParentSpan {
                 .find(|header| header.name.eq_ignore_ascii_case(name))?;
             let text = std::str::from_utf8(header.value.as_deref()?).ok()?;
             // With `headers_as: json`, the header's value is a quoted JSON string.
-            match text.starts_with('"') {
-                true => serde_json::from_str(text).ok().map(Cow::Owned),
-                false => Some(Cow::Borrowed(text)),
+            if text.starts_with('"') {
+                serde_json::from_str(text).ok().map(Cow::Owned)
+            } else {
+                Some(Cow::Borrowed(text))
             }
         };
         let context = parse_sampled_traceparent(text("traceparent")?.trim())?;

@@ -125,9 +125,10 @@ impl FileStore {
     /// [`FileStoreError::Leftover`] if the file exists.
     pub fn check_no_leftover_file(folder: &Path, pipeline: &str) -> Result<(), FileStoreError> {
         let path = StateFileKind::Checkpoint.path(folder, pipeline);
-        match path.exists() {
-            true => Err(FileStoreError::Leftover { path }),
-            false => Ok(()),
+        if path.exists() {
+            Err(FileStoreError::Leftover { path })
+        } else {
+            Ok(())
         }
     }
 

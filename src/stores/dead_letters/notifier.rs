@@ -172,13 +172,10 @@ impl Webhook {
             Ok(()) => {}
             Err(error) => {
                 let error = error_chain(&error);
-                match self.failing {
-                    false => {
-                        tracing::warn!(%error, "cannot notify the webhook; the next notification will include these dead letters")
-                    }
-                    true => {
-                        tracing::debug!(%error, "cannot notify the webhook; the next notification will include these dead letters")
-                    }
+                if self.failing {
+                    tracing::debug!(%error, "cannot notify the webhook; the next notification will include these dead letters")
+                } else {
+                    tracing::warn!(%error, "cannot notify the webhook; the next notification will include these dead letters")
                 }
                 self.failing = true;
                 self.notices.put_back(unreported);

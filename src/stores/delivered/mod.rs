@@ -77,9 +77,10 @@ impl UnwrittenNotes {
 
     /// `add_row` is not called if the memory for notes is full.
     fn add(&mut self, add_row: impl FnOnce(&mut DeliveryNote)) {
-        match self.count() < MOST_UNWRITTEN {
-            true => add_row(note::note_with_room(&mut self.notes)),
-            false => self.has_overflown = true,
+        if self.count() < MOST_UNWRITTEN {
+            add_row(note::note_with_room(&mut self.notes))
+        } else {
+            self.has_overflown = true
         }
     }
 }

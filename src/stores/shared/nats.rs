@@ -128,14 +128,14 @@ impl NatsStoreBackend {
             num_replicas: self.bucket.replicas,
             ..kv::Config::default()
         };
-        match creates {
-            true => self
-                .jetstream
+        if creates {
+            self.jetstream
                 .create_key_value(config)
                 .await
                 .map(Some)
-                .map_err(to_delivery_error),
-            false => Ok(None),
+                .map_err(to_delivery_error)
+        } else {
+            Ok(None)
         }
     }
 
@@ -158,14 +158,14 @@ impl NatsStoreBackend {
             },
             ..object_store::Config::default()
         };
-        match creates {
-            true => self
-                .jetstream
+        if creates {
+            self.jetstream
                 .create_object_store(config)
                 .await
                 .map(Some)
-                .map_err(to_delivery_error),
-            false => Ok(None),
+                .map_err(to_delivery_error)
+        } else {
+            Ok(None)
         }
     }
 

@@ -132,12 +132,13 @@ impl SharedStoreBackend for PostgresStoreBackend {
             .client
             .query_typed(sql, &[(&self.table, Type::TEXT), (&self.schema, Type::TEXT)])
             .await;
-        match first_column_values::<bool>(Some(rows.map_err(to_delivery_error)?))? == [true] {
-            true => Ok(()),
-            false => Err(DeliveryError::refused(format!(
+        if first_column_values::<bool>(Some(rows.map_err(to_delivery_error)?))? == [true] {
+            Ok(())
+        } else {
+            Err(DeliveryError::refused(format!(
                 "the user may not create the table, or not insert into it. Remedy: {GRANT}"
             ))
-            .needing_grant()),
+            .needing_grant())
         }
     }
 

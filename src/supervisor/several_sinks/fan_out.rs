@@ -187,16 +187,14 @@ impl FanOut {
             for slot in &mut waits {
                 if let Some(Poll::Ready(has_room)) = slot.as_mut().map(|wait| wait.as_mut().poll(context)) {
                     *slot = None;
-                    match has_room {
-                        true => ready += 1,
-                        false => gone += 1,
-                    }
+                    if has_room { ready += 1 } else { gone += 1 }
                 }
             }
             let remaining = self.senders.len() - gone;
-            match ready >= size || remaining < size {
-                true => Poll::Ready(()),
-                false => Poll::Pending,
+            if ready >= size || remaining < size {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
             }
         })
         .await;

@@ -102,14 +102,11 @@ impl<P: PartsFactory> OptionalSink<P> {
                 let reason = Diagnosis::from_message(error)
                     .with_added_remedy(Some(remedy))
                     .to_string();
-                match self.in_quorum {
-                    false => {
-                        tracing::error!(error = %reason, lost, "the sink failed permanently; the pipeline continues without it")
-                    }
+                if self.in_quorum {
                     // Whether the pipeline continues depends on the other sinks of the quorum.
-                    true => {
-                        tracing::warn!(error = %reason, lost, "the sink failed permanently; the other sinks must now reach the quorum without it")
-                    }
+                    tracing::warn!(error = %reason, lost, "the sink failed permanently; the other sinks must now reach the quorum without it")
+                } else {
+                    tracing::error!(error = %reason, lost, "the sink failed permanently; the pipeline continues without it")
                 }
                 status.set_registry_problem(None);
                 status.record_sink_failure(reason);

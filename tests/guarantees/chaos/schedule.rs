@@ -104,19 +104,20 @@ fn rules(mode: Mode) -> Vec<Rule> {
         (KillRelay, &soon),
         (KillRelay, &soon),
     ];
-    let others = match mode.is_shared() {
-        // After a pause of five seconds, the relay assumes that another instance has taken over.
-        false => [
-            (RestartRelay, &at_once),
-            (StopRelay, &(0.5..=8.0)),
-            (SecondInstance, &at_once),
-        ],
+    let others = if mode.is_shared() {
         // Another instance takes over after ten seconds.
-        true => [
+        [
             (RestartRelay, &at_once),
             (StopRelay, &(0.5..=8.0)),
             (StopRelay, &(11.0..=16.0)),
-        ],
+        ]
+    } else {
+        // After a pause of five seconds, the relay assumes that another instance has taken over.
+        [
+            (RestartRelay, &at_once),
+            (StopRelay, &(0.5..=8.0)),
+            (SecondInstance, &at_once),
+        ]
     };
     let mut rules = vec![
         rule(Part::Relay, 3.0, &[&kills[..], &others[..]].concat()),

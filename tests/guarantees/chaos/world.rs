@@ -152,9 +152,10 @@ impl World {
 
     /// The relay's last saved position. If the checkpoint is in Kafka, the broker must be up.
     pub fn saved(&self) -> Option<Position> {
-        match self.mode.is_shared() {
-            false => self.instance(0).relay.position(),
-            true => Positions::of(&self.bed).saved(&self.bed.name).ok().flatten(),
+        if self.mode.is_shared() {
+            Positions::of(&self.bed).saved(&self.bed.name).ok().flatten()
+        } else {
+            self.instance(0).relay.position()
         }
     }
 

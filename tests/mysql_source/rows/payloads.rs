@@ -83,9 +83,10 @@ fn a_payload_is_byte_for_byte_what_was_written(db: Db) {
                 Some(_) => payload[..payload.len().min(8)].to_vec(),
                 None => payload.to_vec(),
             };
-            let param = match is_text {
-                true => Param::from(String::from_utf8(payload.clone()).unwrap()),
-                false => Param::Bytes(payload.clone()),
+            let param = if is_text {
+                Param::from(String::from_utf8(payload.clone()).unwrap())
+            } else {
+                Param::Bytes(payload.clone())
             };
             app.exec_drop(&insert, (param,)).unwrap();
             if kind.starts_with("BINARY") {

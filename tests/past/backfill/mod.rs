@@ -62,9 +62,10 @@ fn killed_three_times(db: Db, rows: u64, exactly_once: bool) {
         "{db:?}, exactly once {exactly_once}: {written} rows, {} MB of data at the peak\n{account}",
         peak >> 20
     );
-    match exactly_once {
-        true => account.assert_exact(),
-        false => account.assert_sound(),
+    if exactly_once {
+        account.assert_exact()
+    } else {
+        account.assert_sound()
     }
     // Only records in flight or after the last checkpoint may come again, and the log's rows were never among them.
     assert!(account.doubled.keys().all(|(_, number)| *number < rows), "{account}");

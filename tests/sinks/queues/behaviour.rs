@@ -77,9 +77,10 @@ fn account(bed: &Bed, relay: &mut Relay, queue: &dyn Queue, topic: &str, committ
         account.doubled.len(),
         committed.count()
     );
-    match queue.drops_repeats() {
-        true => account.assert_exact(),
-        false => account.assert_sound(),
+    if queue.drops_repeats() {
+        account.assert_exact()
+    } else {
+        account.assert_sound()
     }
 }
 

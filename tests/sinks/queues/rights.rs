@@ -12,9 +12,10 @@ use crate::support::queues::{Queue, pipeline, relay, wait_for};
 use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db};
 
 fn allow_orders(nats: &Nats, allows: bool) {
-    match allows {
-        true => nats.replace_in_settings("nothing", "orders"),
-        false => nats.replace_in_settings("orders", "nothing"),
+    if allows {
+        nats.replace_in_settings("nothing", "orders")
+    } else {
+        nats.replace_in_settings("orders", "nothing")
     }
 }
 

@@ -393,9 +393,10 @@ impl Answer {
         self.head();
         self.at += 2 + 4; // error, session
         for _ in 0..self.count() {
-            match version >= FETCH_BY_ID {
-                true => self.at += 16,
-                false => self.text(),
+            if version >= FETCH_BY_ID {
+                self.at += 16
+            } else {
+                self.text()
             }
             for _ in 0..self.count() {
                 self.at += 4 + 2; // index, error

@@ -175,9 +175,10 @@ impl Queue for Aws {
     }
 
     fn refuse(&self, _: &str, refuses: bool) -> &'static str {
-        match refuses {
-            true => self.lead_to(&self.throttling.address().to_string()),
-            false => self.restart(),
+        if refuses {
+            self.lead_to(&self.throttling.address().to_string())
+        } else {
+            self.restart()
         }
         "limits the rate"
     }

@@ -59,9 +59,10 @@ impl RehearsalReport {
     }
 
     pub(super) fn add_event(&mut self, id: &str, differences: Vec<RecordDifference>) {
-        match differences.is_empty() {
-            true => self.counts.same += 1,
-            false => self.counts.different += 1,
+        if differences.is_empty() {
+            self.counts.same += 1
+        } else {
+            self.counts.different += 1
         }
         differences
             .into_iter()

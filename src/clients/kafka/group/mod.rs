@@ -45,9 +45,10 @@ impl FromStr for GroupName {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"_-".contains(&byte);
-        match (1..=63).contains(&text.len()) && text.bytes().all(is_plain) {
-            true => Ok(Self(text.to_owned())),
-            false => Err("expected a name of 1 to 63 characters from a-z, 0-9, `_` and `-`"),
+        if (1..=63).contains(&text.len()) && text.bytes().all(is_plain) {
+            Ok(Self(text.to_owned()))
+        } else {
+            Err("expected a name of 1 to 63 characters from a-z, 0-9, `_` and `-`")
         }
     }
 }

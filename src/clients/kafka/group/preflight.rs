@@ -28,9 +28,10 @@ pub(crate) fn check_group_setup(place: &GroupCluster, files: &FileSummaries) -> 
         Ok(checked) => checked,
         Err(text) => return vec![Finding::bad("Kafka", text)],
     };
-    let warnings = match description.is_rebalancing {
-        true => Err("Kafka is assigning the pipelines anew. Remedy: run the check again".to_owned()),
-        false => file_difference_warnings(place, files, &description.members),
+    let warnings = if description.is_rebalancing {
+        Err("Kafka is assigning the pipelines anew. Remedy: run the check again".to_owned())
+    } else {
+        file_difference_warnings(place, files, &description.members)
     };
     let warnings = warnings.unwrap_or_else(|reason| vec![format!("cannot compare the machines' files: {reason}")]);
     let warnings = warnings.into_iter().map(|text| Finding::warning("files", text));

@@ -144,14 +144,15 @@ impl MysqlDsn {
     /// Returns all mistakes in the DSN, not only the first.
     pub fn parse(text: &str) -> Result<Self, Vec<DsnError>> {
         let text = &rewrites::normalize_jdbc_url(text);
-        let rest = frameworks::MYSQL
-            .strip_scheme(text)
-            .ok_or_else(|| match text.contains("://") {
-                true => vec![DsnError::Scheme {
+        let rest = frameworks::MYSQL.strip_scheme(text).ok_or_else(|| {
+            if text.contains("://") {
+                vec![DsnError::Scheme {
                     expected: "`mysql://` or `mariadb://`",
-                }],
-                false => vec![rewrites::error_if_dotnet_syntax(text).unwrap_or(DsnError::Shape { expected: SHAPE })],
-            })?;
+                }]
+            } else {
+                vec![rewrites::error_if_dotnet_syntax(text).unwrap_or(DsnError::Shape { expected: SHAPE })]
+            }
+        })?;
         let mut settings = parse_url_settings(rest, SHAPE).map_err(|err| vec![err])?;
         let mut builder = MysqlDsnBuilder {
             showable: DsnRedactionCutoff::from_settings(&settings),

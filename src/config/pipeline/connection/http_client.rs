@@ -69,9 +69,12 @@ fn username_parser() -> ConfigValueParser<String> {
     const USERNAME: &str = "text without a colon";
     non_empty_text()
         .with_missing_key_hint(USERNAME)
-        .and_then(|reader, field, name| match name.contains(':') {
-            true => Err(reader.report_unexpected_value(field, USERNAME, "text with a colon".to_owned())),
-            false => Ok(name),
+        .and_then(|reader, field, name| {
+            if name.contains(':') {
+                Err(reader.report_unexpected_value(field, USERNAME, "text with a colon".to_owned()))
+            } else {
+                Ok(name)
+            }
         })
 }
 

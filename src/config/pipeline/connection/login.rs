@@ -202,12 +202,13 @@ fn sasl_extensions_parser() -> ConfigValueParser<Vec<(String, String)>> {
     free_form_mapping_with_reader("`{name: text}`", non_empty_text(), |reader, field, name, values| {
         let value = values.read(reader, field)?;
         let is_name = !["", "auth"].contains(&name) && name.bytes().all(|byte| byte.is_ascii_alphabetic());
-        match is_name && value.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
-            true => Ok((name.to_owned(), value)),
-            false => Err(reader.refuse_value(
+        if is_name && value.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+            Ok((name.to_owned(), value))
+        } else {
+            Err(reader.refuse_value(
                 field,
                 "expected a name of letters that is not `auth`, and a value of printable ASCII characters",
-            )),
+            ))
         }
     })
 }

@@ -65,9 +65,10 @@ impl SslMode {
 
 pub(in crate::config::pipeline) fn define_tls_key() -> ConfigKey<TlsSettings> {
     let tls = mapping(TlsKeys::section().map_to_settings()).and_then(|reader, field, ssl| {
-        match ssl.client_cert.is_some() == ssl.client_key.is_some() {
-            true => Ok(ssl),
-            false => Err(reader.refuse_value(field, "only one of `cert` and `key` is set: set both or neither")),
+        if ssl.client_cert.is_some() == ssl.client_key.is_some() {
+            Ok(ssl)
+        } else {
+            Err(reader.refuse_value(field, "only one of `cert` and `key` is set: set both or neither"))
         }
     });
     tls.or_empty_mapping()

@@ -232,15 +232,14 @@ fn parse_dotted_field_path(
     name: &str,
 ) -> ReadResult<Vec<String>> {
     let path: Vec<String> = name.split('.').map(str::to_owned).collect();
-    match path.iter().any(|name| name.is_empty() || name.trim() != name) {
-        false => {
-            warn_of_unknown_source_field(reader, field, &path);
-            Ok(path)
-        }
-        true => Err(reader.refuse_key(
+    if path.iter().any(|name| name.is_empty() || name.trim() != name) {
+        Err(reader.refuse_key(
             field,
             "invalid field name: expected a name such as `status` or `before.customer.id`",
-        )),
+        ))
+    } else {
+        warn_of_unknown_source_field(reader, field, &path);
+        Ok(path)
     }
 }
 

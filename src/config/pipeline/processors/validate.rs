@@ -342,12 +342,13 @@ fn field_paths_parser() -> ConfigValueParser<Vec<Vec<String>>> {
 fn field_path_parser() -> ConfigValueParser<Vec<String>> {
     non_empty_text().and_then(|reader, field, text| {
         let path: Vec<String> = text.split('.').map(str::to_owned).collect();
-        match path.iter().any(|name| name.is_empty() || name.trim() != name) {
-            false => Ok(path),
-            true => Err(reader.refuse_value(
+        if path.iter().any(|name| name.is_empty() || name.trim() != name) {
+            Err(reader.refuse_value(
                 field,
                 "invalid field name: expected a name such as `event_type` or `meta.version`",
-            )),
+            ))
+        } else {
+            Ok(path)
         }
     })
 }

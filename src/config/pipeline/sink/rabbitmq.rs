@@ -47,9 +47,10 @@ pub(super) fn rabbitmq_section() -> Section<SinkConfig> {
 fn exchange_parser() -> ConfigValueParser<Template> {
     template_with_metadata_parser().and_then(|reader, field, template| {
         let has_slash = |part: &TemplatePart| matches!(part, TemplatePart::Literal(text) if text.contains('/'));
-        match template.parts().iter().any(has_slash) {
-            true => Err(reader.refuse_value(field, "the exchange's name has a slash: expected a name without `/`")),
-            false => Ok(template),
+        if template.parts().iter().any(has_slash) {
+            Err(reader.refuse_value(field, "the exchange's name has a slash: expected a name without `/`"))
+        } else {
+            Ok(template)
         }
     })
 }

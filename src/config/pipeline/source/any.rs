@@ -113,9 +113,12 @@ impl SourceConfig {
         };
         // A name without a schema matches in every schema, and only one of those tables can be the first.
         let table = self.outbox_tables().first().filter(|table| table.is_literal());
-        let table = table.and_then(|table| match table.as_str().contains('.') {
-            true => Some(table.to_string()),
-            false => Some(format!("{}.{table}", default_schema?)),
+        let table = table.and_then(|table| {
+            if table.as_str().contains('.') {
+                Some(table.to_string())
+            } else {
+                Some(format!("{}.{table}", default_schema?))
+            }
         });
         match prefix {
             Some(prefix) if prefix.is_literal() => UnprefixedIdOutbox::Prefix(prefix.to_string()),

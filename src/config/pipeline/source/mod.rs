@@ -181,9 +181,10 @@ fn keyword_or_position_parser<T: 'static>(
 ) -> ConfigValueParser<T> {
     word.or(position, is_mapping)
         .wrap_read_function(move |reader, field, either| {
-            match is_text(&field.node.value) || is_mapping(&field.node.value) {
-                true => either.read(reader, field),
-                false => Err(reader.report_wrong_type(field, expected)),
+            if is_text(&field.node.value) || is_mapping(&field.node.value) {
+                either.read(reader, field)
+            } else {
+                Err(reader.report_wrong_type(field, expected))
             }
         })
 }

@@ -92,9 +92,10 @@ impl FromStr for GtidStart {
     /// because one server takes it as `earliest` and the other as an error.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let text = text.trim();
-        let gtids = match text.contains(':') {
-            true => text.parse().ok().map(Self::Mysql),
-            false => text.parse().ok().map(Self::Mariadb),
+        let gtids = if text.contains(':') {
+            text.parse().ok().map(Self::Mysql)
+        } else {
+            text.parse().ok().map(Self::Mariadb)
         };
         gtids.filter(|_| !text.is_empty()).ok_or(ParseGtidStartError)
     }
@@ -190,9 +191,10 @@ fn build_start_position(
     keys: BinlogPositionKeys,
 ) -> ReadResult<MysqlStart> {
     if keys.backfill.value?.is_some() {
-        return match keys.gtid.is_set() || keys.file.is_set() || keys.pos.is_set() {
-            true => Err(reader.refuse_value(whole, BACKFILL_ALONE)),
-            false => Ok(MysqlStart::Latest),
+        return if keys.gtid.is_set() || keys.file.is_set() || keys.pos.is_set() {
+            Err(reader.refuse_value(whole, BACKFILL_ALONE))
+        } else {
+            Ok(MysqlStart::Latest)
         };
     }
     let message = match (

@@ -214,9 +214,10 @@ fn render(rows: &[Row], groups: &[KeyGroup], tables: &[(String, Vec<Row>)]) -> S
 }
 
 fn key_label(row: &Row) -> String {
-    match row.only_for.is_empty() {
-        true => format!("`{}`", row.path),
-        false => format!("`{}` ({})", row.path, row.only_for.join(", ")),
+    if row.only_for.is_empty() {
+        format!("`{}`", row.path)
+    } else {
+        format!("`{}` ({})", row.path, row.only_for.join(", "))
     }
 }
 

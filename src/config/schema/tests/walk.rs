@@ -93,9 +93,10 @@ pub(super) fn all() -> Vec<Entry> {
 
 /// The keys that count in a document, those that it leaves out too.
 pub(super) fn of(document: &Value) -> Vec<Entry> {
-    let not_in = match document["apiVersion"] == "deltaforge/v1" {
-        true => AllowedFormats::Own,
-        false => AllowedFormats::Deltaforge,
+    let not_in = if document["apiVersion"] == "deltaforge/v1" {
+        AllowedFormats::Own
+    } else {
+        AllowedFormats::Deltaforge
     };
     let mut walk = Walk {
         not_in: Some(not_in),

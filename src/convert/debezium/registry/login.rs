@@ -72,13 +72,14 @@ fn report_second_registry_settings(
     for start in LOGIN_SETTINGS {
         for (rest, given) in other.settings.take_with_prefix(start) {
             let text = "tailpost logs in to the registry once, with the settings of the values' converter";
-            match first
+            if first
                 .settings
                 .get(&format!("{start}{rest}"))
                 .is_some_and(|first| first.value == given.value)
             {
-                true => conversion.report_not_needed(&given.option, text),
-                false => conversion.report_behavior_difference(&given.option, text),
+                conversion.report_not_needed(&given.option, text)
+            } else {
+                conversion.report_behavior_difference(&given.option, text)
             }
         }
     }

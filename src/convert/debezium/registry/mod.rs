@@ -89,9 +89,10 @@ impl RegistryConverters {
             let name = name.strip_prefix("schema.registry.").unwrap_or(&name);
             converter.settings.insert(name, given.option, &given.value);
         }
-        match converter.is_for_keys {
-            true => self.key = Some(converter),
-            false => self.value = Some(converter),
+        if converter.is_for_keys {
+            self.key = Some(converter)
+        } else {
+            self.value = Some(converter)
         }
     }
 
@@ -314,9 +315,10 @@ impl RegistryConverter {
 
     /// `theirs` says how the converter's bytes differ from Confluent's wire format.
     fn report_non_confluent_wire_format(&self, conversion: &mut ConversionState, option: &str, theirs: &str) {
-        let of_keys = match self.is_for_keys {
-            true => ". The keys get other bytes, and so other partitions: let the consumers catch up before the switch",
-            false => "",
+        let of_keys = if self.is_for_keys {
+            ". The keys get other bytes, and so other partitions: let the consumers catch up before the switch"
+        } else {
+            ""
         };
         let text = format!(
             "{theirs}, but tailpost writes the id of Confluent's API in 4 bytes before the binary {}: the consumers \
@@ -370,12 +372,13 @@ impl SchemaVersionOptions {
         };
         let wants_latest = converter.settings.take_flag(latest_flag).is_some_and(|(given, flag)| {
             let path = format!("{}.version", converter.encoding_setting_path());
-            match flag == converter.is_for_keys {
-                true => conversion.report_behavior_difference(
+            if flag == converter.is_for_keys {
+                conversion.report_behavior_difference(
                     &given.option,
                     format!("keys have a fixed version, and values have the latest: see {path}"),
-                ),
-                false => conversion.report_converted(&given.option, &path),
+                )
+            } else {
+                conversion.report_converted(&given.option, &path)
             }
             flag
         });

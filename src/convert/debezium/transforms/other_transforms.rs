@@ -47,15 +47,18 @@ pub(in crate::convert::debezium) fn report_unconverted_transform(
     let remedy = KNOWN.iter().find(|(end, _)| class.ends_with(end));
     let (fate, text) = match remedy {
         Some((_, remedy)) => (OptionOutcome::NotPossible, format!("{class}: {remedy}")),
-        None if class.ends_with("ExtractNewRecordState") => match conversion.has_ordinary {
-            true => (
+        None if class.ends_with("ExtractNewRecordState") => {
+            if conversion.has_ordinary {
+                (
                 OptionOutcome::NotPossible,
                 "tailpost always wraps changes of non-outbox tables in the sink's `envelope`: let the consumers read \
                  the row from its `after` field, or keep these tables in Debezium"
                     .to_owned(),
-            ),
-            false => (OptionOutcome::NotNeeded, "outbox events need no unwrapping".to_owned()),
-        },
+            )
+            } else {
+                (OptionOutcome::NotNeeded, "outbox events need no unwrapping".to_owned())
+            }
+        }
         None => (
             OptionOutcome::NotPossible,
             format!(

@@ -272,9 +272,10 @@ pub(in crate::convert::debezium) fn set_from_router_option(
     node: YamlNode,
     choice: &RouterOption,
 ) {
-    match choice.is_given {
-        true => conversion.set_key_and_report_converted(mapping, path, key, node, &choice.option),
-        false => mapping.set(key, node, format!(by_default!("{}"), choice.option)),
+    if choice.is_given {
+        conversion.set_key_and_report_converted(mapping, path, key, node, &choice.option)
+    } else {
+        mapping.set(key, node, format!(by_default!("{}"), choice.option))
     }
 }
 
@@ -319,12 +320,13 @@ fn build_column_mapping(
         ),
     }
     if let Some((column, option)) = placements.partition.take() {
-        match conversion.omits_record_timestamps() {
-            true => conversion.report_not_needed(
+        if conversion.omits_record_timestamps() {
+            conversion.report_not_needed(
                 &option,
                 "Debezium Server ignores a partition field too: the key determines the partition",
-            ),
-            false => columns.set("partition", YamlNode::text(column), option),
+            )
+        } else {
+            columns.set("partition", YamlNode::text(column), option)
         }
     }
     set_trace_column(conversion, router, outboxes, &path, &mut columns);

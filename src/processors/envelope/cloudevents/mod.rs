@@ -442,9 +442,12 @@ impl CloudEventWriter {
                 .time_us
                 .or_else(|| row_created_at_us(event))
                 .unwrap_or(event.commit_time_us),
-            content_type: is_json.map(|is_json| match is_json {
-                true => &self.content_types.json,
-                false => &self.content_types.bytes,
+            content_type: is_json.map(|is_json| {
+                if is_json {
+                    &self.content_types.json
+                } else {
+                    &self.content_types.bytes
+                }
             }),
         };
         attributes.write_to(&self.names, place)
@@ -477,9 +480,10 @@ impl<'a> CloudEventData<'a> {
                 return Self::Json(payload);
             }
         };
-        match is_json(unclear) {
-            true => Self::Json(payload),
-            false => Self::Bytes(unclear),
+        if is_json(unclear) {
+            Self::Json(payload)
+        } else {
+            Self::Bytes(unclear)
         }
     }
 
@@ -524,9 +528,10 @@ fn is_legal_character(character: char) -> bool {
 fn percent_encode_illegal_chars(name: &str) -> String {
     let mut out = String::with_capacity(name.len());
     for character in name.chars() {
-        match is_legal_character(character) {
-            true => out.push(character),
-            false => percent_encode(&mut out, character),
+        if is_legal_character(character) {
+            out.push(character)
+        } else {
+            percent_encode(&mut out, character)
         }
     }
     out
@@ -536,9 +541,10 @@ fn percent_encode_illegal_chars(name: &str) -> String {
 fn encode_path_segment(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for character in text.chars() {
-        match character.is_ascii_alphanumeric() || "-._~!$&'()*+,;=:@".contains(character) {
-            true => out.push(character),
-            false => percent_encode(&mut out, character),
+        if character.is_ascii_alphanumeric() || "-._~!$&'()*+,;=:@".contains(character) {
+            out.push(character)
+        } else {
+            percent_encode(&mut out, character)
         }
     }
     out

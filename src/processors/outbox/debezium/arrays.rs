@@ -3,9 +3,10 @@
 /// The items, with `None` for NULL. Returns `None` unless the array has one dimension.
 pub(super) fn split_postgres_array(text: &str) -> Option<Vec<Option<String>>> {
     // An array whose first index is not 1 begins with its bounds.
-    let text = match text.starts_with('[') {
-        true => text.split_once('=')?.1,
-        false => text,
+    let text = if text.starts_with('[') {
+        text.split_once('=')?.1
+    } else {
+        text
     };
     let mut characters = text.strip_prefix('{')?.strip_suffix('}')?.chars();
     let mut items = Vec::new();

@@ -80,9 +80,10 @@ impl DebeziumCloudEventWriter {
         let change = String::from_utf8_lossy(&change);
         let source = DebeziumSourceBlock::parse(&change);
         let [connector, name] = ["connector", "name"].map(|member| source.member_text(member).unwrap_or_default());
-        let id = match self.id_from_position {
-            true => source.event_id_from_log_position(),
-            false => outbox.id.map(str::to_owned),
+        let id = if self.id_from_position {
+            source.event_id_from_log_position()
+        } else {
+            outbox.id.map(str::to_owned)
         };
         let event_type = self.event_type.as_ref().and_then(|template| {
             template.render_if_complete(|path, name| field_text_or_error(fields.field_at_path(path), name))

@@ -205,9 +205,10 @@ fn add_record_headers(headers: &mut HeaderMap, record: &Record) {
         if RESERVED_HEADERS.contains(&name.as_str()) {
             continue;
         }
-        let text = match is_attribute {
-            true => percent_encode_header(value, |byte| b" \"".contains(&byte)),
-            false => percent_encode_header(value, |_| false),
+        let text = if is_attribute {
+            percent_encode_header(value, |byte| b" \"".contains(&byte))
+        } else {
+            percent_encode_header(value, |_| false)
         };
         let Ok(value) = HeaderValue::from_str(&text) else {
             continue;

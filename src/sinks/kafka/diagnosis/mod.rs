@@ -66,9 +66,10 @@ pub(super) async fn watch_for_stalls(
             if has_received_metadata(producer.client()) {
                 context.record_successful_login();
             }
-            looks = match context.activity.detect_stall_or_swap_generations() {
-                true => looks.saturating_add(1),
-                false => 0,
+            looks = if context.activity.detect_stall_or_swap_generations() {
+                looks.saturating_add(1)
+            } else {
+                0
             };
             let obstacle = context.wait_reason();
             let is_stalled = looks > 0 || matches!(obstacle, Some(SinkWaitReason::SlowCall(_)));

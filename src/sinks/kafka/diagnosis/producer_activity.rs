@@ -39,9 +39,10 @@ struct OutstandingRecords {
 impl ProducerActivity {
     /// Counts a record that is about to be sent. Returns the opaque value to send it with.
     pub(crate) fn track_outstanding_record(&self, opaque: usize) -> usize {
-        let opaque = match self.is_second_young.load(Ordering::Relaxed) {
-            true => opaque | SECOND,
-            false => opaque,
+        let opaque = if self.is_second_young.load(Ordering::Relaxed) {
+            opaque | SECOND
+        } else {
+            opaque
         };
         self.counters_for_record(opaque)
             .outstanding

@@ -97,13 +97,14 @@ impl TransactionCall {
                 // Flush and check `unwritten` first: librdkafka would commit records that it only assumes were
                 // delivered.
                 transaction::flush(&**producer, timeout)?;
-                match producer.context().unwritten.load(Ordering::Acquire) {
-                    false => transaction::commit_transaction(&**producer, timeout),
-                    true => Err(TransactionError {
+                if producer.context().unwritten.load(Ordering::Acquire) {
+                    Err(TransactionError {
                         kind: TransactionErrorKind::Abortable,
                         code: RDKafkaErrorCode::Inconsistent,
                         reason: "Kafka did not report the offset of a record".to_owned(),
-                    }),
+                    })
+                } else {
+                    transaction::commit_transaction(&**producer, timeout)
                 }
             }
         }

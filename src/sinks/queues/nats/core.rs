@@ -85,13 +85,14 @@ impl CoreNatsClient {
         if let Some(verdict) = refuse_invalid_subject(&record.topic) {
             return verdict;
         }
-        match publisher.buffer_message_if_fits(
+        if publisher.buffer_message_if_fits(
             &record.topic,
             &build_headers(&self.config, record),
             record.value.as_deref().unwrap_or_default(),
         ) {
-            true => DeliveryVerdict::Accepted,
-            false => too_large_verdict(&self.name, record, publisher.max_payload()),
+            DeliveryVerdict::Accepted
+        } else {
+            too_large_verdict(&self.name, record, publisher.max_payload())
         }
     }
 

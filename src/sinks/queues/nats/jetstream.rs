@@ -62,9 +62,10 @@ impl TargetClient for JetstreamClient {
         let (mut answers, mut lookups) = (vec![None; job.items.len()], StreamLookups::new());
         let is_run = job.has_duplicate_keys();
         let publishing = async {
-            match is_run {
-                true => self.publish_ordered_batch(&connection, job, &mut answers).await,
-                false => self.publish_job(&connection, job, &mut answers, &mut lookups).await,
+            if is_run {
+                self.publish_ordered_batch(&connection, job, &mut answers).await
+            } else {
+                self.publish_job(&connection, job, &mut answers, &mut lookups).await
             }
             self.refresh_ordered_batch_support(SILENCE).await;
         };

@@ -72,9 +72,10 @@ impl TargetClient for RedisStreamsClient {
             }
             // The server refuses the whole transaction for one forbidden key, and does not name it.
             Err(failure) if failure.code.as_deref() == Some("NOPERM") => {
-                AttemptVerdicts::All(match job.records().all(|record| &*record.topic == first) {
-                    true => DeliveryVerdict::forbidden(format!("cannot add to stream `{first}`: {}", failure.error)),
-                    false => DeliveryVerdict::Suspect,
+                AttemptVerdicts::All(if job.records().all(|record| &*record.topic == first) {
+                    DeliveryVerdict::forbidden(format!("cannot add to stream `{first}`: {}", failure.error))
+                } else {
+                    DeliveryVerdict::Suspect
                 })
             }
             Err(failure) => {

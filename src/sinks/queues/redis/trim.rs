@@ -79,16 +79,17 @@ pub(super) async fn check_server_supports_max_age(
     let info = connection.fetch_info("server").await?;
     let version = info.text_field("redis_version").unwrap_or_default();
     let mut numbers = version.split('.').map_while(|number| number.parse::<u32>().ok());
-    match numbers
+    if numbers
         .next()
         .zip(numbers.next())
         .is_some_and(|version| version < (6, 2))
     {
-        true => Err(DeliveryError::refused(format!(
+        Err(DeliveryError::refused(format!(
             "Redis {} has version {version}, expected {NEEDS_MINID}",
             connection.address
         ))
-        .into()),
-        false => Ok(()),
+        .into())
+    } else {
+        Ok(())
     }
 }

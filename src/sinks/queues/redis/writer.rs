@@ -206,10 +206,14 @@ impl RedisWriter {
             let undo = |commands: &mut Pipeline| checkpoint.add_write_command(commands, self.document.as_deref());
             let is_as_before = failed_entries < failures.len()
                 || matches!(self.connection.run_transaction(undo).await, Ok(Some(answers)) if matches!(answers[..], [redis::Value::Int(_)]));
-            let checkpoint = match is_as_before {
-                true if failed_entries == entries => return Err(failure.error.clone()),
-                true => "the checkpoint was set back, so the other records of that transaction will come twice",
-                false => "the checkpoint could not be set back, so records of that transaction are missing",
+            let checkpoint = if is_as_before {
+                if failed_entries == entries {
+                    return Err(failure.error.clone());
+                } else {
+                    "the checkpoint was set back, so the other records of that transaction will come twice"
+                }
+            } else {
+                "the checkpoint could not be set back, so records of that transaction are missing"
             };
             let text = format!(
                 "an entry failed inside a transaction, and {checkpoint}: {}",

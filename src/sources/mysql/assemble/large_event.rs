@@ -67,9 +67,10 @@ impl BinlogAssembler {
             LargeEventStep::Unwanted => return Ok(true),
             LargeEventStep::NeedsBytes if large.body.is_fully_received() => {
                 large.body.finish().map_err(|source| self.decoding_error(source))?;
-                return match large.cutting.is_some_and(|(_, cutter)| cutter.is_between_rows()) {
-                    true => Ok(true),
-                    false => Err(self.unexpected_event_error("the end of a rows event", "the rest of its last row")),
+                return if large.cutting.is_some_and(|(_, cutter)| cutter.is_between_rows()) {
+                    Ok(true)
+                } else {
+                    Err(self.unexpected_event_error("the end of a rows event", "the rest of its last row"))
                 };
             }
             LargeEventStep::NeedsBytes => {

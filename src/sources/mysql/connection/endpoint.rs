@@ -35,9 +35,10 @@ impl fmt::Display for TriedServer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Do not repeat the address if the error message already contains it.
         let error = error_chain(&self.error);
-        match error.contains(&self.host.to_string()) {
-            true => f.write_str(&error),
-            false => write!(f, "{}: {error}", self.host),
+        if error.contains(&self.host.to_string()) {
+            f.write_str(&error)
+        } else {
+            write!(f, "{}: {error}", self.host)
         }
     }
 }
@@ -94,9 +95,10 @@ impl MysqlEndpoint {
         let mut client = self.connect().await?;
         let variables = ServerVariables::query(&mut client).await?;
         require_expected_galera_node(&variables, galera_node)?;
-        match self.dsn.hosts.len() == 1 || galera_node.is_some() || variables.accepts_writes() {
-            true => Ok(client),
-            false => Err(MysqlError::ReadOnly),
+        if self.dsn.hosts.len() == 1 || galera_node.is_some() || variables.accepts_writes() {
+            Ok(client)
+        } else {
+            Err(MysqlError::ReadOnly)
         }
     }
 

@@ -53,9 +53,10 @@ impl MysqlDiscovery {
             ServerVariables::from_show_statement(&mut self.client, "SHOW GLOBAL VARIABLES LIKE 'partial_revokes'")
                 .await?;
         // Without partial revokes, the database's name in a grant is a LIKE pattern.
-        let exact = match variables.is_on("partial_revokes") {
-            true => quoted.to_owned(),
-            false => quoted.replace('\\', r"\\").replace('_', r"\_").replace('%', r"\%"),
+        let exact = if variables.is_on("partial_revokes") {
+            quoted.to_owned()
+        } else {
+            quoted.replace('\\', r"\\").replace('_', r"\_").replace('%', r"\%")
         };
         setup
             .statements

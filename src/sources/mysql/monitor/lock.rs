@@ -264,12 +264,11 @@ fn add_remedy_if_lock_denied(error: impl Into<MysqlError>) -> MysqlError {
     match error.into() {
         MysqlError::Client(MysqlClientError::Server { source, .. }) if source.message.contains("GET_LOCK") => {
             MysqlError::LockDenied {
-                remedy: match source.message.contains("pxc_strict_mode") {
-                    true => {
-                        "set pxc_strict_mode = MASTER on this node of the Percona XtraDB Cluster, or read an \
+                remedy: if source.message.contains("pxc_strict_mode") {
+                    "set pxc_strict_mode = MASTER on this node of the Percona XtraDB Cluster, or read an \
                          asynchronous replica of the cluster"
-                    }
-                    false => "upgrade the server, or read an asynchronous replica of the cluster",
+                } else {
+                    "upgrade the server, or read an asynchronous replica of the cluster"
                 },
                 message: source.message,
             }

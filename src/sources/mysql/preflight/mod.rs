@@ -369,17 +369,18 @@ fn check_gtids_and_server_id(config: &config::MysqlSourceConfig, facts: &MysqlSe
 fn check_crash_durability_settings(facts: &MysqlServerInfo, findings: &mut Vec<Finding>) {
     const SEMI_SYNC: &str = "semi-synchronous replication";
     findings.extend(SemiSyncWaitPoint::from_variables(&facts.variables).map(|wait_point| {
-        match wait_point == SemiSyncWaitPoint::AfterSync && facts.gtids != LogGtids::Off {
-            true => Finding::good(
+        if wait_point == SemiSyncWaitPoint::AfterSync && facts.gtids != LogGtids::Off {
+            Finding::good(
                 SEMI_SYNC,
                 "tailpost publishes an event only after its transaction is committed",
-            ),
-            false => Finding::warning(
+            )
+        } else {
+            Finding::warning(
                 SEMI_SYNC,
                 "the server does not show which transactions wait for a replica, so an event can be published just \
                  before a replica has its transaction. Remedy: use the wait point AFTER_SYNC, and on MySQL set \
                  gtid_mode = ON",
-            ),
+            )
         }
     }));
     findings.push(match facts.variables.get("sync_binlog") {

@@ -138,12 +138,13 @@ pub(crate) async fn find_binlog_mismatch(
                 }),
         })),
         Err(MysqlError::Client(MysqlClientError::Server { source, .. })) if source.code == CANNOT_STREAM => {
-            Ok(match source.message.contains("GTID_MODE") {
+            Ok(if source.message.contains("GTID_MODE") {
                 // This is no mismatch: the server refuses to send transactions from before a change of `gtid_mode`.
-                true => None,
-                false => mismatch_with_evidence(format!(
+                None
+            } else {
+                mismatch_with_evidence(format!(
                     "the last transaction before {place} is missing from the binlog"
-                )),
+                ))
             })
         }
         found => found,

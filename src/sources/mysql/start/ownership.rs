@@ -63,9 +63,10 @@ impl BinlogOwnershipCheck<'_> {
             return Ok(());
         };
         let facts = MysqlServerInfo::query(client).await?;
-        match saved.server.is_same(&facts.identity) {
-            true => Ok(()),
-            false => other_server_error(saved, &facts).map_or(Ok(()), Err),
+        if saved.server.is_same(&facts.identity) {
+            Ok(())
+        } else {
+            other_server_error(saved, &facts).map_or(Ok(()), Err)
         }
     }
 

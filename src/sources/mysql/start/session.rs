@@ -160,9 +160,10 @@ pub(crate) async fn open_binlog_stream(
         _ => None,
     };
     let (comparison, tables) = coverage::check_selected_tables(control, config, &facts.variables).await?;
-    let seeds = match facts.variables.logs_column_names() {
-        true => None,
-        false => Some(
+    let seeds = if facts.variables.logs_column_names() {
+        None
+    } else {
+        Some(
             held.keep_alive_during(query_missing_table_definitions(
                 &endpoint,
                 tables,
@@ -170,7 +171,7 @@ pub(crate) async fn open_binlog_stream(
                 facts.variables.name_case(),
             ))
             .await??,
-        ),
+        )
     };
     let mut replication = endpoint.connect().await?;
     for statement in dump::session_setup_statements(facts.flavor, plan.position.stream_start().0, options.stall_timeout)

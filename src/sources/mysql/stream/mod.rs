@@ -273,9 +273,10 @@ impl BinlogStream {
 
     fn check_silence_timeout(&self) -> Result<(), MysqlError> {
         let silence = self.heard.elapsed();
-        match silence >= if self.begun { SILENCE } else { SEARCH } {
-            true => Err(MysqlError::Client(MysqlClientError::Silent { silence })),
-            false => Ok(()),
+        if silence >= if self.begun { SILENCE } else { SEARCH } {
+            Err(MysqlError::Client(MysqlClientError::Silent { silence }))
+        } else {
+            Ok(())
         }
     }
 

@@ -23,9 +23,10 @@ impl BinlogStream {
             if self.assembler.try_advance_unfinished_event()? {
                 continue;
             }
-            let goes_on = match self.large.is_some() {
-                true => self.try_continue_large_event()?,
-                false => self.try_process_next_packet(options)?,
+            let goes_on = if self.large.is_some() {
+                self.try_continue_large_event()?
+            } else {
+                self.try_process_next_packet(options)?
             };
             if !goes_on {
                 return Ok(false);

@@ -404,18 +404,19 @@ fn describe_column(described: &DescribedColumn) -> (Column, CatalogColumn) {
     let is_converted =
         usable_as == ColumnUse::Order && !described.key && described.charset.as_ref().is_some_and(has_gaps);
     // The binlog has no leading zeros, and all digits of a float.
-    let selected = match described.column_type.ends_with("zerofill") {
-        _ if kind == ColumnKind::Float => format!("{quoted} * 1e0"),
-        true => format!("{quoted} + 0"),
+    let selected = if kind == ColumnKind::Float {
+        format!("{quoted} * 1e0")
+    } else if described.column_type.ends_with("zerofill") {
+        format!("{quoted} + 0")
+    } else if is_converted {
         // The server would write `?` for a byte that is no character. Such a text comes as its bytes, after the byte FF.
-        false if is_converted => {
-            let text = format!("CONVERT({quoted} USING utf8mb4)");
-            format!(
-                "IF(CHAR_LENGTH(REPLACE({text}, '?', '')) < CHAR_LENGTH(REPLACE({quoted}, '?', '')), \
+        let text = format!("CONVERT({quoted} USING utf8mb4)");
+        format!(
+            "IF(CHAR_LENGTH(REPLACE({text}, '?', '')) < CHAR_LENGTH(REPLACE({quoted}, '?', '')), \
                  CONCAT(X'FF', CAST({quoted} AS BINARY)), CAST({text} AS BINARY))"
-            )
-        }
-        false => quoted.clone(),
+        )
+    } else {
+        quoted.clone()
     };
     let column = Column {
         name: described.name.clone(),

@@ -51,9 +51,10 @@ impl TableSwapDetector {
         &self,
         client: &mut MysqlClient,
     ) -> Result<Vec<Vec<Option<String>>>, MysqlError> {
-        let statement = match self.prepared.is_empty() {
-            true => "SHOW GLOBAL STATUS WHERE Variable_name IN ('Com_alter_table', 'Com_rename_table')",
-            false => "SHOW SESSION STATUS LIKE 'Com_stmt_reprepare'",
+        let statement = if self.prepared.is_empty() {
+            "SHOW GLOBAL STATUS WHERE Variable_name IN ('Com_alter_table', 'Com_rename_table')"
+        } else {
+            "SHOW SESSION STATUS LIKE 'Com_stmt_reprepare'"
         };
         Ok(client.query(ACTION, statement).await?)
     }

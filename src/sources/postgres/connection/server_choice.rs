@@ -123,9 +123,12 @@ impl<'a> UsableServerSearch<'a> {
         }
         wal_level::require_logical_decoding(&control, in_recovery)
             .await
-            .map_err(|error| match in_recovery {
-                true => error.into_retryable_if_standby_specific(endpoint.address()),
-                false => error,
+            .map_err(|error| {
+                if in_recovery {
+                    error.into_retryable_if_standby_specific(endpoint.address())
+                } else {
+                    error
+                }
             })?;
         // Test the right to replicate by connecting, because managed services grant it in their own ways.
         let mut client = match ReplicationClient::connect(&config.dsn, endpoint, &self.tls).await {

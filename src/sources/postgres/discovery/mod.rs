@@ -93,9 +93,10 @@ impl PostgresDiscovery {
             );
             let is_logged: bool = column_value(&row, 7, ACTION)?;
             table.is_child = column_value(&row, 8, ACTION)?;
-            match is_logged {
-                true => table.columns.push(column),
-                false => table.unlogged_columns.push(column.name),
+            if is_logged {
+                table.columns.push(column)
+            } else {
+                table.unlogged_columns.push(column.name)
             }
         }
         Ok(tables)

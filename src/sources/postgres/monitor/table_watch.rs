@@ -68,9 +68,10 @@ impl<'a> TableCoverageWatch<'a> {
             report,
             source_status,
         } = self.adopter;
-        let fingerprint = match selector.selects_any_table() {
-            true => query_catalog_fingerprint(control).await?,
-            false => String::new(),
+        let fingerprint = if selector.selects_any_table() {
+            query_catalog_fingerprint(control).await?
+        } else {
+            String::new()
         };
         if self
             .settled

@@ -91,9 +91,10 @@ async fn check_awaited_standbys(control: &ControlConnection) -> Result<Option<Fi
              {state}. Remedy: start that standby, or remove its slot from the setting"
         )
     };
-    Ok(Some(match column_value(row, 1, ACTION)? {
-        true => Finding::bad(SUBJECT, text("does not exist")),
-        false => Finding::warning(SUBJECT, text("no standby uses now")),
+    Ok(Some(if column_value(row, 1, ACTION)? {
+        Finding::bad(SUBJECT, text("does not exist"))
+    } else {
+        Finding::warning(SUBJECT, text("no standby uses now"))
     }))
 }
 

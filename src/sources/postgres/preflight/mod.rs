@@ -212,9 +212,10 @@ async fn check_free_slots_and_senders(
                 hosting
                     .describe_how_to_change_setting(&format!("set {raise}"), &format!("run ALTER SYSTEM SET {raise}"))
             );
-            findings.push(match needs_slot {
-                true => Finding::bad(setting, text),
-                false => Finding::warning(setting, text),
+            findings.push(if needs_slot {
+                Finding::bad(setting, text)
+            } else {
+                Finding::warning(setting, text)
             });
         } else {
             findings.push(Finding::good(setting, format!("{used} of {limit} {what} in use")));

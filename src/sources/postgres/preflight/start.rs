@@ -85,9 +85,10 @@ pub(super) async fn add_slot_findings(
             check_publication_predates_slot(control, std::future::ready(Ok(client)), config, unread_from).await?
     {
         // A later `start` may skip the rows that are older than the publication, so that case is only a warning.
-        findings.push(match from.is_some() || wanted.start == PostgresStart::Earliest {
-            true => Finding::bad("publication", error.to_string()),
-            false => Finding::warning("publication", error.to_string()),
+        findings.push(if from.is_some() || wanted.start == PostgresStart::Earliest {
+            Finding::bad("publication", error.to_string())
+        } else {
+            Finding::warning("publication", error.to_string())
         });
     }
     Ok(())

@@ -47,21 +47,19 @@ impl PublicationFacts {
         name: &str,
     ) -> Result<Option<Self>, PostgresError> {
         const ACTION: &str = "read the publication";
-        let schemas = match control.version() >= PARTS_OF_TABLES {
-            true => {
-                "ARRAY(SELECT n.nspname::text FROM pg_publication_namespace s JOIN pg_namespace n ON n.oid = s.pnnspid \
+        let schemas = if control.version() >= PARTS_OF_TABLES {
+            "ARRAY(SELECT n.nspname::text FROM pg_publication_namespace s JOIN pg_namespace n ON n.oid = s.pnnspid \
                  WHERE s.pnpubid = p.oid)"
-            }
-            false => "'{}'::text[]",
+        } else {
+            "'{}'::text[]"
         };
-        let lacks_generated = match control.version() >= GENERATED_COLUMNS {
-            true => {
-                "(pubupdate OR pubdelete) AND pubgencols = 'n' AND EXISTS (SELECT FROM pg_get_publication_tables(pubname::text) t \
+        let lacks_generated = if control.version() >= GENERATED_COLUMNS {
+            "(pubupdate OR pubdelete) AND pubgencols = 'n' AND EXISTS (SELECT FROM pg_get_publication_tables(pubname::text) t \
                  JOIN pg_class c ON c.oid = t.relid JOIN pg_attribute a ON a.attrelid = c.oid WHERE attgenerated = 's' \
                  AND attnum <> ALL (t.attrs::int2[]) AND (relreplident = 'f' OR EXISTS (SELECT FROM pg_index \
                  WHERE indexrelid = pg_get_replica_identity_index(c.oid) AND attnum = ANY (indkey::int2[]))))"
-            }
-            false => "false",
+        } else {
+            "false"
         };
         let sql = format!(
             "SELECT puballtables, pubinsert, pubupdate, pubdelete, pubtruncate, pubviaroot, age(xmin), {schemas}, \
@@ -126,9 +124,10 @@ impl PublishedTable {
         publication: &str,
     ) -> Result<PublishedTables, PostgresError> {
         const ACTION: &str = "read the publication's tables";
-        let parts = match control.version() >= PARTS_OF_TABLES {
-            true => "rowfilter, attnames::text[]",
-            false => "NULL::text, NULL::text[]",
+        let parts = if control.version() >= PARTS_OF_TABLES {
+            "rowfilter, attnames::text[]"
+        } else {
+            "NULL::text, NULL::text[]"
         };
         let sql =
             format!("SELECT schemaname::text, tablename::text, {parts} FROM pg_publication_tables WHERE pubname = $1");
@@ -210,9 +209,10 @@ impl MatchedRelations {
             return Ok(Self::default());
         }
         // PostgreSQL 18 can publish stored generated columns. It refuses an UPDATE if the identity has any other generated one.
-        let (unpublished, full_is_whole) = match control.version() >= GENERATED_COLUMNS {
-            true => ("attgenerated = 'v'", "cardinality(g.names) = 0"),
-            false => ("attgenerated <> ''", "true"),
+        let (unpublished, full_is_whole) = if control.version() >= GENERATED_COLUMNS {
+            ("attgenerated = 'v'", "cardinality(g.names) = 0")
+        } else {
+            ("attgenerated <> ''", "true")
         };
         // A replica identity is FULL, a chosen index, or by default the primary key. A DEFERRABLE key does not count.
         let sql = format!(

@@ -62,14 +62,16 @@ impl<'a> PublicationCoverage<'a> {
             selector,
             version: control.version(),
             catalog: MatchedRelations::read(control, selector).await?,
-            published: match selector.selects_any_table() {
-                true => PublishedTable::read(control, &config.publication).await?,
-                false => PublishedTables::new(),
+            published: if selector.selects_any_table() {
+                PublishedTable::read(control, &config.publication).await?
+            } else {
+                PublishedTables::new()
             },
             publication: PublicationFacts::read(control, &config.publication).await?,
-            rows: match selector.selects_any_table() {
-                true => PublicationCatalogRows::read(control, &config.publication).await?,
-                false => None,
+            rows: if selector.selects_any_table() {
+                PublicationCatalogRows::read(control, &config.publication).await?
+            } else {
+                None
             },
         })
     }
@@ -228,9 +230,10 @@ impl<'a> PublicationCoverage<'a> {
             publication: self.config.publication.clone(),
             tables: quoted_table_names(&unidentified),
             statements: replica_identity_full_statements(&unidentified),
-            alternative: match self.selector.selects_any_ordinary_table() || self.publication.is_some() {
-                true => "",
-                false => ", or set `on_update` of the outbox processors to skip",
+            alternative: if self.selector.selects_any_ordinary_table() || self.publication.is_some() {
+                ""
+            } else {
+                ", or set `on_update` of the outbox processors to skip"
             },
         })
     }
@@ -245,18 +248,19 @@ impl<'a> PublicationCoverage<'a> {
             {
                 return CaptureGap::Fault(error);
             }
-            match self
+            if self
                 .publication
                 .as_ref()
                 .is_some_and(|found| found.includes_future_tables(pattern))
             {
-                false if pattern.is_literal() || selects_nothing => {
-                    CaptureGap::Fault(PostgresError::ListedTableMissing {
-                        pattern: pattern.to_string(),
-                        publication: self.config.publication.clone(),
-                    })
-                }
-                _ => CaptureGap::Awaited(pattern),
+                CaptureGap::Awaited(pattern)
+            } else if pattern.is_literal() || selects_nothing {
+                CaptureGap::Fault(PostgresError::ListedTableMissing {
+                    pattern: pattern.to_string(),
+                    publication: self.config.publication.clone(),
+                })
+            } else {
+                CaptureGap::Awaited(pattern)
             }
         });
         gaps.collect()
@@ -282,9 +286,10 @@ impl<'a> PublicationCoverage<'a> {
         (!missing.is_empty()).then(|| PostgresError::PublicationLacksTables {
             publication,
             tables: quoted_table_names(&missing),
-            remedy: match is_left_to_pipeline {
-                true => "run the pipeline, which adds new tables with their rows, or says why it cannot".to_owned(),
-                false => self.missing_tables_remedy(found, &missing),
+            remedy: if is_left_to_pipeline {
+                "run the pipeline, which adds new tables with their rows, or says why it cannot".to_owned()
+            } else {
+                self.missing_tables_remedy(found, &missing)
             },
         })
     }
@@ -337,9 +342,10 @@ impl<'a> PublicationCoverage<'a> {
             if comparison.faults.contains(&text) || !(is_part || table.unlogged.as_deref() == Some(UNLOGGED)) {
                 continue;
             }
-            match is_part || self.is_outbox(&table.name) {
-                true => comparison.faults.push(text),
-                false => comparison.warnings.push(text),
+            if is_part || self.is_outbox(&table.name) {
+                comparison.faults.push(text)
+            } else {
+                comparison.warnings.push(text)
             }
         }
     }
@@ -449,9 +455,10 @@ impl<'a> PublicationCoverage<'a> {
 /// The error for a relation whose rows never appear in the log; `None` for a normal table.
 fn unlogged_relation_error(relation: &TableFacts) -> Option<PostgresError> {
     let (table, what) = (relation.name.quoted(), relation.unlogged.clone()?);
-    let remedy = match what == UNLOGGED {
-        true => format!("ALTER TABLE {table} SET LOGGED"),
-        false => "list the underlying tables in the pipeline file instead".to_owned(),
+    let remedy = if what == UNLOGGED {
+        format!("ALTER TABLE {table} SET LOGGED")
+    } else {
+        "list the underlying tables in the pipeline file instead".to_owned()
     };
     Some(PostgresError::NotLogged { table, what, remedy })
 }

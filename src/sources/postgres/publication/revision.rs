@@ -38,12 +38,11 @@ impl PublicationCatalogRows {
     /// `None` if the publication does not exist.
     pub(super) async fn read(control: &ControlConnection, publication: &str) -> Result<Option<Self>, PostgresError> {
         const ACTION: &str = "read the publication's entries";
-        let schemas = match control.version() >= PARTS_OF_TABLES {
-            true => {
-                "UNION ALL SELECT pnpubid, s.oid, pnnspid, nspname::text, s.xmin, n.xmin FROM pg_publication_namespace s \
+        let schemas = if control.version() >= PARTS_OF_TABLES {
+            "UNION ALL SELECT pnpubid, s.oid, pnnspid, nspname::text, s.xmin, n.xmin FROM pg_publication_namespace s \
                  JOIN pg_namespace n ON n.oid = pnnspid"
-            }
-            false => "",
+        } else {
+            ""
         };
         let sql = format!(
             "SELECT p.oid, p.xmin::text::oid, e.oid, e.prrelid, e.schema, e.added::text::oid, e.added = e.created \

@@ -29,13 +29,14 @@ impl PublicationCoverage<'_> {
             self.alter_statement_prefix(),
             table.name.quoted()
         );
-        match self.published.is_empty() {
-            true => format!(
+        if self.published.is_empty() {
+            format!(
                 "{} SET ({}); {add}",
                 self.alter_statement_prefix(),
                 self.publication_options_sql()
-            ),
-            false => add,
+            )
+        } else {
+            add
         }
     }
 
@@ -51,9 +52,10 @@ impl PublicationCoverage<'_> {
         };
         // Publish generated columns: otherwise the server refuses an UPDATE if such a column is part of the primary
         // key.
-        let generated = match self.version >= GENERATED_COLUMNS {
-            true => ", publish_generated_columns = stored",
-            false => "",
+        let generated = if self.version >= GENERATED_COLUMNS {
+            ", publish_generated_columns = stored"
+        } else {
+            ""
         };
         format!("publish = '{publish}', publish_via_partition_root = true{generated}")
     }
@@ -98,9 +100,10 @@ impl PublicationCoverage<'_> {
                 self.alter_statement_prefix()
             ));
         }
-        let lost = match asks_root || !added.is_empty() {
-            true => ". Rows written before this change are not in the replication stream",
-            false => "",
+        let lost = if asks_root || !added.is_empty() {
+            ". Rows written before this change are not in the replication stream"
+        } else {
+            ""
         };
         steps.join("; ") + lost
     }

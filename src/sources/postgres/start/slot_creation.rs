@@ -17,9 +17,10 @@ pub(crate) async fn create_new_slot(
     config: &config::PostgresSourceConfig,
     source_status: &SourceStatus,
 ) -> Result<Lsn, PostgresError> {
-    let step = match control.is_in_recovery().await? {
-        true => StartStep::SlotOnStandby,
-        false => StartStep::Slot,
+    let step = if control.is_in_recovery().await? {
+        StartStep::SlotOnStandby
+    } else {
+        StartStep::Slot
     };
     if config.slot_kind.is_temporary() {
         let creating = create_temporary_slot(client, config);

@@ -16,9 +16,10 @@ pub(crate) async fn require_logical_decoding(
     in_recovery: bool,
 ) -> Result<&'static str, PostgresError> {
     let found = control.query_setting("wal_level").await?;
-    let effective = match control.version() >= DECODES_ON_DEMAND {
-        true => Some(control.query_setting("effective_wal_level").await?),
-        false => None,
+    let effective = if control.version() >= DECODES_ON_DEMAND {
+        Some(control.query_setting("effective_wal_level").await?)
+    } else {
+        None
     };
     if let Some(text) = describe_usable_wal_level(&found, effective.as_deref(), in_recovery) {
         return Ok(text);

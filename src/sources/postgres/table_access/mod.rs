@@ -178,9 +178,10 @@ impl PostgresTableConnection {
         let is_same = self.shapes.get(&table.name) == Some(&self.query_storage_fingerprint(table).await?);
         self.control.execute(READ, "ROLLBACK TO unlocked").await?;
         let table = table.name.to_string();
-        match is_same {
-            true => Ok(()),
-            false => Err(TableError::Rewritten { table }.into()),
+        if is_same {
+            Ok(())
+        } else {
+            Err(TableError::Rewritten { table }.into())
         }
     }
 

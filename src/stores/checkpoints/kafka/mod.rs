@@ -176,9 +176,10 @@ impl KafkaStore {
             Err(KafkaStoreError::Leaderless { topic }) => {
                 let kafka = Arc::clone(&self.kafka);
                 let name = topic.clone();
-                match run_blocking(move || Ok(create_admin_client(&kafka)?.has_topic(&name)?)).await? {
-                    false => Ok(None),
-                    true => Err(KafkaStoreError::Leaderless { topic }.into()),
+                if run_blocking(move || Ok(create_admin_client(&kafka)?.has_topic(&name)?)).await? {
+                    Err(KafkaStoreError::Leaderless { topic }.into())
+                } else {
+                    Ok(None)
                 }
             }
             read => Ok(read?.map(|document| document.position)),

@@ -47,9 +47,10 @@ pub(super) fn decode_document(topic: &str, key: &str, value: &[u8]) -> Result<Do
         },
     })?;
     let found = self::checkpoint_key(&document.pipeline, &document.source);
-    match found == key {
-        true => Ok(document),
-        false => Err(damaged(format!("it holds the position of `{found}`"))),
+    if found == key {
+        Ok(document)
+    } else {
+        Err(damaged(format!("it holds the position of `{found}`")))
     }
 }
 

@@ -249,9 +249,9 @@ impl PositionWriter {
         let (client, asking) = (self.producer.client(), &self.producer.context().asking);
         let answers = asking.fetch_metadata(client, None, ANSWER).is_ok();
         KafkaStoreError::Unavailable {
-            reason: match answers {
-                // Use our own text: librdkafka's text for this error is advice for programmers.
-                true if error.kind == TransactionErrorKind::Unfinished => {
+            reason: if answers {
+                if error.kind == TransactionErrorKind::Unfinished {
+                    // Use our own text: librdkafka's text for this error is advice for programmers.
                     let admin = KafkaAdmin::new(&self.kafka).ok();
                     let shortage = admin.and_then(|admin| explain_replica_shortage(&admin, &self.topic));
                     shortage.unwrap_or_else(|| {
@@ -260,9 +260,11 @@ impl PositionWriter {
                             self.topic, error.code
                         )
                     })
+                } else {
+                    format!("cannot {action} to topic `{}`: {}", self.topic, error.reason)
                 }
-                true => format!("cannot {action} to topic `{}`: {}", self.topic, error.reason),
-                false => server_timeout_message(asking.brokers()),
+            } else {
+                server_timeout_message(asking.brokers())
             },
         }
     }

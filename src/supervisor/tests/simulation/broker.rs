@@ -507,9 +507,10 @@ impl World {
             }
             Delivery::Ready { producer, unknown } => {
                 let state = self.broker.get(producer);
-                state.answer = Some(match unknown {
-                    false => Ok(()),
-                    true => Err(failed(DeliveryErrorKind::Record(RecordFault::UnknownTopic)).into()),
+                state.answer = Some(if unknown {
+                    Err(failed(DeliveryErrorKind::Record(RecordFault::UnknownTopic)).into())
+                } else {
+                    Ok(())
                 });
                 state.ready.notify_one();
             }
@@ -588,9 +589,10 @@ impl World {
             _ => {}
         }
         if !matches!(fate, BatchFate::Lost | BatchFate::Fenced | BatchFate::Refused { .. }) {
-            match once {
-                true => self.broker.get(producer).uncommitted.extend(&items),
-                false => self.append(&items),
+            if once {
+                self.broker.get(producer).uncommitted.extend(&items)
+            } else {
+                self.append(&items)
             }
         }
         let log = Arc::clone(&self.log);

@@ -182,9 +182,8 @@ impl Log {
                 lsn += rng.within(8..=80);
                 index = 0;
             }
-            let kind = match rng.chance(size.bad) {
-                false => Kind::Good,
-                true => rng.pick(&[
+            let kind = if rng.chance(size.bad) {
+                rng.pick(&[
                     Kind::Foreign,
                     Kind::Foreign,
                     Kind::Foreign,
@@ -193,7 +192,9 @@ impl Log {
                     Kind::TooLargeForDeadLetter,
                     Kind::UnknownTopic,
                     Kind::Refused,
-                ]),
+                ])
+            } else {
+                Kind::Good
             };
             let key = rng.within(1..=size.keys);
             self.changes.push(Change { kind, key, lsn, index });
@@ -381,9 +382,10 @@ impl Log {
             position,
             // The event is either very old or always new. Its age decides how long the relay gathers records for a
             // commit.
-            commit_time_us: match key.is_multiple_of(2) {
-                true => i64::try_from(unit.at).unwrap() * 1000,
-                false => i64::MAX,
+            commit_time_us: if key.is_multiple_of(2) {
+                i64::try_from(unit.at).unwrap() * 1000
+            } else {
+                i64::MAX
             },
             selection: SelectedAs::Outbox,
             change: EventChange::Message(LogMessage {

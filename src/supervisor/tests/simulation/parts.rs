@@ -159,9 +159,10 @@ impl CheckpointStore for SimulatedStore {
         };
         self.place.delay().await;
         self.place.step("save answered").await;
-        match lost {
-            true => Err(Self::unwell("hear of the save")),
-            false => Ok(()),
+        if lost {
+            Err(Self::unwell("hear of the save"))
+        } else {
+            Ok(())
         }
     }
 }

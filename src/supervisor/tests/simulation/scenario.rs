@@ -98,11 +98,12 @@ impl Scenario {
             load: odds(300),
         };
         let events = log.changes().len() as u64;
-        let crashes = match rng.chance(500) {
-            true => (0..rng.within(1..=4))
+        let crashes = if rng.chance(500) {
+            (0..rng.within(1..=4))
                 .map(|_| rng.within(1..=30 + events * 5))
-                .collect(),
-            false => BTreeSet::new(),
+                .collect()
+        } else {
+            BTreeSet::new()
         };
         let hosts = if mode.is_shared() && rng.chance(400) { 2 } else { 1 };
         let span = log.last_at() + 20_000;

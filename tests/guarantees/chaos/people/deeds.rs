@@ -130,9 +130,10 @@ fn change_brokers(stage: &mut Stage<'_>, random: &mut StdRng) {
     // A killed process could leave a transaction open in the old cluster, and that would hide its records from the count.
     stage.stop(false);
     stage.write(random.random_range(1..4));
-    stage.file.brokers = match stage.file.brokers == second {
-        true => stage.servers.brokers.clone(),
-        false => second,
+    stage.file.brokers = if stage.file.brokers == second {
+        stage.servers.brokers.clone()
+    } else {
+        second
     };
     stage.may_forget();
 }

@@ -227,15 +227,15 @@ fn reject_keys_needing_connect_json(reader: &mut ConfigReader<'_>, _: &ConfigFie
 
     let is_string = matches!(keys.payload_as.value, Ok(PayloadEncoding::JsonString) | Err(_));
     let is_json = is_string || matches!(keys.payload_as.value, Ok(PayloadEncoding::Expanded));
-    match derives_value {
-        true => keys
-            .payload_schema
-            .reject_if_set_but_not_allowed(is_json, reader, NEEDS_JSON),
-        false => keys.payload_schema.reject_if_set_but_not_allowed(
+    if derives_value {
+        keys.payload_schema
+            .reject_if_set_but_not_allowed(is_json, reader, NEEDS_JSON)
+    } else {
+        keys.payload_schema.reject_if_set_but_not_allowed(
             is_string,
             reader,
             "has no effect without `payload_as: json_string`",
-        ),
+        )
     }
     keys.debezium_cloudevent
         .reject_if_set_but_not_allowed(is_json, reader, NEEDS_JSON);

@@ -247,9 +247,12 @@ fn build_encoding(
 }
 
 fn non_empty_template_parser() -> ConfigValueParser<Template> {
-    template_with_metadata_parser().and_then(|reader, field, template| match template.parts().is_empty() {
-        true => Err(reader.report_unexpected_value(field, "a name", "an empty text".to_owned())),
-        false => Ok(template),
+    template_with_metadata_parser().and_then(|reader, field, template| {
+        if template.parts().is_empty() {
+            Err(reader.report_unexpected_value(field, "a name", "an empty text".to_owned()))
+        } else {
+            Ok(template)
+        }
     })
 }
 

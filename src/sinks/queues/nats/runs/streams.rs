@@ -145,9 +145,10 @@ impl KnownStreams {
             return;
         };
         let now = Instant::now();
-        stream.longest_run = match was_disturbed {
-            true => plan.length / 2,
-            false => stream.ordered_batch_limit(now).max(plan.length + plan.length / 4 + 1),
+        stream.longest_run = if was_disturbed {
+            plan.length / 2
+        } else {
+            stream.ordered_batch_limit(now).max(plan.length + plan.length / 4 + 1)
         };
         stream.last_run = now;
     }

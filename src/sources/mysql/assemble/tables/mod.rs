@@ -241,9 +241,10 @@ impl BinlogTables {
         let described = self.by_id.get_mut(&id).ok_or(MissingPlanInput::Description)?;
         let may_count =
             described.selection == Some(SelectedAs::Outbox) && self.selector.may_have_auto_increment_ids(draft.table());
-        let id_restarts = match may_count {
-            true => self.id_restarts.get(&described.name).copied(),
-            false => Some(false),
+        let id_restarts = if may_count {
+            self.id_restarts.get(&described.name).copied()
+        } else {
+            Some(false)
         };
         let Some(id_restarts) = id_restarts else {
             described.draft = Some(draft);

@@ -125,9 +125,10 @@ impl ReplicationFilters {
     /// schemas.
     fn setting_excluding_schema(&self, settings: &ServerVariables, family: &str, schema: &str) -> Option<String> {
         let (wanted, ignored) = (format!("{family}_do_db"), format!("{family}_ignore_db"));
-        match filter_list_entries(settings, &wanted).is_empty() {
-            true => self.filter_list_contains(settings, &ignored, schema).then_some(ignored),
-            false => (!self.filter_list_contains(settings, &wanted, schema)).then_some(wanted),
+        if filter_list_entries(settings, &wanted).is_empty() {
+            self.filter_list_contains(settings, &ignored, schema).then_some(ignored)
+        } else {
+            (!self.filter_list_contains(settings, &wanted, schema)).then_some(wanted)
         }
     }
 
@@ -144,9 +145,12 @@ impl ReplicationFilters {
             let pattern = NamePattern::parse(&entry.replace('_', "?").replace("\\?", "_"));
             pattern.is_ok_and(|pattern| pattern.matches_with_case(self.name_case, schema, name))
         };
-        let has_table = |list: &str| match list.contains("wild") {
-            true => filter_list_entries(settings, list).iter().any(is_like),
-            false => self.filter_list_contains(settings, list, &format!("{schema}.{name}")),
+        let has_table = |list: &str| {
+            if list.contains("wild") {
+                filter_list_entries(settings, list).iter().any(is_like)
+            } else {
+                self.filter_list_contains(settings, list, &format!("{schema}.{name}"))
+            }
         };
         let excluding = match LISTS.iter().find(|(list, _)| has_table(list)) {
             Some((_, true)) => None,

@@ -230,20 +230,20 @@ async fn explain_unmatched_pattern(
          file, create the table, or run {}",
         build_grant_select_sql(pattern, dsn)
     );
-    let is_gone = match pattern.is_literal() {
-        true => {
-            pattern.as_str().contains('.')
-                && matches!(
-                    schema::query_whether_table_is_gone_or_hidden(client, pattern.as_str()).await?,
-                    Some(TablePresence::Gone)
-                )
-        }
-        false => true,
+    let is_gone = if pattern.is_literal() {
+        pattern.as_str().contains('.')
+            && matches!(
+                schema::query_whether_table_is_gone_or_hidden(client, pattern.as_str()).await?,
+                Some(TablePresence::Gone)
+            )
+    } else {
+        true
     };
     // If the binlog has column names, tailpost needs no privilege on the table. A hidden table is then only a warning.
-    match is_gone || !variables.logs_column_names() {
-        true => comparison.unmatched.push((pattern.clone(), text)),
-        false => comparison.warnings.push(text),
+    if is_gone || !variables.logs_column_names() {
+        comparison.unmatched.push((pattern.clone(), text))
+    } else {
+        comparison.warnings.push(text)
     }
     Ok(())
 }

@@ -56,9 +56,10 @@ fn nested_arrays(depth: usize) -> Vec<u8> {
 }
 
 fn word(value: usize, large: bool) -> Vec<u8> {
-    match large {
-        true => u32::try_from(value).unwrap().to_le_bytes().to_vec(),
-        false => u16::try_from(value).unwrap().to_le_bytes().to_vec(),
+    if large {
+        u32::try_from(value).unwrap().to_le_bytes().to_vec()
+    } else {
+        u16::try_from(value).unwrap().to_le_bytes().to_vec()
     }
 }
 

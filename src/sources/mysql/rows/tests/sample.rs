@@ -96,9 +96,12 @@ pub(crate) fn full_map(columns: &[SampleColumn]) -> Vec<u8> {
         signs[index / 8] |= u8::from(column.unsigned) << (7 - index % 8);
     }
     let collations = |choice: bool| {
-        let counted = columns.iter().filter(move |column| match choice {
-            true => column.is_choice(),
-            false => matches!(column.code, 15 | 140 | 141 | 242 | 252 | 254) && !column.is_choice(),
+        let counted = columns.iter().filter(move |column| {
+            if choice {
+                column.is_choice()
+            } else {
+                matches!(column.code, 15 | 140 | 141 | 242 | 252 | 254) && !column.is_choice()
+            }
         });
         counted
             .flat_map(|column| lenenc(usize::from(column.collation)))

@@ -237,9 +237,10 @@ impl DdlParser<'_> {
 
     fn parse_table_name(&self, at: &mut TokenCursor<'_>) -> Option<String> {
         let first = at.read_name()?;
-        let name = match at.accept_symbol(b'.') {
-            true => format!("{first}.{}", at.read_name()?),
-            false => format!("{}.{first}", self.schema),
+        let name = if at.accept_symbol(b'.') {
+            format!("{first}.{}", at.read_name()?)
+        } else {
+            format!("{}.{first}", self.schema)
         };
         Some(fold_name_case(&name, self.dialect.name_case))
     }

@@ -79,9 +79,10 @@ async fn check_table_size_for_copy(control: &ControlConnection, relation: u32) -
         .query_slot_wal_limit()
         .await?
         .map_or(MAX_TABLE_BYTES, |limit| MAX_TABLE_BYTES.min(limit / 4));
-    match bytes > limit {
-        true => Err(PostgresError::TooLargeToCopy { bytes, limit }),
-        false => Ok(()),
+    if bytes > limit {
+        Err(PostgresError::TooLargeToCopy { bytes, limit })
+    } else {
+        Ok(())
     }
 }
 

@@ -153,9 +153,10 @@ pub(crate) fn plan_start(
 
 /// The landmark of a stream that begins at `base`, in a slot whose position was `confirmed` at `time_us`.
 pub(crate) fn log_identity_marker_at_start(base: Lsn, confirmed: Lsn, time_us: i64) -> Landmark {
-    match base == confirmed {
-        true => Landmark::SlotStart { at: base, time_us },
-        false => Landmark::ChosenStart(base),
+    if base == confirmed {
+        Landmark::SlotStart { at: base, time_us }
+    } else {
+        Landmark::ChosenStart(base)
     }
 }
 
