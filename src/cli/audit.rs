@@ -184,7 +184,9 @@ impl AuditVerification {
             .flat_map(|(_, file)| file.metadata())
             .map(|file| file.len())
             .sum();
-        let (mut bar, mut lines, mut bytes) = (ProgressBar::new("lines read"), 0, 0);
+        let mut bar = ProgressBar::new("lines read");
+        let mut lines = 0;
+        let mut bytes = 0;
         let mut count_line = |line: &[u8]| {
             lines += 1;
             bytes += line.len();
@@ -200,7 +202,8 @@ impl AuditVerification {
 
     fn verify_file(&mut self, path: &Path, file: File, mut count_line: impl FnMut(&[u8])) -> io::Result<()> {
         let mut reader = BufReader::new(file);
-        let (mut line, mut number) = (Vec::new(), 0);
+        let mut line = Vec::new();
+        let mut number = 0;
         loop {
             line.clear();
             if reader.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', &mut line)? == 0 {
@@ -250,7 +253,8 @@ impl AuditVerification {
     }
 
     fn to_text(&self) -> String {
-        let (verifier, last) = (&self.verifier, self.verifier.last_valid_head());
+        let verifier = &self.verifier;
+        let last = self.verifier.last_valid_head();
         let first = verifier.chain_start().map_or(0, |first| first.seq);
         let files = if self.file_count == 1 { "file" } else { "files" };
         let mut text = format!(
@@ -269,7 +273,8 @@ impl AuditVerification {
     }
 
     fn to_json(&self) -> Value {
-        let (verifier, last) = (&self.verifier, self.verifier.last_valid_head());
+        let verifier = &self.verifier;
+        let last = self.verifier.last_valid_head();
         let fault = |(place, fault): &(LineLocation, LineFault)| {
             json!({
                 "file": place.file.display().to_string(),

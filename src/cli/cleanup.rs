@@ -123,7 +123,8 @@ impl CleanupArguments {
             self.print_unless_json(format!("{table}: {rows} old rows have no note of their delivery\n"));
         }
         let unsent = self.count_and_warn_of_unsent_rows(&mut manual_cleanup, context).await?;
-        let (filtered, unsent) = (unsent.filtered, unsent.for_any_sink);
+        let filtered = unsent.filtered;
+        let unsent = unsent.for_any_sink;
         let spared = if self.also_unsent { 0 } else { unsent };
         if spared > 0 && filtered > 0 {
             self.print_unless_json(format!("{filtered} rows stay, because a filter has dropped them\n"));

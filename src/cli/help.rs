@@ -36,7 +36,8 @@ pub(super) fn group_commands_by_task(program: Command) -> Command {
     for (task, names) in TASKS {
         overview += &format!("{heading}{task}:{heading:#}\n");
         for command in names.iter().filter_map(|name| program.find_subcommand(name)) {
-            let (name, about) = (command.get_name(), command.get_about().cloned().unwrap_or_default());
+            let name = command.get_name();
+            let about = command.get_about().cloned().unwrap_or_default();
             overview += &format!("  {literal}{name:12}{literal:#} {about}\n");
         }
         overview += "\n";

@@ -46,7 +46,8 @@ pub(super) fn run(arguments: &ValidateArguments) -> ExitCode {
     match super::print_load_warnings_or_errors(result) {
         Ok(loaded) => {
             for file in loaded {
-                let (path, name) = (file.path.display(), file.pipeline.name);
+                let path = file.path.display();
+                let name = file.pipeline.name;
                 print_and_report_write_error(format!("{path}: pipeline `{name}` is valid\n"));
             }
             super::SUCCESS

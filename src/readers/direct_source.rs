@@ -52,7 +52,8 @@ pub(super) struct DirectSource {
 impl DirectSource {
     /// `reader` must be a pipeline without side effects.
     pub(super) fn start(reader: &Pipeline, command: &str, plan: SourcePlan, until: ReadUntil) -> Self {
-        let ((sender, batches), (confirming, confirmed)) = (mpsc::channel(1), watch::channel(None));
+        let (sender, batches) = mpsc::channel(1);
+        let (confirming, confirmed) = watch::channel(None);
         let status = new_pipeline_status(reader);
         let mut log = LogChannel {
             batches: BatchSender::new(sender, plan.from),

@@ -19,7 +19,8 @@ pub(crate) fn read_id_list(path: &Path) -> Result<String, String> {
 }
 
 fn read_text(input: impl Read) -> io::Result<String> {
-    let (mut bytes, mut input) = (Vec::new(), input.take(MOST_MIB << 20));
+    let mut bytes = Vec::new();
+    let mut input = input.take(MOST_MIB << 20);
     input.read_to_end(&mut bytes)?;
     if input.limit() == 0 {
         return Err(io::Error::other(format!(

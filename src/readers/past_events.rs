@@ -48,7 +48,9 @@ pub(crate) enum ReplayOrigin {
 
 impl PastEventSelection {
     pub(super) fn plan_source(&self, pipeline: &Pipeline) -> SourcePlan {
-        let (times, past, tally) = (self.times, self.past.clone(), self.tally.clone());
+        let times = self.times;
+        let past = self.past.clone();
+        let tally = self.tally.clone();
         match &self.origin {
             ReplayOrigin::Rows {
                 time_column,

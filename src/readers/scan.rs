@@ -187,7 +187,8 @@ impl EventScan {
 
     /// `None` if the event is only the UPDATE or DELETE of an outbox row.
     async fn run_processors(&mut self, event: ChangeEvent) -> Result<Option<ScannedEvent>, ScanError> {
-        let (position, time_us) = (event.position.clone(), event.commit_time_us);
+        let position = event.position.clone();
+        let time_us = event.commit_time_us;
         let is_before_checkpoint = self.is_before_checkpoint(&position);
         let origin = self.past.as_ref().map(|past| &past.origin);
         let reads_kept_rows = matches!(origin, Some(ReplayOrigin::Rows { kept: Some(_), .. }));

@@ -82,10 +82,8 @@ pub(crate) async fn print_pending_events(
         oversized: OversizedDeadLetter::Stub,
         notify: None,
     });
-    let (status, identity) = (
-        new_pipeline_status(&pipeline),
-        unique_reader_identity(&pipeline, "tail"),
-    );
+    let status = new_pipeline_status(&pipeline);
+    let identity = unique_reader_identity(&pipeline, "tail");
     if pipeline.source.server_keeps_position() {
         // The visit reads a copy of the checkpoint's slot, under another name.
         *checkpoint.reader_identity_mut() = None;

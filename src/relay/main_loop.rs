@@ -166,7 +166,8 @@ impl<S: Sink> Relay<S> {
 
     /// Waits for a report, a batch, a schema, the operator or a deadline. Returns `Some` if the relay must end.
     async fn wait_for_work(&mut self, around: &mut RelayChannels<'_>, commit_at: Option<Instant>) -> Option<RelayEnd> {
-        let (drain_until, decide_at) = (around.drain_until, self.failures.decision_deadline());
+        let drain_until = around.drain_until;
+        let decide_at = self.failures.decision_deadline();
         let is_halted = self.policy.halted.is_some();
         let wants_batch = !self.intake.has_batch() && !is_halted && !around.source_ended;
         let needs_schema = !is_halted && self.processing.needs_schema();

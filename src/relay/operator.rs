@@ -115,10 +115,8 @@ impl<S: Sink> Relay<S> {
 
     /// The event whose record the sink has not taken yet.
     fn unsent_event(&self) -> Option<(EventPosition, WaitingEvent)> {
-        let (record, at) = (
-            self.unsent.as_ref()?.outgoing.record(),
-            self.intake.current_position()?.clone(),
-        );
+        let record = self.unsent.as_ref()?.outgoing.record();
+        let at = self.intake.current_position()?.clone();
         let event = describe_waiting_event(None, &at, &record.topic, self.processing.chain.event_id(record));
         Some((at, event))
     }

@@ -118,10 +118,8 @@ impl RelayErrorPolicies {
                 );
             }
         }
-        let (error, at) = (
-            Diagnosis::from_message(error).with_added_remedy(Some(remedy.to_owned())),
-            at.to_string(),
-        );
+        let error = Diagnosis::from_message(error).with_added_remedy(Some(remedy.to_owned()));
+        let at = at.to_string();
         // A processing error already contains the event's position, so do not repeat it.
         self.status.record_dead_letter_cause(&if error.cause.contains(&at) {
             format!("event dead-lettered: {error}")
@@ -138,7 +136,8 @@ impl RelayErrorPolicies {
             Some(0)
         };
         if let Some(spared) = due {
-            let (reason, spared) = (error.skip_reason().label(), (spared > 0).then_some(spared));
+            let reason = error.skip_reason().label();
+            let spared = (spared > 0).then_some(spared);
             tracing::warn!(at = %error.position, reason, error = %error, spared, "event skipped");
         }
     }
@@ -262,7 +261,8 @@ impl<S: Sink> Relay<S> {
                 });
             }
             (ErrorPolicy::Halt | ErrorPolicy::DeadLetter, _) => {
-                let (at, error) = (at.to_string(), error.clone());
+                let at = at.to_string();
+                let error = error.clone();
                 self.halt(HaltError::Rejected { at, error });
             }
         }

@@ -147,11 +147,9 @@ impl<S: Sink> Relay<S> {
 
     /// Announces the next record. This comes before the sending, because the sink keeps a record that it takes.
     fn notify_listeners_of_next_record(&mut self, unsent: &UnsentRecord) {
-        let (seq, record, at) = (
-            self.window.next_seq(),
-            unsent.outgoing.record(),
-            self.intake.current_position(),
-        );
+        let seq = self.window.next_seq();
+        let record = unsent.outgoing.record();
+        let at = self.intake.current_position();
         let event_id = self.processing.chain.event_id(record);
         // A transaction settles as a whole, so only its first event can be the oldest waiting event.
         if let (Some(at), false) = (at, self.transaction.as_ref().is_some_and(SinkTransaction::has_records)) {

@@ -90,7 +90,8 @@ impl SinkFactory {
     pub(crate) fn create_sink(&self, acks: Acks, status: &Arc<PipelineStatus>) -> Result<AnySink, SinkError> {
         // Clear the previous sink's error from the status, because the problem may be over.
         status.set_sink_problem(None);
-        let (of_target, shown) = (acks.clone(), Arc::clone(status));
+        let of_target = acks.clone();
+        let shown = Arc::clone(status);
         let mut store = self.letters.as_ref().map(DeadLetterStoreSettings::open).transpose()?;
         let target =
             match &self.target {

@@ -173,7 +173,8 @@ fn remedy_for_io_error(error: &io::Error) -> &'static str {
 fn is_same_file(file: &File, path: &Path) -> bool {
     use std::os::unix::fs::MetadataExt;
     let same = |one: io::Result<Metadata>, other: io::Result<Metadata>| {
-        let (one, other) = (one.ok()?, other.ok()?);
+        let one = one.ok()?;
+        let other = other.ok()?;
         Some((one.dev(), one.ino()) == (other.dev(), other.ino()))
     };
     same(file.metadata(), std::fs::metadata(path)).unwrap_or(false)

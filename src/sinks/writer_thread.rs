@@ -100,7 +100,8 @@ struct WriterThread {
 
 impl WriterThread {
     fn run<T>(self, mut medium: impl BlockingWriter<T>, given: &Receiver<(Seq, T)>) {
-        let (mut seqs, mut records) = (Vec::new(), Vec::new());
+        let mut seqs = Vec::new();
+        let mut records = Vec::new();
         while let Ok((seq, record)) = given.recv() {
             seqs.push(seq);
             records.push(record);
@@ -129,7 +130,8 @@ impl WriterThread {
     /// Writes and acknowledges the records, and retries while the target is unavailable. Returns false if the thread must end.
     fn write_with_retries<T>(&self, medium: &mut impl BlockingWriter<T>, mut seqs: &[Seq], mut records: &[T]) -> bool {
         let mut backoff = Backoff::with_doubling_delay(RETRY, LONGEST_RETRY);
-        let (mut failed, mut most) = (false, MOST);
+        let mut failed = false;
+        let mut most = MOST;
         while !self.stop.load(Ordering::Acquire) {
             let (part, rest) = records.split_at(most.min(records.len()));
             match medium.write(part) {

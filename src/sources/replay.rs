@@ -164,9 +164,8 @@ impl PublishedRange {
 
     fn should_replay(&mut self, event: &ChangeEvent) -> bool {
         // MariaDB's times are whole seconds, so the position must tell the first event from its neighbours.
-        let (run, is_first) = (&self.past.run, |(_, position): &(i64, String)| {
-            *position == event.position.to_string()
-        });
+        let run = &self.past.run;
+        let is_first = |(_, position): &(i64, String)| *position == event.position.to_string();
         self.is_before_start = self.is_before_start
             && event.commit_time_us <= run.commit_time_lower_bound_us()
             && !run.first_event.as_ref().is_some_and(is_first);

@@ -20,7 +20,8 @@ pub(super) fn end_stream_after_event(
     stop: CancellationToken,
 ) -> AbortOnDropHandle<()> {
     let (sender, shortened) = mpsc::channel(1);
-    let (plan, mut batches) = (Arc::clone(plan), std::mem::replace(batches, shortened));
+    let plan = Arc::clone(plan);
+    let mut batches = std::mem::replace(batches, shortened);
     let mut is_past_event = plan.is_position_right_after_event(from);
     AbortOnDropHandle::new(tokio::spawn(async move {
         while !is_past_event && let Some(mut batch) = batches.recv().await {

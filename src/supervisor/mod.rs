@@ -165,7 +165,8 @@ impl<P: PartsFactory> Supervisor<P> {
         let mut searches = RefusalSearchProgress::new(self.sinks.len());
         loop {
             let settled = self.status.snapshot().totals.finished_event_count();
-            let (from, search_state) = (carry_over.from.clone(), carry_over.search_state.clone());
+            let from = carry_over.from.clone();
+            let search_state = carry_over.search_state.clone();
             let (next, error) = self.run_session(carry_over).await?;
             carry_over = next;
             let error = match error {
@@ -236,7 +237,8 @@ impl<P: PartsFactory> Supervisor<P> {
     async fn open_checkpoint_store(&self) -> Result<SessionCarryOver<P::Store>, PipelineError> {
         let mut store = self.parts.open_checkpoint_store()?;
         if !self.pipeline.labels.is_empty() || !self.pipeline.annotations.is_empty() {
-            let (labels, annotations) = (&self.pipeline.labels, &self.pipeline.annotations);
+            let labels = &self.pipeline.labels;
+            let annotations = &self.pipeline.annotations;
             tracing::info!(?labels, ?annotations, "pipeline starting");
         }
         let from = if store.is_shared() { None } else { store.load().await? };

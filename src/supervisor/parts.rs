@@ -80,7 +80,8 @@ impl PipelineParts {
         options: RunOptions,
         maintenance: &mut MaintenanceTasks,
     ) -> Self {
-        let (state_dir, read_ahead) = (options.state_dir, options.read_ahead);
+        let state_dir = options.state_dir;
+        let read_ahead = options.read_ahead;
         let marks = EarlierRunSearch {
             pipeline: pipeline.clone(),
             state_dir: state_dir.clone(),

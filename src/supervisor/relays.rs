@@ -85,7 +85,8 @@ impl<P: PartsFactory> Supervisor<P> {
             }
             return relays;
         }
-        let (policy, quorum_lost) = (self.pipeline.commit_policy, relays.quorum_lost.clone());
+        let policy = self.pipeline.commit_policy;
+        let quorum_lost = relays.quorum_lost.clone();
         let (fan_out, sink_channels) = FanOut::new(
             &self.sinks,
             policy,
@@ -163,7 +164,8 @@ impl Relays {
         drain: Duration,
         spare: usize,
     ) -> Result<RelayOutcomes, JoinError> {
-        let (mut required, mut optional) = (Vec::new(), Vec::<OptionalSinkEnd>::new());
+        let mut required = Vec::new();
+        let mut optional = Vec::<OptionalSinkEnd>::new();
         let mut is_quorum_lost = false;
         let mut patience = None;
         while !self.required.is_empty() || !self.optional.is_empty() {

@@ -47,7 +47,8 @@ pub(super) async fn save_acked_positions<S: CheckpointStore>(
                 () = sleep_until(next_save) => {}
             }
         }
-        let (mut tries, mut last_tries) = (0, 0);
+        let mut tries = 0;
+        let mut last_tries = 0;
         loop {
             let position = acked.borrow_and_update().clone();
             let Some(position) = position.filter(|position| confirmed.borrow().as_ref() != Some(position)) else {

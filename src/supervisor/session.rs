@@ -87,7 +87,8 @@ impl<P: PartsFactory> Supervisor<P> {
         let mut source = self.start_source(carry_over.from.as_ref(), claim, carry_over.recovery, &signals);
         if let Some(answer) = answer {
             let leading = required.first_mut().map(|required| &mut required.sink);
-            let (store, unsettled) = (&mut carry_over.store, carry_over.unsettled.as_ref());
+            let store = &mut carry_over.store;
+            let unsettled = carry_over.unsettled.as_ref();
             match self
                 .claim_checkpoint(answer, leading, store, unsettled, &signals.stop)
                 .await
@@ -125,8 +126,11 @@ impl<P: PartsFactory> Supervisor<P> {
             .join_all(&signals.stop, drain_timeout, self.tolerated_sink_failures())
             .await;
         signals.stop.cancel();
-        let (saver, source) = (saver.await, source.task.await);
-        let ((store, saved), (source_ended, recovery), mut ends) = (saver?, source?, ends?);
+        let saver = saver.await;
+        let source = source.task.await;
+        let (store, saved) = saver?;
+        let (source_ended, recovery) = source?;
+        let mut ends = ends?;
         let mut next = SessionCarryOver {
             store,
             from: last_acked.borrow().clone().or(carry_over.from),
@@ -169,7 +173,8 @@ impl<P: PartsFactory> Supervisor<P> {
             restart: self.pipeline.restart,
             status: Arc::clone(&self.status),
         };
-        let (connecting, signals) = (connector.run(log), signals.clone());
+        let connecting = connector.run(log);
+        let signals = signals.clone();
         let run = async move {
             let ended = connecting.await;
             // A source that cannot continue ends the session. Records in flight may drain, unless another instance has
@@ -196,7 +201,8 @@ impl<P: PartsFactory> Supervisor<P> {
         signals: &SessionSignals,
     ) -> JoinHandle<(P::Store, Result<(), CheckpointError>)> {
         let saver = saver::save_acked_positions(store, self.audit.clone(), acked, confirmed, Arc::clone(&self.status));
-        let (saver, signals) = (saver.in_current_span(), signals.clone());
+        let saver = saver.in_current_span();
+        let signals = signals.clone();
         tokio::spawn(async move {
             let (store, result) = saver.await;
             // The session ends with the checkpoint saver, because no position could be confirmed without it.
@@ -283,7 +289,8 @@ impl<P: PartsFactory> Supervisor<P> {
                 worst = Some(error);
             }
         }
-        let (spare, mut given_up) = (self.tolerated_sink_failures(), 0);
+        let spare = self.tolerated_sink_failures();
+        let mut given_up = 0;
         for OptionalSinkEnd { sink_index, error, .. } in ends.optional {
             given_up += usize::from(error.is_some());
             match error {

@@ -147,7 +147,9 @@ impl CheckReport {
     }
 
     fn print_example_and_build_json(&self, example: &ExampleRecord) -> JsonExample {
-        let (table, sink, mut record) = (example.table.clone(), example.sink.clone(), example.record.clone());
+        let table = example.table.clone();
+        let sink = example.sink.clone();
+        let mut record = example.record.clone();
         // The path or the query of a URL can hold a token.
         if example.is_topic_a_url && !self.shows_values {
             let origin = reqwest::Url::parse(&record.topic).map(|url| url.origin().ascii_serialization());

@@ -48,7 +48,8 @@ struct ProcessedRows {
 impl SampleRowDryRun {
     /// With `has_database_failed`, an earlier finding already explains a connection that fails.
     pub(super) async fn run(pipeline: &Pipeline, has_database_failed: bool) -> Self {
-        let (source, mut trial) = (&pipeline.source, Self::default());
+        let source = &pipeline.source;
+        let mut trial = Self::default();
         if !source.selects_non_outbox_tables() && !source.selects_outbox_tables() {
             let text = "none to try, because messages are only in the log; `tailpost tail` shows their records";
             trial.findings.push(Finding::good(SUBJECT, text));
@@ -254,7 +255,8 @@ fn looks_like_large_object_oid(value: &[u8]) -> bool {
 
 /// Compares the file with the columns of a table that is no outbox. The sources do that for the outboxes.
 fn check_non_outbox_table_config(pipeline: &Pipeline, sample: &TableSample, subject: &str) -> Vec<Finding> {
-    let (table, mut findings) = (&sample.table, Vec::new());
+    let table = &sample.table;
+    let mut findings = Vec::new();
     let mut taken = pipeline
         .processors
         .iter()

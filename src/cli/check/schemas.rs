@@ -22,7 +22,8 @@ struct FixedSubjectSchema {
 }
 
 pub(super) async fn check_registries_and_subjects(pipeline: &Pipeline) -> Vec<Finding> {
-    let (mut findings, mut fetcher) = (Vec::new(), ReadOnlySchemaFetcher::default());
+    let mut findings = Vec::new();
+    let mut fetcher = ReadOnlySchemaFetcher::default();
     for single in pipeline.single_sink_pipelines() {
         let mut found = check_schema_registries(&single).await;
         if found.iter().all(|finding| finding.verdict == FindingLevel::Good) {
@@ -107,7 +108,8 @@ fn list_fixed_subject_schemas(pipeline: &Pipeline) -> Vec<FixedSubjectSchema> {
         ProcessorConfig::Validate(validate) => FixedSubjectSchema::from_validation_config(validate.schemas.as_ref()?),
         ProcessorConfig::Outbox(_) | ProcessorConfig::Filter(_) | ProcessorConfig::Mask(_) => None,
     });
-    let (mut named, main_topics) = (Vec::from_iter(validated), primary_topic_templates(pipeline));
+    let mut named = Vec::from_iter(validated);
+    let main_topics = primary_topic_templates(pipeline);
     for (_, encoding) in pipeline.sink.encoding().encodings_by_part() {
         if let Some(schema) = FixedSubjectSchema::from_encoding_config(encoding, None, true) {
             named.push(schema);

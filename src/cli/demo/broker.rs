@@ -98,7 +98,8 @@ impl DemoBroker {
         let (sender, arrivals) = mpsc::channel(CHANNEL);
         let stop = Arc::new(AtomicBool::new(false));
         let thread = std::thread::spawn({
-            let (consumer, stop) = (Arc::clone(&consumer), Arc::clone(&stop));
+            let consumer = Arc::clone(&consumer);
+            let stop = Arc::clone(&stop);
             move || forward_records(&consumer, &sender, &stop)
         });
         Ok(Self {
@@ -142,7 +143,8 @@ impl DemoBroker {
     /// Whether the demo has received all records that the broker holds. The answer is final only after the relay has
     /// stopped.
     pub(super) async fn has_consumed_all_records(&self) -> Result<bool, DemoError> {
-        let (consumer, topics) = (Arc::clone(&self.consumer), self.topics);
+        let consumer = Arc::clone(&self.consumer);
+        let topics = self.topics;
         let ends = tokio::task::spawn_blocking(move || fetch_end_offsets(&consumer, topics)).await;
         let ends = ends.map_err(|error| DemoError::Consumer {
             reason: error.to_string(),

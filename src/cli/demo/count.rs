@@ -59,7 +59,8 @@ impl DeliveryCounter {
     ) -> Result<(), UnknownMessageError> {
         let index = number.checked_sub(1).and_then(|index| usize::try_from(index).ok());
         let index = index.ok_or(UnknownMessageError)?;
-        let (deliveries, id) = (self.deliveries.get_mut(index), self.ids.get_mut(index));
+        let deliveries = self.deliveries.get_mut(index);
+        let id = self.ids.get_mut(index);
         let (deliveries, id) = deliveries.zip(id).ok_or(UnknownMessageError)?;
         *deliveries += 1;
         if *deliveries > 1 {

@@ -225,7 +225,8 @@ impl DemoResources {
         ))?;
         printer.print_code(&next_transaction_sql(self.script, 0))?;
         let mut count = DeliveryCounter::new(MESSAGES as usize);
-        let (committed, killed) = (Cell::new(0), Cell::new(false));
+        let committed = Cell::new(0);
+        let killed = Cell::new(false);
         let script = self.script;
         let write = async {
             let mut pace = interval(PACE);

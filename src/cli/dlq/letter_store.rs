@@ -33,7 +33,8 @@ impl<'p> OpenedDeadLetters<'p> {
         &mut self,
         filter: &DlqFilterArguments,
     ) -> Result<Vec<ListedDeadLetter>, DlqError> {
-        let (owner, wanted) = (self.owner.clone(), filter.clone());
+        let owner = self.owner.clone();
+        let wanted = filter.clone();
         // One dead letter of each other pipeline is enough to name it.
         let mut others = BTreeSet::new();
         let is_wanted = move |_, letter: &StoredDeadLetter| {
@@ -57,7 +58,8 @@ impl<'p> OpenedDeadLetters<'p> {
             .await?
             .letters
             .pop();
-        let (place, pipeline) = (self.store.display_name(), self.owner.clone());
+        let place = self.store.display_name();
+        let pipeline = self.owner.clone();
         match found {
             Some(listed) if listed.letter.pipeline == pipeline => Ok(listed),
             Some(listed) => Err(DlqError::Foreign {
@@ -73,7 +75,8 @@ impl<'p> OpenedDeadLetters<'p> {
     pub(super) fn report_dead_letters_of_other_pipelines(&self) {
         if !self.others.is_empty() {
             let names = self.others.iter().map(|name| format!("`{}`", name.escape_debug()));
-            let (place, names) = (self.store.display_name(), names.collect::<Vec<_>>().join(", "));
+            let place = self.store.display_name();
+            let names = names.collect::<Vec<_>>().join(", ");
             complain!("note: {place} also has dead letters of {names}; `--pipeline NAME` shows them");
         }
     }

@@ -371,7 +371,8 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
         }
         add_replay_headers(&mut record, letter, &self.arguments.set_header, now);
         let sender = &mut self.sinks[sink].sender;
-        let (patience, repeats) = (sender.delivery_timeout(), sender.dropped_duplicate_count());
+        let patience = sender.delivery_timeout();
+        let repeats = sender.dropped_duplicate_count();
         let why = match sender
             .deliver(&record)
             .await

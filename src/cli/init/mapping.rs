@@ -277,7 +277,8 @@ impl<'t> ColumnMapping<'t> {
             let Some(reason) = field.reason_to_reject_column(column) else {
                 return true;
             };
-            let (field, name) = (field.name(), &column.name);
+            let field = field.name();
+            let name = &column.name;
             dialogue.add_warning(format!(
                 "`{name}` does not give the {field}, because {reason}. To use it, add --column {field}={name}."
             ));

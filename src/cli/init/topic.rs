@@ -132,7 +132,8 @@ impl TopicRenameRule {
 
     /// Takes the names with the separators of `example`. `None` if it has other illegal characters, as a list has.
     fn joining_segments_with_dots(example: &str) -> Option<Self> {
-        let (mut regex, mut groups) = (String::new(), Vec::new());
+        let mut regex = String::new();
+        let mut groups = Vec::new();
         let characters: Vec<char> = example.chars().collect();
         for run in characters.chunk_by(|left, right| is_valid_topic_char(*left) == is_valid_topic_char(*right)) {
             if run.iter().copied().all(is_valid_topic_char) {

@@ -252,9 +252,11 @@ fn print_checkpoint_change(
     now: &impl Display,
     as_json: bool,
 ) -> Result<(), PositionError> {
-    let (name, place) = (&stored.pipeline.name, stored.describe_store());
+    let name = &stored.pipeline.name;
+    let place = stored.describe_store();
     if as_json {
-        let (before, now) = (before.to_string(), now.to_string());
+        let before = before.to_string();
+        let now = now.to_string();
         output::print_json(&serde_json::json!({"pipeline": name, "store": place, "before": before, "now": now}));
         return Ok(());
     }

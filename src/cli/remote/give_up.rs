@@ -51,7 +51,8 @@ pub(crate) fn run(arguments: GiveUpArguments) -> ExitCode {
 
 impl GiveUpArguments {
     fn send_to_running_process(&self, request: &GiveUp) -> Result<ExitCode, ExitCode> {
-        let (name, token) = (self.pipeline.name()?, self.token.http_token.as_ref());
+        let name = self.pipeline.name()?;
+        let token = self.token.http_token.as_ref();
         let answer = client::block_on(async {
             TailpostApiClient::new(self.server.http.clone())?
                 .give_up_event(&name, request, token)

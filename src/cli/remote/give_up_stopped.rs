@@ -74,7 +74,8 @@ pub(super) async fn run_pipeline_to_give_up_event(
         return Err(StoppedGiveUpError::OtherStateFolder);
     }
     let plan = Arc::new(PlannedGiveUp::new(event, sink));
-    let (status, stop) = (supervisor::new_pipeline_status(&pipeline), CancellationToken::new());
+    let status = supervisor::new_pipeline_status(&pipeline);
+    let stop = CancellationToken::new();
     status.set_planned_give_up(&plan);
     let _signals = AbortOnDropHandle::new(stop_on_signals(stop.clone()).map_err(StoppedGiveUpError::Signals)?);
     let options = RunOptions {

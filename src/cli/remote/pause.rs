@@ -42,7 +42,8 @@ pub(crate) fn run(arguments: &PauseArguments, hold: PauseAction) -> ExitCode {
         [] => vec![None],
         names => names.iter().map(|name| Some(name.as_str())).collect(),
     };
-    let (mut code, mut changed) = (crate::cli::SUCCESS, Vec::new());
+    let mut code = crate::cli::SUCCESS;
+    let mut changed = Vec::new();
     for name in names {
         let asked = client.set_paused(name, hold == PauseAction::Pause, arguments.token.http_token.as_ref());
         match client::block_on(asked) {

@@ -30,7 +30,8 @@ pub(crate) fn run(arguments: ReloadArguments) -> ExitCode {
         }
         Err(code) => return code,
     };
-    let (pipelines, invalid) = (report.pipelines.len(), report.invalid_files.len());
+    let pipelines = report.pipelines.len();
+    let invalid = report.invalid_files.len();
     if arguments.json {
         output::print_json(&json!(report));
     } else {

@@ -81,7 +81,8 @@ impl<'a> RemovalPlan<'a> {
         file: &'a LoadedPipeline,
         arguments: &'a RemoveArguments,
     ) -> Result<Self, RemovalSurveyError> {
-        let (pipeline, state_dir) = (&file.pipeline, arguments.pipeline.state_dir());
+        let pipeline = &file.pipeline;
+        let state_dir = arguments.pipeline.state_dir();
         let mut plan = Self {
             file,
             arguments,
@@ -168,7 +169,8 @@ impl<'a> RemovalPlan<'a> {
 
     /// `None` if the state is this file's, or if nothing is at stake.
     fn find_state_ownership_obstacle(&self, has_position: bool) -> Option<RemovalObstacle> {
-        let (name, state_dir) = (&self.file.pipeline.name, self.arguments.pipeline.state_dir());
+        let name = &self.file.pipeline.name;
+        let state_dir = self.arguments.pipeline.state_dir();
         if let Some(last) = pipeline_file_of_last_run(name, state_dir)
             && last.canonicalize().ok() != self.file.path.canonicalize().ok()
         {
@@ -190,7 +192,8 @@ impl<'a> RemovalPlan<'a> {
 
     /// Returns false if the pipeline's slot is gone, or another pipeline has taken its events over.
     async fn plan_database_object_removal(&mut self, saved: Option<&Position>) -> Result<bool, SourceError> {
-        let (pipeline, state_dir) = (&self.file.pipeline, self.arguments.pipeline.state_dir());
+        let pipeline = &self.file.pipeline;
+        let state_dir = self.arguments.pipeline.state_dir();
         let search = EarlierRunSearch {
             pipeline: pipeline.clone(),
             state_dir: state_dir.to_owned(),
@@ -256,7 +259,8 @@ impl<'a> RemovalPlan<'a> {
         {
             return Some(RemovalObstacle::InBackfill);
         }
-        let (mut count, enough) = (0, CancellationToken::new());
+        let mut count = 0;
+        let enough = CancellationToken::new();
         let reading = read_batches_to_log_end(&self.file.pipeline, saved.clone(), |batch| {
             count += batch.events.len();
             if count >= MOST_COUNTED_EVENTS {
@@ -318,7 +322,8 @@ impl<'a> RemovalPlan<'a> {
 
     /// Only the notes tell these rows from the delivered ones, and the removal deletes the notes.
     async fn find_rows_kept_by_cleanup(&self, saved: &Position) -> Option<RemovalObstacle> {
-        let (pipeline, chosen) = (&self.file.pipeline, &self.arguments.pipeline);
+        let pipeline = &self.file.pipeline;
+        let chosen = &self.arguments.pipeline;
         let (mut context, keeping) = CleanupContext::new(pipeline, chosen.state_dir(), &new_pipeline_status(pipeline))?;
         let _keeping = AbortOnDropHandle::new(tokio::spawn(keeping));
         let unknown = |cause| RemovalObstacle::could_not_check("the clean-up keeps unsent rows", cause);
@@ -398,7 +403,8 @@ impl<'a> RemovalPlan<'a> {
     }
 
     fn plan_removal_of_one_topic(&mut self, topic: ControlTopic) {
-        let (group, description) = (topic.group.as_str(), format!("control topic `{}`", topic.name));
+        let group = topic.group.as_str();
+        let description = format!("control topic `{}`", topic.name);
         let is_named = self.arguments.group.as_ref() == Some(&topic.group);
         let removal = if !topic.machines.is_empty() {
             let reason = format!("group `{group}` has the file on {}", topic.machines.join(", "));

@@ -32,7 +32,8 @@ pub(super) fn print(plan: &RemovalPlan<'_>) {
             statement: kept.and_then(|kept| kept.statement.as_deref()),
         }
     }));
-    let (name, is_dry_run) = (&plan.file.pipeline.name, !plan.arguments.yes);
+    let name = &plan.file.pipeline.name;
+    let is_dry_run = !plan.arguments.yes;
     if plan.arguments.json {
         let obstacles = Vec::from_iter(plan.obstacles.iter().map(Diagnosis::from_message));
         return print_json(&json!({

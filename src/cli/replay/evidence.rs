@@ -67,7 +67,8 @@ impl ReplayEvidence {
     ) -> Result<(), String> {
         // The replay counts the rows that it cannot reach, and must not count them twice.
         rows.tally = SharedReplayFindings::default();
-        let (mut found, mut schemas) = (Vec::new(), HashSet::new());
+        let mut found = Vec::new();
+        let mut schemas = HashSet::new();
         let mut save = |found: &mut Vec<_>, schemas: &HashSet<Vec<u8>>| {
             let found = std::mem::take(found);
             self.save_with(|file, sink| file.add_rows(sink, found, schemas.iter().map(Vec::as_slice)));

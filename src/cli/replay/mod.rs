@@ -288,10 +288,8 @@ impl ReplayArguments {
 
     /// Reads the checkpoint. It follows the delivery by a moment, so this waits a little for it to reach the present.
     async fn wait_for_checkpoint_to_catch_up(&self, pipeline: &Pipeline) -> Result<Position, ReplayError> {
-        let (end, deadline) = (
-            LogEnd::query_current(&pipeline.source).await?,
-            Instant::now() + CHECKPOINT_PATIENCE,
-        );
+        let end = LogEnd::query_current(&pipeline.source).await?;
+        let deadline = Instant::now() + CHECKPOINT_PATIENCE;
         loop {
             let saved = read_saved_position(pipeline, self.pipeline.state_dir()).await?;
             let saved = saved.ok_or(ReplayError::NoCheckpoint)?;

@@ -76,7 +76,8 @@ impl AbandonedSlotSearch {
     }
 
     async fn detect_abandoned_slot(&self, copy: &Document, current: &SourcesByPipeline) -> Option<AbandonedSlot> {
-        let (pipeline, slot) = (&copy.pipeline, copy.position.reader_identity()?.file.slot.as_ref()?);
+        let pipeline = &copy.pipeline;
+        let slot = copy.position.reader_identity()?.file.slot.as_ref()?;
         let note = OneLineStateFile::new(&self.state_dir, pipeline, StateFileKind::PipelineFile);
         let file = note.read()?;
         let is_renamed = current.values().any(|source| slot_name(source) == Some(&slot.name));

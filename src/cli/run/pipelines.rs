@@ -212,7 +212,8 @@ impl RunningPipelines {
     }
 
     fn spawn_pipeline(&mut self, pipeline: &mut RunningPipeline) {
-        let (status, stop) = (Arc::clone(&pipeline.status), pipeline.stop.clone());
+        let status = Arc::clone(&pipeline.status);
+        let stop = pipeline.stop.clone();
         // Without `--watch` or `--group`, the sinks of a quorum must still halt if they are refused at the start.
         if self.stays || pipeline.file.pipeline.commit_policy == CommitPolicy::Required {
             status.let_optional_sinks_wait_for_access();
@@ -368,7 +369,8 @@ impl RunningPipelines {
         if self.stop.is_cancelled() || self.pipelines.iter().any(is_ending) {
             return;
         }
-        let (files, mut before) = (std::mem::take(&mut self.files), std::mem::take(&mut self.pipelines));
+        let files = std::mem::take(&mut self.files);
+        let mut before = std::mem::take(&mut self.pipelines);
         for file in &files {
             let old = before.iter().position(|old| old.status.name == file.pipeline.name);
             let pipeline = match old.map(|index| before.swap_remove(index)) {
@@ -384,7 +386,8 @@ impl RunningPipelines {
 
     fn start_pipeline_from_file(&mut self, file: LoadedPipeline, earlier: Option<&RunningPipeline>) -> RunningPipeline {
         let mut pipeline = self.build_pipeline(file);
-        let (name, file) = (pipeline.status.name.clone(), pipeline.file.path.display().to_string());
+        let name = pipeline.status.name.clone();
+        let file = pipeline.file.path.display().to_string();
         tracing::info!(name, file, "starting a pipeline from its file");
         for note in &pipeline.file.notes {
             tracing::warn!(name, "{note}");

@@ -49,7 +49,8 @@ impl RestartPlan {
         let wait = retry_delay(&WAITS, self.failures);
         self.due = Some(Instant::now() + wait);
         status.record_pending_restart(self.failures, wait);
-        let (name, wait_ms) = (&status.name, wait.as_millis());
+        let name = &status.name;
+        let wait_ms = wait.as_millis();
         tracing::warn!(name, wait_ms, "the failed pipeline will start again");
     }
 }

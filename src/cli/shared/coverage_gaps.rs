@@ -103,7 +103,8 @@ impl RangeCoverageGaps {
             outboxes: [one, other],
         }) = self.ids.as_ref().and_then(|ids| ids.first_shared_id())
         {
-            let (id, done) = (id.escape_debug().to_string(), self.words.done);
+            let id = id.escape_debug().to_string();
+            let done = self.words.done;
             self.print_note(format!(
                 "`{one}` and `{other}` both have the id `{id:.80}`, and the events of both are {done}. To choose one, put \
                  its outbox before the id, as in `{one}:{id:.80}`"

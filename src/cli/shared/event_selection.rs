@@ -158,10 +158,8 @@ impl EventSelection {
     /// Without `--until`, this waits for the end of the range.
     pub(in crate::cli) async fn resolve_range_and_await_its_end(&self) -> Result<TimeRange, String> {
         let time = |time: SystemTime| Timestamp::try_from(time).map_err(|error| error.to_string());
-        let (since, until) = (
-            time(self.since.unwrap_or(UNIX_EPOCH))?,
-            self.until.map_or_else(end_of_this_second, time)?,
-        );
+        let since = time(self.since.unwrap_or(UNIX_EPOCH))?;
+        let until = self.until.map_or_else(end_of_this_second, time)?;
         if since >= until {
             return Err(format!(
                 "--since is {since:.0}, expected a time before --until, which is {until:.0}"
@@ -217,16 +215,15 @@ impl EventSelection {
         kept: Option<Arc<KeptRowSet>>,
         gaps: &mut RangeCoverageGaps,
     ) -> ReplayOrigin {
-        let (source, done) = (&pipeline.source, gaps.words.done);
+        let source = &pipeline.source;
+        let done = gaps.words.done;
         // The clean-up has deleted no row from this time on.
         let mut cleaned_until_us = if kept.is_some() { i64::MAX } else { i64::MIN };
         if let (Some(cleanup), None) = (&pipeline.cleanup, &kept) {
-            let (now_us, earlier) = (
-                Timestamp::now().as_microsecond(),
-                published
-                    .reader_identity()
-                    .and_then(|read_by| read_by.history.uncleaned),
-            );
+            let now_us = Timestamp::now().as_microsecond();
+            let earlier = published
+                .reader_identity()
+                .and_then(|read_by| read_by.history.uncleaned);
             cleaned_until_us = RetentionWindow::from_previous_and_retention_time(earlier, cleanup.after, now_us)
                 .retention_start_us(now_us);
             let cause = format!(

@@ -38,7 +38,8 @@ impl<'t> Expectation<'t> {
             return false;
         };
         let fate = fate.to_string();
-        let (mut wanted, mut found) = (self.line.splitn(3, ':').map(str::trim), fate.split(": "));
+        let mut wanted = self.line.splitn(3, ':').map(str::trim);
+        let mut found = fate.split(": ");
         wanted.by_ref().take(2).all(|word| found.next() == Some(word))
             && wanted.all(|part| error.as_ref().is_some_and(|error| error.contains(part)))
     }

@@ -128,7 +128,8 @@ fn run_test_file(path: &Path, arguments: &TestArguments, counts: &mut TestSummar
         .transpose()?
         .unwrap_or_default();
     let log = TestLog::new(&file)?;
-    let (mut report, mut updates) = (format!("{}\n", path.display()), Vec::new());
+    let mut report = format!("{}\n", path.display());
+    let mut updates = Vec::new();
     for (index, test) in file.suite.tests.iter().enumerate() {
         let (run, differences) = run_test(&file, &log, &schemas, &test.value)?;
         let verdict = if differences.is_empty() {

@@ -151,7 +151,8 @@ impl RecordParts {
         let actual = Self::parse(&format_record(record)).unwrap_or_default();
         let mut differences = Vec::new();
         for (part, expected) in &self.bytes {
-            let (expected, found) = (expected.as_deref(), actual.bytes.get(part).and_then(Option::as_deref));
+            let expected = expected.as_deref();
+            let found = actual.bytes.get(part).and_then(Option::as_deref);
             if expected == found {
                 continue;
             }

@@ -83,7 +83,8 @@ pub(super) fn run_processors_on_batches(
     schemas: &RegistryFolder,
     batches: Vec<LogBatch>,
 ) -> TestRun {
-    let (mut chain, mut results) = (ProcessorChain::new(pipeline), Vec::new());
+    let mut chain = ProcessorChain::new(pipeline);
+    let mut results = Vec::new();
     'log: for batch in batches {
         results.extend(batch.skipped.iter().map(|(reason, _)| EventResult::skipped(reason)));
         for event in batch.events {

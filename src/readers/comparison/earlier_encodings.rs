@@ -114,7 +114,8 @@ impl EarlierEncodings {
     }
 
     pub(super) fn record_target_schema_ids(&mut self, record: &Record, fingerprint: &Fingerprint) {
-        let (ids, topic) = (schema_ids_of(record), self.topic_checksum_unless_renamable(fingerprint));
+        let ids = schema_ids_of(record);
+        let topic = self.topic_checksum_unless_renamable(fingerprint);
         self.stored_pairs.insert(checksum((fingerprint.id, ids)));
         let schemas = self.stored_schemas.entry(topic).or_default();
         if schemas.len() < MOST_SCHEMAS_OF_TOPIC {
@@ -159,7 +160,8 @@ impl EarlierEncodings {
     ) -> io::Result<DiskSort<TargetRecord>> {
         self.events.rewind()?;
         let mut events = BufReader::new(self.events.get_ref().try_clone()?);
-        let (mut variants, mut has_earlier) = (DiskSort::create()?, false);
+        let mut variants = DiskSort::create()?;
+        let mut has_earlier = false;
         for _ in 0..self.event_count {
             let event = UnencodedEvent::read_from(&mut events)?;
             let today = event.today;
@@ -169,7 +171,8 @@ impl EarlierEncodings {
                 .into_iter()
                 .chain([today])
             {
-                let (identity, is_earlier) = (id_or_content_hash(&stored), stored != today);
+                let identity = id_or_content_hash(&stored);
+                let is_earlier = stored != today;
                 has_earlier |= is_earlier;
                 variants.push(RecordVariant {
                     identity,

@@ -80,7 +80,8 @@ pub(super) fn classify_undelivered_event(label: &EventLabel) -> Option<Explained
 
 impl EventRefusal {
     pub(super) fn new(error: &ProcessError, policy: ErrorPolicy) -> Self {
-        let (problem, is_skipped) = (&error.problem, policy == ErrorPolicy::Skip);
+        let problem = &error.problem;
+        let is_skipped = policy == ErrorPolicy::Skip;
         let reason = if is_skipped {
             format!("by `{}`: {problem}", error.policy_config_key())
         } else {

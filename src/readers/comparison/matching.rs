@@ -124,7 +124,8 @@ pub(super) fn match_records(
         clock_lead_ms: None,
         unclaimed: HashSet::new(),
     };
-    let (mut events, mut records) = (Vec::new(), Vec::new());
+    let mut events = Vec::new();
+    let mut records = Vec::new();
     while let Some(identity) = expected.peek().map(|event| event.identity) {
         while let Some(event) = expected.next_if(|event| event.identity == identity)? {
             events.push(event);
@@ -219,7 +220,8 @@ fn may_be_same_event(wanted: &Fingerprint, found: &Fingerprint, renamed_topics: 
 
 /// `copies` is not empty, and has the replayed records last.
 fn summarize_found_copies(wanted: &Fingerprint, copies: &[TargetRecord]) -> FoundCopies {
-    let (originals, found) = (copies.partition_point(|copy| !copy.is_replayed), &copies[0].fingerprint);
+    let originals = copies.partition_point(|copy| !copy.is_replayed);
+    let found = &copies[0].fingerprint;
     FoundCopies {
         originals,
         first: copies[0].place,

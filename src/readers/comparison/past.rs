@@ -126,7 +126,8 @@ impl PastEventsComparison {
             .encodings
             .as_ref()
             .map(|encodings| encodings.unencoded_parts(&record, event.encoding_messages));
-        let (parts, order_key) = (parts.unwrap_or_default(), self.ordering_key_checksum(&record));
+        let parts = parts.unwrap_or_default();
+        let order_key = self.ordering_key_checksum(&record);
         label.topic = Some(String::from(&*record.topic));
         label.partition = match parts {
             // The key had another partition before its encoding changed.
@@ -211,7 +212,8 @@ impl PastEventsComparison {
                 .unwrap_or_else(|| EventFate::CannotKnow.with_reason(UNRECOGNISABLE_ROW));
             return self.record_event_fate(label, fate);
         }
-        let (offset, identity) = (self.labels.append(label)?, id_or_content_hash(&fingerprint));
+        let offset = self.labels.append(label)?;
+        let identity = id_or_content_hash(&fingerprint);
         if is_wanted {
             self.tally.store_expected_record_text(offset, identity, record);
             extend_read_range_for_event(&mut self.topics, record, label);
@@ -369,7 +371,8 @@ impl PastEventsComparison {
         let (mut matches, spots) = self.match_with_widening_search().await?;
         let mut matched = matches.events.read_sorted()?;
         let most_lead_ms = if self.is_from_rows { ROW_CLOCK_LEAD_MS } else { 0 };
-        let (mut key, mut history) = (None, OrderingKeyHistory::default());
+        let mut key = None;
+        let mut history = OrderingKeyHistory::default();
         while let Some(event) = matched.next_if(|_| true)? {
             if event.order_key.is_none() || event.order_key != key {
                 (key, history) = (event.order_key, OrderingKeyHistory::default());

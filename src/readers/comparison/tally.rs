@@ -81,7 +81,8 @@ impl FateTally {
         let events =
             events.filter(|(_, event)| are_few || !matches!(event.fate, EventFate::Found | EventFate::Skipped));
         let list = |(offset, event): (&u64, &ExplainedFate)| {
-            let (label, values) = (labels.read(*offset)?, self.expected_values.get(offset));
+            let label = labels.read(*offset)?;
+            let values = self.expected_values.get(offset);
             let found = values.and_then(|(identity, _)| self.found_values.get(identity)?.get(&event.place?));
             Ok(ListedEvent {
                 id: label.id,
@@ -106,10 +107,8 @@ fn format_record(record: &Record) -> String {
         .headers
         .iter()
         .map(|header| format!("{}={}", header.name, format_bytes_preview(header.value.as_deref())));
-    let (key, value) = (
-        format_bytes_preview(record.key.as_deref()),
-        format_bytes_preview(record.value.as_deref()),
-    );
+    let key = format_bytes_preview(record.key.as_deref());
+    let value = format_bytes_preview(record.value.as_deref());
     let inputs = [RecordPart::Key, RecordPart::Value].into_iter().filter_map(|part| {
         Some(format!(
             "; {part} before the encoding {}",

@@ -222,7 +222,8 @@ impl AuditGate {
     /// Hands the entries of settled events to the writer, and holds `progress` back until they are written.
     pub(super) fn submit_finished_entries(&mut self, low: Seq, progress: WatermarkProgress) {
         let now = SystemTime::now();
-        let (mut entries, mut last) = (Vec::new(), None);
+        let mut entries = Vec::new();
+        let mut last = None;
         while self.drafts.front().is_some_and(|draft| draft.is_event_finished(low)) {
             let Some(mut draft) = self.drafts.pop_front() else {
                 break;

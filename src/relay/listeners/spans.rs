@@ -93,7 +93,9 @@ impl SpanListener {
 
     /// Starts the span for a record, if its event carries a sampled trace context.
     fn start_send_span(&mut self, sent: &SentRecord<'_>) {
-        let (seq, record, fate) = (sent.seq, sent.outgoing.record(), sent.outgoing.outcome_when_acked());
+        let seq = sent.seq;
+        let record = sent.outgoing.record();
+        let fate = sent.outgoing.outcome_when_acked();
         let span = Span::start_send_span(self.tracer.origin(), record, sent.commit_time_us, self.current);
         self.sends.extend(span.map(|span| OpenSendSpan { seq, fate, span }));
     }

@@ -432,7 +432,8 @@ impl<C: TargetClient> Dispatcher<C> {
             });
         }
         let retry = retry_limits::job_retry_settings(&self.retry, &job);
-        let (attempts, most) = (job.attempts, retry.max_attempts);
+        let attempts = job.attempts;
+        let most = retry.max_attempts;
         let is_batch = job.items.len() > 1;
         job.reached += u32::from(
             how.counts_toward_max_attempts(C::CAN_FAIL_ON_AN_EVENT)
@@ -464,7 +465,8 @@ impl<C: TargetClient> Dispatcher<C> {
             .for_each(|item| self.acks.report_failed_attempt(item.seq, attempts, &why));
         let wait = retry_delay(&retry.delays, attempts).max(after.unwrap_or_default());
         self.status.record_retry_delay(wait);
-        let (events, wait_ms) = (job.items.len(), wait.as_millis());
+        let events = job.items.len();
+        let wait_ms = wait.as_millis();
         self.number += 1;
         let why: Arc<str> = match C::remedy_for_failure(how) {
             Some(remedy) => Arc::from(
@@ -499,7 +501,8 @@ impl<C: TargetClient> Dispatcher<C> {
         self.status
             .set_earliest_failed_attempts(self.retried.failed_attempts_of_oldest_jobs());
         // The level of a log line must be a constant.
-        let (error, message) = (&*why, "the delivery failed and will be retried");
+        let error = &*why;
+        let message = "the delivery failed and will be retried";
         if is_news {
             tracing::warn!(error, attempts, most, events, wait_ms, "{message}")
         } else {
@@ -551,10 +554,8 @@ impl<C> Drop for Dispatcher<C> {
         self.status.set_busy_key(None);
         self.status.set_earliest_failed_attempts(Vec::new());
         if std::thread::panicking() {
-            let (kind, text) = (
-                DeliveryErrorKind::Unavailable,
-                "the sink's task failed; this is a bug in tailpost".to_owned(),
-            );
+            let kind = DeliveryErrorKind::Unavailable;
+            let text = "the sink's task failed; this is a bug in tailpost".to_owned();
             self.acks.report_sink_broken(DeliveryError::new(kind, text));
         }
     }

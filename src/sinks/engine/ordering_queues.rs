@@ -204,7 +204,8 @@ impl OrderingQueues {
         if longest < shortest {
             return None;
         }
-        let (retry, mut bytes) = (queue.items.front()?.retry_overrides(), 0_u64);
+        let retry = queue.items.front()?.retry_overrides();
+        let mut bytes = 0_u64;
         let fitting = queue.items.iter().take(longest).take_while(|item| {
             bytes = bytes.saturating_add(item.bytes);
             bytes <= self.limits.bytes && item.batch_limit.is_none() && item.retry_overrides() == retry
@@ -229,7 +230,8 @@ impl OrderingQueues {
             RecordsPerKey::OneOrRun { .. } => 1,
         };
         let mut job = DeliveryJob::default();
-        let (mut bytes, mut passed_over) = (0, Vec::new());
+        let mut bytes = 0;
+        let mut passed_over = Vec::new();
         while let Some(ready) = self.ready.front() {
             let (head, queue) = match ready {
                 ReadyWork::Unordered(item) => (Some(item), None),
@@ -314,7 +316,8 @@ impl OrderingQueues {
         labels: Vec<L>,
         may_share: impl Fn(&L) -> bool,
     ) -> Vec<(L, DeliveryJob)> {
-        let (mut shared, mut single) = (Vec::<(L, DeliveryJob)>::new(), Vec::new());
+        let mut shared = Vec::<(L, DeliveryJob)>::new();
+        let mut single = Vec::new();
         for (item, label) in mem::take(&mut job.items).into_iter().zip(labels) {
             if let Some((_, part)) = shared.iter_mut().find(|(known, _)| *known == label) {
                 self.add_record_to_job(part, item);

@@ -17,9 +17,11 @@ pub(super) fn requeue_later_records_of_key(
     if verdicts.iter().all(DeliveryVerdict::is_delivered) {
         return verdicts;
     }
-    let (mut kept, mut followers) = (Vec::new(), Vec::new());
+    let mut kept = Vec::new();
+    let mut followers = Vec::new();
     // The records of one key follow each other in a job.
-    let (mut failed_key, mut is_suspect) = (OrderingKey::Unordered, false);
+    let mut failed_key = OrderingKey::Unordered;
+    let mut is_suspect = false;
     for (mut item, mut verdict) in mem::take(&mut job.items).into_iter().zip(verdicts) {
         if !verdict.is_delivered() {
             let key = item.ordering_key();

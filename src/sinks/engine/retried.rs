@@ -44,7 +44,9 @@ pub(super) struct RetriedJobs {
 
 impl RetriedJobs {
     pub(super) fn add(&mut self, trouble: RetriedJob) {
-        let (keys, is_reached, why) = (trouble.keys, trouble.is_reached, Arc::clone(&trouble.why));
+        let keys = trouble.keys;
+        let is_reached = trouble.is_reached;
+        let why = Arc::clone(&trouble.why);
         let attempts = FailedAttempts {
             seq: trouble.first,
             key: trouble.key.clone(),

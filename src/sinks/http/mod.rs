@@ -80,10 +80,8 @@ pub async fn check_http_sink(config: &config::HttpSinkConfig) -> Vec<Finding> {
         Some(proxy) => (proxy, "HTTP proxy", "HTTP_PROXY, HTTPS_PROXY, ALL_PROXY or NO_PROXY"),
         None => (url, "HTTP", "`url` of the sink"),
     };
-    let (host, port) = (
-        url.host_str().unwrap_or_default(),
-        url.port_or_known_default().unwrap_or(80),
-    );
+    let host = url.host_str().unwrap_or_default();
+    let port = url.port_or_known_default().unwrap_or(80);
     let subject = format!("{role} {host}:{port}");
     let address = (host.trim_matches(['[', ']']), port);
     vec![match timeout(CHECK, TcpStream::connect(address)).await {

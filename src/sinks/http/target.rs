@@ -143,7 +143,8 @@ impl HttpTarget {
         // An incomplete response counts as a failure whatever its status, because the target may have failed while
         // processing.
         let said = read_body_up_to(&mut answer, MAX_ANSWER).await?.bytes;
-        let (status, headers) = (answer.status().as_u16(), answer.headers());
+        let status = answer.status().as_u16();
+        let headers = answer.headers();
         let verdict = self.rules.classify_response(host, status, headers, &said, now);
         Ok(match (status, may_still_run) {
             (409, true) => turn_409_refusal_into_retry(verdict, host, headers, now),

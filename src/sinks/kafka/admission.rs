@@ -95,7 +95,8 @@ impl KafkaSink {
         if self.next_batch_size.is_some() || self.transactions.as_ref().is_some_and(KafkaTransactionState::is_full) {
             return Err(DeferReason::SlowStep);
         }
-        let (now_ms, context) = (*self.turn_began_ms.get_or_insert_with(now_ms), self.producer.context());
+        let now_ms = *self.turn_began_ms.get_or_insert_with(now_ms);
+        let context = self.producer.context();
         // The source cannot tell which batch is the last one of a backlog.
         if now_ms - std::mem::replace(&mut self.last_record_at_ms, now_ms) > IDLE_GAP_MS && self.waiting_since.is_none()
         {

@@ -321,7 +321,8 @@ impl SinkProducerContext {
             return;
         }
         waiting.shown.clone_from(&text);
-        let (pipeline, sink) = (&self.status.name, &self.status.sink);
+        let pipeline = &self.status.name;
+        let sink = &self.status.sink;
         match &text {
             Some(text) => tracing::warn!(pipeline, sink, error = %text, "waiting for Kafka"),
             None => tracing::info!(pipeline, sink, "Kafka answers again"),
@@ -338,7 +339,8 @@ impl ThrottleListener for SinkProducerContext {
                 .replace(Instant::now() + delay + THROTTLE_MEMORY)
                 .is_none()
             {
-                let (pipeline, sink) = (&self.status.name, &self.status.sink);
+                let pipeline = &self.status.name;
+                let sink = &self.status.sink;
                 let error = throttled_message(self.bootstrap.brokers());
                 tracing::warn!(
                     pipeline,
@@ -394,13 +396,11 @@ impl ClientContext for SinkProducerContext {
                 && reason.contains("certificate")
                 && self.status.would_wait_for_access(RequiredAccess::SinkLogin) =>
             {
-                let (brokers, reason) = (
-                    self.bootstrap.brokers(),
-                    reason
-                        .rsplit(':')
-                        .find(|part| part.contains("alert") && part.contains("certificate"))
-                        .unwrap_or(reason),
-                );
+                let brokers = self.bootstrap.brokers();
+                let reason = reason
+                    .rsplit(':')
+                    .find(|part| part.contains("alert") && part.contains("certificate"))
+                    .unwrap_or(reason);
                 let text = format!(
                     "Kafka at {brokers} refuses the client's certificate ({reason}). Remedy: renew the files that \
                      client_conf names"

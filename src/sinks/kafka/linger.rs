@@ -33,7 +33,8 @@ impl FlushTrigger {
         if self.0.swap(AGAIN, Ordering::AcqRel) != NOTHING {
             return;
         }
-        let (state, producer) = (Arc::clone(&self.0), Arc::clone(producer));
+        let state = Arc::clone(&self.0);
+        let producer = Arc::clone(producer);
         tokio::task::spawn_blocking(move || {
             // This thread may be the last owner of the producer. Dropping a producer blocks, which is allowed here.
             while state.swap(FLUSHING, Ordering::AcqRel) == AGAIN {

@@ -206,7 +206,8 @@ impl PartitionQueues {
             let Some(group) = self.in_flight.remove(&seq).or_else(|| self.overdue.remove(&seq)) else {
                 continue;
             };
-            let (index, queue) = (group.queue, &mut self.queues[group.queue]);
+            let index = group.queue;
+            let queue = &mut self.queues[group.queue];
             if let (Some(extras), Some(connection)) = (&mut self.extras, group.connection) {
                 queue.last_connection = extras.end_group(connection, answering_broker);
             }
@@ -266,7 +267,8 @@ impl PartitionQueues {
         let Some((first, _)) = queue.records.first() else {
             return;
         };
-        let (mut connection, mut extra) = (None, None);
+        let mut connection = None;
+        let mut extra = None;
         if let (Some(extras), Some(range)) = (&mut self.extras, queue.producers) {
             let chosen = extras.choose_connection(&first.topic, range, queue.last_connection);
             (connection, extra) = (Some(chosen), extras.begin_group(chosen, &first.topic, index));

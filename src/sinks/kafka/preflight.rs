@@ -39,7 +39,8 @@ pub async fn check_kafka_sink(
     leads: bool,
 ) -> Vec<Finding> {
     let subject = format!("Kafka {}", kafka.brokers);
-    let (kafka, pipeline) = (kafka.clone(), pipeline.clone());
+    let kafka = kafka.clone();
+    let pipeline = pipeline.clone();
     let looked = tokio::task::spawn_blocking(move || check_cluster(&kafka, &pipeline, topics, &samples, leads)).await;
     looked
         .unwrap_or_else(|panic| Err(panic.to_string()))

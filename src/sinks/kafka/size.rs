@@ -83,7 +83,8 @@ impl RecordSizeChecker {
                 )
             }
         };
-        let (provider, name) = (context.bootstrap.provider(), &record.topic);
+        let provider = context.bootstrap.provider();
+        let name = &record.topic;
         let text = if !topic.is_limit_assumed && smallest > topic.limit {
             let (setting, remedy) = if topic.is_limited_by_segment {
                 ("segment.bytes", "raise segment.bytes of the topic")

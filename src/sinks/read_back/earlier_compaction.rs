@@ -72,7 +72,8 @@ fn detect_compaction_by_counting_records(
     added
         .and_then(|()| consumer.assign(&assignment))
         .map_err(|error| error.to_string())?;
-    let (mut fewest_unread, mut progressed_at) = (i64::MAX, Instant::now());
+    let mut fewest_unread = i64::MAX;
+    let mut progressed_at = Instant::now();
     while !uncounted.is_empty() && progressed_at.elapsed() < PATIENCE {
         // An error shows as a lack of progress.
         drop(consumer.poll(POLL));

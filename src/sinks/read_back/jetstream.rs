@@ -59,10 +59,8 @@ impl JetstreamReader {
         subjects: &StartTimeByTopic,
         take: RecordCallback<'_>,
     ) -> UnverifiableRangesByTopic {
-        let (mut spots, mut streams) = (
-            UnverifiableRangesByTopic::new(),
-            BTreeMap::<String, StartTimeByTopic>::new(),
-        );
+        let mut spots = UnverifiableRangesByTopic::new();
+        let mut streams = BTreeMap::<String, StartTimeByTopic>::new();
         for (subject, since_ms) in subjects {
             match self.find_stream(subject).await {
                 Ok(stream) => {

@@ -165,7 +165,8 @@ impl KafkaReader {
             None => self.find_start_offsets(topic, since_ms, &ends)?,
         };
         let ranges = nonempty_offset_ranges(&starts, &ends);
-        let (is_whole_topic, mut oldest_ms) = (starts.values().all(|start| *start == 0), i64::MAX);
+        let is_whole_topic = starts.values().all(|start| *start == 0);
+        let mut oldest_ms = i64::MAX;
         let mut counts = BTreeMap::<i32, i64>::new();
         self.read_offset_ranges(topic, ranges.clone(), |record, partition, offset| {
             *counts.entry(partition).or_default() += 1;
@@ -267,7 +268,8 @@ impl KafkaReader {
         starts.retain(|_, start| *start > 0);
         let mut ranges = nonempty_offset_ranges(&starts, ends);
         ranges.retain(|partition, _| starts.contains_key(partition));
-        let (mut times, mut dates) = (BTreeMap::<i32, Vec<i64>>::new(), BTreeMap::new());
+        let mut times = BTreeMap::<i32, Vec<i64>>::new();
+        let mut dates = BTreeMap::new();
         self.read_offset_ranges(topic, ranges, |record, partition, _| {
             let has_header = |name: &str| record.headers.iter().any(|header| &*header.name == name);
             // A replayed record is older than its neighbours.
@@ -358,7 +360,8 @@ impl KafkaReader {
             let finished = match self.consumer.poll(POLL) {
                 Some(Ok(message)) => {
                     silent_since = None;
-                    let (partition, offset) = (message.partition(), message.offset());
+                    let partition = message.partition();
+                    let offset = message.offset();
                     let end = open.get(&partition).map_or(0, |range| range.end);
                     if offset < end && take(record_from_message(&message), partition, offset) && offset + 1 < end {
                         continue;

@@ -123,8 +123,8 @@ impl NewestRecordsByKey {
         reader.read_to_end(&[(Arc::clone(topic), since_ms)].into(), &mut |record, _| {
             let key = self.checksums.topic_and_key_checksum(&record);
             if self.newest.len() < MOST_KEYS || self.newest.contains_key(&key) {
-                let (timestamp_ms, event_checksum) =
-                    (record.timestamp_ms, self.checksums.event_id_or_value_checksum(&record));
+                let timestamp_ms = record.timestamp_ms;
+                let event_checksum = self.checksums.event_id_or_value_checksum(&record);
                 self.newest.insert(
                     key,
                     NewestRecord {

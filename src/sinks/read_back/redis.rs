@@ -89,7 +89,8 @@ impl RedisReader {
             .next_ids
             .entry(Arc::clone(topic))
             .or_insert((since_ms.try_into().unwrap_or(0), 0));
-        let (mut count, mut largest) = (1, 1);
+        let mut count = 1;
+        let mut largest = 1;
         loop {
             let first = format!("{}-{}", next.0, next.1);
             let page: Value = query(

@@ -50,15 +50,19 @@ impl<'a> ChunkReader<'a> {
         connection: &mut TableConnection,
         keys: &mut VecDeque<RowKey>,
     ) -> Result<Vec<SnapshotRow>, SourceError> {
-        let (table, mut count) = (&self.planned.table, keys.len().min(self.limit));
-        let (all, asked) = (Vec::from_iter(0..table.columns.len()), keys.range(..count));
+        let table = &self.planned.table;
+        let mut count = keys.len().min(self.limit);
+        let all = Vec::from_iter(0..table.columns.len());
+        let asked = keys.range(..count);
         let places: HashMap<_, usize> = asked.clone().map(|key| key.identity).zip(0..).collect();
         let statement = format!(
             "{} WHERE {}",
             table.select_sql(&all, &[]),
             table.key_in_condition(&table.key, asked.map(|key| &key.key))
         );
-        let (mut kept, mut bytes, mut filled) = (BTreeMap::new(), 0, Ok(()));
+        let mut kept = BTreeMap::new();
+        let mut bytes = 0;
+        let mut filled = Ok(());
         let size = |row: &Row| row.values.len() * CELL_BYTES + row.byte_len();
         let mut take = |cells: QueryRow| {
             let mut row = Row {

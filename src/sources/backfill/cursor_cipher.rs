@@ -55,7 +55,8 @@ impl CursorCipher {
 
     /// The same values give the same text, so positions can be compared.
     pub(super) fn encrypt(&self, values: &[String]) -> Option<String> {
-        let (plain, mut tag) = (serde_json::to_vec(values).ok()?, [0; TAG_BYTES]);
+        let plain = serde_json::to_vec(values).ok()?;
+        let mut tag = [0; TAG_BYTES];
         let nonce = &Sha256::new_with_prefix(self.0).chain_update(&plain).finalize()[..NONCE_BYTES];
         let hidden = encrypt_aead(Cipher::aes_256_gcm(), &self.0, Some(nonce), &[], &plain, &mut tag).ok()?;
         Some(STANDARD.encode([nonce, &tag, &hidden].concat()))

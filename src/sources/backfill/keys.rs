@@ -85,8 +85,10 @@ impl<'a> KeyPageReader<'a> {
         if self.is_at_end {
             return Ok(None);
         }
-        let (planned, telling) = (self.planned, self.telling);
-        let (mut rows, mut values) = (Vec::new(), vec![CellValue::Absent; planned.table.columns.len()]);
+        let planned = self.planned;
+        let telling = self.telling;
+        let mut rows = Vec::new();
+        let mut values = vec![CellValue::Absent; planned.table.columns.len()];
         let mut take = |cells| rows.push(Self::parse_sorted_row(planned, cells, &mut values));
         self.query
             .for_each_row_of_page(connection, &self.after, &mut take)

@@ -143,7 +143,8 @@ async fn send_rows_then_log_position(
     } else if !row_sender::send_remaining_rows(plan, diverted, stall_timeout).await? {
         return Ok(false);
     }
-    let (log, rows) = (diverted.position.log.clone(), diverted.position.rows);
+    let log = diverted.position.log.clone();
+    let rows = diverted.position.rows;
     let mut end = Some(empty_batch(match diverted.next.take() {
         None => log,
         scope => position_from_backfill(&BackfillPosition {

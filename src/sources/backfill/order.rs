@@ -25,15 +25,13 @@ impl RowOrder {
     /// The order of these columns, and then of the primary key.
     pub(super) fn from_columns(table: &TableDescription, mut columns: Vec<usize>) -> Result<Self, TableError> {
         let has_counter = columns.iter().any(|at| is_counter_column(table, *at));
-        let (telling, rest) = (
-            columns.len(),
-            table
-                .key
-                .iter()
-                .filter(|at| !columns.contains(at))
-                .copied()
-                .collect::<Vec<_>>(),
-        );
+        let telling = columns.len();
+        let rest = table
+            .key
+            .iter()
+            .filter(|at| !columns.contains(at))
+            .copied()
+            .collect::<Vec<_>>();
         let has_ties = table.selection == SelectedAs::Outbox && !has_counter && !rest.is_empty();
         columns.extend(rest);
         table.require_sortable_columns(&columns)?;

@@ -19,7 +19,8 @@ const MOST_COUNTED: u64 = 10_000_000;
 
 /// Says what the next start does with the old rows of each table that is new to the pipeline.
 pub(crate) async fn check_new_tables(pipeline: &Pipeline, checkpoint: Option<&Position>) -> Vec<Finding> {
-    let (source, mut findings) = (pipeline.source.clone(), Vec::new());
+    let source = pipeline.source.clone();
+    let mut findings = Vec::new();
     if !source.selects_non_outbox_tables() && !source.selects_outbox_tables() {
         return findings;
     }
@@ -74,7 +75,8 @@ async fn check_table_for_backfill(
     connection: &mut TableConnection,
     planned: &TableToBackfill,
 ) -> Result<Vec<Finding>, SourceError> {
-    let (table, remaining) = (&planned.table, planned.remaining_rows_sql_filter(&planned.after));
+    let table = &planned.table;
+    let remaining = planned.remaining_rows_sql_filter(&planned.after);
     let select = table.select_sql(&Vec::from_iter(0..table.columns.len()), &[]);
     connection.for_each_row(&format!("{select} LIMIT 0"), &mut drop).await?;
     let rows = row_count_text(connection.count_rows_up_to(table, &remaining, MOST_COUNTED).await?);
@@ -110,7 +112,8 @@ async fn check_existing_rows_of_new_table(
     old_rows: &ExistingRowsDecision,
     is_copied: bool,
 ) -> Option<Finding> {
-    let (table, name) = (&stored.table, &stored.name);
+    let table = &stored.table;
+    let name = &stored.name;
     let is_new = old_rows.is_new_table(table.name_case, &table.schema, &table.name);
     let is_copied = is_copied && !old_rows.is_backfilled_or_skipped(&table.schema, &table.name);
     if !is_new && !is_copied {

@@ -110,7 +110,8 @@ impl RowReplay {
             // A name with a dot is a path into a JSON column.
             table.column_index(id.split_once('.').map_or(id, |(column, _)| column), remedy)?;
         }
-        let (history, now) = (self.table_history(table), Timestamp::now());
+        let history = self.table_history(table);
+        let now = Timestamp::now();
         let (in_range, earlier) = if self.takes_every_row {
             ("TRUE".to_owned(), "FALSE".to_owned())
         } else {
@@ -251,11 +252,9 @@ impl RowReplay {
         fields: &TableFields<'_>,
         time: &TimeColumn,
     ) -> String {
-        let (run, history, added_us) = (
-            &self.past.run,
-            self.table_history(table),
-            self.past.table_added_at_us(&table.table),
-        );
+        let run = &self.past.run;
+        let history = self.table_history(table);
+        let added_us = self.past.table_added_at_us(&table.table);
         let started_us = added_us.unwrap_or(run.started_us);
         if self.past.wants_earlier || started_us == 0 {
             return "FALSE".to_owned();

@@ -67,7 +67,8 @@ pub(super) async fn send_remaining_rows(
         return Ok(true);
     }
     // The log's position is handed over only afterwards, so that it proves a complete backfill.
-    let (rows, total) = (position.rows, position.total);
+    let rows = position.rows;
+    let total = position.total;
     let has_all = |saved: &Option<Position>| {
         saved
             .as_ref()
@@ -161,10 +162,8 @@ impl RowSender<'_> {
         planned: &TableToBackfill,
         unsent: &mut Option<LogBatch>,
     ) -> Result<u64, SourceError> {
-        let (mut pages, mut chunks) = (
-            KeyPageReader::new(planned),
-            ChunkReader::new(planned, self.plan.source.max_message_bytes()),
-        );
+        let mut pages = KeyPageReader::new(planned);
+        let mut chunks = ChunkReader::new(planned, self.plan.source.max_message_bytes());
         while let Some(page) = pages.fetch_next_page(connection).await? {
             let mut keys = VecDeque::new();
             for key in page {
@@ -203,8 +202,10 @@ impl RowSender<'_> {
 
     /// Makes a batch of the next rows.
     fn build_batch(&mut self, planned: &TableToBackfill, rows: &mut impl Iterator<Item = SnapshotRow>) -> LogBatch {
-        let (mut events, mut bytes) = (Vec::new(), 0);
-        let (now, database) = (Timestamp::now().as_microsecond(), self.position.log.database_kind());
+        let mut events = Vec::new();
+        let mut bytes = 0;
+        let now = Timestamp::now().as_microsecond();
+        let database = self.position.log.database_kind();
         while events.len() < BATCH_EVENTS && bytes < self.batches.batch_bytes_during_backlog() {
             let Some(row) = rows.next() else { break };
             bytes += row.change.byte_len();

@@ -92,12 +92,14 @@ impl<'a> TableRowSampler<'a> {
     }
 
     async fn read_rows(&mut self, table: &TableDescription) -> Result<SampledRows, SourceError> {
-        let (source, database) = (self.source, self.connection.database_kind());
+        let source = self.source;
+        let database = self.connection.database_kind();
         let time = find_column(
             &table.table,
             source.outbox_fields().fields_for_table(&table.table).time_column,
         );
-        let (all, mut rows) = (Vec::from_iter(0..table.columns.len()), Vec::new());
+        let all = Vec::from_iter(0..table.columns.len());
+        let mut rows = Vec::new();
         let mut take = |cells| {
             let mut values = vec![CellValue::Absent; all.len()];
             let filled = table.fill_row(&mut values, &all, cells);

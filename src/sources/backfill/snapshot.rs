@@ -42,7 +42,8 @@ impl BackfillPlan {
 impl BackfillSnapshot {
     pub(super) async fn take(plan: &BackfillPlan, diverted: &BackfillChannels) -> Result<Self, SourceError> {
         let position = &diverted.position;
-        let (scope, cursor) = (position.scope.as_deref(), position.after.as_ref());
+        let scope = position.scope.as_deref();
+        let cursor = position.after.as_ref();
         let mut connection = TableConnection::connect(&plan.source).await?;
         let is_first = cursor.is_none() && plan.replay_settings().is_none();
         if is_first {
@@ -128,7 +129,8 @@ impl BackfillSnapshot {
                 .await?;
             self.connection.release_table_locks(table).await?;
             if let rows @ 1.. = table.parse_number(cells.pop().flatten())? {
-                let (table, columns) = (table.name.to_string(), order.names.join(", "));
+                let table = table.name.to_string();
+                let columns = order.names.join(", ");
                 return Err(TableError::NullInOrder { table, columns, rows }.into());
             }
             counts.push(table.parse_number(cells.pop().flatten())?);

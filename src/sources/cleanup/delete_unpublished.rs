@@ -26,7 +26,8 @@ pub(crate) struct DeleteUnpublishedTrigger {
 impl DeleteUnpublishedTrigger {
     /// Also returns the work, which ends at once if `Self` is dropped.
     pub(crate) fn new(context: CleanupContext) -> (Self, impl Future<Output = ()>) {
-        let ((start, started), (working, done)) = (oneshot::channel(), oneshot::channel());
+        let (start, started) = oneshot::channel();
+        let (working, done) = oneshot::channel();
         let work = async move {
             let Ok(recovery) = started.await else { return };
             // The key may be left from earlier days, so it says nothing about this gap.
@@ -60,7 +61,8 @@ impl DeleteUnpublishedTrigger {
 /// Leaves room for the notes of delivered rows. The rows that do not fit are counted as kept.
 async fn mark_all_rows_deletable(context: &CleanupContext) -> Result<usize, SourceError> {
     let mut connection = TableConnection::connect(&context.source).await?;
-    let (now_us, mut count) = (Timestamp::now().as_microsecond(), 0);
+    let now_us = Timestamp::now().as_microsecond();
+    let mut count = 0;
     for table in TableToClean::load_all(&mut connection, &context.source, &context.cleanup)
         .await?
         .into_iter()

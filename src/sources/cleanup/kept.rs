@@ -28,7 +28,8 @@ impl OutboxCleaner {
         connection: &mut TableConnection,
         tables: &[TableToClean],
     ) -> Result<(), SourceError> {
-        let (mut unnoted, mut old_rows) = (RowsNotMarkedDelivered::new(tables.to_vec())?, Vec::new());
+        let mut unnoted = RowsNotMarkedDelivered::new(tables.to_vec())?;
+        let mut old_rows = Vec::new();
         let until = timestamp_ago(self.context.cleanup.after);
         for (at, cleaned) in tables.iter().enumerate() {
             let condition = cleaned.old_rows_sql_filter(until);
@@ -73,7 +74,8 @@ impl OutboxCleaner {
             return Ok(rows);
         };
         self.context.confirm_schemas_of_replays(&mut sinks).await?;
-        let (file, notes) = (self.context.replayed.clone(), Arc::clone(&self.context.notes));
+        let file = self.context.replayed.clone();
+        let notes = Arc::clone(&self.context.notes);
         let times = RowTimes {
             earliest_us: until.as_microsecond(),
             committed_us: Timestamp::now().as_microsecond(),
@@ -94,7 +96,8 @@ impl OutboxCleaner {
     }
 
     fn report_undeleted_row_counts(&self, counts: &[(Arc<str>, u64)]) {
-        let (rows, arguments) = (counts.iter().map(|(_, count)| count).sum(), &self.arguments);
+        let rows = counts.iter().map(|(_, count)| count).sum();
+        let arguments = &self.arguments;
         let tables = counts
             .iter()
             .take(MOST_NAMED_TABLES)
@@ -153,10 +156,8 @@ impl ManualCleanup {
         let mut tables: Vec<TableToClean> = tables.into_iter().collect::<Result<_, _>>()?;
         tables.retain(|cleaned| is_wanted(&cleaned.table.name));
         let awaiting_copy = connection.list_tables_awaiting_copy().await?;
-        let (mut rows, until) = (
-            RowsNotMarkedDelivered::new(tables)?,
-            timestamp_ago(context.cleanup.after),
-        );
+        let mut rows = RowsNotMarkedDelivered::new(tables)?;
+        let until = timestamp_ago(context.cleanup.after);
         for at in 0..rows.tables.len() {
             rows.scan_table(
                 &mut connection,
@@ -231,10 +232,8 @@ impl ManualCleanup {
         let mut deleted = 0;
         for at in 0..self.rows.tables.len() {
             while self.rows.counts[at] > 0 && !stop.is_cancelled() {
-                let (rows, table) = (
-                    self.rows.take_rows(at, self.context.max_rows_per_statement())?,
-                    &self.rows.tables[at],
-                );
+                let rows = self.rows.take_rows(at, self.context.max_rows_per_statement())?;
+                let table = &self.rows.tables[at];
                 let batch = table
                     .delete_unchanged_rows(&mut self.connection, &table.prints, &rows, self.context.rows_per_second)
                     .await?;

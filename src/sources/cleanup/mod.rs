@@ -71,7 +71,9 @@ impl CleanupContext {
         state_dir: &Path,
         status: &Arc<PipelineStatus>,
     ) -> Option<(Self, impl Future<Output = ()> + use<>)> {
-        let (source, cleanup, status) = (pipeline.source.clone(), pipeline.cleanup.clone()?, Arc::clone(status));
+        let source = pipeline.source.clone();
+        let cleanup = pipeline.cleanup.clone()?;
+        let status = Arc::clone(status);
         let (notes, keeping) = DeliveryNotes::new(pipeline, &cleanup, state_dir, &status);
         Some((
             Self {
@@ -242,7 +244,8 @@ impl OutboxCleaner {
     /// Returns true if more notes are due.
     async fn run_cleanup_pass(&mut self) -> Result<bool, SourceError> {
         self.context.schema_ids.clear_cached_answers();
-        let (now, cleanup) = (Instant::now(), &self.context.cleanup);
+        let now = Instant::now();
+        let cleanup = &self.context.cleanup;
         let old_us = if cleanup.after.is_zero() {
             i64::MAX
         } else {
@@ -313,7 +316,8 @@ impl OutboxCleaner {
     /// Waits until the checkpoint has passed the present end of the log. Returns false if the pipeline is no longer ready,
     /// or reads another log.
     async fn wait_for_checkpoint_at_log_end(&mut self, connection: &mut TableConnection) -> Result<bool, SourceError> {
-        let (end, begun) = (connection.query_log_end().await?, Instant::now());
+        let end = connection.query_log_end().await?;
+        let begun = Instant::now();
         loop {
             match self
                 .delivered_position()

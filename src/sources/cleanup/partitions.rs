@@ -18,7 +18,8 @@ impl OutboxCleaner {
         connection: &mut TableConnection,
         cleaned: &TableToClean,
     ) -> Result<(), SourceError> {
-        let (table, until) = (&cleaned.table, timestamp_ago(self.context.cleanup.after));
+        let table = &cleaned.table;
+        let until = timestamp_ago(self.context.cleanup.after);
         let Some(postgres) = connection.as_postgres() else {
             return Ok(());
         };
@@ -87,10 +88,8 @@ impl OutboxCleaner {
             .as_postgres()
             .filter(|_| partition.attachment != PartitionAttachment::Detached)
         {
-            let (begun, detached) = (
-                Instant::now(),
-                postgres.detach_partition(&cleaned.table, partition).await,
-            );
+            let begun = Instant::now();
+            let detached = postgres.detach_partition(&cleaned.table, partition).await;
             self.waited += begun.elapsed();
             detached?;
             tracing::info!(partition = name, "old partition detached");

@@ -88,7 +88,8 @@ async fn check_table_for_cleanup(
     cleanup: &CleanupConfig,
     findings: &mut Vec<Finding>,
 ) -> Result<(), SourceError> {
-    let (table, until) = (&cleaned.table, timestamp_ago(cleanup.after));
+    let table = &cleaned.table;
+    let until = timestamp_ago(cleanup.after);
     let mut by = match &cleaned.time {
         Some(time) => format!(" by `{}`", table.table.columns[time.at].name),
         None if cleanup.after.is_zero() => String::new(),

@@ -30,7 +30,8 @@ impl FingerprintColumns {
         fields: &OutboxFields,
         is_known: impl Fn(usize) -> bool,
     ) -> Self {
-        let (mut key, mut content) = (Vec::new(), Vec::new());
+        let mut key = Vec::new();
+        let mut content = Vec::new();
         for (at, column) in table
             .columns
             .iter()
@@ -131,9 +132,8 @@ impl RowFingerprinter {
                 batch: 0,
             }
         });
-        let (mut columns, is_known) = (known.columns.as_ref()?, |at| {
-            !matches!(row.values.get(at), Some(CellValue::Absent))
-        });
+        let mut columns = known.columns.as_ref()?;
+        let is_known = |at| !matches!(row.values.get(at), Some(CellValue::Absent));
         let fewer;
         if !columns.content.iter().copied().all(is_known) {
             fewer = FingerprintColumns::choose_for_new_fingerprints(table, &self.fields, is_known);

@@ -176,7 +176,8 @@ impl ReplayedRowsFile {
         let mut compare = |file: Option<&Connection>| {
             let mut find = file.map(|file| file.prepare(FIND)).transpose()?;
             rows.retain(|row| {
-                let (table, (checksum, key)) = (&*row.table.table.name, row.print.checksum_and_key());
+                let table = &*row.table.table.name;
+                let (checksum, key) = row.print.checksum_and_key();
                 let RowDigest(digest) = row.print.digest(table);
                 let lacks_row = |sink: &ReplayedSink| match find.as_mut().filter(|_| sink.are_schemas_confirmed) {
                     Some(find) => Ok(!find.exists(params![sink.settings_checksum, digest, table, key, checksum])?),

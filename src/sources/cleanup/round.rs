@@ -101,7 +101,9 @@ impl OutboxCleaner {
         due: Vec<NoteId>,
     ) -> Result<bool, SourceError> {
         let limit = (self.context.rows_per_second as usize * ROUND_SECONDS).min(MOST_ROWS);
-        let (mut due, mut visits, mut rows) = (due.into_iter(), Vec::new(), 0);
+        let mut due = due.into_iter();
+        let mut visits = Vec::new();
+        let mut rows = 0;
         while rows < limit
             && let Some(id) = due.next()
         {
@@ -251,9 +253,12 @@ impl OutboxCleaner {
                 return Ok(());
             }
         }
-        let (after, times) = (self.context.cleanup.after, section.times);
-        let (now_us, old_us) = (Timestamp::now().as_microsecond(), timestamp_ago(after).as_microsecond());
-        let (mut unseen, mut rows) = (HashSet::<RowFingerprint>::from_iter(prints), Vec::new());
+        let after = self.context.cleanup.after;
+        let times = section.times;
+        let now_us = Timestamp::now().as_microsecond();
+        let old_us = timestamp_ago(after).as_microsecond();
+        let mut unseen = HashSet::<RowFingerprint>::from_iter(prints);
+        let mut rows = Vec::new();
         for row in found.into_iter().filter(|row| unseen.remove(&row.print)) {
             let time_us = row.time_us.unwrap_or(times.committed_us);
             if time_us <= old_us || after.is_zero() {

@@ -142,10 +142,8 @@ impl TableToClean {
             ScanPosition::After(key) => Some(self.table.after_key_condition(&self.table.key, key)),
             ScanPosition::Ended => return Ok(None),
         };
-        let (wanted, order) = (
-            join_with_and([Some(condition.to_owned()), after]),
-            self.table.order_by_sql(&self.table.key),
-        );
+        let wanted = join_with_and([Some(condition.to_owned()), after]);
+        let order = self.table.order_by_sql(&self.table.key);
         let clauses = format!("{wanted} ORDER BY {order} LIMIT {PAGE_ROWS}");
         let (rows, last) = self.select_rows(connection, &self.prints, &clauses).await?;
         *scan = match rows.len() {
@@ -171,7 +169,8 @@ impl TableToClean {
             "{} WHERE {clauses}",
             table.select_sql(&read, &[&self.row_version_sql(columns)])
         );
-        let (mut rows, mut values) = (Vec::new(), vec![CellValue::Absent; table.columns.len()]);
+        let mut rows = Vec::new();
+        let mut values = vec![CellValue::Absent; table.columns.len()];
         let mut found = |mut cells: QueryRow| {
             let version = table.parse_number(cells.pop().flatten())?;
             table.fill_row(&mut values, &read, cells)?;
@@ -199,7 +198,8 @@ impl TableToClean {
         rows_per_second: u32,
     ) -> Result<DeletedBatch, SourceError> {
         let next = Instant::now() + Duration::from_secs_f64(rows.len() as f64 / f64::from(rows_per_second));
-        let (mut parts, mut deleted) = (vec![rows], DeletedBatch::default());
+        let mut parts = vec![rows];
+        let mut deleted = DeletedBatch::default();
         for _ in 0..MOST_ATTEMPTS {
             let Some(part) = parts.pop() else { break };
             let mut versions: Vec<String> = part.iter().map(|row| row.version.to_string()).collect();

@@ -134,10 +134,8 @@ impl RowsNotMarkedDelivered {
     }
 
     pub(super) async fn exclude_delivered_rows(&mut self, context: &mut CleanupContext) -> Result<(), TableError> {
-        let (ids, latest_us) = (
-            context.notes.flush_and_list_ids().await.map_err(TableError::Notes)?,
-            self.latest_us,
-        );
+        let ids = context.notes.flush_and_list_ids().await.map_err(TableError::Notes)?;
+        let latest_us = self.latest_us;
         for id in ids.into_iter().take_while(|id| id.earliest_row_time_us() <= latest_us) {
             for section in context.read_delivered_rows_with_valid_schemas(id).await?.sections {
                 let Some(at) = table_index(&self.tables, &section.table.name) else {
@@ -152,8 +150,8 @@ impl RowsNotMarkedDelivered {
                 let statement = "UPDATE rows SET is_filtered = 1 WHERE outbox = ?1 AND key = ?2 AND checksum = ?3";
                 for print in section.filtered_fingerprints() {
                     self.noted[at] += 1;
-                    let ((checksum, key), mut mark) =
-                        (print.checksum_and_key(), self.database.prepare_cached(statement)?);
+                    let (checksum, key) = print.checksum_and_key();
+                    let mut mark = self.database.prepare_cached(statement)?;
                     mark.execute(params![at as i64, key, checksum])?;
                 }
             }

@@ -95,10 +95,8 @@ pub(crate) async fn find_replayable_log(
 ) -> Result<ReplayableLog, SourceError> {
     match source {
         SourceConfig::Postgres(config) => {
-            let (keep, now_us) = (
-                config.replay_keep.unwrap_or_default(),
-                Timestamp::now().as_microsecond(),
-            );
+            let keep = config.replay_keep.unwrap_or_default();
+            let now_us = Timestamp::now().as_microsecond();
             let span = RetentionWindow::from_previous_and_retention_time(
                 checkpoint
                     .reader_identity()

@@ -13,7 +13,9 @@ pub(crate) fn position_display_fields(position: &Position) -> Vec<(&'static str,
 fn postgres_display_fields(position: &PostgresPosition) -> Vec<(&'static str, String)> {
     let mut lines = vec![("done up to", position.base.to_string())];
     if let Some(partial) = &position.partial {
-        let (change, index, commit) = (partial.change, partial.index, partial.commit);
+        let change = partial.change;
+        let index = partial.index;
+        let commit = partial.commit;
         let text = format!("up to the change at {change}, number {index}, of the transaction that commits at {commit}");
         lines.push(("in progress", text));
     }
@@ -30,7 +32,8 @@ fn postgres_display_fields(position: &PostgresPosition) -> Vec<(&'static str, St
 }
 
 fn mysql_display_fields(position: &MysqlPosition) -> Vec<(&'static str, String)> {
-    let (nothing, place) = ("nothing".to_owned(), position.place.to_string());
+    let nothing = "nothing".to_owned();
+    let place = position.place.to_string();
     let mut lines = match &position.base {
         MysqlBase::Gtids(set) if set.is_empty() => vec![("done", nothing), ("location", place)],
         MysqlBase::Gtids(set) => vec![("done", set.to_string()), ("location", place)],

@@ -92,7 +92,8 @@ impl SourceFactory {
         refused: Option<String>,
         log: &mut LogChannel,
     ) -> Result<(), SourceError> {
-        let (identity, report) = (Arc::clone(&self.identity), self.report.clone());
+        let identity = Arc::clone(&self.identity);
+        let report = self.report.clone();
         match &self.database {
             SourceDatabase::Postgres(config) => {
                 let source = PostgresSource::new(Arc::clone(config), identity, options, report);

@@ -25,7 +25,8 @@ pub(super) fn unpack_masstransit_row(
     if row.optional_bytes("OutboxId").is_none_or(Bytes::is_empty) {
         return Ok(None);
     }
-    let (envelope, malformed) = (row.required_text("Body")?, LayoutError::Malformed("Body"));
+    let envelope = row.required_text("Body")?;
+    let malformed = LayoutError::Malformed("Body");
     let types = raw_json_member(envelope, "messageType").ok_or(malformed)?;
     let types: Vec<String> = serde_json::from_str(types).map_err(|_| malformed)?;
     let urn = types.first().ok_or(malformed)?;
@@ -164,7 +165,8 @@ pub(super) fn unpack_nservicebus_row(row: LibraryRow<'_>) -> Result<Vec<LibraryM
 
 /// A row of `published`.
 pub(super) fn unpack_cap_row(row: LibraryRow<'_>) -> Result<LibraryMessage, LayoutError> {
-    let (id, content) = (row.required_text("Id")?, row.required_text("Content")?);
+    let id = row.required_text("Id")?;
+    let content = row.required_text("Content")?;
     let headers = raw_json_member(content, "Headers").ok_or(LayoutError::Malformed("Content"))?;
     let headers = self::parse_headers(headers, "Content")?;
     // CAP's Kafka transport sends no bytes for a null.

@@ -14,7 +14,8 @@ pub(super) fn unpack_eventuate_row(row: LibraryRow<'_>) -> Result<Option<Library
     if row.optional_text("published") == Some("1") {
         return Ok(None);
     }
-    let (id, headers) = (row.required_text("id")?, row.headers("headers")?);
+    let id = row.required_text("id")?;
+    let headers = row.headers("headers")?;
     Ok(Some(LibraryMessage {
         id: id.to_owned(),
         topic: row.required_text("destination")?.to_owned(),

@@ -141,7 +141,8 @@ impl LayoutUnpacker {
             }
         };
         self.may_warn &= messages.is_empty();
-        let (count, before) = (messages.len(), (messages.len() > 1).then(before).flatten());
+        let count = messages.len();
+        let before = (messages.len() > 1).then(before).flatten();
         let events = messages.into_iter().zip(1..).map(|(message, number)| ChangeEvent {
             position: match &before {
                 Some(before) if (number as usize) < count => EventPosition::Part(Arc::new(RowMessagePosition {

@@ -226,7 +226,8 @@ impl MysqlSource {
         refused: Option<&MysqlError>,
         log: &mut LogChannel,
     ) -> Result<(MysqlConnection, RecoveryOverride, Scope, BTreeMap<String, String>), SourceError> {
-        let (identity, recovery) = (self.identity.as_ref(), self.options.recovery);
+        let identity = self.identity.as_ref();
+        let recovery = self.options.recovery;
         let mut locked = Box::pin(start::session::connect_and_lock(&self.config, identity, recovery, log)).await?;
         if !log.is_start_position_known() {
             log.source_status.set_starting();
@@ -253,7 +254,8 @@ impl MysqlSource {
             Ok(admitted) => admitted?,
             Err(lost) => return Err(SourceError::TakenOver(Box::new(lost.into()))),
         };
-        let (recovery, mut skipped) = (approved_start.recovery, None);
+        let recovery = approved_start.recovery;
+        let mut skipped = None;
         match earlier {
             EarlierRun::None => {}
             EarlierRun::Skipped { gap } => skipped = Some(gap),

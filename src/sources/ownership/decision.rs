@@ -157,7 +157,8 @@ fn check_earlier_run_is_same_pipeline(
 ) -> Result<(), Box<OwnershipError>> {
     let place = earlier.location_text();
     if let Some((saved, own)) = saved.conflicting_default_databases(own) {
-        let (saved, own) = (saved.to_owned(), own.to_owned());
+        let saved = saved.to_owned();
+        let own = own.to_owned();
         return Err(Box::new(OwnershipError::OtherDsnDatabase { place, saved, own }));
     }
     let has_shared_events = saved.selected.overlaps(&own.selected);

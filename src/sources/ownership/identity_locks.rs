@@ -102,10 +102,8 @@ impl IdentityLocks {
 
     /// Adds the locks that tell the same pipeline from a similar one.
     pub(in crate::sources) fn with_pattern_and_destination_locks(self, name: &str, file: &PipelineFileFacts) -> Self {
-        let (scope, database) = (
-            &file.selected,
-            file.database_for_unqualified_patterns().unwrap_or_default(),
-        );
+        let scope = &file.selected;
+        let database = file.database_for_unqualified_patterns().unwrap_or_default();
         let patterns = scope.prefixes.iter().chain(&scope.outboxes).chain(&scope.tables);
         let details: [BTreeSet<i64>; 2] = [
             patterns

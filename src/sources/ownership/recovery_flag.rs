@@ -42,7 +42,8 @@ impl RecoveryFlagHistory {
 
     /// Returns whether the flag takes effect, and the record of the flags after this start.
     pub(super) fn evaluate_recovery_flag(self, given: Option<GivenFlag>) -> (bool, RecoveryFlagUsage) {
-        let (count, next) = (self.use_count(), self.use_count().saturating_add(1));
+        let count = self.use_count();
+        let next = self.use_count().saturating_add(1);
         let applies = given.is_some_and(|given| match given.number {
             Some(number) => number == next,
             None => !self.is_still_set(given.flag),

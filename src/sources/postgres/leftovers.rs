@@ -91,7 +91,8 @@ pub(crate) async fn has_publication_changed(
     config: &PostgresSourceConfig,
     saved: &ReaderIdentity,
 ) -> Result<bool, PostgresError> {
-    let (server, selector) = (connect(config).await?, ChangeSelector::for_postgres(config));
+    let server = connect(config).await?;
+    let selector = ChangeSelector::for_postgres(config);
     let coverage = PublicationCoverage::read(&server.control, config, &selector).await?;
     let revision = saved.file.slot.as_ref().and_then(|slot| slot.revision);
     Ok(coverage

@@ -71,7 +71,9 @@ impl TimeRange {
             .unit
             .map_or(TimeUnit::GUESSED.to_vec(), |unit| vec![(unit, 0..i64::MAX)]);
         let ranges = units.into_iter().map(|(unit, counts)| {
-            let (nanos, least, past) = (unit.nanos(), i128::from(counts.start), i128::from(counts.end));
+            let nanos = unit.nanos();
+            let least = i128::from(counts.start);
+            let past = i128::from(counts.end);
             let since = self
                 .since
                 .map_or(least, |since| least.max(since.as_nanosecond() / nanos));
@@ -163,7 +165,8 @@ impl TableDescription {
         // MySQL and MariaDB use no index range for a comparison of whole rows.
         let pairs = order.iter().zip(values).rev();
         pairs.fold(String::new(), |later, (at, value)| {
-            let (name, value) = (&self.columns[*at].quoted, self.sql_literal(*at, value));
+            let name = &self.columns[*at].quoted;
+            let value = self.sql_literal(*at, value);
             if later.is_empty() {
                 format!("{name} > {value}")
             } else {

@@ -83,7 +83,8 @@ impl<'f> TestLog<'f> {
             more_follows: false,
         };
         let source = &self.file.pipeline.source;
-        let (bytes, limit) = (change.byte_len() as u64, source.max_message_bytes());
+        let bytes = change.byte_len() as u64;
+        let limit = source.max_message_bytes();
         match selection {
             Err(reason) => batch.skipped.add(reason, 1),
             Ok(selection) => batch.events.push(ChangeEvent {
@@ -143,7 +144,8 @@ impl<'f> TestLog<'f> {
                     .get(row.table.as_str())
                     .ok_or_else(unknown)?
                     .build_change(row)?;
-                let (schema, name) = (&change.table.schema, &change.table.name);
+                let schema = &change.table.schema;
+                let name = &change.table.name;
                 let selection = match self.selector.table_role(schema, name) {
                     None => Err(SkipReason::UnlistedTable),
                     Some(SelectedAs::Table) => Ok(SelectedAs::Table),

@@ -33,7 +33,8 @@ pub(super) fn format_decimal(text: &str, scale: Option<usize>) -> Option<String>
     };
     let (whole, fraction) = digits.split_at(point);
     let scale = scale.unwrap_or(fraction.len());
-    let (whole, fraction) = (whole.trim_start_matches('0'), fraction.trim_end_matches('0'));
+    let whole = whole.trim_start_matches('0');
+    let fraction = fraction.trim_end_matches('0');
     let padding = "0".repeat(scale.checked_sub(fraction.len())?);
     let is_zero = whole.is_empty() && fraction.is_empty();
     let sign = if text.starts_with('-') && !is_zero { "-" } else { "" };

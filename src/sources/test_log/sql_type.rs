@@ -45,7 +45,8 @@ impl SqlType {
     /// Reads a type as in CREATE TABLE, such as `timestamp(3) with time zone`.
     pub(super) fn parse(written: &str, database: DatabaseKind) -> Option<Self> {
         let SqlTypeName { name, size, scale, .. } = SqlTypeName::parse(written)?;
-        let (size, scale) = (size.map(usize::from), scale.map(usize::from));
+        let size = size.map(usize::from);
+        let scale = scale.map(usize::from);
         let time = |kind| Self::Time {
             kind,
             digits: size.unwrap_or(if database == Postgres { 6 } else { 0 }).min(6),

@@ -31,7 +31,8 @@ impl DeclaredTable {
             .or(default_schema.map(|schema| (schema, full_name)))
             .ok_or("the table has no database: write `DATABASE.TABLE`, or set the key `database`")?;
         let keyed = !written.primary_key.is_empty();
-        let (mut columns, mut types) = (Vec::new(), Vec::new());
+        let mut columns = Vec::new();
+        let mut types = Vec::new();
         for (name, type_name) in &written.columns {
             let sql_type = SqlType::parse(type_name, database).ok_or_else(|| {
                 format!(
@@ -81,7 +82,8 @@ impl DeclaredTable {
             Operation::Delete => (Some(self.logged_part_of_old_row(&row)), None),
             Operation::Truncate => (None, None),
             Operation::Update => {
-                let (old, new) = (self.logged_part_of_old_row(&row), self.with_cells(row, &written.set)?);
+                let old = self.logged_part_of_old_row(&row);
+                let new = self.with_cells(row, &written.set)?;
                 // PostgreSQL logs the old key only if it has changed.
                 let is_logged = self.logs_whole_old_rows || old != self.logged_part_of_old_row(&new);
                 (is_logged.then_some(old), Some(new))

@@ -182,7 +182,8 @@ impl FanOut {
                 Some(wait)
             })
             .collect();
-        let (mut ready, mut gone) = (0, 0);
+        let mut ready = 0;
+        let mut gone = 0;
         poll_fn(|context| {
             for slot in &mut waits {
                 if let Some(Poll::Ready(has_room)) = slot.as_mut().map(|wait| wait.as_mut().poll(context)) {

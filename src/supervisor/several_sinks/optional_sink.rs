@@ -119,7 +119,8 @@ impl<P: PartsFactory> OptionalSink<P> {
             }
             None => {}
         }
-        let (sink_index, search_state) = (self.sink_index, self.search_state.unwrap_or(self.first_search));
+        let sink_index = self.sink_index;
+        let search_state = self.search_state.unwrap_or(self.first_search);
         OptionalSinkEnd {
             sink_index,
             error,

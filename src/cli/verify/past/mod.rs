@@ -45,7 +45,8 @@ pub(super) async fn verify_past_time_range(
     pipeline: &Pipeline,
 ) -> Result<VerifyVerdict, VerifyError> {
     let (events, mut gaps) = select_events_to_verify(arguments, &file.pipeline).await?;
-    let (times, checkpoint) = (events.times, events.published.clone());
+    let times = events.times;
+    let checkpoint = events.published.clone();
     let is_from_rows = matches!(events.origin, ReplayOrigin::Rows { .. });
     let letters = DeadLetterIndex::read(&file.pipeline, pipeline.sink.id(), arguments.pipeline.state_dir()).await;
     let letters = letters.map_err(Box::new)?;
@@ -66,7 +67,8 @@ pub(super) async fn verify_past_time_range(
             .take(arguments.limit),
     );
 
-    let (mut missing, mut printed) = (Vec::new(), Ok(()));
+    let mut missing = Vec::new();
+    let mut printed = Ok(());
     let take_missing = |id| {
         if arguments.missing_ids && printed.is_ok() {
             printed = print_lines(&[id]);
@@ -142,7 +144,8 @@ async fn select_events_to_verify(
     arguments: &VerifyArguments,
     pipeline: &Pipeline,
 ) -> Result<(PastEventSelection, RangeCoverageGaps), VerifyError> {
-    let (selection, source) = (&arguments.selection, &pipeline.source);
+    let selection = &arguments.selection;
+    let source = &pipeline.source;
     let needs_log = selection
         .from
         .map_or(!source.selects_outbox_tables(), |from| from == ReplayFrom::Log);

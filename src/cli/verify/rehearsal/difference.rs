@@ -116,7 +116,8 @@ fn headers_by_name(record: &Record) -> BTreeMap<&str, Vec<Option<&[u8]>>> {
 
 fn compare_headers(built: &Record, found: &Record) -> Vec<RecordDifference> {
     const NAMES: &str = "`header_names`, `additional_headers` or `fixed_headers`";
-    let (built, found) = (headers_by_name(built), headers_by_name(found));
+    let built = headers_by_name(built);
+    let found = headers_by_name(found);
     let mut differences = Vec::new();
     for name in built
         .keys()

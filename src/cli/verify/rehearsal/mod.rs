@@ -78,7 +78,8 @@ pub(super) async fn compare_live_with_other_relay(
     arguments: &VerifyArguments,
     pipeline: &Pipeline,
 ) -> Result<VerifyVerdict, VerifyError> {
-    let (options, report) = (&arguments.rehearsal, RehearsalReport::new(arguments.show_values));
+    let options = &arguments.rehearsal;
+    let report = RehearsalReport::new(arguments.show_values);
     let mut rehearsal = LiveComparison {
         options,
         target: TargetReader::connect(pipeline, ReadPurpose::Following).await?,
@@ -120,7 +121,8 @@ pub(super) async fn compare_live_with_other_relay(
 
 impl LiveComparison<'_> {
     async fn compare_live_events(&mut self, scan: &mut EventScan, stop: &CancellationToken) -> Result<(), VerifyError> {
-        let (mut started_at, mut target_read_at) = (None::<Instant>, Instant::now());
+        let mut started_at = None::<Instant>;
+        let mut target_read_at = Instant::now();
         let called_at = Instant::now();
         while let Some(events) = scan.next_events().await? {
             if started_at.is_none() && scan.has_started() {

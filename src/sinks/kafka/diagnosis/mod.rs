@@ -86,7 +86,8 @@ pub(super) async fn watch_for_stalls(
                     .filter(|bytes| *bytes > 0 && looks >= SUSPECT_AFTER),
             })
         };
-        let (config, admin) = (Arc::clone(&config), admin.clone());
+        let config = Arc::clone(&config);
+        let admin = admin.clone();
         let found = tokio::task::spawn_blocking(move || diagnose_wait_cause(&config, &admin, stall.as_ref())).await;
         let Some(producer) = producer.upgrade() else { return };
         match found {

@@ -85,8 +85,10 @@ pub(crate) fn fetch_cluster_metadata(
         .create_with_context(watch)
         .map_err(|error| UnreachableReason::NoAnswer(producer_creation_error(&error, kafka).to_string()))?;
     let client = TokenRenewingClient::new(client, kafka);
-    let (reports, watch) = (NativeQueue::main_queue_of(client.client()), client.context());
-    let (deadline, mut limit) = (Instant::now() + patience, FIRST_ATTEMPT);
+    let reports = NativeQueue::main_queue_of(client.client());
+    let watch = client.context();
+    let deadline = Instant::now() + patience;
+    let mut limit = FIRST_ATTEMPT;
     while !limit.is_zero() {
         if let Ok(metadata) = client.client().fetch_metadata(None, limit) {
             let advertised = metadata.brokers().iter();

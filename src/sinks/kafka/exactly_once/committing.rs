@@ -205,7 +205,8 @@ impl KafkaTransactionState {
     /// Retries a call on a blocking thread until its outcome is known. If the call succeeds, begins the next
     /// transaction.
     fn spawn_transaction_call(&mut self, call: TransactionCall, producer: &SharedProducer, patience: Option<Duration>) {
-        let (producer, is_over) = (Arc::clone(producer), Arc::clone(&self.is_over));
+        let producer = Arc::clone(producer);
+        let is_over = Arc::clone(&self.is_over);
         let id = self.transactional_id.clone();
         let task = tokio::task::spawn_blocking(move || {
             let context = producer.context();

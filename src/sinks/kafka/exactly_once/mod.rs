@@ -47,7 +47,8 @@ impl KafkaSink {
         // Check the checkpoint topic before fencing: an instance without access must not stop an instance that works.
         let ready = self.wait_for_checkpoint_topic(&transactions.positions.topic);
         self.reports.await_while_handling_reports(ready).await?;
-        let (producer, topic) = (Arc::clone(&self.producer), transactions.positions.topic.name.clone());
+        let producer = Arc::clone(&self.producer);
+        let topic = transactions.positions.topic.name.clone();
         let connected = tokio::task::spawn_blocking(move || {
             repeat_until_advertised_broker_answers(|limit| {
                 producer
@@ -70,7 +71,8 @@ impl KafkaSink {
     async fn wait_for_checkpoint_topic(&self, topic: &CheckpointTopic) -> Result<(), DeliveryError> {
         let context = self.producer.context();
         loop {
-            let (admin, wanted) = (self.admin.clone(), topic.clone());
+            let admin = self.admin.clone();
+            let wanted = topic.clone();
             let looked = tokio::task::spawn_blocking(move || {
                 let admin = admin.reuse_or_create_client()?;
                 ensure_checkpoint_topic(&admin, &wanted).map(|()| admin.provider())

@@ -77,7 +77,8 @@ pub(super) struct ExtraProducers {
 
 impl ExtraProducers {
     pub(super) fn new(parts: ExtraProducerParts) -> Self {
-        let (kafka, now) = (&parts.settings.config, Instant::now());
+        let kafka = &parts.settings.config;
+        let now = Instant::now();
         let idle_ms = configured_client_property(kafka, &["connections.max.idle.ms"]).and_then(|ms| ms.parse().ok());
         Self {
             threads: kafka.memory.with_shared_cache(|ThreadBudget(left)| Arc::clone(left)),
@@ -99,7 +100,8 @@ impl ExtraProducers {
     /// Chooses the connection for a partition's next group. The partition must have nothing in flight. Must be called
     /// within a runtime.
     pub(super) fn choose_connection(&mut self, topic: &Arc<str>, range: ProducerRange, last: Connection) -> Connection {
-        let (connection, now) = (self.loads.add_group(last, range, self.in_use), Instant::now());
+        let connection = self.loads.add_group(last, range, self.in_use);
+        let now = Instant::now();
         self.demand
             .note_groups_at_one_broker(self.loads.groups_at_broker_of(connection), now);
         let may_connect = self.connecting.is_none() && self.failed_at.is_none_or(|at| now - at >= CONNECT_AGAIN_AFTER);
@@ -156,7 +158,9 @@ impl ExtraProducers {
         let Ok(threads) = Arc::clone(&self.threads).try_acquire_many_owned(threads) else {
             return;
         };
-        let (parts, topic, (sender, connecting)) = (self.parts.clone(), Arc::clone(topic), oneshot::channel());
+        let parts = self.parts.clone();
+        let topic = Arc::clone(topic);
+        let (sender, connecting) = oneshot::channel();
         // If the sink has ended meanwhile, this thread closes the producer.
         tokio::task::spawn_blocking(move || drop(sender.send(ExtraProducer::connect(&parts, &topic, threads))));
         self.connecting = Some(connecting);
@@ -168,7 +172,8 @@ impl ExtraProducers {
         };
         self.connecting = None;
         let status = &self.parts.settings.status;
-        let (pipeline, sink) = (&status.name, &status.sink);
+        let pipeline = &status.name;
+        let sink = &status.sink;
         match result {
             Ok(producer) => {
                 self.producers.push(producer);

@@ -106,7 +106,8 @@ impl TopicLookup {
         let Some(wanted) = self.kafka.create_topics else {
             return Ok(false);
         };
-        let (client, name) = (self.producer.client(), &*self.needed);
+        let client = self.producer.client();
+        let name = &*self.needed;
         // A request for this topic's metadata would make the broker create it with its own defaults.
         let described = self
             .broker
@@ -205,7 +206,8 @@ impl TopicLookup {
         names.push(&self.needed);
         let settings = request_topic_settings(producer.client(), broker, &names);
         let request_limit = self.fetch_broker_settings(broker).request_limit;
-        let (shapes, mut settings) = (shapes.wait().unwrap_or_default(), settings.wait());
+        let shapes = shapes.wait().unwrap_or_default();
+        let mut settings = settings.wait();
         let mut limits = |name: &str, shape| {
             let answer = settings
                 .as_mut()

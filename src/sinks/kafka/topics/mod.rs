@@ -178,7 +178,8 @@ impl TopicCatalog {
     /// When waiting cannot help.
     pub(super) async fn wait_for_lookup(&mut self, producer: &SharedProducer) -> Result<(), DeliveryError> {
         if let Some(mut needed) = self.needed.take_if(|needed| needed.task.is_none()) {
-            let (lookup, delay) = (self.plan_topic_lookup(&needed, producer), needed.delay);
+            let lookup = self.plan_topic_lookup(&needed, producer);
+            let delay = needed.delay;
             needed.task = Some(tokio::task::spawn_blocking(move || {
                 std::thread::sleep(delay);
                 lookup.run()
@@ -215,7 +216,8 @@ impl TopicCatalog {
     }
 
     fn plan_topic_lookup(&mut self, needed: &NeededTopic, producer: &SharedProducer) -> TopicLookup {
-        let (now_ms, mut remembered) = (now_ms(), self.remembered.lock());
+        let now_ms = now_ms();
+        let mut remembered = self.remembered.lock();
         self.known.retain(|_, topic| !topic.is_unused_and_expired());
         let outdated = self
             .known
@@ -264,7 +266,8 @@ impl TopicCatalog {
         name: Arc<str>,
         answer: Result<TopicLimits, DeliveryError>,
     ) -> Result<(), DeliveryError> {
-        let (earlier, read_at) = (self.known.remove(&name), Instant::now());
+        let earlier = self.known.remove(&name);
+        let read_at = Instant::now();
         if let Some(KnownTopic {
             limits,
             writer: Some(_),

@@ -100,7 +100,8 @@ fn build_attributes<'a>(record: &'a Record, encoding: Option<&'static str>) -> V
         .collect();
     let mut further = Vec::new();
     for header in &record.headers {
-        let (name, value) = (&*header.name, header.value.as_deref().map(header_text));
+        let name = &*header.name;
+        let value = header.value.as_deref().map(header_text);
         let is_free = own.len() < MOST_ATTRIBUTES && own.iter().all(|(taken, _)| *taken != name);
         match value {
             Some(value) if is_free && is_valid_attribute_name(name) && !value.trim().is_empty() => {

@@ -76,10 +76,8 @@ pub(super) enum AwsErrorCause {
 
 impl AwsError {
     pub(super) fn cause(&self) -> AwsErrorCause {
-        let (code, message) = (
-            self.code.rsplit('.').next().unwrap_or_default(),
-            self.message.to_lowercase(),
-        );
+        let code = self.code.rsplit('.').next().unwrap_or_default();
+        let message = self.message.to_lowercase();
         let says = |words: &[&str]| words.iter().any(|word| message.contains(word));
         let is_of_key = self.code.to_lowercase().starts_with("kms");
         match (code.trim_end_matches("Exception"), self.status) {

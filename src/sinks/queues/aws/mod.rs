@@ -58,7 +58,8 @@ impl TargetClient for AwsSender {
             .records()
             .map(|record| AwsEntry::new(record, &self.config))
             .collect();
-        let (subject, count) = (self.describe_destination(topic), entries.len());
+        let subject = self.describe_destination(topic);
+        let count = entries.len();
         let sent = match self.refuse_bad_target_name_or_size(topic, &entries) {
             Some(verdict) => {
                 client.mark_connection_reusable();

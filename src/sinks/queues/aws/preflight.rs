@@ -14,7 +14,8 @@ pub(in crate::sinks::queues) async fn check_aws_sink(
     pipeline: &Pipeline,
     topics: &BTreeSet<String>,
 ) -> Result<Vec<Finding>, DeliveryError> {
-    let (client, sender) = (connect(config).await?, AwsSender::new(config));
+    let client = connect(config).await?;
+    let sender = AwsSender::new(config);
     let mut findings = Vec::new();
     for name in pipeline
         .dynamic_topic_patterns("FIELD")

@@ -27,7 +27,8 @@ impl TargetClient for CoreNatsClient {
             Ok(publisher) => publisher,
             Err(error) => return AttemptVerdicts::All(error.into()),
         };
-        let (is_run, mut verdicts) = (job.has_duplicate_keys(), Vec::<DeliveryVerdict>::new());
+        let is_run = job.has_duplicate_keys();
+        let mut verdicts = Vec::<DeliveryVerdict>::new();
         for record in job.records() {
             verdicts.push(match verdicts.last() {
                 Some(previous) if is_run && !previous.is_delivered() => DeliveryVerdict::Postponed { alone: false },

@@ -59,7 +59,8 @@ impl TargetClient for JetstreamClient {
             Ok(connection) => connection,
             Err(error) => return AttemptVerdicts::All(error.into()),
         };
-        let (mut answers, mut lookups) = (vec![None; job.items.len()], StreamLookups::new());
+        let mut answers = vec![None; job.items.len()];
+        let mut lookups = StreamLookups::new();
         let is_run = job.has_duplicate_keys();
         let publishing = async {
             if is_run {
@@ -265,7 +266,8 @@ impl JetstreamClient {
 
     /// Tells a subject without a stream from a stream that is only away, for example during an election.
     fn no_stream_verdict(&self, subject: &str, is_silent: bool, lookups: &StreamLookups<'_>) -> DeliveryVerdict {
-        let (name, limit) = (&self.name, self.attempt_timeout);
+        let name = &self.name;
+        let limit = self.attempt_timeout;
         let remedy = match lookups.get(subject) {
             Some(Ok(false)) => {
                 return DeliveryVerdict::retry_later(AttemptFailure::Missing, no_stream_error_text(name, subject));

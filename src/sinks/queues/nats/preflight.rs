@@ -21,7 +21,8 @@ pub(in crate::sinks::queues) async fn check_nats_sink(
     topics: &BTreeSet<String>,
 ) -> Result<Vec<Finding>, DeliveryError> {
     let mut connection = NatsConnection::connect(config).await?;
-    let (name, server) = (format!("NATS {}", config.servers), connection.client.server_info());
+    let name = format!("NATS {}", config.servers);
+    let server = connection.client.server_info();
     let text = format!(
         "version {}; a message may have {} bytes",
         server.version, server.max_payload
@@ -135,10 +136,8 @@ fn check_stream_settings(about: &str, stream: &StreamSettings) -> Vec<Finding> {
     if stream.sealed {
         return vec![Finding::bad(about, "is sealed. Remedy: replace it by a new stream")];
     }
-    let (age, window) = (
-        Duration::from_nanos(stream.max_age),
-        Duration::from_nanos(stream.duplicate_window),
-    );
+    let age = Duration::from_nanos(stream.max_age);
+    let window = Duration::from_nanos(stream.duplicate_window);
     let expiry =
         format!("deletes a message after {age:?}, read or not. Remedy: keep `max_age` above any outage of a consumer");
     let risks = [

@@ -99,7 +99,8 @@ impl RabbitmqClient {
         if !job.is_retry() {
             return self.publish_records_and_await_confirms(connection, &all).await;
         }
-        let (mut verdicts, mut size) = (vec![None; all.len()], 1_usize);
+        let mut verdicts = vec![None; all.len()];
+        let mut size = 1_usize;
         loop {
             let is_next = |at: &usize| verdicts[*at].is_none() && !self.lock_topic_probes().must_delay_retry(all[*at]);
             let (places, part): (Vec<usize>, Vec<&Record>) = (0..all.len())

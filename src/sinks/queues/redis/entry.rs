@@ -17,7 +17,8 @@ pub(super) fn stream_key(config: &RedisConfig, topic: &str) -> String {
 }
 
 pub(super) fn push_xadd_command(commands: &mut PackedCommands, config: &RedisConfig, record: &Record) {
-    let (key, value) = (record.key.as_deref(), record.value.as_deref());
+    let key = record.key.as_deref();
+    let value = record.value.as_deref();
     let headers = record.headers.iter();
     let headers = headers.filter_map(|header| Some((&*header.name, header.value.as_deref()?)));
     let fields = match config.entry {

@@ -16,7 +16,8 @@ pub(in crate::sinks::queues) async fn check_redis_sink(
     topics: &BTreeSet<String>,
 ) -> Result<Vec<Finding>, DeliveryError> {
     let nodes = RedisNodes::new(config.clone());
-    let (mut findings, mut seen) = (Vec::new(), Vec::<RangeInclusive<u16>>::new());
+    let mut findings = Vec::new();
+    let mut seen = Vec::<RangeInclusive<u16>>::new();
     // An event can name any stream, so made-up names lead to the other primaries of a cluster.
     for topic in topics
         .iter()

@@ -141,7 +141,8 @@ impl RedisStreamsClient {
         primary: &mut PrimaryConnection,
         job: &DeliveryJob,
     ) -> Result<AttemptVerdicts, RedisFailure> {
-        let (config, connection) = (&self.nodes.config, &mut primary.connection);
+        let config = &self.nodes.config;
+        let connection = &mut primary.connection;
         // The limit is never below the size of a batch, so a record that is too large is alone.
         if let Err(error) = job
             .records()

@@ -213,7 +213,8 @@ impl Sink for RedisExactlyOnceSink {
 impl ExactlyOnce for RedisExactlyOnceSink {
     fn fence_older_instances(&mut self) -> FenceFuture<'_> {
         Box::pin(async move {
-            let (parts, acks) = (Arc::clone(&self.parts), self.acks.clone());
+            let parts = Arc::clone(&self.parts);
+            let acks = self.acks.clone();
             let (writer, size_limit) = RedisWriter::connect(parts, self.dead_letters.take(), acks).await?;
             #[expect(clippy::disallowed_methods, reason = "the size of one transaction bounds this queue")]
             let (requests, taken) = mpsc::unbounded_channel();

@@ -191,7 +191,8 @@ impl RedisWriter {
         self.parts.streams_to_trim.remember_topics(&commit.topics);
         // A command that fails inside EXEC does not undo the others, so rule the known cause out first.
         self.check_keys_can_be_streams(&commit.topics).await?;
-        let (checkpoint, mut last) = (&self.parts.checkpoint, Pipeline::new());
+        let checkpoint = &self.parts.checkpoint;
+        let mut last = Pipeline::new();
         checkpoint.add_write_command(&mut last, Some(&commit.document));
         commit.entries.append_commands(&last);
         let entries = self.connection.queued_command_count() + commit.entries.count() - last.len();

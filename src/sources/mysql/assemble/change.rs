@@ -101,7 +101,9 @@ impl BinlogAssembler {
         rows: RowsEvent,
         first_index: u32,
     ) -> Result<(), MysqlError> {
-        let (name, plan, selection) = (&table.name, &table.plan, table.selection);
+        let name = &table.name;
+        let plan = &table.plan;
+        let selection = table.selection;
         let operation = rows_kind_to_operation(rows.head.kind);
         if selection == SelectedAs::Outbox && operation != Operation::Insert {
             return self.skip_or_emit_outbox_non_inserts(group, table, &rows);
@@ -184,7 +186,8 @@ impl BinlogAssembler {
         table: &TableWithPlan,
         rows: &RowsEvent,
     ) -> Result<(), MysqlError> {
-        let (name, plan) = (&table.name, &table.plan);
+        let name = &table.name;
+        let plan = &table.plan;
         let operation = rows_kind_to_operation(rows.head.kind);
         group.has_outbox_update |= operation == Operation::Update;
         if operation == Operation::Update && plan.may_have_custom_versioning_columns() {

@@ -398,10 +398,8 @@ pub(crate) fn table_patterns_to_sql_condition<'a>(patterns: impl IntoIterator<It
         .into_iter()
         .map(NamePattern::to_sql_like_patterns)
         .map(|(schema, name)| {
-            let (schema, name) = (
-                quote_literal(&schema.to_lowercase()),
-                quote_literal(&name.to_lowercase()),
-            );
+            let schema = quote_literal(&schema.to_lowercase());
+            let name = quote_literal(&name.to_lowercase());
             format!("LOWER(TABLE_SCHEMA) LIKE {schema} AND LOWER(TABLE_NAME) LIKE {name}")
         });
     conditions.collect::<Vec<_>>().join(" OR ")

@@ -217,15 +217,20 @@ impl ColumnNameResolver {
         from: BinlogCoordinates,
         until: LogCoordinates,
     ) -> Result<Option<Vec<UnresolvableRows>>, MysqlError> {
-        let (begin, mut scan) = (from.log_coordinates(), DdlScan::new(from));
+        let begin = from.log_coordinates();
+        let mut scan = DdlScan::new(from);
         self.extend_ddl_scan_until(&mut scan, until).await?;
         if scan.maps.len() >= super::scan::MAX_MAPS {
             return Ok(None);
         }
-        let (maps, statements, end) = (scan.maps.clone(), scan.statements.clone(), scan.end.clone());
+        let maps = scan.maps.clone();
+        let statements = scan.statements.clone();
+        let end = scan.end.clone();
         let counts: Vec<usize> = maps.iter().map(|map| scan.ddl_count_before(map)).collect();
         self.ahead = Some((begin, scan));
-        let (mut tables, mut applied, mut flawed) = (CheckpointTables::new(), 0, Vec::new());
+        let mut tables = CheckpointTables::new();
+        let mut applied = 0;
+        let mut flawed = Vec::new();
         for (index, (asked, count)) in maps.iter().zip(counts).enumerate() {
             statements
                 .iter()

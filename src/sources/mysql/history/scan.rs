@@ -50,7 +50,8 @@ impl DdlScan {
             ..DdlDialect::default()
         };
         let mut flavor = TableMapFlavor::MySql;
-        let (mut start, mut commit_time_us) = (self.end.clone(), 0);
+        let mut start = self.end.clone();
+        let mut commit_time_us = 0;
         while let Some((header, event)) = reader.next_event().await? {
             if let Some(transaction) = reader.transaction_started_by(&header, &event) {
                 if transaction.start.log_coordinates() >= until {
@@ -82,10 +83,8 @@ impl DdlScan {
                         .ok()
                         .filter(|(schema, name)| selector.table_role(schema, name).is_some());
                     let Some((schema, name)) = selected else { continue };
-                    let (table, id) = (
-                        fold_name_case(&format!("{schema}.{name}"), dialect.name_case),
-                        event.table_id,
-                    );
+                    let table = fold_name_case(&format!("{schema}.{name}"), dialect.name_case);
+                    let id = event.table_id;
                     if self
                         .last_maps
                         .get(&table)

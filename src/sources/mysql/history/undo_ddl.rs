@@ -125,7 +125,8 @@ impl InferredColumns {
             ..self.clone()
         };
         for (index, former) in self.all_columns().enumerate() {
-            let (mut former, mut is_loose) = (former.clone(), index >= self.ordered.len());
+            let mut former = former.clone();
+            let mut is_loose = index >= self.ordered.len();
             match clauses
                 .iter()
                 .find(|clause| column_produced_by_clause(clause).is_some_and(|(name, _)| former.column.is_named(name)))

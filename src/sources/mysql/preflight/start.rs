@@ -25,7 +25,8 @@ pub(super) async fn check_start_position(
     findings: &mut Vec<Finding>,
 ) -> Result<(), MysqlError> {
     let BinlogOwnershipCheck { identity, endpoint } = ownership_check;
-    let (mut from, recovery) = (beginning.from.as_ref(), RecoveryOverride::Nothing);
+    let mut from = beginning.from.as_ref();
+    let recovery = RecoveryOverride::Nothing;
     let admission = ownership_check
         .check_pipeline_may_start(from, beginning.marks.found.clone(), recovery)
         .await?;

@@ -271,8 +271,10 @@ async fn find_mismatch_by_position(
         },
     )
     .await?;
-    let (mut before, mut behind) = (None, None);
-    let (mut is_between, mut is_prepared) = (false, false);
+    let mut before = None;
+    let mut behind = None;
+    let mut is_between = false;
+    let mut is_prepared = false;
     while let Some((header, event)) = reader.next_event().await? {
         let is_behind = reader.place.log_coordinates() > place.log_coordinates();
         is_between |= reader.place == *place;

@@ -57,10 +57,8 @@ pub(crate) async fn find_binlog_file_at_time(
     // The rows of an XA transaction may be in any file before that of its commit.
     let runs_xa = crate::sources::mysql::connection::server::has_run_xa_transactions(&mut client).await?;
     client.close().await;
-    let (mut found, mut later) = (
-        facts.binlog_start(),
-        facts.files.get(1..).filter(|_| !runs_xa).unwrap_or_default(),
-    );
+    let mut found = facts.binlog_start();
+    let mut later = facts.files.get(1..).filter(|_| !runs_xa).unwrap_or_default();
     while let Some(middle) = later.get(later.len() / 2) {
         // A file's time has no fraction, so the file before it can have events of the same second.
         let begun = read_file_start_time(&endpoint, middle).await?;

@@ -321,7 +321,8 @@ impl BinlogStream {
         watched: &mut MonitorHandle,
         options: &BinlogStreamOptions,
     ) -> Result<BinlogSendOutcome, MysqlError> {
-        let (since, mut pause) = (Instant::now(), None);
+        let since = Instant::now();
+        let mut pause = None;
         while let Some(wait_point) = watched
             .semi_sync_wait_point()
             .filter(|_| !self.gate.is_batch_committed(&batch))
@@ -340,10 +341,8 @@ impl BinlogStream {
                     tracing::warn!("{reason}");
                 }
             }
-            let (has_gtids, read) = (
-                !self.assembler.uses_file_position(),
-                self.assembler.current_coordinates().log_coordinates(),
-            );
+            let has_gtids = !self.assembler.uses_file_position();
+            let read = self.assembler.current_coordinates().log_coordinates();
             let asking = Box::pin(async {
                 if let Some(pause) = pause {
                     sleep(pause).await;

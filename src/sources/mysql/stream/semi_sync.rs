@@ -201,7 +201,8 @@ impl SemiSyncCommitTracker {
                         .and_then(|count| count.parse::<u64>().ok())
                         .unwrap_or(0)
                 };
-                let (waiting, ended) = (count("wait_sessions"), count("yes_tx") + count("no_tx"));
+                let waiting = count("wait_sessions");
+                let ended = count("yes_tx") + count("no_tx");
                 let (place, enough) = *self.awaited.get_or_insert((read, ended + waiting));
                 if waiting == 0 || ended >= enough {
                     (self.committed, self.awaited) = (CommittedTransactions::Before(place), None);

@@ -21,7 +21,8 @@ impl MysqlTableConnection {
         table: &TableDescription,
     ) -> Result<Option<String>, MysqlError> {
         const ACTION: &str = "list the foreign keys that refer to an outbox";
-        let (schema, name) = (quote_literal(&table.table.schema), quote_literal(&table.table.name));
+        let schema = quote_literal(&table.table.schema);
+        let name = quote_literal(&table.table.name);
         let searched = match self.facts.flavor {
             Flavor::Mysql => "TRUE".to_owned(),
             Flavor::Mariadb => format!("TABLE_SCHEMA = {schema}"),
@@ -51,10 +52,8 @@ impl MysqlTableConnection {
     /// Locks the rows, and their entries in each unique index. An INSERT of the same value locks such an entry alone.
     async fn lock_rows_without_waiting(&mut self, table: &TableDescription, condition: &str) -> Result<(), MysqlError> {
         const ACTION: &str = "lock delivered rows";
-        let (name, index) = (
-            &table.quoted,
-            table.key_index.map(|index| format!("FORCE INDEX ({index})")),
-        );
+        let name = &table.quoted;
+        let index = table.key_index.map(|index| format!("FORCE INDEX ({index})"));
         let rows = format!("{name} {} WHERE {condition}", index.unwrap_or_default());
         self.client
             .query(ACTION, &format!("SELECT count(*) FROM {rows} FOR UPDATE NOWAIT"))

@@ -110,7 +110,8 @@ impl MysqlTableConnection {
     }
 
     pub(in crate::sources) async fn limit_query_time(&mut self, limit: Duration) -> Result<(), MysqlError> {
-        let (seconds, millis) = (limit.as_secs(), limit.as_millis());
+        let seconds = limit.as_secs();
+        let millis = limit.as_millis();
         let statement = format!(
             "SET SESSION lock_wait_timeout = {seconds} /*!50708 , max_execution_time = {millis} */ \
              /*M! , max_statement_time = {seconds} */"

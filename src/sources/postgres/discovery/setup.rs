@@ -95,7 +95,8 @@ impl PostgresDiscovery {
     ) -> Result<(), PostgresError> {
         let sql = "SELECT has_schema_privilege(n.oid, 'USAGE'), has_table_privilege(c.oid, 'SELECT'), row_security_active(c.oid) \
                    FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE nspname = $1 AND relname = $2";
-        let (schema, name) = (quote_identifier(&table.schema), quote_identifier(&table.name));
+        let schema = quote_identifier(&table.schema);
+        let name = quote_identifier(&table.name);
         for row in self
             .control
             .query_rows(ACTION, sql, &[&table.schema, &table.name])

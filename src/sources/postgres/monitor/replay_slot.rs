@@ -92,7 +92,8 @@ pub(crate) struct ReplaySlot {
 impl ReplaySlot {
     /// Advances the slot from time to time, while this instance reads the pipeline's slot. Never returns.
     pub(crate) async fn advance_periodically(self) {
-        let (pause, mut warned) = ((self.keep / 20).clamp(SHORTEST_PAUSE, LONGEST_PAUSE), None);
+        let pause = (self.keep / 20).clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
+        let mut warned = None;
         loop {
             if self.status.state() == State::Streaming {
                 self.advance_once(&mut warned).await;
@@ -137,7 +138,8 @@ impl ReplaySlot {
 
 /// Moves the slot up to the first transaction that is younger than `keep`, but not past the pipeline's slot.
 async fn advance_slot(control: &ControlConnection, slot: &ReplaySlot, published: Lsn) -> Result<(), PostgresError> {
-    let (config, name) = (&slot.config, slot.config.replay_slot_name());
+    let config = &slot.config;
+    let name = slot.config.replay_slot_name();
     if create_slot_if_missing_or_lost(control, config).await? {
         slot.status.record_replay_slot_created();
     }

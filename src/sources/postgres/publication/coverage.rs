@@ -427,19 +427,15 @@ impl<'a> PublicationCoverage<'a> {
             .filter_map(|(operation, is_there)| (!is_there).then_some(operation))
             .collect();
         if self.selector.selects_any_ordinary_table() && !left_out.is_empty() {
-            let (operations, statement) = (
-                left_out.join(", "),
-                self.add_published_operations_statement(found, &left_out),
-            );
+            let operations = left_out.join(", ");
+            let statement = self.add_published_operations_statement(found, &left_out);
             comparison.warnings.push(self.omitted_data_message(&format!(
                 "the operations {operations} of ordinary tables never arrive. Remedy: {ONCE}, then run {statement}"
             )));
         }
         if self.selector.needs_outbox_updates() && !found.updates {
-            let (name, statement) = (
-                &self.config.publication,
-                self.add_published_operations_statement(found, &["update"]),
-            );
+            let name = &self.config.publication;
+            let statement = self.add_published_operations_statement(found, &["update"]);
             comparison.warnings.push(format!(
                 "`on_update` has no effect, because publication `{name}` does not publish UPDATE. Remedy: {ONCE}, \
                  then run {statement}"
@@ -454,7 +450,8 @@ impl<'a> PublicationCoverage<'a> {
 
 /// The error for a relation whose rows never appear in the log; `None` for a normal table.
 fn unlogged_relation_error(relation: &TableFacts) -> Option<PostgresError> {
-    let (table, what) = (relation.name.quoted(), relation.unlogged.clone()?);
+    let table = relation.name.quoted();
+    let what = relation.unlogged.clone()?;
     let remedy = if what == UNLOGGED {
         format!("ALTER TABLE {table} SET LOGGED")
     } else {

@@ -124,7 +124,8 @@ pub(super) async fn check_publication(
     is_first_start: bool,
 ) -> Result<Vec<Finding>, PostgresError> {
     const SUBJECT: &str = "publication";
-    let (name, selector) = (&config.publication, ChangeSelector::for_postgres(config));
+    let name = &config.publication;
+    let selector = ChangeSelector::for_postgres(config);
     let coverage = PublicationCoverage::read(control, config, &selector).await?;
     let addable = coverage.addable_tables();
     let mut findings = vec![match (&coverage.publication, coverage.publication_error()) {

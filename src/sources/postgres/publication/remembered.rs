@@ -43,7 +43,8 @@ impl RememberedOutbox {
         }
         for row in control.query_rows(ACTION, SQL, &[&ids, &publication]).await? {
             let id = column_value(&row, 0, ACTION)?;
-            let (schema, name) = (column_value(&row, 1, ACTION)?, column_value(&row, 2, ACTION)?);
+            let schema = column_value(&row, 1, ACTION)?;
+            let name = column_value(&row, 2, ACTION)?;
             match tables.last_mut().filter(|table| table.id == id) {
                 Some(table) => table.selectable_as.push((schema, name)),
                 None => tables.push(Self {

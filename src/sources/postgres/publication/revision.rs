@@ -56,7 +56,8 @@ impl PublicationCatalogRows {
         let mut entries = Vec::new();
         for row in &rows {
             if let Some(id) = column_value(row, 2, ACTION)? {
-                let (member, schema) = (column_value(row, 3, ACTION)?, column_value(row, 4, ACTION)?);
+                let member = column_value(row, 3, ACTION)?;
+                let schema = column_value(row, 4, ACTION)?;
                 entries.push(PublicationEntry {
                     id,
                     member,
@@ -66,7 +67,8 @@ impl PublicationCatalogRows {
                 });
             }
         }
-        let (id, set_by) = (column_value(first, 0, ACTION)?, column_value(first, 1, ACTION)?);
+        let id = column_value(first, 0, ACTION)?;
+        let set_by = column_value(first, 1, ACTION)?;
         Ok(Some(Self { id, set_by, entries }))
     }
 }

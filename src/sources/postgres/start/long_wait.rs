@@ -63,7 +63,9 @@ impl StartStep {
         mut idle: IdleConnection<'_>,
         source_status: &SourceStatus,
     ) -> T {
-        let (mut work, mut patience, mut obstacle) = (pin!(work), PATIENCE, None);
+        let mut work = pin!(work);
+        let mut patience = PATIENCE;
+        let mut obstacle = None;
         loop {
             if let Ok(result) = timeout(patience, &mut work).await {
                 return result;

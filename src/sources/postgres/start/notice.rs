@@ -13,7 +13,8 @@ pub(crate) fn no_checkpoint_notice(
     slot: Option<&SlotFacts>,
     start: PostgresStart,
 ) -> Option<String> {
-    let (name, publication) = (&config.slot, &config.publication);
+    let name = &config.slot;
+    let publication = &config.publication;
     let Some(confirmed) = slot.and_then(|slot| slot.confirmed) else {
         return (!coverage.can_record_slot_reader()).then(|| {
             format!(

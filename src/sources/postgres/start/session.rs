@@ -116,7 +116,8 @@ impl StreamOpener<'_> {
             reached.slot = copy_slot(&reached.control, &mut client, original, &self.config.slot).await?;
         }
         reached.starter.identity_locks = Some(Arc::new(identity.identity_locks()));
-        let (ownership_check, recovery) = (self.slot_ownership_check(&reached), self.source.options.recovery);
+        let ownership_check = self.slot_ownership_check(&reached);
+        let recovery = self.source.options.recovery;
         let compare = |saved| async move {
             ownership_check
                 .check_ownership(Some(&saved), Vec::new(), recovery)
@@ -124,7 +125,8 @@ impl StreamOpener<'_> {
                 .map(drop)
         };
         identity.check_checkpoint_owner_once(log, compare).await?;
-        let (lock_first, has_checkpoint) = (!log.is_start_position_known(), identity.has_checkpoint(log));
+        let lock_first = !log.is_start_position_known();
+        let has_checkpoint = identity.has_checkpoint(log);
         let can_be_held = reached.slot.as_ref().is_some_and(|slot| {
             let kind = check_slot_kind(slot, self.start_settings(&reached, recovery));
             kind.is_ok() && slot.invalidation_cause().is_none()
@@ -191,7 +193,9 @@ impl StreamOpener<'_> {
     /// Whether a stream can start at the slot's own position. The server ends it at a row that is older than the
     /// publication.
     async fn is_slot_readable(&self, reached: &ConnectedServer) -> Result<bool, PostgresError> {
-        let (config, control, starter) = (self.config, &reached.control, &reached.starter);
+        let config = self.config;
+        let control = &reached.control;
+        let starter = &reached.starter;
         let connect = Box::pin(ReplicationClient::connect(&config.dsn, &starter.endpoint, &starter.tls));
         Ok(check_publication_predates_slot(control, connect, config, Lsn::ZERO)
             .await?
@@ -206,11 +210,9 @@ impl StreamOpener<'_> {
         log: &mut LogChannel,
     ) -> Result<PositionOrMarks, SourceError> {
         log.source_status.set_starting();
-        let (identity, slot, patience) = (
-            &self.source.identity,
-            &self.config.slot,
-            self.source.options.stall_timeout,
-        );
+        let identity = &self.source.identity;
+        let slot = &self.config.slot;
+        let patience = self.source.options.stall_timeout;
         let beginning =
             match slot_lock::await_start_position(identity, link, &mut reached.control, slot, patience, log).await {
                 // The slot's lock is lost, so the checkpoint can no longer be trusted.
@@ -238,10 +240,8 @@ impl StreamOpener<'_> {
         let admission = ownership_check
             .check_ownership(from.as_ref(), marks.found, self.source.options.recovery)
             .await?;
-        let (recovery, is_past_backfill) = (
-            admission.approved_start.recovery,
-            admission.approved_start.is_past_backfill(),
-        );
+        let recovery = admission.approved_start.recovery;
+        let is_past_backfill = admission.approved_start.is_past_backfill();
         let old_rows = self
             .backfill
             .as_ref()
@@ -475,7 +475,9 @@ impl StreamOpener<'_> {
         drop_first: bool,
         from: Lsn,
     ) -> Result<(ReplicationSocket, PostgresPosition), PostgresError> {
-        let (config, control, starter) = (self.config, &reached.control, &reached.starter);
+        let config = self.config;
+        let control = &reached.control;
+        let starter = &reached.starter;
         let mut client = match replication {
             ReplicationPhase::Asking { client, .. } => client,
             // The slot became unusable while we held it.
@@ -529,7 +531,8 @@ impl StreamOpener<'_> {
         coverage: &PublicationCoverage<'_>,
         position: &PostgresPosition,
     ) {
-        let (control, name) = (&reached.control, self.source.identity.name());
+        let control = &reached.control;
+        let name = self.source.identity.name();
         if let Some(read_by) = position.read_by.as_ref().filter(|_| coverage.may_alter_publication())
             && let Err(error) = readers::record_slot_reader(control, name, position.system_identifier, read_by).await
         {

@@ -58,10 +58,8 @@ pub(crate) async fn verify_same_log(
     config: &config::PostgresSourceConfig,
     mut recognition: SameLogCheck,
 ) -> Result<(), PostgresError> {
-    let (start, end) = (
-        recognition.required_stream_start_lsn(),
-        recognition.lsn_needed_to_decide(),
-    );
+    let start = recognition.required_stream_start_lsn();
+    let end = recognition.lsn_needed_to_decide();
     // The start of each transaction that is not empty, and each message outside a transaction. A replication origin is no
     // change. With SQL_ASCII the server converts no text, as in the stream.
     let landmarks = |changes: &str| {

@@ -102,10 +102,8 @@ impl PostgresTableConnection {
             until
         };
         let is_old = TimeRange { since: None, until }.sql_condition("ends", table.column_kind(time.at), &time.form);
-        let (parent, mark) = (
-            quote_literal(&table.quoted),
-            quote_literal(&detach_comment_prefix(table)),
-        );
+        let parent = quote_literal(&table.quoted);
+        let mark = quote_literal(&detach_comment_prefix(table));
         let end = "substring(pg_get_expr(c.relpartbound, c.oid) FROM ' TO \\(''?([^'')]+)''?\\)$')";
         let statement = format!(
             "WITH parts AS MATERIALIZED (SELECT c.oid, i.inhdetachpending, nullif({end}, 'MAXVALUE')::{key_type} AS ends \
@@ -204,7 +202,9 @@ impl PostgresTableConnection {
         partition: &mut OldPartition,
     ) -> Result<(), PostgresError> {
         const ACTION: &str = "detach an old partition";
-        let (control, starter, name) = (&self.control, &self.starter, partition.quoted_name());
+        let control = &self.control;
+        let starter = &self.starter;
+        let name = partition.quoted_name();
         if control.is_behind_pooler() {
             pooler::check_session_not_shared(control, &starter.config.dsn, &starter.endpoint, &starter.tls).await?;
         }
@@ -260,7 +260,9 @@ impl PostgresTableConnection {
         partition: &OldPartition,
         digest: &str,
     ) -> Result<(), PostgresError> {
-        let (name, query, digest) = (partition.quoted_name(), partition.digest_query(), quote_literal(digest));
+        let name = partition.quoted_name();
+        let query = partition.digest_query();
+        let digest = quote_literal(digest);
         let block = format!(
             "BEGIN LOCK TABLE {name}; \
              IF (SELECT relispartition FROM pg_class WHERE oid = {}::regclass) THEN RAISE 'it was attached again'; END IF; \
@@ -269,10 +271,8 @@ impl PostgresTableConnection {
             quote_literal(&name)
         );
         self.begin_transaction("ISOLATION LEVEL READ COMMITTED").await?;
-        let (action, statements) = (
-            "drop a detached partition",
-            format!("SET LOCAL lock_timeout = '100ms'; DO {}", quote_literal(&block)),
-        );
+        let action = "drop a detached partition";
+        let statements = format!("SET LOCAL lock_timeout = '100ms'; DO {}", quote_literal(&block));
         let dropped = self.control.for_each_row(action, &statements, &mut drop).await;
         // After an error, COMMIT rolls back.
         self.control.execute(action, "COMMIT").await?;

@@ -71,7 +71,8 @@ impl JetstreamClient {
         job: &DeliveryJob,
         answers: &mut [Option<StreamAnswer>],
     ) {
-        let (mut headers, mut previous_id) = (self.build_headers_of_first_records(job, answers.len()), None);
+        let mut headers = self.build_headers_of_first_records(job, answers.len());
+        let mut previous_id = None;
         for headers in &mut headers {
             if let Some(id) = previous_id {
                 headers.insert(NATS_EXPECTED_LAST_MESSAGE_ID, id);
@@ -101,7 +102,8 @@ impl JetstreamClient {
         // The server refuses a batch that has an id twice.
         let reused = self.lock_send_order().remember_ids_and_find_duplicate(job);
         let count = reused.unwrap_or(usize::MAX).clamp(1, answers.len());
-        let (answers, mut headers) = (&mut answers[..count], self.build_headers_of_first_records(job, count));
+        let answers = &mut answers[..count];
+        let mut headers = self.build_headers_of_first_records(job, count);
         let batch_id = format!("{:016x}", rand::random::<u64>());
         for (number, headers) in (1_usize..).zip(&mut headers) {
             headers.insert("Nats-Batch-Id", batch_id.as_str());
@@ -183,7 +185,8 @@ impl JetstreamClient {
                 AFTER_FAILED_LOOKUP,
             ),
         };
-        let (method, stream) = (support.method, &*stream);
+        let method = support.method;
+        let stream = &*stream;
         if self
             .lock_known_streams()
             .store_ordered_batch_support(stream, support, next_after)

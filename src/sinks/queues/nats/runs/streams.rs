@@ -76,7 +76,8 @@ impl KnownStreams {
         &mut self,
         records: &mut dyn Iterator<Item = &Record>,
     ) -> Option<OrderedBatchPlan> {
-        let (mut records, now) = (records.peekable(), Instant::now());
+        let mut records = records.peekable();
+        let now = Instant::now();
         let name = self.stream_of_subject.get(&records.peek()?.topic)?;
         let stream = self.streams.entry(Arc::clone(name)).or_insert(KnownStream {
             support: None,

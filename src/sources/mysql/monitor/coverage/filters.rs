@@ -124,7 +124,8 @@ impl ReplicationFilters {
     /// Returns the name of the setting that excludes a schema. A list of wanted schemas overrides a list of ignored
     /// schemas.
     fn setting_excluding_schema(&self, settings: &ServerVariables, family: &str, schema: &str) -> Option<String> {
-        let (wanted, ignored) = (format!("{family}_do_db"), format!("{family}_ignore_db"));
+        let wanted = format!("{family}_do_db");
+        let ignored = format!("{family}_ignore_db");
         if filter_list_entries(settings, &wanted).is_empty() {
             self.filter_list_contains(settings, &ignored, schema).then_some(ignored)
         } else {

@@ -176,7 +176,9 @@ async fn list_matching_tables(
         .into_iter()
         .filter_map(|row| {
             let mut cells = row.into_iter();
-            let (schema, name, engine) = (cells.next()??, cells.next()??, cells.next()?);
+            let schema = cells.next()??;
+            let name = cells.next()??;
+            let engine = cells.next()?;
             let selection = selector.table_role(&schema, &name).filter(|_| engine.is_some());
             Some(ListedTable {
                 schema,

@@ -17,14 +17,16 @@ pub(super) async fn find_column_problems(
     name_case: NameCase,
     table: &ListedTable,
 ) -> Result<Vec<ColumnProblem>, MysqlError> {
-    let (schema, name) = (&table.schema, &table.name);
+    let schema = &table.schema;
+    let name = &table.name;
     let statement = format!(
         "SELECT COLUMN_NAME, IF(DATA_TYPE = 'binary', CHARACTER_OCTET_LENGTH, 0), IF(IS_NULLABLE = 'NO', 'NOT NULL', 'NULL') \
          FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {} ORDER BY ORDINAL_POSITION",
         quote_literal(schema),
         quote_literal(name)
     );
-    let (mut columns, mut unsuitable) = (Vec::new(), Vec::new());
+    let mut columns = Vec::new();
+    let mut unsuitable = Vec::new();
     for row in client.query("list the columns of an outbox table", &statement).await? {
         let [Some(column), Some(fixed_bytes), Some(nullability)] = &row[..] else {
             continue;
@@ -48,10 +50,8 @@ pub(super) async fn find_column_problems(
 }
 
 fn zero_padded_column_warning(table: &ListedTable, name: &str, bytes: u32, nullability: &str) -> UnsuitableColumn {
-    let (table, column) = (
-        quoted_table_name(&table.full_name()),
-        format!("`{}`", name.replace('`', "``")),
-    );
+    let table = quoted_table_name(&table.full_name());
+    let column = format!("`{}`", name.replace('`', "``"));
     UnsuitableColumn {
         name: name.to_owned(),
         severity: Severity::Warning,

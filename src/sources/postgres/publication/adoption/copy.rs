@@ -102,7 +102,8 @@ pub(in crate::sources::postgres) async fn query_columns(
          FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid \
          WHERE c.oid = $1 AND a.attnum > 0 AND NOT a.attisdropped AND (a.attgenerated = '' OR a.attgenerated = 's' AND $2) \
          ORDER BY a.attnum";
-    let (mut columns, mut serial) = (Vec::new(), None);
+    let mut columns = Vec::new();
+    let mut serial = None;
     for row in control
         .query_rows(ACTION, sql, &[&relation, &(control.version() >= GENERATED_COLUMNS)])
         .await?

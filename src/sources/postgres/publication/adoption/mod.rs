@@ -142,8 +142,9 @@ impl TableAdopter<'_> {
                             "ROLLBACK",
                         )
                         .await?;
-                    let (name, error, statement) =
-                        (&table.name, error_chain(&error), coverage.add_table_statement(table));
+                    let name = &table.name;
+                    let error = error_chain(&error);
+                    let statement = coverage.add_table_statement(table);
                     obstacles.push(format!(
                         "table `{name}` is not in the publication: {error}. Remedy: fix this error, or run {statement}"
                     ));
