@@ -10,32 +10,32 @@ struct LearntServers {
     is_order_in_doubt: bool,
 }
 
-impl QueueServers {
-    /// The servers of the pipeline file, and then the announced ones.
-    pub(crate) fn known_addresses(&self) -> Vec<HostPort> {
-        let learnt = self
-            .memory
-            .with_private_cache(|learnt: &mut LearntServers| learnt.clone());
-        let further = learnt
-            .announced
-            .into_iter()
-            .filter(|server| !self.addresses.contains(server));
-        let mut all: Vec<HostPort> = self.addresses.iter().cloned().chain(further).collect();
-        if learnt.is_order_in_doubt {
-            all.shuffle(&mut rand::rng());
-        }
-        all
+/// The servers of the pipeline file, and then the announced ones.
+pub(crate) fn known_addresses(servers: &QueueServers) -> Vec<HostPort> {
+    let learnt = servers
+        .memory
+        .with_private_cache(|learnt: &mut LearntServers| learnt.clone());
+    let further = learnt
+        .announced
+        .into_iter()
+        .filter(|server| !servers.addresses.contains(server));
+    let mut all: Vec<HostPort> = servers.addresses.iter().cloned().chain(further).collect();
+    if learnt.is_order_in_doubt {
+        all.shuffle(&mut rand::rng());
     }
+    all
+}
 
-    /// Notes the further servers that a cluster has named. They can be asked when the others are gone.
-    pub(crate) fn set_announced_servers(&self, servers: Vec<HostPort>) {
-        self.memory
-            .with_private_cache(|learnt: &mut LearntServers| learnt.announced = servers);
-    }
+/// Notes the further servers that a cluster has named. They can be asked when the others are gone.
+pub(crate) fn set_announced_servers(servers: &QueueServers, announced: Vec<HostPort>) {
+    servers
+        .memory
+        .with_private_cache(|learnt: &mut LearntServers| learnt.announced = announced);
+}
 
-    /// Notes whether the first server that answers may be unfit. Each connection then begins with a random one.
-    pub(crate) fn set_randomize_first_server(&self, is_in_doubt: bool) {
-        self.memory
-            .with_private_cache(|learnt: &mut LearntServers| learnt.is_order_in_doubt = is_in_doubt);
-    }
+/// Notes whether the first server that answers may be unfit. Each connection then begins with a random one.
+pub(crate) fn set_randomize_first_server(servers: &QueueServers, is_in_doubt: bool) {
+    servers
+        .memory
+        .with_private_cache(|learnt: &mut LearntServers| learnt.is_order_in_doubt = is_in_doubt);
 }

@@ -6,7 +6,7 @@ pub(crate) mod certificate_renewal;
 pub(crate) mod hosting;
 pub mod http;
 pub mod kafka;
-mod known_servers;
+pub(crate) mod known_servers;
 pub(crate) mod mysql;
 pub(crate) mod nats;
 pub mod otlp;

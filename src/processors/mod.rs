@@ -28,8 +28,8 @@ mod validate;
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
-pub(crate) use dead_letter::RestoredEvent;
 pub use dead_letter::{DeadLetterBuilder, DeadLetterError};
+pub(crate) use dead_letter::{RestoredEvent, is_malformed_outbox_library_row, restore_for_replay};
 pub use encoding::RecordToEncode;
 pub(crate) use encoding::{EncodingFailure, EncodingStep, schema_fields_of_dead_letter, write_confluent_wire_format};
 pub use error::{

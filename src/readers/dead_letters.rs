@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::config::Pipeline;
-use crate::processors::{DeadLetteredEvents, was_refused_after_masking};
+use crate::processors::{DeadLetteredEvents, restore_for_replay, was_refused_after_masking};
 use crate::stores::dead_letters::ListedDeadLetter;
 use crate::stores::dead_letters::access::{DeadLetterAccessError, read_unreplayed_from_store};
 use crate::stores::dead_letters::given_up::{has_given_up_events_file, with_given_up_events_store};
@@ -22,7 +22,7 @@ pub(crate) async fn read_dead_lettered_events(
         let cannot_be_restored = || {
             letter
                 .unprocessed_event()
-                .is_some_and(|stored| stored.restore_for_replay(pipeline, None).is_err())
+                .is_some_and(|stored| restore_for_replay(&stored, pipeline, None).is_err())
         };
         let needs_original = letter.is_payload_omitted()
             || are_events_named_by_id && (was_refused_after_masking(&letter.error) || cannot_be_restored());

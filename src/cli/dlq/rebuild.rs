@@ -10,7 +10,9 @@ use crate::clients::schema_registry::{RegistryAnswer, SchemaFetcher, SchemaReque
 use crate::config::Pipeline;
 use crate::model::record::Record;
 use crate::model::report::error_text::error_chain;
-use crate::processors::{ProcessorChain, RestoredEvent, schema_fields_of_dead_letter};
+use crate::processors::{
+    ProcessorChain, RestoredEvent, is_malformed_outbox_library_row, restore_for_replay, schema_fields_of_dead_letter,
+};
 use crate::readers::schemas::{ProcessedEvent, process_to_end};
 use crate::sources::layouts;
 use crate::status::PipelineStatus;
@@ -51,7 +53,7 @@ pub(super) async fn rebuild_record(
         }
         return Ok(outcome);
     };
-    let RestoredEvent { event, processors } = match stored.restore_for_replay(pipeline, options.is_masked) {
+    let RestoredEvent { event, processors } = match restore_for_replay(&stored, pipeline, options.is_masked) {
         Ok(revived) => revived,
         Err(error) => {
             return Ok(RebuildOutcome::LeftOut(format!(
@@ -63,7 +65,7 @@ pub(super) async fn rebuild_record(
     let Some(event) = layouts::prepare_event_for_replay(
         pipeline.source.outbox_fields(),
         event,
-        stored.is_malformed_outbox_library_row(),
+        is_malformed_outbox_library_row(&stored),
     ) else {
         return Ok(RebuildOutcome::LeftOut(
             "its row does not hold exactly one message for tailpost".to_owned(),

@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::tls;
+use crate::clients::known_servers::{known_addresses, set_announced_servers};
 use crate::config::small_file::read_small_file_async;
 use crate::config::{HostPort, NatsConfig, NatsLogin};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
@@ -106,7 +107,7 @@ async fn connect_to_any_server<C, F: Future<Output = Result<C, DeliveryError>>>(
     config: &NatsConfig,
     connect: impl Fn(HostPort) -> F,
 ) -> Result<C, DeliveryError> {
-    let (mut untried, mut attempts) = (config.servers.known_addresses().into_iter(), FuturesUnordered::new());
+    let (mut untried, mut attempts) = (known_addresses(&config.servers).into_iter(), FuturesUnordered::new());
     let mut failure = None;
     loop {
         attempts.extend(untried.next().map(&connect));
@@ -130,7 +131,8 @@ fn store_announced_servers(config: &NatsConfig, server: &ServerInfo) {
         })
     };
     if !server.connect_urls.is_empty() {
-        config.servers.set_announced_servers(
+        set_announced_servers(
+            &config.servers,
             server
                 .connect_urls
                 .iter()

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use super::connection::{RedisConnection, RedisLogin, reply_text};
 use super::failure::RedisFailure;
 use super::sentinels::Sentinels;
+use crate::clients::known_servers::{known_addresses, set_announced_servers};
 use crate::clients::tls;
 use crate::config::{HostPort, RedisConfig, RedisTopology, cluster_hash_tag};
 use crate::model::delivery::DeliveryError;
@@ -65,7 +66,7 @@ impl RedisNodes {
             database: &servers.path,
             timeout: servers.connect_timeout,
         };
-        let addresses = servers.known_addresses();
+        let addresses = known_addresses(servers);
         // Ask all at once and take the first answer, so that a frozen server delays nothing.
         let questions = addresses
             .iter()
@@ -138,7 +139,7 @@ impl RedisNodes {
         let mut nodes: Vec<HostPort> = nodes.into_iter().cloned().collect();
         nodes.shuffle(&mut rand::rng());
         nodes.truncate(MOST_LEARNT);
-        self.config.servers.set_announced_servers(nodes);
+        set_announced_servers(&self.config.servers, nodes);
     }
 }
 

@@ -17,6 +17,7 @@ use super::nodes::parse_node_address;
 use super::unreplicated_writes::{
     report_writes_lost_in_failover, track_replicated_writes, track_unreplicated_writes, warning_if_info_denied,
 };
+use crate::clients::known_servers::{known_addresses, set_announced_servers};
 use crate::clients::tls;
 use crate::config::{HostPort, QueueServers, RedisDurability, RedisSentinel};
 use crate::model::delivery::DeliveryError;
@@ -183,7 +184,7 @@ impl Sentinels {
         server: &HostPort,
         copies: Option<usize>,
     ) -> Result<Vec<SentinelView>, RedisFailure> {
-        let known = self.servers.known_addresses();
+        let known = known_addresses(&self.servers);
         self.links
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -292,8 +293,10 @@ impl Sentinels {
                 port: other.get("port")?.parse().ok()?,
             })
         });
-        self.servers
-            .set_announced_servers(living.take(MOST_SENTINELS).chain([address.clone()]).collect());
+        set_announced_servers(
+            &self.servers,
+            living.take(MOST_SENTINELS).chain([address.clone()]).collect(),
+        );
         Some(connection)
     }
 

@@ -37,7 +37,7 @@ use crate::model::record::Record;
 use context::EventContext;
 use masks::AppliedMasks;
 
-pub(crate) use revival::RestoredEvent;
+pub(crate) use revival::{RestoredEvent, is_malformed_outbox_library_row, restore_for_replay};
 
 /// Maximum size in bytes of a text that is truncated, such as the error text.
 const MAX_TEXT: usize = 1024;

@@ -40,97 +40,101 @@ pub(crate) enum RestoreError {
     UnknownMasking { rule: String },
 }
 
-impl StoredEvent<'_> {
-    /// `is_masked` is the operator's word on a dead letter without a context: whether it has been through the file's masks.
-    pub(crate) fn restore_for_replay(
-        &self,
-        pipeline: &Pipeline,
-        is_masked: Option<bool>,
-    ) -> Result<RestoredEvent, RestoreError> {
-        let (event, applied) = match self.header_text(CONTEXT) {
-            Some(context) => self.rebuild_event(serde_json::from_str(context).map_err(|_| RestoreError::Malformed)?)?,
-            None => {
-                let (event, _) = self.rebuild_event(self.guess_context_for_old_format(&pipeline.source)?)?;
-                let applied = guess_applied_mask_rules(&pipeline.processors, &event, is_masked)?;
-                (event, applied)
-            }
-        };
-        let mut processors = pipeline.processors.clone();
-        masks::remove_applied_rules(&mut processors, &event, applied);
-        Ok(RestoredEvent { event, processors })
-    }
-
-    /// Whether the dead letter has a library's own row, which the source has read whole and could not unpack.
-    pub(crate) fn is_malformed_outbox_library_row(&self) -> bool {
-        self.error.contains(TableLayout::MISFIT) && !self.error.contains("cannot be read")
-    }
-
-    /// The event, and the mask rules that it has been through.
-    fn rebuild_event(&self, mut context: EventContext) -> Result<(ChangeEvent, Vec<String>), RestoreError> {
-        if self.is_malformed_outbox_library_row() {
-            // No mask has reached into the row.
-            (context.damage, context.masked) = (None, Vec::new());
+/// `is_masked` is the operator's word on a dead letter without a context: whether it has been through the file's masks.
+pub(crate) fn restore_for_replay(
+    stored: &StoredEvent<'_>,
+    pipeline: &Pipeline,
+    is_masked: Option<bool>,
+) -> Result<RestoredEvent, RestoreError> {
+    let (event, applied) = match header_text(stored, CONTEXT) {
+        Some(context) => rebuild_event(
+            stored,
+            serde_json::from_str(context).map_err(|_| RestoreError::Malformed)?,
+        )?,
+        None => {
+            let (event, _) = rebuild_event(stored, guess_context_for_old_format(stored, &pipeline.source)?)?;
+            let applied = guess_applied_mask_rules(&pipeline.processors, &event, is_masked)?;
+            (event, applied)
         }
-        if let Some(damage) = context.damage {
-            return Err(RestoreError::Damaged(damage));
-        }
-        let (selection, change) = match (self.header_text(PREFIX), &context.row) {
-            (Some(prefix), None) => {
-                let message = LogMessage {
-                    prefix: Arc::from(prefix),
-                    content: self.value.clone(),
-                };
-                (SelectedAs::Outbox, Change::Message(message))
-            }
-            (None, Some(shape)) => {
-                let (selection, row) = shape.rebuild_change(self.value).ok_or(RestoreError::Malformed)?;
-                (selection, Change::Row(row))
-            }
-            _ => return Err(RestoreError::Malformed),
-        };
-        let event = ChangeEvent {
-            position: context
-                .place
-                .parse_position(self.position)
-                .ok_or(RestoreError::Malformed)?,
-            commit_time_us: context.commit_time_us,
-            selection,
-            change,
-            receipt: None,
-            replicated_from: context
-                .origin
-                .map(|(name, lsn)| Arc::new(ReplicationOrigin { name, lsn: Lsn(lsn) })),
-        };
-        Ok((event, context.masked))
-    }
+    };
+    let mut processors = pipeline.processors.clone();
+    masks::remove_applied_rules(&mut processors, &event, applied);
+    Ok(RestoredEvent { event, processors })
+}
 
-    /// The context of a dead letter of an earlier version. Only its error text tells an outbox from an ordinary table, and a mask's
-    /// failure from another; these texts are stored, so they no longer change.
-    fn guess_context_for_old_format(&self, source: &SourceConfig) -> Result<EventContext, RestoreError> {
-        if !self.error.starts_with("outbox ") {
-            return Err(RestoreError::OldChange);
-        }
-        if self.error.contains("` cannot be masked: ") {
-            return Err(RestoreError::OldMaskFailure);
-        }
-        let row = self.header_text(TABLE).map(|name| {
-            let (schema, table) = name.split_once('.')?;
-            RowChangeMetadata::guess_from_json(source.database_for_schema(schema)?, schema, table, self.value)
-        });
-        Ok(EventContext {
-            commit_time_us: self.timestamp_ms.saturating_mul(1000),
-            place: PositionDetails::default(),
-            origin: None,
-            row: row.map(|shape| shape.ok_or(RestoreError::Malformed)).transpose()?,
-            masked: Vec::new(),
-            damage: None,
-        })
-    }
+/// Whether the dead letter has a library's own row, which the source has read whole and could not unpack.
+pub(crate) fn is_malformed_outbox_library_row(stored: &StoredEvent<'_>) -> bool {
+    stored.error.contains(TableLayout::MISFIT) && !stored.error.contains("cannot be read")
+}
 
-    fn header_text(&self, name: &str) -> Option<&str> {
-        let (_, text) = self.notes.iter().find(|(found, _)| found == name)?;
-        Some(text)
+/// The event, and the mask rules that it has been through.
+fn rebuild_event(
+    stored: &StoredEvent<'_>,
+    mut context: EventContext,
+) -> Result<(ChangeEvent, Vec<String>), RestoreError> {
+    if is_malformed_outbox_library_row(stored) {
+        // No mask has reached into the row.
+        (context.damage, context.masked) = (None, Vec::new());
     }
+    if let Some(damage) = context.damage {
+        return Err(RestoreError::Damaged(damage));
+    }
+    let (selection, change) = match (header_text(stored, PREFIX), &context.row) {
+        (Some(prefix), None) => {
+            let message = LogMessage {
+                prefix: Arc::from(prefix),
+                content: stored.value.clone(),
+            };
+            (SelectedAs::Outbox, Change::Message(message))
+        }
+        (None, Some(shape)) => {
+            let (selection, row) = shape.rebuild_change(stored.value).ok_or(RestoreError::Malformed)?;
+            (selection, Change::Row(row))
+        }
+        _ => return Err(RestoreError::Malformed),
+    };
+    let event = ChangeEvent {
+        position: context
+            .place
+            .parse_position(stored.position)
+            .ok_or(RestoreError::Malformed)?,
+        commit_time_us: context.commit_time_us,
+        selection,
+        change,
+        receipt: None,
+        replicated_from: context
+            .origin
+            .map(|(name, lsn)| Arc::new(ReplicationOrigin { name, lsn: Lsn(lsn) })),
+    };
+    Ok((event, context.masked))
+}
+
+/// The context of a dead letter of an earlier version. Only its error text tells an outbox from an ordinary table, and a mask's
+/// failure from another; these texts are stored, so they no longer change.
+fn guess_context_for_old_format(stored: &StoredEvent<'_>, source: &SourceConfig) -> Result<EventContext, RestoreError> {
+    if !stored.error.starts_with("outbox ") {
+        return Err(RestoreError::OldChange);
+    }
+    if stored.error.contains("` cannot be masked: ") {
+        return Err(RestoreError::OldMaskFailure);
+    }
+    let row = header_text(stored, TABLE).map(|name| {
+        let (schema, table) = name.split_once('.')?;
+        RowChangeMetadata::guess_from_json(source.database_for_schema(schema)?, schema, table, stored.value)
+    });
+    Ok(EventContext {
+        commit_time_us: stored.timestamp_ms.saturating_mul(1000),
+        place: PositionDetails::default(),
+        origin: None,
+        row: row.map(|shape| shape.ok_or(RestoreError::Malformed)).transpose()?,
+        masked: Vec::new(),
+        damage: None,
+    })
+}
+
+fn header_text<'a>(stored: &'a StoredEvent<'_>, name: &str) -> Option<&'a str> {
+    let (_, text) = stored.notes.iter().find(|(found, _)| found == name)?;
+    Some(text)
 }
 
 /// The rules that a dead letter without a context counts as having been through. Without the operator's word none does, provided

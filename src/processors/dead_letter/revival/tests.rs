@@ -52,10 +52,8 @@ fn without_context(mut letter: StoredDeadLetter) -> StoredDeadLetter {
 
 fn replay(letter: &StoredDeadLetter, processors: &[&str], is_masked: Option<bool>) -> Result<Record, RestoreError> {
     let pipeline = pipeline(processors);
-    let RestoredEvent { event, processors } = letter
-        .unprocessed_event()
-        .unwrap()
-        .restore_for_replay(&pipeline, is_masked)?;
+    let RestoredEvent { event, processors } =
+        restore_for_replay(&letter.unprocessed_event().unwrap(), &pipeline, is_masked)?;
     Ok(published(
         ProcessorChain::new(&Pipeline { processors, ..pipeline }).process(event),
     ))
@@ -96,11 +94,8 @@ fn replaying_a_dead_letter_applies_each_mask_rule_once_whichever_processor_had_f
 fn an_event_with_a_mask_path_mismatch_fails_again_on_replay() {
     let processors = [&mask(&[&HASH.replace("email", "card.n")]), LENIENT];
     let (letter, pipeline) = (dead_letter(&processors, message(CONTENT)), pipeline(&processors));
-    let RestoredEvent { event, processors } = letter
-        .unprocessed_event()
-        .unwrap()
-        .restore_for_replay(&pipeline, None)
-        .unwrap();
+    let RestoredEvent { event, processors } =
+        restore_for_replay(&letter.unprocessed_event().unwrap(), &pipeline, None).unwrap();
     let error = ProcessorChain::new(&Pipeline { processors, ..pipeline })
         .process(event)
         .unwrap_err();

@@ -14,6 +14,7 @@ use super::requests::RequestSequencer;
 use super::runs::{KnownStreams, postpone_unstored_records};
 use super::stream_visibility::StreamVisibility;
 use super::{build_headers, no_stream_error_text, refuse_invalid_subject, too_large_verdict};
+use crate::clients::known_servers::set_randomize_first_server;
 use crate::clients::nats::{NatsConnection, encode_headers};
 use crate::config::NatsConfig;
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
@@ -84,7 +85,7 @@ impl TargetClient for JetstreamClient {
             .iter()
             .all(|answer| matches!(answer, None | Some(StreamAnswer::NoStream)))
             && lookups.values().all(Result::is_err);
-        self.config.servers.set_randomize_first_server(may_be_cut_off);
+        set_randomize_first_server(&self.config.servers, may_be_cut_off);
         // The library would remember an unanswered request for as long as its connection lives.
         if !may_be_cut_off && answers.iter().all(Option::is_some) {
             connection.mark_connection_reusable();

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::clients::known_servers::{known_addresses, set_randomize_first_server};
 use crate::clients::tls;
 use crate::config::{HostPort, QueueServers};
 use crate::model::delivery::{DeliveryError, DeliveryErrorKind};
@@ -33,9 +34,9 @@ impl AmqpConnection {
     pub(super) async fn connect(servers: &QueueServers) -> Result<Self, DeliveryError> {
         let tls = tls::tls_config_for_queue_servers(servers)?;
         let mut failure = DeliveryError::unavailable(String::new());
-        for address in &servers.known_addresses() {
+        for address in &known_addresses(servers) {
             // Silent servers can use up the whole attempt, which is then cancelled.
-            servers.set_randomize_first_server(true);
+            set_randomize_first_server(servers, true);
             let opening = Box::pin(open_connection(build_uri(servers, address), tls.clone()));
             let timed_out =
                 |_| Err(io::Error::new(io::ErrorKind::TimedOut, "no answer within `connect_timeout`").into());
@@ -44,7 +45,7 @@ impl AmqpConnection {
                 .unwrap_or_else(timed_out)
             {
                 Ok(connection) => {
-                    servers.set_randomize_first_server(false);
+                    set_randomize_first_server(servers, false);
                     return Ok(Self::new(connection));
                 }
                 Err(error) => failure = connect_failure(address, &error),

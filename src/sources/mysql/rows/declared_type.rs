@@ -1,13 +1,13 @@
 //! The SQL type of a column in a table map.
 
 use super::column_type::ColumnType;
-use super::described::DescribedColumn;
+use super::described::{DescribedColumn, type_text};
 use super::table_map::TableMapColumn;
 use crate::model::row::{DeclaredType, SqlScalar};
 
 /// `described` supplies the details that the binlog lacks.
 pub(super) fn declared_type(mapped: &TableMapColumn, described: Option<&DescribedColumn>) -> DeclaredType {
-    let text = described.map(DescribedColumn::type_text);
+    let text = described.map(type_text);
     let described_digits = || text.and_then(|text| text.fractional_digits()).unwrap_or(0);
     DeclaredType::Scalar(match mapped.kind {
         ColumnType::Integer { bytes } => {

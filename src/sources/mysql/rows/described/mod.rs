@@ -35,74 +35,72 @@ pub(super) struct ColumnTypeText<'t> {
     attributes: &'t str,
 }
 
-impl DescribedColumn {
-    pub(super) fn type_text(&self) -> ColumnTypeText<'_> {
-        ColumnTypeText::parse(&self.column_type)
-    }
+pub(super) fn type_text(described: &DescribedColumn) -> ColumnTypeText<'_> {
+    ColumnTypeText::parse(&described.column_type)
+}
 
-    /// Whether this description matches the type, signedness and character set of a column in the table map.
-    pub(super) fn matches_binlog_column(&self, column: &TableMapColumn) -> bool {
-        let text = self.type_text();
-        let sign_fits = column.unsigned.is_none_or(|unsigned| unsigned == text.is_unsigned());
-        let strings = column.strings.as_ref().map(Vec::len);
-        let strings_fit = strings.is_none_or(|count| text.enum_or_set_members().is_some_and(|it| it.len() == count));
-        sign_fits
-            && strings_fit
-            && self.charset_matches_binlog_column(column)
-            && text.matches_binlog_type(column.kind, self.charset.as_deref())
-    }
+/// Whether the description matches the type, signedness and character set of a column in the table map.
+pub(super) fn matches_binlog_column(described: &DescribedColumn, column: &TableMapColumn) -> bool {
+    let text = type_text(described);
+    let sign_fits = column.unsigned.is_none_or(|unsigned| unsigned == text.is_unsigned());
+    let strings = column.strings.as_ref().map(Vec::len);
+    let strings_fit = strings.is_none_or(|count| text.enum_or_set_members().is_some_and(|it| it.len() == count));
+    sign_fits
+        && strings_fit
+        && charset_matches_binlog_column(described, column)
+        && text.matches_binlog_type(column.kind, described.charset.as_deref())
+}
 
-    /// A lenient form of [`Self::matches_binlog_column`] for a description that was derived from DDL. Such a description may lack the
-    /// type or the character set, and the server may have chosen another size for a TEXT column.
-    pub(super) fn may_match_binlog_column(&self, column: &TableMapColumn) -> bool {
-        let text = self.type_text();
-        let is_blob = blob_length_prefix_width(text.name).is_some() && matches!(column.kind, ColumnType::Blob { .. });
-        // The character set is unknown, so try one set for each maximum character length, from 1 to 4 bytes.
-        let fits_any_charset = || {
-            ["ascii", "ucs2", "utf8mb3", "utf8mb4"]
-                .into_iter()
-                .any(|charset| text.matches_binlog_type(column.kind, Some(charset)))
-        };
-        self.lacks_type()
-            || self.matches_binlog_column(column)
-            || (is_blob && self.charset_matches_binlog_column(column))
-            || (self.lacks_charset() && fits_any_charset())
-    }
+/// A lenient form of [`matches_binlog_column`] for a description that was derived from DDL. Such a description may lack the
+/// type or the character set, and the server may have chosen another size for a TEXT column.
+pub(super) fn may_match_binlog_column(described: &DescribedColumn, column: &TableMapColumn) -> bool {
+    let text = type_text(described);
+    let is_blob = blob_length_prefix_width(text.name).is_some() && matches!(column.kind, ColumnType::Blob { .. });
+    // The character set is unknown, so try one set for each maximum character length, from 1 to 4 bytes.
+    let fits_any_charset = || {
+        ["ascii", "ucs2", "utf8mb3", "utf8mb4"]
+            .into_iter()
+            .any(|charset| text.matches_binlog_type(column.kind, Some(charset)))
+    };
+    described.lacks_type()
+        || matches_binlog_column(described, column)
+        || (is_blob && charset_matches_binlog_column(described, column))
+        || (described.lacks_charset() && fits_any_charset())
+}
 
-    /// Returns the parts of this description that are still valid for rows written before the column was redefined.
-    pub(super) fn description_before_alter(&self, column: &TableMapColumn) -> Self {
-        let name = self.type_text().name;
-        // Do not trust an integer, ENUM or SET type: a change of signedness or of the allowed strings leaves the cell
-        // layout unchanged.
-        let type_holds =
-            self.may_match_binlog_column(column) && !column.is_enum_or_set() && integer_byte_len(name).is_none();
-        let is_string = self.charset.is_some() || name.ends_with("blob") || name.ends_with("binary");
-        let unknown = || Self::UNKNOWN.to_owned();
-        Self {
-            column_type: if type_holds {
-                self.column_type.clone()
-            } else {
-                unknown()
-            },
-            charset: if type_holds || is_string {
-                self.charset.clone()
-            } else {
-                Some(unknown())
-            },
-            ..self.clone()
-        }
+/// Returns the parts of the description that are still valid for rows written before the column was redefined.
+pub(super) fn description_before_alter(described: &DescribedColumn, column: &TableMapColumn) -> DescribedColumn {
+    let name = type_text(described).name;
+    // Do not trust an integer, ENUM or SET type: a change of signedness or of the allowed strings leaves the cell
+    // layout unchanged.
+    let type_holds =
+        may_match_binlog_column(described, column) && !column.is_enum_or_set() && integer_byte_len(name).is_none();
+    let is_string = described.charset.is_some() || name.ends_with("blob") || name.ends_with("binary");
+    let unknown = || DescribedColumn::UNKNOWN.to_owned();
+    DescribedColumn {
+        column_type: if type_holds {
+            described.column_type.clone()
+        } else {
+            unknown()
+        },
+        charset: if type_holds || is_string {
+            described.charset.clone()
+        } else {
+            Some(unknown())
+        },
+        ..described.clone()
     }
+}
 
-    fn charset_matches_binlog_column(&self, column: &TableMapColumn) -> bool {
-        let Some(collation) = column.collation else { return true };
-        match &self.charset {
-            None => collation == BINARY,
-            Some(name) => match Charset::from_name(name) {
-                Some(charset) => u16::try_from(collation).ok().and_then(Charset::from_collation) == Some(charset),
-                // Accept an unknown character set here. Building the table's plan reports it later.
-                None => true,
-            },
-        }
+fn charset_matches_binlog_column(described: &DescribedColumn, column: &TableMapColumn) -> bool {
+    let Some(collation) = column.collation else { return true };
+    match &described.charset {
+        None => collation == BINARY,
+        Some(name) => match Charset::from_name(name) {
+            Some(charset) => u16::try_from(collation).ok().and_then(Charset::from_collation) == Some(charset),
+            // Accept an unknown character set here. Building the table's plan reports it later.
+            None => true,
+        },
     }
 }
 

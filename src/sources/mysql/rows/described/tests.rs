@@ -135,7 +135,7 @@ fn a_binlog_column_type_matches_only_sql_types_with_the_same_storage_format() {
         (Vector { length_bytes: 4 }, "longblob", None, false),
     ];
     for (kind, column_type, charset, expected) in cases {
-        let found = described(column_type, charset).matches_binlog_column(&column(kind));
+        let found = matches_binlog_column(&described(column_type, charset), &column(kind));
         assert_eq!(found, expected, "{kind} {column_type}");
     }
 }
@@ -155,7 +155,7 @@ fn a_column_matches_only_if_the_logged_sign_charset_and_member_count_agree() {
             ..column(kind)
         };
         assert_eq!(
-            described(column_type, None).matches_binlog_column(&mapped),
+            matches_binlog_column(&described(column_type, None), &mapped),
             expected,
             "{column_type}"
         );
@@ -177,7 +177,7 @@ fn a_column_matches_only_if_the_logged_sign_charset_and_member_count_agree() {
             ..column(kind)
         };
         assert_eq!(
-            described(column_type, charset).matches_binlog_column(&mapped),
+            matches_binlog_column(&described(column_type, charset), &mapped),
             expected,
             "{collation:?} {column_type}"
         );
@@ -191,7 +191,7 @@ fn a_column_matches_only_if_the_logged_sign_charset_and_member_count_agree() {
             ..column(kind)
         };
         assert_eq!(
-            described("enum('a','b')", Some("utf8mb4")).matches_binlog_column(&mapped),
+            matches_binlog_column(&described("enum('a','b')", Some("utf8mb4")), &mapped),
             expected
         );
     }
@@ -208,6 +208,12 @@ fn a_set_column_takes_1_to_4_or_8_bytes_depending_on_its_member_count() {
 #[test]
 fn an_xmltype_column_matches_the_binlog_type_of_longtext() {
     let xml = described("xmltype", Some("utf8mb4"));
-    assert!(xml.matches_binlog_column(&column(ColumnType::Blob { length_bytes: 4 })));
-    assert!(!xml.matches_binlog_column(&column(ColumnType::Blob { length_bytes: 2 })));
+    assert!(matches_binlog_column(
+        &xml,
+        &column(ColumnType::Blob { length_bytes: 4 })
+    ));
+    assert!(!matches_binlog_column(
+        &xml,
+        &column(ColumnType::Blob { length_bytes: 2 })
+    ));
 }

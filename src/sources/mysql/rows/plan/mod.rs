@@ -13,7 +13,7 @@ use super::cell::{CellDecodePlan, CellDecoding, CellWidth, StringEncoding};
 use super::charset::{Charset, CharsetError};
 use super::column_type::ColumnType;
 use super::declared_type::declared_type;
-use super::described::{DescribedColumn, DescribedTable, UuidOrInetType};
+use super::described::{DescribedColumn, DescribedTable, UuidOrInetType, matches_binlog_column, type_text};
 use super::format::TextFormat;
 use super::old_temporal;
 use super::table_map::{TableMap, TableMapColumn};
@@ -313,7 +313,7 @@ impl DecodePlanBuilder<'_> {
             return Ok(None);
         }
         match described.columns.iter().find(|column| column.name == name) {
-            Some(found) if found.matches_binlog_column(mapped) => Ok(Some(found)),
+            Some(found) if matches_binlog_column(found, mapped) => Ok(Some(found)),
             Some(found) => Err(self.type_mismatch_error(mapped, found)),
             None => Err(PlanError::Gone {
                 table: self.map.full_name(),
@@ -330,7 +330,7 @@ impl DecodePlanBuilder<'_> {
         described: &'d DescribedTable,
     ) -> Result<Option<&'d DescribedColumn>, PlanError> {
         match described.columns.get(index) {
-            Some(found) if !found.matches_binlog_column(mapped) => Err(self.type_mismatch_error(mapped, found)),
+            Some(found) if !matches_binlog_column(found, mapped) => Err(self.type_mismatch_error(mapped, found)),
             found => Ok(found),
         }
     }
@@ -451,7 +451,7 @@ impl DecodePlanBuilder<'_> {
 
     /// Plans the decoding of a text or binary string column, whose cells have a length prefix.
     fn plan_string_decoding(&self, facts: &ColumnFacts<'_>) -> Result<(CellDecodePlan, ColumnKind), PlanError> {
-        let hidden = facts.described.and_then(|it| it.type_text().uuid_or_inet_type());
+        let hidden = facts.described.and_then(|it| type_text(it).uuid_or_inet_type());
         if let (ColumnType::Char { bytes }, Some(hidden)) = (facts.mapped.kind, hidden) {
             let (format, kind) = match hidden {
                 UuidOrInetType::Uuid => (TextFormat::Uuid, ColumnKind::Uuid),
@@ -507,13 +507,13 @@ impl DecodePlanBuilder<'_> {
     }
 
     fn is_unsigned(&self, facts: &ColumnFacts<'_>) -> Result<bool, PlanError> {
-        let described = facts.described.map(|it| it.type_text().is_unsigned());
+        let described = facts.described.map(|it| type_text(it).is_unsigned());
         let unsigned = facts.mapped.unsigned.or(described);
         unsigned.ok_or_else(|| self.missing_metadata_error(facts, "signedness"))
     }
 
     fn fractional_digits(&self, facts: &ColumnFacts<'_>) -> Result<u8, PlanError> {
-        let digits = facts.described.and_then(|it| it.type_text().fractional_digits());
+        let digits = facts.described.and_then(|it| type_text(it).fractional_digits());
         digits.ok_or_else(|| self.missing_metadata_error(facts, "number of fractional digits"))
     }
 
@@ -574,7 +574,7 @@ impl DecodePlanBuilder<'_> {
                 })?
             }
             (None, described) => {
-                let strings = described.and_then(|it| it.type_text().enum_or_set_members());
+                let strings = described.and_then(|it| type_text(it).enum_or_set_members());
                 let strings = strings.ok_or_else(|| self.missing_metadata_error(facts, "ENUM or SET members"))?;
                 let copied = strings.iter().map(|string| Bytes::copy_from_slice(string.as_bytes()));
                 copied.collect()

@@ -10,7 +10,10 @@
 use bytes::Bytes;
 
 use super::column_type::{ColumnType, TypeError};
-use super::described::{DescribedColumn, DescribedTable};
+use super::described::{
+    DescribedColumn, DescribedTable, description_before_alter, matches_binlog_column, may_match_binlog_column,
+    type_text,
+};
 use super::optional_metadata::{self, MetadataError};
 use crate::model::row::Table;
 use crate::sources::mysql::byte_reader::{ByteReader, ReadError};
@@ -195,7 +198,7 @@ impl TableMap {
     pub(crate) fn may_match_column(&self, index: usize, column: &DescribedColumn) -> bool {
         self.columns
             .get(index)
-            .is_some_and(|mapped| column.may_match_binlog_column(mapped))
+            .is_some_and(|mapped| may_match_binlog_column(column, mapped))
     }
 
     /// Whether `columns` can be the complete column list that `information_schema` showed when this table map was
@@ -212,7 +215,7 @@ impl TableMap {
     pub(crate) fn column_before_alter(&self, index: usize, column: &DescribedColumn) -> DescribedColumn {
         self.columns
             .get(index)
-            .map_or_else(|| column.clone(), |mapped| column.description_before_alter(mapped))
+            .map_or_else(|| column.clone(), |mapped| description_before_alter(column, mapped))
     }
 
     /// Whether all columns from `index` on can be MariaDB's hidden columns: the two for system versioning, and then one
@@ -266,7 +269,7 @@ impl TableMap {
         for column in self.columns.iter().filter(|column| self.has_ambiguous_type(column)) {
             let Some(name) = &column.name else { continue };
             let known = described.and_then(|table| table.columns.iter().find(|known| known.name == *name));
-            match (known.filter(|known| known.matches_binlog_column(column)), column.kind) {
+            match (known.filter(|known| matches_binlog_column(known, column)), column.kind) {
                 (Some(known), _) => guessed.table.columns.push(known.clone()),
                 (None, ColumnType::Char { bytes }) => {
                     guessed.table.columns.push(DescribedColumn {
@@ -300,7 +303,7 @@ impl TableMap {
         let retyped = hidden.filter_map(|(_, column)| {
             let named = |table: &DescribedTable| table.columns.iter().find(|it| it.name == column.name).cloned();
             let (before, now) = (named(before)?, named(now)?);
-            (before.type_text().uuid_or_inet_type() != now.type_text().uuid_or_inet_type()).then(|| RetypedColumn {
+            (type_text(before).uuid_or_inet_type() != type_text(now).uuid_or_inet_type()).then(|| RetypedColumn {
                 name: column.name.clone(),
                 before: before.column_type,
                 now: now.column_type,
