@@ -95,6 +95,10 @@ impl SharedAckState {
         std::mem::take(&mut self.failures.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
+    pub(crate) fn take_refused_records(&self) -> Vec<RefusalReport> {
+        std::mem::take(&mut self.refused.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
     fn wake_relay_unless_already_notified(&self) {
         if !self.wake_pending.swap(true, Ordering::AcqRel) {
             self.changed.notify_one();

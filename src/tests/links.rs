@@ -23,7 +23,7 @@ fn pages_in(places: &[&str]) -> Vec<PathBuf> {
         .collect()
 }
 
-pub(crate) fn manual_pages() -> Vec<PathBuf> {
+fn manual_pages() -> Vec<PathBuf> {
     pages_in(&["README.md", "docs"])
 }
 

@@ -3,5 +3,5 @@
 mod commands;
 mod error_index;
 mod layers;
-pub(crate) mod links;
+mod links;
 mod remedies;

@@ -193,22 +193,9 @@ pub(crate) mod tests {
     pub(crate) use super::dispatches::tests::queue;
     use super::*;
 
-    /// A tracer and the receiver of its spans. The queue between them holds `room` spans.
-    pub(crate) fn tracer(room: usize) -> (Tracer, mpsc::Receiver<Span>) {
-        let (queue, spans) = mpsc::channel(room);
-        let origin = Arc::new(SpanOrigin {
-            pipeline: "p".to_owned(),
-            source: "s".to_owned(),
-            sink: "k".to_owned(),
-            system: "kafka",
-            dropped: AtomicU64::new(0),
-        });
-        (Tracer::new(origin, queue, Sampling::from_env_values(None, None)), spans)
-    }
-
     #[test]
     fn spans_beyond_a_full_queue_are_counted_and_dropped() {
-        let (tracer, mut spans) = tracer(2);
+        let (tracer, mut spans) = Tracer::with_queue(2);
         let end_one = || tracer.enqueue_span(tracer.start_batch_span(1, String::new).expect("all are recorded"));
         (0..5).for_each(|_| end_one());
         assert_eq!(tracer.dropped_count(), 3);

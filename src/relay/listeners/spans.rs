@@ -172,7 +172,6 @@ mod tests {
     use tokio::sync::mpsc::Receiver;
 
     use super::*;
-    use crate::clients::otlp::tests::tracer;
     use crate::model::dead_letter::DeadLetterReason;
     use crate::model::progress::WatermarkProgress;
     use crate::model::record::outgoing::OutgoingRecord;
@@ -207,7 +206,7 @@ mod tests {
     impl Fixture {
         /// Sends three records, with the parent spans 1 to 3.
         fn new(in_any_order: bool, uncommitted: Option<usize>) -> Self {
-            let (tracer, ended) = tracer(100);
+            let (tracer, ended) = Tracer::with_queue(100);
             let limits = WindowLimits {
                 events: 10,
                 bytes: u64::MAX,

@@ -335,7 +335,7 @@ impl InFlightWindow {
 
     /// Takes the records that the target has refused since the last call, in no particular order.
     pub fn take_refused_records(&self) -> Vec<RefusalReport> {
-        mem::take(&mut *self.shared.refused.lock().unwrap_or_else(PoisonError::into_inner))
+        self.shared.take_refused_records()
     }
 
     /// Starts collecting the failed attempts that the sink retries.

@@ -566,17 +566,17 @@ mod tests {
     use std::future::pending;
 
     use super::*;
-    use crate::sinks::engine::tests::{Scripted, settings, window_and_status};
+    use crate::sinks::engine::tests::{Scripted, acks_and_status, settings};
 
     #[tokio::test(start_paused = true)]
     async fn a_due_retry_waits_at_the_concurrency_limit_without_busy_looping() {
-        let (window, status) = window_and_status();
+        let (acks, status) = acks_and_status();
         let client = Scripted::new(|_| DeliveryVerdict::Accepted);
         let settings = EngineSettings {
             concurrency: ConcurrencyLimit::fixed(1),
             ..settings()
         };
-        let mut dispatcher = Dispatcher::new(client, settings, window.acks(), status);
+        let mut dispatcher = Dispatcher::new(client, settings, acks, status);
         dispatcher.under_way.spawn(pending());
         dispatcher.waiting.insert((Instant::now(), 0), DeliveryJob::default());
         #[expect(clippy::disallowed_methods, reason = "nothing is sent")]

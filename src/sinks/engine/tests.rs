@@ -1,16 +1,14 @@
 //! The engine with a target that answers for each record.
 
-use std::collections::HashMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::*;
-use crate::config;
+use crate::model::acks::SharedAckState;
 use crate::model::delivery::{DeliveryErrorKind, RecordFault};
 use crate::model::record::{EventMetadata, OrderingKey};
-use crate::relay::window::{InFlightWindow, WindowLimits};
 
 /// A target whose verdict depends on the record's topic. It notes the topics of the records that it accepted.
 pub(super) struct Scripted {
@@ -57,16 +55,12 @@ pub(super) fn settings() -> EngineSettings {
     }
 }
 
-pub(super) fn window_and_status() -> (InFlightWindow, Arc<PipelineStatus>) {
-    let text = "{apiVersion: tailpost/v1, kind: Pipeline, metadata: {name: p}, spec: {\
-         source: {type: postgres, config: {id: s, dsn: 'postgres://u@h/d', slot: s, publication: p, outbox: {prefixes: [o]}}}, \
-         processors: [{type: outbox}], sinks: [{type: stdout, config: {id: k}}]}}";
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("p.yaml");
-    std::fs::write(&path, text).unwrap();
-    let pipeline = config::load(&path, &HashMap::new()).unwrap().pipeline;
-    let window = InFlightWindow::new(WindowLimits::from_delivery_config(&pipeline.delivery, false));
-    (window, crate::supervisor::new_pipeline_status(&pipeline))
+pub(super) fn acks_and_status() -> (Acks, Arc<PipelineStatus>) {
+    let acks = Acks(Arc::new(SharedAckState::new(10_000, false)));
+    (
+        acks,
+        PipelineStatus::with_single_sink("p", "k", None, [].into(), [].into()),
+    )
 }
 
 /// In place of a name, this lets a minute pass.
@@ -83,9 +77,9 @@ async fn outcome_with_settings(
     settings: EngineSettings,
     names: &[&str],
 ) -> (Vec<String>, Vec<(u64, DeliveryErrorKind, u32)>) {
-    let (window, status) = window_and_status();
+    let (acks, status) = acks_and_status();
     let accepted = Arc::clone(&client.accepted);
-    let mut sink = EngineSink::start(client, settings, window.acks(), status);
+    let mut sink = EngineSink::start(client, settings, acks.clone(), status);
     for (seq, name) in (0..).zip(names) {
         if *name == PAUSE {
             tokio::time::sleep(Duration::from_secs(60)).await;
@@ -115,7 +109,7 @@ async fn outcome_with_settings(
     }
     // The clock is paused, so this only lets every retry run.
     tokio::time::sleep(Duration::from_secs(3600)).await;
-    let refused = window.take_refused_records().into_iter();
+    let refused = acks.0.take_refused_records().into_iter();
     let refused = refused.map(|refused| (refused.seq.0, refused.error.kind, refused.attempts));
     let accepted = accepted.lock().unwrap().clone();
     (accepted, refused.collect())

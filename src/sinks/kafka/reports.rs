@@ -102,15 +102,11 @@ mod tests {
     use super::super::producer::ProducerSettings;
     use super::*;
     use crate::config;
-    use crate::model::acks::Seq;
-    use crate::relay::window::{InFlightWindow, WindowLimits};
+    use crate::model::acks::{Acks, Seq, SharedAckState};
+    use crate::status::PipelineStatus;
 
-    fn window() -> InFlightWindow {
-        InFlightWindow::new(WindowLimits {
-            events: 100,
-            bytes: u64::MAX,
-            uncommitted: None,
-        })
+    fn acks() -> Acks {
+        Acks(Arc::new(SharedAckState::new(100, false)))
     }
 
     /// Sends a record and purges it, which causes a delivery report.
@@ -121,7 +117,7 @@ mod tests {
     }
 
     /// Settings with an address at which no broker answers.
-    fn settings(window: &InFlightWindow) -> ProducerSettings {
+    fn settings(acks: &Acks) -> ProducerSettings {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("p.yaml");
         let text = "{apiVersion: tailpost/v1, kind: Pipeline, metadata: {name: p}, spec: {\
@@ -130,7 +126,7 @@ mod tests {
              sinks: [{type: kafka, config: {id: k, brokers: '127.0.0.1:1'}}]}}";
         std::fs::write(&path, text).unwrap();
         let pipeline = config::load(&path, &HashMap::new()).unwrap().pipeline;
-        let status = crate::supervisor::new_pipeline_status(&pipeline);
+        let status = PipelineStatus::with_single_sink("p", "k", None, [].into(), [].into());
         let config::SinkConfig::Kafka(kafka) = pipeline.sink else {
             panic!("a sink of type kafka")
         };
@@ -140,20 +136,20 @@ mod tests {
             transactional: false,
             survives_refusals: false,
             names_partitions: false,
-            acks: window.acks(),
+            acks: acks.clone(),
             status,
         }
     }
 
     #[tokio::test]
     async fn each_delivery_report_wakes_the_waiting_task_and_records_the_result_of_its_record() {
-        let window = window();
-        let (producer, reports) = settings(&window).create_producer(1_000_000).unwrap();
+        let acks = acks();
+        let (producer, reports) = settings(&acks).create_producer(1_000_000).unwrap();
         // The first notifications are about the unreachable brokers. Later ones are about the records of each purge.
         for round in 0..3_usize {
             drop_one(&producer, round);
             let failed = loop {
-                let failed = window.take_failures();
+                let failed = acks.0.take_failures();
                 if failed.iter().any(|failure| failure.seq == Some(Seq(round as u64))) {
                     break failed;
                 }
@@ -166,12 +162,10 @@ mod tests {
 
     #[tokio::test]
     async fn delivery_reports_are_handled_while_another_future_is_awaited() {
-        let window = window();
-        let (producer, reports) = settings(&window).create_producer(1_000_000).unwrap();
+        let acks = acks();
+        let (producer, reports) = settings(&acks).create_producer(1_000_000).unwrap();
         drop_one(&producer, 0);
-        reports
-            .await_while_handling_reports(window.wait_for_delivery_report())
-            .await;
-        assert_eq!(window.take_failures().len(), 1);
+        reports.await_while_handling_reports(acks.0.changed.notified()).await;
+        assert_eq!(acks.0.take_failures().len(), 1);
     }
 }

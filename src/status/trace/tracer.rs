@@ -16,6 +16,20 @@ pub struct Tracer {
 }
 
 impl Tracer {
+    /// A tracer for tests, and the receiver of its spans. The queue between them holds `room` spans.
+    #[cfg(test)]
+    pub(crate) fn with_queue(room: usize) -> (Self, mpsc::Receiver<Span>) {
+        let (queue, spans) = mpsc::channel(room);
+        let origin = Arc::new(SpanOrigin {
+            pipeline: "p".to_owned(),
+            source: "s".to_owned(),
+            sink: "k".to_owned(),
+            system: "kafka",
+            dropped: 0.into(),
+        });
+        (Self::new(origin, queue, Sampling::from_env_values(None, None)), spans)
+    }
+
     pub fn new(origin: Arc<SpanOrigin>, queue: mpsc::Sender<Span>, sampling: Sampling) -> Self {
         Self {
             origin,

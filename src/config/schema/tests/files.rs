@@ -1,13 +1,12 @@
 //! The JSON Schema against the files that there are, and against wrong ones.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
 use super::walk;
-use super::{assert_accepted, parsed, refusals, yaml_files};
+use super::{assert_accepted, at_root, parsed, refusals, yaml_files};
 use crate::config::schema::json_schema;
-use crate::tests::links::manual_pages;
 
 const BASE: &str = r#"apiVersion: tailpost/v1
 kind: Pipeline
@@ -55,7 +54,7 @@ fn the_json_schema_accepts_all_shipped_and_sample_pipeline_files() {
 #[test]
 fn the_json_schema_accepts_the_documentation_examples() {
     let mut count = 0;
-    for path in manual_pages() {
+    for path in ["README.md", "docs"].map(at_root).into_iter().flat_map(pages_below) {
         for block in yaml_blocks(&std::fs::read_to_string(&path).unwrap()) {
             if let Some(document) = completed(&path, &block) {
                 assert_accepted(&document.to_string());
@@ -64,6 +63,14 @@ fn the_json_schema_accepts_the_documentation_examples() {
         }
     }
     assert!(count >= 5, "{count}");
+}
+
+fn pages_below(path: PathBuf) -> Vec<PathBuf> {
+    match std::fs::read_dir(&path) {
+        Ok(entries) => entries.flat_map(|entry| pages_below(entry.unwrap().path())).collect(),
+        Err(_) if path.extension().is_some_and(|extension| extension == "md") => vec![path],
+        Err(_) => Vec::new(),
+    }
 }
 
 /// What stands between "```yaml" and "```", without the indentation of the first.

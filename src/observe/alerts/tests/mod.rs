@@ -1,4 +1,5 @@
 mod deployed;
+mod file;
 
 use super::*;
 use crate::observe::report::{Pending, States};
