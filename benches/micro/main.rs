@@ -8,18 +8,17 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
-use tailpost::config::{SourceConfig, Template};
-use tailpost::model::acks::Seq;
-use tailpost::model::event::ChangeEvent;
-use tailpost::model::position::{Lsn, Position, PostgresPosition};
-use tailpost::model::progress::{RecordOutcome, WatermarkProgress};
-use tailpost::model::record::Record;
-use tailpost::model::skip::SkipCounts;
-use tailpost::processors;
-use tailpost::processors::{ProcessOutcome, ProcessorChain};
-use tailpost::relay::window::{InFlightWindow, WindowLimits};
-use tailpost::sinks::kafka;
-use tailpost::sources::{mysql, postgres};
+use tailpost_base::config::{SourceConfig, Template};
+use tailpost_base::model::acks::Seq;
+use tailpost_base::model::event::ChangeEvent;
+use tailpost_base::model::position::{Lsn, Position, PostgresPosition};
+use tailpost_base::model::progress::{RecordOutcome, WatermarkProgress};
+use tailpost_base::model::record::Record;
+use tailpost_base::model::skip::SkipCounts;
+use tailpost_engine::relay::window::{InFlightWindow, WindowLimits};
+use tailpost_processors::{ProcessOutcome, ProcessorChain};
+use tailpost_sinks::kafka;
+use tailpost_sources::{mysql, postgres};
 
 /// Number of events in one iteration of the per-event benchmarks.
 const EVENTS: u64 = 1000;
@@ -85,7 +84,7 @@ fn jsonb_document() -> Vec<u8> {
 fn json(criterion: &mut Criterion) {
     let message = input::message(7);
     criterion.bench_function("JSON field split", |bench| {
-        bench.iter(|| processors::bench::count_json_members(black_box(&message)).expect("an object"));
+        bench.iter(|| tailpost_processors::bench::count_json_members(black_box(&message)).expect("an object"));
     });
     let (document, mut text) = (jsonb_document(), Vec::new());
     criterion.bench_function("JSONB text", |bench| {
@@ -117,7 +116,7 @@ fn process(criterion: &mut Criterion) {
     }
     group.finish();
     let template = Template::parse("events.${aggregate_type}.${event_type}").expect("a template");
-    let (template, mut out) = (processors::bench::BenchTemplate::new(&template), String::new());
+    let (template, mut out) = (tailpost_processors::bench::BenchTemplate::new(&template), String::new());
     criterion.bench_function("template", |bench| {
         bench.iter(|| assert!(template.try_render(black_box("Order"), &mut out)));
     });

@@ -9,14 +9,14 @@ use std::hint::black_box;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use tailpost::config::{Pipeline, SourceConfig};
-use tailpost::model::acks::{Acks, Seq};
-use tailpost::model::batch::LogBatch;
-use tailpost::model::progress::{RecordOutcome, WatermarkProgress};
-use tailpost::processors::{ProcessOutcome, ProcessorChain};
-use tailpost::relay::window::{InFlightWindow, WindowLimits};
-use tailpost::sinks::RECORD_OVERHEAD;
-use tailpost::sources::{mysql, postgres};
+use tailpost_base::config::{Pipeline, SourceConfig};
+use tailpost_base::model::acks::{Acks, Seq};
+use tailpost_base::model::batch::LogBatch;
+use tailpost_base::model::progress::{RecordOutcome, WatermarkProgress};
+use tailpost_engine::relay::window::{InFlightWindow, WindowLimits};
+use tailpost_processors::{ProcessOutcome, ProcessorChain};
+use tailpost_sinks::RECORD_OVERHEAD;
+use tailpost_sources::{mysql, postgres};
 
 const EVENTS: u64 = 10_000;
 
@@ -87,14 +87,14 @@ fn main() -> ExitCode {
                 _ => input::postgres_messages(EVENTS),
             };
             let read = |replay: &mut Replay| {
-                postgres::bench::decode_replication_stream(stream, config, |batch| replay.batch(batch)).expect(fault)
+                postgres::bench::decode_replication_stream(stream, config, |batch| replay.batch(batch)).expect(fault);
             };
             counted(read, &mut replay);
         }
         SourceConfig::Mysql(config) => {
             let log = input::mysql_rows(EVENTS);
             let read = |replay: &mut Replay| {
-                mysql::bench::decode_binlog_events(log, config, |batch| replay.batch(batch)).expect(fault)
+                mysql::bench::decode_binlog_events(log, config, |batch| replay.batch(batch)).expect(fault);
             };
             counted(read, &mut replay);
         }

@@ -9,17 +9,17 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
+use tailpost_base::config::environment::OptionalSecrets;
+use tailpost_base::config::pipeline_names::list_files_with_pipeline_names;
+use tailpost_base::config::{self, ProcessEnvironment};
+use tailpost_base::model::report::error_text::error_chain;
+use tailpost_io::stores::audit::{
+    AuditVerifier, LineFault, LineHash, is_audit_log_locked, list_rotated_files, rotation_number,
+};
 
 use super::shared::output;
 use super::shared::pipeline_choice::{StateFolderArgument, resolve_pipeline_path};
 use super::shared::progress::ProgressBar;
-use crate::config::environment::OptionalSecrets;
-use crate::config::pipeline_names::list_files_with_pipeline_names;
-use crate::config::{self, ProcessEnvironment};
-use crate::model::report::error_text::error_chain;
-use crate::stores::audit::{
-    AuditVerifier, LineFault, LineHash, is_audit_log_locked, list_rotated_files, rotation_number,
-};
 
 /// Twice the default size limit of an event, because `audit.fields` can copy a payload into a line.
 const MAX_LINE_BYTES: u64 = 128 << 20;

@@ -4,6 +4,15 @@ use std::process::ExitCode;
 
 use clap::Args;
 use serde_json::json;
+use tailpost_base::config::{LoadedPipeline, Pipeline};
+use tailpost_base::model::position::Position;
+use tailpost_base::model::report::error_text::error_chain;
+use tailpost_engine::readers::unpublished;
+use tailpost_engine::supervisor::new_pipeline_status;
+use tailpost_io::stores::checkpoints::{CheckpointError, read_saved_position};
+use tailpost_observe::logs::{self, LogFormat};
+use tailpost_sources::SourceError;
+use tailpost_sources::cleanup::{CleanupContext, ManualCleanup, ReplayedRowsError, ReplayedSink, UnsentRowCounts};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -11,15 +20,6 @@ use super::shared::output::{print_and_report_write_error, print_json};
 use super::shared::pipeline_choice::OnePipelineArguments;
 use super::shared::progress::ProgressBar;
 use super::shared::signals::stop_on_signals;
-use crate::config::{LoadedPipeline, Pipeline};
-use crate::model::position::Position;
-use crate::model::report::error_text::error_chain;
-use crate::observe::logs::{self, LogFormat};
-use crate::readers::unpublished;
-use crate::sources::SourceError;
-use crate::sources::cleanup::{CleanupContext, ManualCleanup, ReplayedRowsError, ReplayedSink, UnsentRowCounts};
-use crate::stores::checkpoints::{CheckpointError, read_saved_position};
-use crate::supervisor::new_pipeline_status;
 
 #[derive(Debug, Args)]
 pub(super) struct CleanupArguments {

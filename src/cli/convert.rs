@@ -10,11 +10,11 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
+use tailpost_base::model::report::error_text::error_chain;
+use tailpost_convert::{Conversion, debezium};
 
 use super::shared::new_file::{NewFileError, write_new_file};
 use super::shared::output;
-use crate::convert::{self, Conversion, debezium};
-use crate::model::report::error_text::error_chain;
 
 /// The size limit for an input file. A connector's configuration normally has only some kilobytes.
 const MAX_BYTES: u64 = 16 * 1024 * 1024;
@@ -139,9 +139,11 @@ fn convert_debezium_config(arguments: &DebeziumArguments) -> Result<bool, Conver
 }
 
 fn differences_from_file(pipeline: &str, path: &Path) -> Result<Vec<String>, ConvertCommandError> {
-    convert::describe_differences(pipeline, &read_file_or_stdin(path)?).map_err(|error| ConvertCommandError::Compare {
-        file: path_text(path),
-        error,
+    tailpost_convert::describe_differences(pipeline, &read_file_or_stdin(path)?).map_err(|error| {
+        ConvertCommandError::Compare {
+            file: path_text(path),
+            error,
+        }
     })
 }
 

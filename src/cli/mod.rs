@@ -35,10 +35,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-use tokio::runtime::Runtime;
-
-use crate::config::{self, LoadedPipeline, ProcessEnvironment};
 use remote::pause::PauseAction;
+use tailpost_base::config::{self, LoadedPipeline, ProcessEnvironment};
+use tokio::runtime::Runtime;
 
 const SUCCESS: ExitCode = ExitCode::SUCCESS;
 const FAILURE: u8 = 1;

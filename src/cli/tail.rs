@@ -4,17 +4,17 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Args;
+use tailpost_base::config::Pipeline;
+use tailpost_base::model::position::Position;
+use tailpost_base::model::report::error_text::error_chain;
+use tailpost_engine::readers::tail;
+use tailpost_io::stores::checkpoints::read_saved_position;
+use tailpost_observe::logs;
+use tailpost_observe::logs::LogFormat;
 use tokio_util::sync::CancellationToken;
 
 use super::shared::pipeline_choice::{OnePipelineArguments, narrow_pipeline_to_sink};
 use super::shared::signals::stop_on_signals;
-use crate::config::Pipeline;
-use crate::model::position::Position;
-use crate::model::report::error_text::error_chain;
-use crate::observe::logs;
-use crate::observe::logs::LogFormat;
-use crate::readers::tail;
-use crate::stores::checkpoints::read_saved_position;
 
 #[derive(Debug, Args)]
 pub(super) struct TailArguments {

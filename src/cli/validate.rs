@@ -6,11 +6,11 @@ use std::process::ExitCode;
 
 use clap::Args;
 use serde_json::{Value, json};
+use tailpost_base::config::environment::OptionalSecrets;
+use tailpost_base::config::{self, ConfigErrors, LineAndColumn, LoadedPipeline, ProcessEnvironment};
 
 use super::shared::output::{print_and_report_write_error, print_json};
 use super::shared::pipeline_choice::PipelineListArguments;
-use crate::config::environment::OptionalSecrets;
-use crate::config::{self, ConfigErrors, LineAndColumn, LoadedPipeline, ProcessEnvironment};
 
 #[derive(Debug, Args)]
 pub(super) struct ValidateArguments {

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-use super::links::{ROOT, files_below};
+use super::tree::{ROOT, files_below};
 
 static PATH: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"\b(cli::|(?:super::)+)(\w+|\{[^;]*)").unwrap());
 

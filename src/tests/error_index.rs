@@ -10,9 +10,9 @@ use std::path::Path;
 use std::sync::LazyLock;
 
 use regex::Regex;
+use tailpost_base::model::report::diagnosis::Diagnosis;
 
-use super::links::{ROOT, files_below};
-use crate::model::report::diagnosis::Diagnosis;
+use super::tree::{ROOT, product_files};
 
 /// Each page with its subject and its folders of `src`. A file belongs to the first page that fits.
 const PAGES: [(&str, &str, &[&str]); 8] = [
@@ -172,25 +172,21 @@ fn string_literals(code: &str) -> Vec<StringLiteral> {
 }
 
 fn literals_by_page() -> BTreeMap<&'static str, Vec<StringLiteral>> {
-    let (root, mut pages) = (Path::new(ROOT).join("src"), BTreeMap::<_, Vec<_>>::new());
-    for file in files_below(&root)
-        .iter()
-        .filter(|file| file.extension().is_some_and(|ending| ending == "rs"))
-    {
-        let module = file.strip_prefix(&root).unwrap().with_extension("");
-        if module.iter().all(|part| part != "tests") {
-            let (page, ..) = PAGES
-                .iter()
-                .find(|(.., folders)| folders.iter().any(|folder| module.starts_with(folder)))
-                .unwrap();
-            let mut literals = string_literals(&fs::read_to_string(file).unwrap());
-            if QUIET_MODULES.iter().any(|quiet| module.starts_with(quiet)) {
-                for literal in literals.iter_mut().filter(|literal| literal.kind == TextKind::Sentence) {
-                    literal.kind = TextKind::Other;
-                }
+    let mut pages = BTreeMap::<_, Vec<_>>::new();
+    let crate_folder = Regex::new("^crates/(base/|io/|engine/)?|src/").unwrap();
+    for file in product_files() {
+        let module = Path::new(&*crate_folder.replace_all(&file.path, "")).with_extension("");
+        let (page, ..) = PAGES
+            .iter()
+            .find(|(.., folders)| folders.iter().any(|folder| module.starts_with(folder)))
+            .unwrap();
+        let mut literals = string_literals(&file.code);
+        if QUIET_MODULES.iter().any(|quiet| module.starts_with(quiet)) {
+            for literal in literals.iter_mut().filter(|literal| literal.kind == TextKind::Sentence) {
+                literal.kind = TextKind::Other;
             }
-            pages.entry(*page).or_default().extend(literals);
         }
+        pages.entry(*page).or_default().extend(literals);
     }
     pages
 }

@@ -1,125 +1,91 @@
-//! Checks that each top-level module imports only from the layers below it. Tests may import from anywhere.
+//! Checks the two rules on imports that the crates' dependencies cannot express. Tests may import from anywhere.
 
-use std::fs;
-use std::path::Path;
 use std::sync::LazyLock;
 
 use regex::Regex;
 
-/// From the bottom up. Modules of one layer do not import each other.
+use super::tree::product_files;
+
+/// The modules of the crates that have several layers, from the bottom up. Modules of one layer do not import each other.
 const LAYERS: &[&[&str]] = &[
-    &["model"],
-    &["config", "status"],
-    &["json"],
-    &["encoding"],
-    &["clients"],
-    &["stores"],
-    &["sources", "processors", "sinks"],
-    &["relay"],
-    &["supervisor"],
-    &["readers"],
-    &["observe"],
-    &["convert"],
-    &["cli"],
+    &["model", "encoding", "relay"],
+    &["config", "status", "clients", "supervisor"],
+    &["json", "stores", "readers"],
 ];
 
-/// Files and folders with these names are compiled only for tests or benchmarks.
-const NOT_PRODUCT: [&str; 2] = ["tests", "bench"];
-
 /// Only these paths may choose by the kind of source, or call one source's own module.
-const KNOW_SOURCES: [&str; 4] = ["src/sources/", "src/config/", "src/convert/", "src/cli/demo/"];
+const KNOW_SOURCES: [&str; 4] = [
+    "crates/sources/",
+    "crates/base/src/config/",
+    "crates/convert/",
+    "src/cli/demo/",
+];
 
 /// These paths may also choose by the kind of a position. They write it in a database's own format, or name a database's
 /// own setting in a remedy.
 const KNOW_POSITIONS: [&str; 4] = [
-    "src/model/position/",
-    "src/processors/dead_letter/event_position.rs",
-    "src/processors/envelope/change/",
-    "src/processors/table/",
+    "crates/base/src/model/position/",
+    "crates/processors/src/dead_letter/event_position.rs",
+    "crates/processors/src/envelope/change/",
+    "crates/processors/src/table/",
 ];
 
 static ONE_SOURCE: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r#"\bSourceConfig::(Postgres|Mysql)\b|(crate::|[^:"])sources::(\{.*)?\b(postgres|mysql)\b"#).unwrap()
+    Regex::new(r"\bSourceConfig::(Postgres|Mysql)\b|[^\x22]tailpost_sources::(\{.*)?\b(postgres|mysql)\b").unwrap()
 });
 static ONE_POSITION: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"(Position|DatabaseKind)::(Postgres|Mysql|Mariadb)").unwrap());
+static LAYER_OF_FILE: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"^crates/(?:base|io|engine)/src/(\w+)/").unwrap());
 static PATH: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"\b(crate::|(?:super::)+)(\w+|\{)").unwrap());
 
-fn layer(module: &str) -> Option<usize> {
-    LAYERS.iter().position(|layer| layer.contains(&module))
+fn is_below(other: &str, module: &str) -> bool {
+    let layer = |name| LAYERS.iter().position(|layer| layer.contains(&name));
+    matches!((layer(other), layer(module)), (Some(lower), Some(upper)) if lower < upper)
 }
 
-/// Returns a line for each forbidden import in one file. `depth` is 1 for the file of a top-level module.
-fn violations(module: &str, depth: usize, file: &str, text: &str) -> Vec<String> {
-    let up_to_root = "super::".repeat(depth);
-    let product = text.lines().take_while(|line| !line.ends_with("mod tests {"));
-    let mut found = Vec::new();
+/// Returns a line for each forbidden import in one file.
+fn violations(file: &str, code: &str) -> Vec<String> {
+    let module = LAYER_OF_FILE.captures(file).map(|found| found[1].to_owned());
+    let up_to_root = "super::".repeat(file.trim_end_matches("/mod.rs").split('/').skip(3).count());
     let [knows_sources, knows_positions] =
-        [KNOW_SOURCES, KNOW_POSITIONS].map(|paths| paths.iter().any(|path| file.contains(path)));
-    for (index, line) in product
-        .enumerate()
+        [KNOW_SOURCES, KNOW_POSITIONS].map(|paths| paths.iter().any(|path| file.starts_with(path)));
+    let mut found = Vec::new();
+    for (number, line) in (1..)
+        .zip(code.lines())
         .filter(|(_, line)| !line.trim_start().starts_with("//"))
     {
         if !knows_sources && (ONE_SOURCE.is_match(line) || (!knows_positions && ONE_POSITION.is_match(line))) {
-            found.push(format!(
-                "{file}:{}: names one database; call `sources::database`",
-                index + 1
-            ));
+            found.push(format!("{file}:{number}: names one database; call `sources::database`"));
         }
-        for path in PATH.captures_iter(line) {
-            if &path[1] != "crate::" && path[1] != *up_to_root {
-                continue;
+        let Some(module) = &module else { continue };
+        for (_, [start, other]) in PATH.captures_iter(line).map(|path| path.extract()) {
+            if (start == "crate::" || start == up_to_root) && other != module && !is_below(other, module) {
+                found.push(format!(
+                    "{file}:{number}: imports `{other}`, which is not in a layer below `{module}`"
+                ));
             }
-            let fault = match (&path[2], layer(&path[2])) {
-                ("{", _) => "imports several top-level modules at once; write a `use` for each".to_owned(),
-                (other, Some(above)) if other != module && Some(above) >= layer(module) => {
-                    format!("imports `{other}`, which is not in a layer below `{module}`")
-                }
-                _ => continue,
-            };
-            found.push(format!("{file}:{}: {fault}", index + 1));
         }
     }
     found
 }
 
-fn check(module: &str, depth: usize, path: &Path, found: &mut Vec<String>) {
-    let name = path.file_stem().unwrap().to_str().unwrap();
-    if NOT_PRODUCT.contains(&name) {
-        return;
-    }
-    if path.is_dir() {
-        for entry in fs::read_dir(path).unwrap() {
-            check(module, depth + 1, &entry.unwrap().path(), found);
-        }
-    } else if path.extension().is_some_and(|extension| extension == "rs") {
-        let (file, text) = (path.display().to_string(), fs::read_to_string(path).unwrap());
-        found.extend(violations(module, depth - usize::from(name == "mod"), &file, &text));
-    }
-}
-
 #[test]
 fn each_module_imports_only_from_the_layers_below() {
-    let mut found = Vec::new();
-    for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("src")).unwrap() {
-        let path = entry.unwrap().path();
-        let module = path.file_stem().unwrap().to_str().unwrap();
-        if !["lib", "main", "tests"].contains(&module) {
-            assert!(layer(module).is_some(), "`{module}` is in no layer: add it to LAYERS");
-            check(module, 1, &path, &mut found);
-        }
-    }
+    let found: Vec<_> = product_files()
+        .iter()
+        .flat_map(|file| violations(&file.path, &file.code))
+        .collect();
     assert!(found.is_empty(), "see docs/architecture.md:\n{}", found.join("\n"));
 }
 
 #[test]
 fn an_import_from_a_higher_or_the_same_layer_is_a_violation() {
-    let text = "use crate::model::Record;\nuse crate::relay::Relay;\nlet a = super::super::sources::f();\nuse crate::sinks::Sink;";
+    let text = "use crate::model::Record;\nuse crate::json::Reader;\nlet a = super::super::status::f();\nuse crate::config::Pipeline;";
     assert_eq!(
-        violations("sinks", 2, "a.rs", text),
+        violations("crates/base/src/config/a.rs", text),
         [
-            "a.rs:2: imports `relay`, which is not in a layer below `sinks`",
-            "a.rs:3: imports `sources`, which is not in a layer below `sinks`"
+            "crates/base/src/config/a.rs:2: imports `json`, which is not in a layer below `config`",
+            "crates/base/src/config/a.rs:3: imports `status`, which is not in a layer below `config`"
         ]
     );
 }
@@ -129,13 +95,13 @@ fn database_specific_code_outside_the_sources_is_a_violation() {
     for text in [
         "SourceConfig::Mysql(_) => true,",
         "matches!(position, LogPosition::Mysql(_))",
-        "use crate::sources::{LogEnd, mysql};",
-        "let end = sources::postgres::log_end();",
+        "use tailpost_sources::{LogEnd, mysql};",
+        "let end = tailpost_sources::postgres::log_end();",
     ] {
         assert_eq!(
-            violations("cli", 2, "src/cli/check.rs", text),
+            violations("src/cli/check.rs", text),
             ["src/cli/check.rs:1: names one database; call `sources::database`"]
         );
-        assert!(violations("sources", 2, "src/sources/checkpoint_echo.rs", text).is_empty());
+        assert!(violations("crates/sources/src/checkpoint_echo.rs", text).is_empty());
     }
 }

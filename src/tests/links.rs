@@ -5,14 +5,7 @@ use std::path::{Path, PathBuf};
 
 use regex::Regex;
 
-pub(super) const ROOT: &str = env!("CARGO_MANIFEST_DIR");
-
-pub(super) fn files_below(path: &Path) -> Vec<PathBuf> {
-    match fs::read_dir(path) {
-        Ok(entries) => entries.flat_map(|entry| files_below(&entry.unwrap().path())).collect(),
-        Err(_) => vec![path.to_owned()],
-    }
-}
+use super::tree::{ROOT, files_below};
 
 fn pages_in(places: &[&str]) -> Vec<PathBuf> {
     let files = places
@@ -78,7 +71,7 @@ fn the_table_of_contents_lists_each_page() {
 fn each_page_that_the_code_names_exists() {
     let (root, page) = (Path::new(ROOT), Regex::new(r"docs/[a-z/-]+\.md").unwrap());
     let mut missing = Vec::new();
-    for folder in ["src", "deploy", "pipelines", "examples", "tools"] {
+    for folder in ["src", "crates", "deploy", "pipelines", "examples", "tools"] {
         for file in files_below(&root.join(folder)) {
             let text = fs::read_to_string(&file).unwrap_or_default();
             let names = page.find_iter(&text).map(|name| name.as_str());

@@ -5,3 +5,5 @@ mod error_index;
 mod layers;
 mod links;
 mod remedies;
+mod surface;
+mod tree;

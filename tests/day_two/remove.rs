@@ -349,9 +349,9 @@ fn remove_refuses_while_an_open_transaction_has_written_a_row_or_a_message() {
         let mut app = bed.app();
         app.begin();
         if reads_table {
-            kept_rows::insert(&mut app, 0..1)
+            kept_rows::insert(&mut app, 0..1);
         } else {
-            app.emit(&Event::of("1"))
+            app.emit(&Event::of("1"));
         }
         assert_refused_without_a_statement(&relay, "is still open");
         app.rollback();

@@ -378,12 +378,12 @@ fn with_json(case: &mut Case, (kind, json): (&str, &str), places: &[&str], text:
 fn additional_json_columns_become_text_in_headers_and_envelopes() {
     for json in [r#"{"a": null, "b": [1, 2.50]}"#, "[]", r#""s""#, "null"] {
         same_on_postgres("p15", |case| {
-            with_json(case, ("jsonb", json), &["envelope", "header"], json)
+            with_json(case, ("jsonb", json), &["envelope", "header"], json);
         });
     }
     let json = r#"{"a": null, "b": [1, "x y"]}"#;
     same_on_mysql("y01", |case| {
-        with_json(case, ("json", json), &["header"], r#"{"a":null,"b":[1,"x y"]}"#)
+        with_json(case, ("json", json), &["header"], r#"{"a":null,"b":[1,"x y"]}"#);
     });
 }
 
@@ -473,7 +473,7 @@ fn rows_that_fail_a_debezium_task_are_published_or_skipped_as_unroutable() {
     same_on_mysql("y04", |case| case.records = vec![ours("y04", 1, "42", Some(b"x"), at)]);
     // Only the first row has no topic.
     same_on_postgres("p24", |case| {
-        case.records = vec![ours("p24", 2, "43", Some(b"{}"), None)]
+        case.records = vec![ours("p24", 2, "43", Some(b"{}"), None)];
     });
     skipped_on_postgres("p26", "unroutable");
     skipped_on_postgres("m04", "unroutable");

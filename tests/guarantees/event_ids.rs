@@ -67,9 +67,9 @@ fn an_auto_increment_column_is_the_event_id_unless_its_counter_can_restart(db: D
             assert!(
                 ids[0] != ids[1] && ids.iter().all(|id| id.ends_with(".outbox/1")),
                 "{table}: {ids:?}"
-            )
+            );
         } else {
-            assert_eq!(ids, ["1", "2"], "{table}")
+            assert_eq!(ids, ["1", "2"], "{table}");
         }
     }
     // The table may be missing for a moment between its DROP and its CREATE.

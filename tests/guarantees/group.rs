@@ -170,9 +170,9 @@ fn take_over_under_load(db: Db, count: usize) {
         let account =
             committed.account(reader.until("all events", |records| committed.account(records).lost.is_empty()));
         if number.is_multiple_of(2) {
-            account.assert_exact()
+            account.assert_exact();
         } else {
-            account.assert_sound()
+            account.assert_sound();
         }
     }
     machines.iter_mut().for_each(|machine| machine.relay.stop());

@@ -102,7 +102,7 @@ fn an_event_waits_as_long_as_its_commit_waits_for_a_replica(binlog: Binlog) {
             let mut app = bed.app();
             let commit = scope.spawn(move || {
                 app.run(&format!("INSERT INTO outbox (payload) VALUES ({})", payload + 1))
-                    .unwrap()
+                    .unwrap();
             });
             eventually(DEADLINE, "the event is held or published", || {
                 relay.count_log("waits for a semi-synchronous replica") > 0 || relay.published() > 1

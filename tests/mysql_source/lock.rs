@@ -4,14 +4,14 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tailpost::config::{self, ProcessEnvironment};
-use tailpost::model::batch::LogBatch;
-use tailpost::sources::mysql::{AcceptedGapEnd, MysqlSource};
-use tailpost::sources::{
+use tailpost_base::config::{self, ProcessEnvironment};
+use tailpost_base::model::batch::LogBatch;
+use tailpost_base::status::SourceStatus;
+use tailpost_sources::mysql::{AcceptedGapEnd, MysqlSource};
+use tailpost_sources::{
     BatchSender, CheckpointRequest, CheckpointResponder, LogChannel, PipelineIdentity, RecoveryOverride, Source,
     SourceError, SourceOptions, StartPositionSource, TableCoverageReport,
 };
-use tailpost::status::SourceStatus;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -34,7 +34,7 @@ struct Bench {
     source: JoinHandle<Result<(), SourceError>>,
     answer: Option<CheckpointResponder>,
     batches: mpsc::Receiver<LogBatch>,
-    _confirmed: watch::Sender<Option<tailpost::model::position::Position>>,
+    _confirmed: watch::Sender<Option<tailpost_base::model::position::Position>>,
 }
 
 impl Bench {
@@ -71,7 +71,7 @@ impl Bench {
             confirmed,
             stop: CancellationToken::new(),
             claim: StartPositionSource::Ask(question),
-            source_status: SourceStatus::new(tailpost::supervisor::new_pipeline_status(&pipeline)),
+            source_status: SourceStatus::new(tailpost_engine::supervisor::new_pipeline_status(&pipeline)),
             diversion: None,
         };
         let runtime = Runtime::new().expect("a runtime");

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use tailpost::model::position::MysqlBase;
+use tailpost_base::model::position::MysqlBase;
 
 use crate::support::beds::mysql::MysqlBed;
 use crate::support::mysql::Script;

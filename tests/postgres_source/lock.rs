@@ -4,16 +4,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tailpost::config::{self, Pipeline, ProcessEnvironment};
-use tailpost::model::batch::LogBatch;
-use tailpost::model::event::Change;
-use tailpost::model::position::Position;
-use tailpost::sources::postgres::PostgresSource;
-use tailpost::sources::{
+use tailpost_base::config::{self, Pipeline, ProcessEnvironment};
+use tailpost_base::model::batch::LogBatch;
+use tailpost_base::model::event::Change;
+use tailpost_base::model::position::Position;
+use tailpost_base::status::SourceStatus;
+use tailpost_sources::postgres::PostgresSource;
+use tailpost_sources::{
     BatchSender, CheckpointRequest, CheckpointResponder, LogChannel, PipelineIdentity, RecoveryAction,
     RecoveryOverride, Source, SourceError, SourceOptions, StartPositionSource,
 };
-use tailpost::status::SourceStatus;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -68,7 +68,7 @@ fn begin(runtime: &Runtime, pipeline: &Pipeline) -> ProcessRun {
         confirmed,
         stop: stop.clone(),
         claim: StartPositionSource::Ask(question),
-        source_status: SourceStatus::new(tailpost::supervisor::new_pipeline_status(pipeline)),
+        source_status: SourceStatus::new(tailpost_engine::supervisor::new_pipeline_status(pipeline)),
         diversion: None,
     };
     ProcessRun {

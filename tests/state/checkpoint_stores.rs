@@ -1,10 +1,10 @@
 //! The rules that every checkpoint store follows, and the additional behaviour of the Kafka store.
 
 use rdkafka::producer::{BaseRecord, Producer};
-use tailpost::model::position::{Lsn, Position, PostgresPosition};
-use tailpost::stores::checkpoints::file::FileStore;
-use tailpost::stores::checkpoints::kafka::WrittenBy;
-use tailpost::stores::checkpoints::{
+use tailpost_base::model::position::{Lsn, Position, PostgresPosition};
+use tailpost_io::stores::checkpoints::file::FileStore;
+use tailpost_io::stores::checkpoints::kafka::WrittenBy;
+use tailpost_io::stores::checkpoints::{
     AnyCheckpointStore, CheckpointError, CheckpointOwner, CheckpointStore, KafkaStoreError,
 };
 use tempfile::TempDir;
@@ -241,9 +241,9 @@ fn a_kafka_checkpoint_is_found_behind_thousands_of_newer_records_of_another_pipe
         }
         neighbour.flush(ANSWER).unwrap();
         if commits {
-            neighbour.commit_transaction(ANSWER).unwrap()
+            neighbour.commit_transaction(ANSWER).unwrap();
         } else {
-            neighbour.abort_transaction(ANSWER).unwrap()
+            neighbour.abort_transaction(ANSWER).unwrap();
         }
     }
     assert_eq!(positions.saved("p").unwrap(), Some(at(1)));

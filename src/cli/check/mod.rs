@@ -10,26 +10,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use tailpost_base::config;
+use tailpost_base::model::event::UnreadableReason;
+use tailpost_base::model::report::error_text::error_chain;
+use tailpost_base::model::report::finding::{Finding, FindingLevel};
+use tailpost_io::clients::kafka;
+use tailpost_io::stores::marks::EarlierRunSearch;
+use tailpost_io::stores::{audit, checkpoints, dead_letters, delivered, sequences, shared};
+use tailpost_observe::logs;
+use tailpost_observe::logs::LogFormat;
+use tailpost_processors::ProcessorChain;
+use tailpost_sources::database::{self, FirstStart};
+use tailpost_sources::{PipelineIdentity, PositionOrMarks};
 use tokio::time::timeout;
 
 use self::report::CheckReport;
 use self::row_dry_run::{ExampleRecord, SampleRowDryRun};
 use super::shared::group_options::{self, GroupArguments};
 use super::shared::pipeline_choice::PipelineListArguments;
-use crate::clients::kafka;
-use crate::config;
-use crate::model::event::UnreadableReason;
-use crate::model::report::error_text::error_chain;
-use crate::model::report::finding::{Finding, FindingLevel};
-use crate::observe::logs;
-use crate::observe::logs::LogFormat;
-use crate::processors::ProcessorChain;
-use crate::sinks;
-use crate::sources;
-use crate::sources::database::{self, FirstStart};
-use crate::sources::{PipelineIdentity, PositionOrMarks};
-use crate::stores::marks::EarlierRunSearch;
-use crate::stores::{audit, checkpoints, dead_letters, delivered, sequences, shared};
 
 /// How long `check` waits for a checkpoint on a server.
 const CHECKPOINT_PATIENCE: Duration = Duration::from_secs(10);
@@ -154,11 +152,11 @@ async fn collect_findings(
     findings.extend(mismatch.map(|text| Finding::bad("processors", text)));
     let trial = Box::pin(SampleRowDryRun::run(pipeline, has_failed)).await;
     findings.extend(trial.findings);
-    findings.extend(sources::backfill::check_new_tables(pipeline, saved).await);
-    findings.extend(sources::cleanup::check_cleanup(pipeline).await);
+    findings.extend(tailpost_sources::backfill::check_new_tables(pipeline, saved).await);
+    findings.extend(tailpost_sources::cleanup::check_cleanup(pipeline).await);
     database::insert_db_user_into_advice(&pipeline.source, &mut findings).await;
     findings.extend(delivered::check_delivered_row_store(pipeline).await);
-    findings.extend(sinks::check_sink_setup(pipeline, &trial.records).await);
+    findings.extend(tailpost_sinks::check_sink_setup(pipeline, &trial.records).await);
     findings.extend(Box::pin(schemas::check_registries_and_subjects(pipeline)).await);
     findings.extend(checkpoints::check_checkpoint_store(pipeline, state_dir));
     findings.extend(of_checkpoint);

@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use serde_json::value::RawValue;
+use tailpost_base::config::LoadedPipeline;
+use tailpost_base::model::record::Record;
+use tailpost_base::model::record::encoded::RecordPart;
+use tailpost_base::model::report::diagnosis::Diagnosis;
+use tailpost_base::model::report::finding::{Finding, FindingLevel};
+use tailpost_sinks::json_line;
 
 use super::row_dry_run::ExampleRecord;
 use crate::cli::shared::output::{
     colour_by_level, escape_control_chars, format_count_with_noun, print_and_report_write_error, stdout_shows_colours,
 };
-use crate::config::LoadedPipeline;
-use crate::model::record::Record;
-use crate::model::record::encoded::RecordPart;
-use crate::model::report::diagnosis::Diagnosis;
-use crate::model::report::finding::{Finding, FindingLevel};
-use crate::sinks::json_line;
 
 pub(super) struct CheckReport {
     is_json: bool,

@@ -2,18 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tailpost_base::config::syntax::template::column_of_path;
+use tailpost_base::config::{ErrorPolicy, Pipeline, ProcessorConfig, SinkConfig};
+use tailpost_base::model::event::{ChangeEvent, SelectedAs};
+use tailpost_base::model::record::Record;
+use tailpost_base::model::report::error_text::error_chain;
+use tailpost_base::model::report::finding::Finding;
+use tailpost_engine::readers::schemas::{ProcessedEvent, process_to_end};
+use tailpost_io::clients::schema_registry::{RegistryError, SchemaRequest};
+use tailpost_processors::{ProcessError, ProcessorChain};
+use tailpost_sources::backfill::sample::{RowChoice, SampledRows, TableRowSampler, TableSample};
+
 use super::schemas::ReadOnlySchemaFetcher;
 use crate::cli::shared::output::format_count_with_noun;
-use crate::clients::schema_registry::{RegistryError, SchemaRequest};
-use crate::config::syntax::template::column_of_path;
-use crate::config::{ErrorPolicy, Pipeline, ProcessorConfig, SinkConfig};
-use crate::model::event::{ChangeEvent, SelectedAs};
-use crate::model::record::Record;
-use crate::model::report::error_text::error_chain;
-use crate::model::report::finding::Finding;
-use crate::processors::{ProcessError, ProcessorChain};
-use crate::readers::schemas::{ProcessedEvent, process_to_end};
-use crate::sources::backfill::sample::{RowChoice, SampledRows, TableRowSampler, TableSample};
 
 const SUBJECT: &str = "rows";
 /// A wildcard can select thousands of tables.

@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::clients::schema_registry::{
-    RegistryAnswer, RegistryClient, RegistryError, SchemaPurpose, SchemaQuery, SchemaRequest, SchemaSelector,
-};
-use crate::config::pipeline::{
+use tailpost_base::config::pipeline::{
     EncodingConfig, OnMissingSchema, SchemaChoice, SchemaRegistration, SchemaStorage, SchemasConfig,
 };
-use crate::config::syntax::schema_version::SchemaVersion;
-use crate::config::{Pipeline, ProcessorConfig, SchemaFormat};
-use crate::model::report::finding::{Finding, FindingLevel};
-use crate::processors::ProcessorChain;
+use tailpost_base::config::syntax::schema_version::SchemaVersion;
+use tailpost_base::config::{Pipeline, ProcessorConfig, SchemaFormat};
+use tailpost_base::model::report::finding::{Finding, FindingLevel};
+use tailpost_io::clients::schema_registry::{
+    RegistryAnswer, RegistryClient, RegistryError, SchemaPurpose, SchemaQuery, SchemaRequest, SchemaSelector,
+};
+use tailpost_processors::ProcessorChain;
 
 /// A schema whose subject depends on no event.
 struct FixedSubjectSchema {

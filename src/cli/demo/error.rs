@@ -5,8 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use rdkafka::error::KafkaError;
-
-use crate::stores::checkpoints::file::FileStoreError;
+use tailpost_io::stores::checkpoints::file::FileStoreError;
 
 use super::database::RequiredServerPrograms;
 

@@ -18,13 +18,12 @@ mod wait;
 use std::process::ExitCode;
 
 use clap::Args;
-use tokio::signal::unix::{SignalKind, signal};
-
-use crate::model::report::error_text::error_chain;
 use database::DemoDatabase;
 use error::DemoError;
 use printer::DemoPrinter;
 use steps::DemoResources;
+use tailpost_base::model::report::error_text::error_chain;
+use tokio::signal::unix::{SignalKind, signal};
 
 #[derive(Debug, Args)]
 pub(super) struct DemoArguments {

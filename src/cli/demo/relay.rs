@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use crate::model::position::Position;
-use crate::stores::checkpoints::file::FileStore;
+use tailpost_base::model::position::Position;
+use tailpost_io::stores::checkpoints::file::FileStore;
 
 use super::database::{DemoConnection, DemoScript};
 use super::error::DemoError;

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tailpost_base::config::Pipeline;
+use tailpost_base::model::record::Record;
+use tailpost_base::status::PipelineStatus;
+use tailpost_engine::readers::schemas::encode_to_end;
+use tailpost_io::clients::schema_registry::{SchemaFetcher, SchemaRequest};
+use tailpost_processors::EncodingStep;
+
 use super::rebuild::{RebuildOutcome, fetch_schema};
-use crate::clients::schema_registry::{SchemaFetcher, SchemaRequest};
-use crate::config::Pipeline;
-use crate::model::record::Record;
-use crate::processors::EncodingStep;
-use crate::readers::schemas::encode_to_end;
-use crate::status::PipelineStatus;
 
 /// The encodings of one sink. Its schemas are fetched once for all dead letters.
 pub(super) struct ReplayEncoder {
@@ -26,7 +27,7 @@ impl ReplayEncoder {
         Self {
             step: EncodingStep::new(&pipeline.sink),
             lookups: SchemaFetcher::without_refresher(),
-            status: crate::supervisor::new_pipeline_status(pipeline),
+            status: tailpost_engine::supervisor::new_pipeline_status(pipeline),
             patience,
         }
     }

@@ -4,11 +4,10 @@ use std::io;
 use std::time::Duration;
 
 use rdkafka::error::KafkaError;
-
-use crate::clients::otlp::OtlpError;
-use crate::sinks::SinkError;
-use crate::stores::dead_letters::DeadLetterId;
-use crate::stores::dead_letters::access::DeadLetterAccessError;
+use tailpost_io::clients::otlp::OtlpError;
+use tailpost_io::stores::dead_letters::DeadLetterId;
+use tailpost_io::stores::dead_letters::access::DeadLetterAccessError;
+use tailpost_sinks::SinkError;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DlqError {

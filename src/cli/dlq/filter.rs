@@ -3,10 +3,10 @@
 use std::time::SystemTime;
 
 use clap::{Args, ValueEnum};
+use tailpost_base::model::time::calendar::format_rfc3339_millis;
+use tailpost_io::stores::dead_letters::{ListedDeadLetter, StoredDeadLetter};
 
 use crate::cli::shared::option_values::parse_time_argument;
-use crate::model::time::calendar::format_rfc3339_millis;
-use crate::stores::dead_letters::{ListedDeadLetter, StoredDeadLetter};
 
 /// The filters that select dead letters. A dead letter must match all of them.
 #[derive(Debug, Clone, Default, Args)]
@@ -106,8 +106,9 @@ impl DlqFilterArguments {
 mod tests {
     use std::time::{Duration, UNIX_EPOCH};
 
+    use tailpost_io::stores::dead_letters::{DeadLetterId, LastReplay};
+
     use super::*;
-    use crate::stores::dead_letters::{DeadLetterId, LastReplay};
 
     fn letter() -> StoredDeadLetter {
         StoredDeadLetter {

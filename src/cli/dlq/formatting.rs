@@ -7,11 +7,10 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
-
-use crate::cli::shared::output::escape_control_chars;
-use crate::stores::dead_letters::{ListedDeadLetter, StoredDeadLetter};
+use tailpost_io::stores::dead_letters::{ListedDeadLetter, StoredDeadLetter};
 
 use super::error::DlqError;
+use crate::cli::shared::output::escape_control_chars;
 
 /// Maximum number of characters in a table cell. Longer texts are cut.
 const WIDEST: usize = 60;
@@ -292,9 +291,10 @@ fn insert_as_text_or_base64(object: &mut Map<String, Value>, name: &str, bytes: 
 mod tests {
     use std::sync::Arc;
 
+    use tailpost_base::model::record::Header;
+    use tailpost_io::stores::dead_letters::{DeadLetterId, LastReplay};
+
     use super::*;
-    use crate::model::record::Header;
-    use crate::stores::dead_letters::{DeadLetterId, LastReplay};
 
     fn listed(value: &'static [u8]) -> ListedDeadLetter {
         ListedDeadLetter {

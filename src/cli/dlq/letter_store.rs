@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use tailpost_base::config::Pipeline;
+use tailpost_io::stores::dead_letters::access::OpenedDeadLetterStore;
+use tailpost_io::stores::dead_letters::{DeadLetterId, ListedDeadLetter, StoredDeadLetter};
+
 use super::DlqStoreArguments;
 use super::error::DlqError;
 use super::filter::DlqFilterArguments;
-use crate::config::Pipeline;
-use crate::stores::dead_letters::access::OpenedDeadLetterStore;
-use crate::stores::dead_letters::{DeadLetterId, ListedDeadLetter, StoredDeadLetter};
 
 /// One pipeline's dead letters. A file or a topic can also hold those of other pipelines.
 pub(super) struct OpenedDeadLetters<'p> {

@@ -19,20 +19,19 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-
-use super::shared::pipeline_choice::OnePipelineArguments;
-use crate::config::Pipeline;
-use crate::model::report::error_text::error_chain;
-use crate::observe::logs;
-use crate::observe::logs::LogFormat;
-use crate::stores::dead_letters::{DeadLetterId, given_up};
-use crate::stores::state_files::StateFileKind;
-
 use error::DlqError;
 use filter::DlqFilterArguments;
 use letter_store::OpenedDeadLetters;
 use purge::PurgeArguments;
 use replay::DlqReplayArguments;
+use tailpost_base::config::Pipeline;
+use tailpost_base::model::report::error_text::error_chain;
+use tailpost_io::stores::dead_letters::{DeadLetterId, given_up};
+use tailpost_io::stores::state_files::StateFileKind;
+use tailpost_observe::logs;
+use tailpost_observe::logs::LogFormat;
+
+use super::shared::pipeline_choice::OnePipelineArguments;
 
 #[derive(Debug, Args)]
 pub(super) struct DlqArguments {
@@ -180,18 +179,18 @@ async fn run_subcommand(pipeline: &Pipeline, command: &DlqCommand) -> Result<Exi
         DlqCommand::List(arguments) => {
             let letters = stored.read_matching(&arguments.filter).await?;
             if arguments.json {
-                print(&[formatting::to_json_array(&letters)?, b"\n".to_vec()].concat())?
+                print(&[formatting::to_json_array(&letters)?, b"\n".to_vec()].concat())?;
             } else {
-                print(formatting::format_table(&letters).as_bytes())?
+                print(formatting::format_table(&letters).as_bytes())?;
             }
             stored.report_dead_letters_of_other_pipelines();
         }
         DlqCommand::Show(arguments) => {
             let listed = stored.read_by_id(arguments.id).await?;
             if arguments.json {
-                print(&[formatting::to_pretty_json(&listed)?, b"\n".to_vec()].concat())?
+                print(&[formatting::to_pretty_json(&listed)?, b"\n".to_vec()].concat())?;
             } else {
-                print(formatting::format_details(&listed).as_bytes())?
+                print(formatting::format_details(&listed).as_bytes())?;
             }
         }
         DlqCommand::Replay(arguments) => return replay::run(pipeline, &mut stored, arguments).await,
@@ -200,9 +199,9 @@ async fn run_subcommand(pipeline: &Pipeline, command: &DlqCommand) -> Result<Exi
             let letters = stored.read_matching(&arguments.filter).await?;
             let stats = stats::DeadLetterStats::from_dead_letters(&letters);
             if arguments.json {
-                print(&[stats.to_json()?, b"\n".to_vec()].concat())?
+                print(&[stats.to_json()?, b"\n".to_vec()].concat())?;
             } else {
-                print(stats.to_text().as_bytes())?
+                print(stats.to_text().as_bytes())?;
             }
         }
         DlqCommand::Export(arguments) => {

@@ -5,16 +5,16 @@ use std::io::{self, BufRead as _, IsTerminal, Read as _, Write};
 
 use clap::Args;
 use serde_json::json;
+use tailpost_base::config::KafkaConfig;
+use tailpost_base::model::time::calendar::format_rfc3339_millis;
+use tailpost_io::clients::kafka::admin::KafkaAdmin;
+use tailpost_io::stores::dead_letters::access::OpenedDeadLetterStore;
+use tailpost_io::stores::dead_letters::{DeadLetterId, ListedDeadLetter, StoredDeadLetter};
 
 use super::error::DlqError;
 use super::filter::DlqFilterArguments;
 use super::letter_store::OpenedDeadLetters;
 use super::{DlqStoreArguments, print};
-use crate::clients::kafka::admin::KafkaAdmin;
-use crate::config::KafkaConfig;
-use crate::model::time::calendar::format_rfc3339_millis;
-use crate::stores::dead_letters::access::OpenedDeadLetterStore;
-use crate::stores::dead_letters::{DeadLetterId, ListedDeadLetter, StoredDeadLetter};
 
 #[derive(Debug, Args)]
 pub(super) struct PurgeArguments {

@@ -11,6 +11,25 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use clap::Args;
 use serde_json::json;
+use tailpost_base::config::syntax::quantity::{DURATION, parse_duration};
+use tailpost_base::config::{DispatchOutputConfig, Pipeline, SchemaRegistration, SinkConfig};
+use tailpost_base::model::dead_letter::dead_letter_headers;
+use tailpost_base::model::receipt::{RowDigest, SchemaStamps};
+use tailpost_base::model::record::{Header, OrderingKey, REPLAYED_AT, Record};
+use tailpost_base::model::time::calendar::format_rfc3339_millis;
+use tailpost_base::status::trace::span::ParentSpan;
+use tailpost_engine::readers::replay::newer_records::{
+    MAY_ERASE_NEWER_RECORD, NewerRecordGuard, ReplayedTopics, warn_if_newer_records_may_be_erased,
+};
+use tailpost_io::stores::audit::{AuditEntry, AuditOutcome, DispatchLog};
+use tailpost_io::stores::dead_letters::access::OpenedDeadLetterStore;
+use tailpost_io::stores::dead_letters::given_up::uses_given_up_events_store;
+use tailpost_io::stores::dead_letters::{
+    DeadLetterId, ListedDeadLetter, PUBLISHED, StoredDeadLetter, replay_marker_record,
+};
+use tailpost_processors::with_remedy_for_masked_event;
+use tailpost_sinks::read_back::NewerIf;
+use tailpost_sources::cleanup::{ReplayedRowsFile, ReplayedSink};
 use tokio::time::{Interval, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -26,23 +45,6 @@ use crate::cli;
 use crate::cli::shared::output;
 use crate::cli::shared::progress::ProgressBar;
 use crate::cli::shared::signals::stop_on_signals;
-use crate::config::syntax::quantity::{DURATION, parse_duration};
-use crate::config::{DispatchOutputConfig, Pipeline, SchemaRegistration, SinkConfig};
-use crate::model::dead_letter::dead_letter_headers;
-use crate::model::receipt::{RowDigest, SchemaStamps};
-use crate::model::record::{Header, OrderingKey, REPLAYED_AT, Record};
-use crate::model::time::calendar::format_rfc3339_millis;
-use crate::processors::with_remedy_for_masked_event;
-use crate::readers::replay::newer_records::{
-    MAY_ERASE_NEWER_RECORD, NewerRecordGuard, ReplayedTopics, warn_if_newer_records_may_be_erased,
-};
-use crate::sinks::read_back::NewerIf;
-use crate::sources::cleanup::{ReplayedRowsFile, ReplayedSink};
-use crate::status::trace::span::ParentSpan;
-use crate::stores::audit::{AuditEntry, AuditOutcome, DispatchLog};
-use crate::stores::dead_letters::access::OpenedDeadLetterStore;
-use crate::stores::dead_letters::given_up::uses_given_up_events_store;
-use crate::stores::dead_letters::{DeadLetterId, ListedDeadLetter, PUBLISHED, StoredDeadLetter, replay_marker_record};
 
 const REPLAY_OF: &str = "tailpost-replay-of";
 
@@ -417,7 +419,10 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
         stamps.add_schemas_of(record);
         let file = ReplayedRowsFile::new(self.arguments.target.chosen.state_dir(), pipeline);
         if let Err(error) = file.add_rows(&sink, [RowDigest(row.to_owned())], [stamps.0.as_slice()]) {
-            complain!("warning: {}", crate::model::report::error_text::error_chain(&error));
+            complain!(
+                "warning: {}",
+                tailpost_base::model::report::error_text::error_chain(&error)
+            );
         }
     }
 
@@ -568,14 +573,15 @@ async fn store_replay_outcome(
             "Kafka did not answer within {} s",
             patience.as_secs()
         ))),
-        Err(error) => Err(unmarked(crate::model::report::error_text::error_chain(&error))),
+        Err(error) => Err(unmarked(tailpost_base::model::report::error_text::error_chain(&error))),
     }
 }
 
 #[cfg(test)]
 pub(super) mod tests {
+    use tailpost_base::model::dead_letter::dead_letter_headers as names;
+
     use super::*;
-    use crate::model::dead_letter::dead_letter_headers as names;
 
     pub(in crate::cli::dlq) fn letter(headers: &[(&str, &str)]) -> StoredDeadLetter {
         let header = |(name, value): &(&str, &str)| Header {

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::config::Pipeline;
-use crate::model::delivery::DeliveryError;
-use crate::model::progress::{RecordOutcome, WatermarkProgress};
-use crate::model::record::Record;
-use crate::model::record::outgoing::OutgoingRecord;
-use crate::relay::window::{InFlightWindow, WindowLimits};
-use crate::sinks::{AnySink, ReturnReason, ReturnedRecord, Sink, SinkError, SinkFactory, poll_reports_once};
-use crate::status::PipelineStatus;
+use tailpost_base::config::Pipeline;
+use tailpost_base::model::delivery::DeliveryError;
+use tailpost_base::model::progress::{RecordOutcome, WatermarkProgress};
+use tailpost_base::model::record::Record;
+use tailpost_base::model::record::outgoing::OutgoingRecord;
+use tailpost_base::status::PipelineStatus;
+use tailpost_engine::relay::window::{InFlightWindow, WindowLimits};
+use tailpost_sinks::{AnySink, ReturnReason, ReturnedRecord, Sink, SinkError, SinkFactory, poll_reports_once};
 
 /// The outcome of sending one record.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ impl ReplaySender {
     pub(super) fn new(pipeline: &Pipeline, patience: Duration) -> Self {
         Self {
             parts: SinkFactory::for_replay(pipeline),
-            status: crate::supervisor::new_pipeline_status(pipeline),
+            status: tailpost_engine::supervisor::new_pipeline_status(pipeline),
             patience,
             session: None,
         }

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use serde::Serialize;
-
-use crate::stores::dead_letters::ListedDeadLetter;
+use tailpost_io::stores::dead_letters::ListedDeadLetter;
 
 use super::error::DlqError;
 
@@ -31,9 +30,9 @@ impl<'a> DeadLetterStats<'a> {
         for listed in letters {
             let letter = &listed.letter;
             if listed.is_replayed() {
-                stats.replayed += 1
+                stats.replayed += 1;
             } else {
-                stats.not_replayed += 1
+                stats.not_replayed += 1;
             }
             let at = letter.parked_at.as_str();
             stats.oldest = Some(stats.oldest.map_or(at, |oldest| oldest.min(at)));

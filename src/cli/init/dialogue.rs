@@ -75,7 +75,7 @@ impl UserDialogue {
 
 /// A name from the database must neither end a comment's line nor steer the terminal.
 pub(super) fn blank_out_control_chars(text: &str) -> String {
-    text.replace(crate::convert::yaml::needs_escape, " ")
+    text.replace(tailpost_convert::yaml::needs_escape, " ")
 }
 
 pub(super) fn quoted_list(names: impl IntoIterator<Item = impl AsRef<str>>) -> String {

@@ -4,10 +4,11 @@ use std::io;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use tailpost_base::config::dsn::DsnError;
+use tailpost_sources::SourceError;
+
 use crate::cli::shared::new_file::NewFileError;
 use crate::cli::{BAD_CONFIG, FAILURE};
-use crate::config::dsn::DsnError;
-use crate::sources::SourceError;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum InitError {

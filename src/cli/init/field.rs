@@ -6,8 +6,8 @@
 use std::collections::HashSet;
 use std::str::FromStr;
 
-use crate::config::lowercase_alphanumerics;
-use crate::sources::discovery::{FoundColumn, FoundTable, StoredType};
+use tailpost_base::config::lowercase_alphanumerics;
+use tailpost_sources::discovery::{FoundColumn, FoundTable, StoredType};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum EventField {

@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use tailpost_base::config::{self, Pipeline};
+use tailpost_convert::yaml::{YamlMapping, YamlNode};
+use tailpost_sources::discovery::{DiscoveredSourceSettings, FirstStart, OutboxPlan};
+
 use super::InitArguments;
 use super::error::InitError;
 use super::placeholder::{format_placeholder, text_node_with_dollars_escaped};
 use super::processor::ProcessorPlan;
 use super::target::{SinkTarget, SinkType};
 use super::variable::SecretVariable;
-use crate::config::{self, Pipeline};
-use crate::convert::yaml::{YamlMapping, YamlNode};
-use crate::sources::discovery::{DiscoveredSourceSettings, FirstStart, OutboxPlan};
 
 /// Leaves room for a checksum within the 63 characters of a pipeline's name.
 const MAX_NAME_LENGTH: usize = 44;

@@ -4,13 +4,13 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
+use tailpost_base::config::lowercase_alphanumerics;
+use tailpost_sources::discovery::{FoundColumn, FoundTable, StoredType};
 
 use super::NONE;
 use super::dialogue::{UserDialogue, quoted_list};
 use super::error::InitError;
 use super::field::{ColumnChoice, EventField, matches_any_ignoring_affixes, name_contains_any_part};
-use crate::config::lowercase_alphanumerics;
-use crate::sources::discovery::{FoundColumn, FoundTable, StoredType};
 
 /// Parts of the names of ids that do not identify an aggregate.
 const TECHNICAL_IDS: &str =

@@ -23,20 +23,20 @@ use std::process::ExitCode;
 
 use clap::Args;
 use clap::builder::PossibleValuesParser;
-
-use super::shared::new_file::write_new_file;
-use super::shared::output::print_and_return_exit_code;
-use crate::config::dsn::DatabaseDsn;
-use crate::config::{ProcessEnvironment, TableLayout};
-use crate::model::report::error_text::error_chain;
-use crate::sources::discovery::{DatabaseDiscovery, FoundTable, NewOutbox, OutboxPlan};
 use dialogue::UserDialogue;
 use error::InitError;
 use field::ColumnChoice;
 use file::PipelineFileDraft;
 use table_choice::TableChoice;
+use tailpost_base::config::dsn::DatabaseDsn;
+use tailpost_base::config::{ProcessEnvironment, TableLayout};
+use tailpost_base::model::report::error_text::error_chain;
+use tailpost_sources::discovery::{DatabaseDiscovery, FoundTable, NewOutbox, OutboxPlan};
 use target::SinkTarget;
 use variable::SecretVariable;
+
+use super::shared::new_file::write_new_file;
+use super::shared::output::print_and_return_exit_code;
 
 pub(super) const EXAMPLE: &str = "Example:\n  tailpost init \"$POSTGRES_DSN\" --to kafka://localhost:9092 --sql \
     setup.sql > orders.yaml\n\nExit codes: 0 the file was written; 1 an answer or a privilege is missing, or the database cannot be \

@@ -1,6 +1,6 @@
 //! Writes and escapes the `${...}` placeholders of a pipeline file.
 
-use crate::convert::yaml::YamlNode;
+use tailpost_convert::yaml::YamlNode;
 
 /// A text in which the reader of the file finds no placeholder.
 pub(super) fn text_node_with_dollars_escaped(text: &str) -> YamlNode {

@@ -1,5 +1,10 @@
 //! Writes the keys of the outbox processor: for a new outbox, a library's table, or the application's own table.
 
+use tailpost_base::config::TableLayout;
+use tailpost_base::model::row::Table;
+use tailpost_convert::yaml::{YamlMapping, YamlNode};
+use tailpost_sources::discovery::{FoundColumn, FoundTable, OutboxPlan, StoredType};
+
 use super::dialogue::{UserDialogue, quoted_list};
 use super::error::InitError;
 use super::field::{ColumnChoice, EventField, matches_any_ignoring_affixes};
@@ -8,10 +13,6 @@ use super::placeholder::{format_placeholder, text_node_with_dollars_escaped};
 use super::table_choice::{has_columns, recognize_library_layout};
 use super::target::{SinkTarget, SinkType};
 use super::{InitArguments, topic, warnings};
-use crate::config::TableLayout;
-use crate::convert::yaml::{YamlMapping, YamlNode};
-use crate::model::row::Table;
-use crate::sources::discovery::{FoundColumn, FoundTable, OutboxPlan, StoredType};
 
 /// A column with one of these names becomes a header.
 const CONTEXT_HEADERS: [&str; 10] = [
@@ -132,7 +133,7 @@ impl ProcessorPlan {
         dialogue.add_note(format!(
             "`layout: {}` publishes only {}. docs/migrate/libraries.md says how to switch the library's own delivery off.",
             layout.name(),
-            crate::sources::layouts::describe_rows_that_yield_messages(layout)
+            tailpost_sources::layouts::describe_rows_that_yield_messages(layout)
         ));
     }
 

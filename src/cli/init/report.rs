@@ -5,11 +5,11 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use serde_json::{Value, json};
+use tailpost_sources::discovery::{FirstStart, ServerSetup};
 
 use super::dialogue::{UserDialogue, blank_out_control_chars};
 use super::error::InitError;
 use super::file::PipelineFileDraft;
-use crate::sources::discovery::{FirstStart, ServerSetup};
 
 /// The first line of the SQL. Only a file that begins with it is overwritten.
 const HEADING: &str = "-- From `tailpost init`. Run this as an administrator, in the application's database.\n";
@@ -21,9 +21,9 @@ pub(super) fn print_notes_and_warnings(dialogue: &UserDialogue) {
 
 pub(super) fn print_database_setup_steps(setup: &ServerSetup) {
     if setup.statements.is_empty() {
-        complain!("\nThe database needs no SQL.\n")
+        complain!("\nThe database needs no SQL.\n");
     } else {
-        complain!("\n{}", format_sql_script(setup))
+        complain!("\n{}", format_sql_script(setup));
     }
     setup
         .other_steps

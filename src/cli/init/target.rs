@@ -1,9 +1,10 @@
 //! Reads `--to`, and gives the keys of the sink.
 
+use tailpost_convert::yaml::{YamlMapping, YamlNode};
+
 use super::error::InitError;
 use super::placeholder::text_node_with_dollars_escaped;
 use super::variable::SecretVariable;
-use crate::convert::yaml::{YamlMapping, YamlNode};
 
 pub(super) const FORMS: &str = "kafka://HOST:9092, nats://HOST:4222, amqp://HOST:5672, redis://HOST:6379, an \
     http or https URL, sqs://QUEUE, the ARN of an SQS queue or SNS topic, file:PATH, or stdout";

@@ -1,13 +1,14 @@
 //! Tests of the choice of a table and of its columns. A model wrote these tables in the styles of many applications.
 
+use tailpost_convert::yaml::YamlMapping;
+use tailpost_sources::discovery::{FoundColumn, FoundTable, StoredType};
+
 use super::dialogue::UserDialogue;
 use super::field::EventField;
 use super::mapping::ColumnMapping;
 use super::table_choice::{TableChoice, choose_outbox_table};
 use super::target::SinkType;
 use super::topic::add_topic_rule;
-use crate::convert::yaml::YamlMapping;
-use crate::sources::discovery::{FoundColumn, FoundTable, StoredType};
 
 /// Reads `name column column:type column:type=value|value`. The default type is `varchar`. The first column is unique.
 fn table(description: &str) -> FoundTable {

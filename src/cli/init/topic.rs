@@ -4,14 +4,15 @@
 
 use std::collections::HashSet;
 
+use tailpost_base::config::syntax::route::compile_anchored;
+use tailpost_convert::yaml::{YamlMapping, YamlNode};
+use tailpost_sources::discovery::{FoundColumn, StoredType};
+
 use super::dialogue::UserDialogue;
 use super::field::EventField;
 use super::mapping::ColumnMapping;
 use super::placeholder::{format_placeholder, text_node_with_dollars_escaped};
 use super::target::SinkType;
-use crate::config::syntax::route::compile_anchored;
-use crate::convert::yaml::{YamlMapping, YamlNode};
-use crate::sources::discovery::{FoundColumn, StoredType};
 
 /// Debezium's default, so that its consumers find the same topics.
 pub(super) const AGGREGATE_PREFIX: &str = "outbox.event.";

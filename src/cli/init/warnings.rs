@@ -1,10 +1,11 @@
 //! Tells where tailpost's records may differ from those that the application's own relay makes of a table.
 
+use tailpost_sources::discovery::{FirstStart, FoundColumn, ServerSetup, StoredType};
+
 use super::dialogue::{UserDialogue, quoted_list};
 use super::field::{EventField, matches_any_ignoring_affixes, name_contains_any_part};
 use super::file::PipelineFileDraft;
 use super::mapping::{ColumnMapping, has_structured_content};
-use crate::sources::discovery::{FirstStart, FoundColumn, ServerSetup, StoredType};
 
 /// Parts of the names of the columns in which a poller keeps its progress.
 const PROGRESS: &str = "status state publish process sent dispatch deliver attempt retr lock error";

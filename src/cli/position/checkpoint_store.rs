@@ -4,15 +4,18 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use tailpost_base::config::{CheckpointTopic, Pipeline};
+use tailpost_base::model::position::Position;
+use tailpost_base::model::report::error_text::error_chain;
+use tailpost_io::stores::checkpoints::file::FileStore;
+use tailpost_io::stores::checkpoints::kafka::WrittenBy;
+use tailpost_io::stores::checkpoints::{
+    CheckpointError, CheckpointLocation, CheckpointOwner, CheckpointStore, Document,
+};
+use tailpost_io::stores::state_files::StateFileKind;
+
 use super::error::PositionError;
 use super::{CheckpointArguments, StoreKind};
-use crate::config::{CheckpointTopic, Pipeline};
-use crate::model::position::Position;
-use crate::model::report::error_text::error_chain;
-use crate::stores::checkpoints::file::FileStore;
-use crate::stores::checkpoints::kafka::WrittenBy;
-use crate::stores::checkpoints::{CheckpointError, CheckpointLocation, CheckpointOwner, CheckpointStore, Document};
-use crate::stores::state_files::StateFileKind;
 
 /// A pipeline and the checkpoint store to use: the store in the pipeline file, unless `--store` names another.
 pub(super) struct PipelineCheckpoint<'p> {

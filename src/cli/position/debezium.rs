@@ -8,9 +8,8 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use serde_json::Value;
+use tailpost_base::config::{GtidStart, MysqlStart};
 use thiserror::Error;
-
-use crate::config::{GtidStart, MysqlStart};
 
 /// Why the input cannot be used as a Debezium offset.
 #[derive(Debug, Error)]

@@ -2,8 +2,8 @@
 
 use std::io;
 
-use crate::sources::database::GivenPositionError;
-use crate::stores::checkpoints::{CheckpointError, DocumentError};
+use tailpost_io::stores::checkpoints::{CheckpointError, DocumentError};
+use tailpost_sources::database::GivenPositionError;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum PositionError {

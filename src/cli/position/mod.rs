@@ -13,21 +13,21 @@ use std::fmt::Display;
 use std::io::Read;
 use std::process::ExitCode;
 
+use checkpoint_store::{CheckpointChange, PipelineCheckpoint, SavedCheckpoint};
 use clap::{Args, Subcommand, ValueEnum};
+use error::PositionError;
+use set::PositionSetArguments;
+use tailpost_base::config::Pipeline;
+use tailpost_base::model::position::Position;
+use tailpost_base::model::report::error_text::error_chain;
+use tailpost_io::stores::checkpoints::file::FileStore;
+use tailpost_io::stores::checkpoints::{CheckpointError, CheckpointLocation, Document};
+use tailpost_observe::logs;
+use tailpost_observe::logs::LogFormat;
+use tailpost_sources::database::{self, GivenPosition};
 
 use super::shared::output;
 use super::shared::pipeline_choice::OnePipelineArguments;
-use crate::config::Pipeline;
-use crate::model::position::Position;
-use crate::model::report::error_text::error_chain;
-use crate::observe::logs;
-use crate::observe::logs::LogFormat;
-use crate::sources::database::{self, GivenPosition};
-use crate::stores::checkpoints::file::FileStore;
-use crate::stores::checkpoints::{CheckpointError, CheckpointLocation, Document};
-use checkpoint_store::{CheckpointChange, PipelineCheckpoint, SavedCheckpoint};
-use error::PositionError;
-use set::PositionSetArguments;
 
 /// The size limit for an imported checkpoint. A typical one has a few hundred bytes, or some kilobytes with a large
 /// GTID set.

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use clap::Args;
+use tailpost_base::config::{GtidStart, MysqlStart};
+use tailpost_base::model::position::{BackfillPosition, Lsn, Position};
+use tailpost_sources::database::{self, GivenPosition};
 
 use super::checkpoint_store::{CheckpointChange, PipelineCheckpoint, SavedCheckpoint};
 use super::error::PositionError;
 use super::{CheckpointArguments, print_checkpoint_change};
-use crate::config::{GtidStart, MysqlStart};
-use crate::model::position::{BackfillPosition, Lsn, Position};
-use crate::sources::database::{self, GivenPosition};
 
 #[derive(Debug, Args)]
 pub(super) struct PositionSetArguments {

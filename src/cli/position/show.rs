@@ -1,12 +1,12 @@
 //! `tailpost position show`: prints a pipeline's saved position as text or JSON.
 
 use serde_json::json;
+use tailpost_base::model::position::Position;
+use tailpost_io::stores::checkpoints::CheckpointLocation;
+use tailpost_sources::database;
 
 use super::checkpoint_store::PipelineCheckpoint;
 use super::error::PositionError;
-use crate::model::position::Position;
-use crate::sources::database;
-use crate::stores::checkpoints::CheckpointLocation;
 
 pub(super) async fn run(stored: &PipelineCheckpoint<'_>, as_json: bool) -> Result<(), PositionError> {
     let position = stored.peek_position().await?;

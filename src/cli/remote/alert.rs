@@ -8,17 +8,17 @@ use clap::{Args, Subcommand};
 use reqwest::Url;
 use secrecy::{ExposeSecret, SecretString};
 use serde_json::json;
+use tailpost_base::config::alerts::limits::{AlertLimit, AlertOverrides};
+use tailpost_base::config::syntax::quantity::{self, parse_duration, parse_size};
+use tailpost_base::config::syntax::url::{PORT_AS_HOST, host_is_port_number, parse_url};
+use tailpost_base::config::{AlertFile, ProcessEnvironment, load_alerts};
+use tailpost_base::model::report::error_text::error_chain;
+use tailpost_observe::alerts;
+use tailpost_observe::alerts::{Alert, AlertKind, AlertThresholds};
 
 use super::client::{self, ClientError, ServerArguments, TailpostApiClient};
 use crate::cli::shared::output;
 use crate::cli::shared::pipeline_choice::RunningPipelineArguments;
-use crate::config::alerts::limits::{AlertLimit, AlertOverrides};
-use crate::config::syntax::quantity::{self, parse_duration, parse_size};
-use crate::config::syntax::url::{PORT_AS_HOST, host_is_port_number, parse_url};
-use crate::config::{AlertFile, ProcessEnvironment, load_alerts};
-use crate::model::report::error_text::error_chain;
-use crate::observe::alerts;
-use crate::observe::alerts::{Alert, AlertKind, AlertThresholds};
 
 /// The exit code when there are alerts and `--fail-on-alert` is given.
 const ALERTS: u8 = 3;

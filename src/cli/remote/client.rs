@@ -9,15 +9,15 @@ use reqwest::{RequestBuilder, Response, Url};
 use secrecy::{ExposeSecret, SecretString};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use tailpost_base::config::syntax::url::{PORT_AS_HOST, host_is_port_number};
+use tailpost_io::clients::http;
+use tailpost_observe::give_up::{GiveUp, GivenUp};
+use tailpost_observe::http::{Paused, REQUEST_HEADER};
+use tailpost_observe::pipeline_registry::ReloadReport;
+use tailpost_observe::report::Report;
 
 use crate::cli::shared::option_values::parse_token;
 use crate::cli::shared::pipeline_choice::quoted_list;
-use crate::clients::http;
-use crate::config::syntax::url::{PORT_AS_HOST, host_is_port_number};
-use crate::observe::give_up::{GiveUp, GivenUp};
-use crate::observe::http::{Paused, REQUEST_HEADER};
-use crate::observe::pipeline_registry::ReloadReport;
-use crate::observe::report::Report;
 
 /// The timeout of an HTTP request to a running tailpost process.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -236,7 +236,7 @@ async fn require_success_status(url: Url, answer: Result<Response, reqwest::Erro
     let response = match answer {
         Ok(response) => response,
         Err(error) => {
-            let cause = crate::model::report::error_text::error_chain(&error.without_url());
+            let cause = tailpost_base::model::report::error_text::error_chain(&error.without_url());
             return Err(ClientError::Unreachable { url, cause });
         }
     };

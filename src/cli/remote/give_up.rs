@@ -5,14 +5,14 @@ use std::process::ExitCode;
 
 use clap::Args;
 use serde_json::json;
+use tailpost_base::model::report::error_text::error_chain;
+use tailpost_observe::give_up::{GiveUp, GivenUp};
+use tailpost_observe::logs::{self, LogFormat};
 
 use super::client::{self, ClientError, ServerArguments, TailpostApiClient, TokenArgument};
 use super::give_up_stopped::run_pipeline_to_give_up_event;
 use crate::cli::shared::output;
 use crate::cli::shared::pipeline_choice::{OnePipelineArguments, narrow_pipeline_to_sink};
-use crate::model::report::error_text::error_chain;
-use crate::observe::give_up::{GiveUp, GivenUp};
-use crate::observe::logs::{self, LogFormat};
 
 #[derive(Debug, Args)]
 pub(crate) struct GiveUpArguments {

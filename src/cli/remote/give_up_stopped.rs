@@ -4,19 +4,19 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tailpost_base::config::{DeadLetterStorage, LoadedPipeline};
+use tailpost_base::status::{PipelineStatus, PlannedGiveUp, State};
+use tailpost_engine::supervisor::{self, RunOptions};
+use tailpost_io::stores::checkpoints::{CheckpointError, read_saved_position};
+use tailpost_io::stores::dead_letters::given_up::with_given_up_events_store;
+use tailpost_io::stores::leftovers::has_pipeline_used_state_folder;
+use tailpost_io::stores::marks::PipelinePresence;
+use tailpost_observe::give_up::{GiveUp, GivenUp};
+use tailpost_sources::{ReadAhead, RecoveryOverride};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::cli::shared::signals::stop_on_signals;
-use crate::config::{DeadLetterStorage, LoadedPipeline};
-use crate::observe::give_up::{GiveUp, GivenUp};
-use crate::sources::{ReadAhead, RecoveryOverride};
-use crate::status::{PipelineStatus, PlannedGiveUp, State};
-use crate::stores::checkpoints::{CheckpointError, read_saved_position};
-use crate::stores::dead_letters::given_up::with_given_up_events_store;
-use crate::stores::leftovers::has_pipeline_used_state_folder;
-use crate::stores::marks::PipelinePresence;
-use crate::supervisor::{self, RunOptions};
 
 const STATE_POLL: Duration = Duration::from_millis(50);
 

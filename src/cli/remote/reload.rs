@@ -4,10 +4,10 @@ use std::process::ExitCode;
 
 use clap::Args;
 use serde_json::json;
+use tailpost_base::model::report::error_text::error_chain;
 
 use super::client::{self, ServerArguments, TailpostApiClient, TokenArgument};
 use crate::cli::shared::output;
-use crate::model::report::error_text::error_chain;
 
 #[derive(Debug, Args)]
 pub(crate) struct ReloadArguments {

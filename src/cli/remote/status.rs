@@ -5,15 +5,15 @@ use std::process::ExitCode;
 
 use clap::Args;
 use secrecy::SecretString;
+use tailpost_base::model::report::error_text::error_chain;
+use tailpost_io::clients::kafka::group::GroupName;
+use tailpost_observe::report::{PipelineReport, Report};
+use tailpost_observe::text;
+use tailpost_observe::text_table::{HEADINGS, PROBLEM_COLUMN, STATE_COLUMN, health_level, pipeline_table_row};
 
 use super::client::{self, ServerArguments, TailpostApiClient};
 use crate::cli::shared::output;
 use crate::cli::shared::pipeline_choice::RunningPipelineArguments;
-use crate::clients::kafka::group::GroupName;
-use crate::model::report::error_text::error_chain;
-use crate::observe::report::{PipelineReport, Report};
-use crate::observe::text;
-use crate::observe::text_table::{HEADINGS, PROBLEM_COLUMN, STATE_COLUMN, health_level, pipeline_table_row};
 
 #[derive(Debug, Args)]
 pub(crate) struct StatusArguments {

@@ -7,12 +7,12 @@ mod report;
 use std::process::ExitCode;
 
 use clap::Args;
+use plan::RemovalPlan;
+use tailpost_base::model::report::error_text::error_chain;
+use tailpost_io::clients::kafka::group::GroupName;
+use tailpost_observe::logs::{self, LogFormat};
 
 use super::shared::pipeline_choice::OnePipelineArguments;
-use crate::clients::kafka::group::GroupName;
-use crate::model::report::error_text::error_chain;
-use crate::observe::logs::{self, LogFormat};
-use plan::RemovalPlan;
 
 /// The exit code if a slot stays that nobody is known to read.
 const SLOT_STAYS: u8 = 3;

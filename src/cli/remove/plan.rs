@@ -7,6 +7,33 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use jiff::Timestamp;
+use tailpost_base::config::environment::OptionalSecrets;
+use tailpost_base::config::pipeline_names::list_files_with_pipeline_names;
+use tailpost_base::config::{
+    self, CheckpointConfig, DeadLetterStorage, ExistingRows, LoadedPipeline, Pipeline, ProcessEnvironment, SinkConfig,
+};
+use tailpost_base::model::delivery::DeliveryError;
+use tailpost_base::model::position::{Position, ReaderIdentity};
+use tailpost_base::model::report::diagnosis::Diagnosis;
+use tailpost_base::model::report::error_text::error_chain;
+use tailpost_base::model::report::leftover::{Leftover, LeftoverKind, ReasonToKeep};
+use tailpost_base::model::report::shell::pipeline_arguments;
+use tailpost_engine::readers::unpublished::read_batches_to_log_end;
+use tailpost_engine::supervisor::new_pipeline_status;
+use tailpost_io::clients::kafka::group::leftovers::ControlTopic;
+use tailpost_io::stores::checkpoints::{CheckpointError, read_saved_position};
+use tailpost_io::stores::dead_letters::DeadLetterCounter;
+use tailpost_io::stores::dead_letters::access::delete_all_dead_letters;
+use tailpost_io::stores::dead_letters::given_up::with_given_up_events_store;
+use tailpost_io::stores::leftovers::{self, StoreRemoval};
+use tailpost_io::stores::marks::{EarlierRunSearch, PipelinePresence};
+use tailpost_io::stores::state_files::StateFileKind;
+use tailpost_sources::cleanup::{CleanupContext, KeptRowSet};
+use tailpost_sources::database::keeps_log_before_checkpoint;
+use tailpost_sources::database::leftovers::{
+    DatabaseRemovalStep, NeighbourPipeline, OwnershipEvidence, find_database_objects_to_remove,
+};
+use tailpost_sources::{PipelineIdentity, SourceError};
 use tokio::task::block_in_place;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -14,33 +41,6 @@ use tokio_util::task::AbortOnDropHandle;
 use super::RemoveArguments;
 use super::obstacle::RemovalObstacle;
 use crate::cli::shared::pipeline_choice::pipeline_file_of_last_run;
-use crate::clients::kafka::group::leftovers::ControlTopic;
-use crate::config::environment::OptionalSecrets;
-use crate::config::pipeline_names::list_files_with_pipeline_names;
-use crate::config::{
-    self, CheckpointConfig, DeadLetterStorage, ExistingRows, LoadedPipeline, Pipeline, ProcessEnvironment, SinkConfig,
-};
-use crate::model::delivery::DeliveryError;
-use crate::model::position::{Position, ReaderIdentity};
-use crate::model::report::diagnosis::Diagnosis;
-use crate::model::report::error_text::error_chain;
-use crate::model::report::leftover::{Leftover, LeftoverKind, ReasonToKeep};
-use crate::model::report::shell::pipeline_arguments;
-use crate::readers::unpublished::read_batches_to_log_end;
-use crate::sources::cleanup::{CleanupContext, KeptRowSet};
-use crate::sources::database::keeps_log_before_checkpoint;
-use crate::sources::database::leftovers::{
-    DatabaseRemovalStep, NeighbourPipeline, OwnershipEvidence, find_database_objects_to_remove,
-};
-use crate::sources::{PipelineIdentity, SourceError};
-use crate::stores::checkpoints::{CheckpointError, read_saved_position};
-use crate::stores::dead_letters::DeadLetterCounter;
-use crate::stores::dead_letters::access::delete_all_dead_letters;
-use crate::stores::dead_letters::given_up::with_given_up_events_store;
-use crate::stores::leftovers::{self, StoreRemoval};
-use crate::stores::marks::{EarlierRunSearch, PipelinePresence};
-use crate::stores::state_files::StateFileKind;
-use crate::supervisor::new_pipeline_status;
 
 /// The search for waiting events ends at this number.
 const MOST_COUNTED_EVENTS: usize = 10_000;

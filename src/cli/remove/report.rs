@@ -2,11 +2,11 @@
 
 use serde::Serialize;
 use serde_json::json;
+use tailpost_base::model::report::diagnosis::Diagnosis;
+use tailpost_base::model::report::leftover::LeftoverKind;
 
 use super::plan::RemovalPlan;
 use crate::cli::shared::output::{escape_control_chars, print_and_report_write_error, print_json};
-use crate::model::report::diagnosis::Diagnosis;
-use crate::model::report::leftover::LeftoverKind;
 
 #[derive(Serialize)]
 struct ListedLeftover<'a> {

@@ -4,14 +4,15 @@ use std::collections::HashSet;
 use std::path::Path;
 use std::sync::Arc;
 
+use tailpost_base::config::Pipeline;
+use tailpost_engine::readers::comparison::kept_rows::find_kept_rows_in_target;
+use tailpost_engine::readers::past_events::PastEventSelection;
+use tailpost_io::stores::delivered::{DeliveryNote, DeliveryNotes};
+use tailpost_sources::cleanup::{CleanupContext, KeptRowSet, ReplayedRowsError, ReplayedRowsFile, ReplayedSink};
+use tailpost_sources::replay::SharedReplayFindings;
+
 use super::ReplayError;
 use crate::cli::shared::progress::start_progress;
-use crate::config::Pipeline;
-use crate::readers::comparison::kept_rows::find_kept_rows_in_target;
-use crate::readers::past_events::PastEventSelection;
-use crate::sources::cleanup::{CleanupContext, KeptRowSet, ReplayedRowsError, ReplayedRowsFile, ReplayedSink};
-use crate::sources::replay::SharedReplayFindings;
-use crate::stores::delivered::{DeliveryNote, DeliveryNotes};
 
 const ROWS_IN_TRANSACTION: usize = 50_000;
 

@@ -8,36 +8,36 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use evidence::ReplayEvidence;
+use tailpost_base::config::syntax::url::{PORT_AS_HOST, host_is_port_number};
+use tailpost_base::config::{LoadedPipeline, Pipeline, SinkConfig};
+use tailpost_base::model::position::Position;
+use tailpost_base::model::report::error_text::error_chain;
+use tailpost_base::model::skip::SkipReason;
+use tailpost_base::status::Totals;
+use tailpost_engine::readers::dead_letters::read_dead_lettered_events;
+use tailpost_engine::readers::past_events::PastEventSelection;
+use tailpost_engine::readers::replay::newer_records::NewerRecordGuard;
+use tailpost_engine::readers::replay::{ReplayProgress, ReplayRequest, replay};
+use tailpost_engine::supervisor::{PipelineError, new_pipeline_status};
+use tailpost_io::stores::checkpoints::{CheckpointError, read_saved_position};
+use tailpost_io::stores::dead_letters::access::DeadLetterAccessError;
+use tailpost_observe::logs::{self, LogFormat};
+use tailpost_processors::DeadLetteredEvents;
+use tailpost_sinks::read_back::NewerIf;
+use tailpost_sources::cleanup::{CleanupContext, KeptRowSet, ReplayedRowsError};
+use tailpost_sources::replay::PublishHistory;
+use tailpost_sources::{LogEnd, SourceError};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
+use verdict::ReplaySummary;
 
 use super::shared::coverage_gaps::{CommandVerbForms, RangeCoverageGaps};
 use super::shared::event_selection::{EventSelection, ReplayFrom};
 use super::shared::pipeline_choice::{OnePipelineArguments, narrow_pipeline_to_sink};
 use super::shared::progress::ProgressBar;
 use super::shared::signals::stop_on_signals;
-use crate::config::syntax::url::{PORT_AS_HOST, host_is_port_number};
-use crate::config::{LoadedPipeline, Pipeline, SinkConfig};
-use crate::model::position::Position;
-use crate::model::report::error_text::error_chain;
-use crate::model::skip::SkipReason;
-use crate::observe::logs::{self, LogFormat};
-use crate::processors::DeadLetteredEvents;
-use crate::readers::dead_letters::read_dead_lettered_events;
-use crate::readers::past_events::PastEventSelection;
-use crate::readers::replay::newer_records::NewerRecordGuard;
-use crate::readers::replay::{ReplayProgress, ReplayRequest, replay};
-use crate::sinks::read_back::NewerIf;
-use crate::sources::cleanup::{CleanupContext, KeptRowSet, ReplayedRowsError};
-use crate::sources::replay::PublishHistory;
-use crate::sources::{LogEnd, SourceError};
-use crate::status::Totals;
-use crate::stores::checkpoints::{CheckpointError, read_saved_position};
-use crate::stores::dead_letters::access::DeadLetterAccessError;
-use crate::supervisor::{PipelineError, new_pipeline_status};
-use evidence::ReplayEvidence;
-use verdict::ReplaySummary;
 
 const WORDS: CommandVerbForms = CommandVerbForms {
     verb: "replay",
@@ -237,12 +237,12 @@ impl ReplayArguments {
 
     fn report_filtered_events(&self, count: u64) {
         if self.accept_filtered {
-            complain!("note: a filter dropped {count} events, and the clean-up may delete their rows")
+            complain!("note: a filter dropped {count} events, and the clean-up may delete their rows");
         } else {
             complain!(
                 "warning: a filter dropped {count} events, so their rows stay. Remedy: if no other pipeline needs them, \
                  repeat this replay with --accept-filtered"
-            )
+            );
         }
     }
 
@@ -259,14 +259,14 @@ impl ReplayArguments {
         let mut save_evidence = || {
             evidence
                 .iter_mut()
-                .for_each(|evidence| evidence.save_acknowledged_rows())
+                .for_each(|evidence| evidence.save_acknowledged_rows());
         };
         let totals = replay(pipeline, request, stop.clone(), |mut progress| {
             save_evidence();
             progress.sent = progress
                 .sent
                 .saturating_sub(guard.as_ref().map_or(0, |guard| guard.held_back_count()));
-            show_progress(&mut bar, &progress)
+            show_progress(&mut bar, &progress);
         })
         .await;
         signals.abort();
@@ -357,6 +357,6 @@ fn show_progress(bar: &mut ProgressBar, progress: &ReplayProgress) {
         fraction,
     } = *progress;
     bar.draw_or_log(sent, fraction, || {
-        tracing::info!(sent, rows, log_bytes_left, "replay continues")
+        tracing::info!(sent, rows, log_bytes_left, "replay continues");
     });
 }

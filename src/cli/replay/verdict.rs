@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use serde_json::json;
+use tailpost_base::status::Totals;
+use tailpost_engine::readers::replay::newer_records::{MAY_ERASE_NEWER_RECORD, NewerRecordGuard};
+use tailpost_processors::DeadLetteredEvents;
+use tailpost_sources::TimeRange;
 
 use crate::cli::shared::coverage_gaps::{CoverageReport, RangeCoverageGaps};
 use crate::cli::shared::output::print_and_report_write_error;
 use crate::cli::{FAILURE, SUCCESS};
-use crate::processors::DeadLetteredEvents;
-use crate::readers::replay::newer_records::{MAY_ERASE_NEWER_RECORD, NewerRecordGuard};
-use crate::sources::TimeRange;
-use crate::status::Totals;
 
 pub(super) struct ReplaySummary {
     pub(super) gaps: RangeCoverageGaps,

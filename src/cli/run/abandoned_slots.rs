@@ -7,16 +7,16 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use tailpost_base::config::SourceConfig;
+use tailpost_io::stores::checkpoints::Document;
+use tailpost_io::stores::leftovers::read_checkpoint_copies;
+use tailpost_io::stores::marks::{OneLineStateFile, PipelinePresence, StateFileKind};
+use tailpost_observe::pipeline_registry::{AbandonedSlot, PipelineRegistry};
+use tailpost_sources::database::leftovers::{is_slot_idle, slot_name};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::cli::shared::pipeline_choice::pipeline_file_of_last_run;
-use crate::config::SourceConfig;
-use crate::observe::pipeline_registry::{AbandonedSlot, PipelineRegistry};
-use crate::sources::database::leftovers::{is_slot_idle, slot_name};
-use crate::stores::checkpoints::Document;
-use crate::stores::leftovers::read_checkpoint_copies;
-use crate::stores::marks::{OneLineStateFile, PipelinePresence, StateFileKind};
 
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);

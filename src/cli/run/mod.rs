@@ -13,26 +13,26 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::Args;
+use pipelines::{MonitoringSettings, RunningPipelines};
 use secrecy::SecretString;
+use tailpost_base::config::{LoadedPipeline, PipelineFiles};
+use tailpost_base::model::position::RecoveryFlag;
+use tailpost_base::model::report::error_text::error_chain;
+use tailpost_engine::supervisor::RunOptions;
+use tailpost_io::clients::kafka::group::{GroupCluster, GroupMembership};
+use tailpost_io::clients::otlp::{CollectorEndpoint, DispatchLogExporters, OtlpError, TraceExporter};
+use tailpost_observe::http::{ControlAccess, EndpointState};
+use tailpost_observe::logs::LogFormat;
+use tailpost_observe::metrics::MetricPrefix;
+use tailpost_observe::ready::{MaxDeadLetters, MaxLag, ReadinessLimits};
+use tailpost_observe::{http, logs};
+use tailpost_sources::{GivenFlag, ReadAhead};
 use tokio_util::sync::CancellationToken;
 
 use super::shared::group_options::{self, GroupArguments};
 use super::shared::option_values::parse_token;
 use super::shared::pipeline_choice::PipelineListArguments;
 use super::shared::signals::stop_on_signals;
-use crate::clients::kafka::group::{GroupCluster, GroupMembership};
-use crate::clients::otlp::{CollectorEndpoint, DispatchLogExporters, OtlpError, TraceExporter};
-use crate::config::{LoadedPipeline, PipelineFiles};
-use crate::model::position::RecoveryFlag;
-use crate::model::report::error_text::error_chain;
-use crate::observe::http::{ControlAccess, EndpointState};
-use crate::observe::logs::LogFormat;
-use crate::observe::metrics::MetricPrefix;
-use crate::observe::ready::{MaxDeadLetters, MaxLag, ReadinessLimits};
-use crate::observe::{http, logs};
-use crate::sources::{GivenFlag, ReadAhead};
-use crate::supervisor::RunOptions;
-use pipelines::{MonitoringSettings, RunningPipelines};
 
 #[derive(Debug, Args)]
 pub(super) struct RunArguments {

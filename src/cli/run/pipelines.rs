@@ -3,6 +3,17 @@
 
 use std::sync::Arc;
 
+use tailpost_base::config::{CommitPolicy, LoadedPipeline};
+use tailpost_base::model::report::error_text::error_chain;
+use tailpost_base::model::time::timer::sleep_until_or_forever;
+use tailpost_base::status::{PipelineStatus, State};
+use tailpost_engine::supervisor::{self, PipelineError, RunOptions};
+use tailpost_io::clients::kafka::group::GroupChannels;
+use tailpost_io::clients::otlp::{DispatchLogExporters, OtlpError, TraceExporter};
+use tailpost_io::stores::marks::PipelinePresence;
+use tailpost_observe::pipeline_registry::{InvalidFile, PipelineRegistry, ReloadReport};
+use tailpost_observe::ready::MaxDeadLetters;
+use tailpost_sources::RecoveryOverride;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{self, JoinError, JoinSet};
 use tokio::time::Instant;
@@ -13,17 +24,6 @@ use super::abandoned_slots::{SourcesByPipeline, watch_for_abandoned_slots};
 use super::reload_watcher::ReloadedFiles;
 use super::restarts::RestartPlan;
 use crate::cli::shared::group_options;
-use crate::clients::kafka::group::GroupChannels;
-use crate::clients::otlp::{DispatchLogExporters, OtlpError, TraceExporter};
-use crate::config::{CommitPolicy, LoadedPipeline};
-use crate::model::report::error_text::error_chain;
-use crate::model::time::timer::sleep_until_or_forever;
-use crate::observe::pipeline_registry::{InvalidFile, PipelineRegistry, ReloadReport};
-use crate::observe::ready::MaxDeadLetters;
-use crate::sources::RecoveryOverride;
-use crate::status::{PipelineStatus, State};
-use crate::stores::marks::PipelinePresence;
-use crate::supervisor::{self, PipelineError, RunOptions};
 
 /// The dead-letter limit and the exporters, which each pipeline's status gets from the command line.
 pub(super) struct MonitoringSettings {
@@ -199,7 +199,7 @@ impl RunningPipelines {
 
     fn build_pipeline(&self, file: LoadedPipeline) -> RunningPipeline {
         RunningPipeline {
-            status: crate::supervisor::new_pipeline_status(&file.pipeline),
+            status: tailpost_engine::supervisor::new_pipeline_status(&file.pipeline),
             _presence: PipelinePresence::register_as_running(&self.options.state_dir, &file.pipeline.name, &file.path),
             file,
             stop: self.stop.child_token(),

@@ -6,14 +6,13 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use tailpost_base::config::{InputFiles, LoadedPipeline, PipelineFiles, ProcessEnvironment};
+use tailpost_base::status::State;
+use tailpost_observe::pipeline_registry::{InvalidFile, PipelineRegistry, ReloadResponder};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
-
-use crate::config::{InputFiles, LoadedPipeline, PipelineFiles, ProcessEnvironment};
-use crate::observe::pipeline_registry::{InvalidFile, PipelineRegistry, ReloadResponder};
-use crate::status::State;
 
 /// How often `--watch` looks at the files. File system events would miss network drives, and the links that Kubernetes
 /// exchanges.

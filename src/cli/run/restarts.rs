@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
+use tailpost_base::config::BackoffConfig;
+use tailpost_base::status::PipelineStatus;
+use tailpost_io::clients::backoff::retry_delay;
 use tokio::time::Instant;
-
-use crate::clients::backoff::retry_delay;
-use crate::config::BackoffConfig;
-use crate::status::PipelineStatus;
 
 const WAITS: BackoffConfig = BackoffConfig {
     base_delay: Duration::from_secs(1),

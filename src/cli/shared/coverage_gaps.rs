@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
-
-use crate::processors::{SharedEventId, WantedEventIds};
-use crate::sources::TimeRange;
-use crate::sources::replay::SharedReplayFindings;
+use tailpost_processors::{SharedEventId, WantedEventIds};
+use tailpost_sources::TimeRange;
+use tailpost_sources::replay::SharedReplayFindings;
 
 const MOST_NAMED_IDS: usize = 10;
 

@@ -6,22 +6,22 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, ValueEnum};
 use jiff::{RoundMode, Timestamp, TimestampRound, Unit};
+use tailpost_base::config::Pipeline;
+use tailpost_base::config::syntax::quantity::format_duration;
+use tailpost_base::model::position::{FirstRun, Position, RetentionWindow};
+use tailpost_base::model::report::shell::quote_for_shell;
+use tailpost_base::model::scope::Scope;
+use tailpost_engine::readers::id_list::{listed_ids, read_id_list};
+use tailpost_engine::readers::past_events::{PastEventSelection, ReplayOrigin};
+use tailpost_processors::WantedEventIds;
+use tailpost_sources::cleanup::KeptRowSet;
+use tailpost_sources::database::{self, ReplayableLog};
+use tailpost_sources::replay::PublishHistory;
+use tailpost_sources::{SourceError, TimeRange};
 use tokio::time::sleep;
 
 use super::coverage_gaps::RangeCoverageGaps;
 use super::option_values::parse_time_argument;
-use crate::config::Pipeline;
-use crate::config::syntax::quantity::format_duration;
-use crate::model::position::{FirstRun, Position, RetentionWindow};
-use crate::model::report::shell::quote_for_shell;
-use crate::model::scope::Scope;
-use crate::processors::WantedEventIds;
-use crate::readers::id_list::{listed_ids, read_id_list};
-use crate::readers::past_events::{PastEventSelection, ReplayOrigin};
-use crate::sources::cleanup::KeptRowSet;
-use crate::sources::database::{self, ReplayableLog};
-use crate::sources::replay::PublishHistory;
-use crate::sources::{SourceError, TimeRange};
 
 pub(in crate::cli) const KEEP_THE_LOG: &str = "PostgreSQL keeps no log of published events for this pipeline: add `replay: {keep: 24h}` to \
                             `spec`, so that later events can be read again";
@@ -242,11 +242,11 @@ impl EventSelection {
         if database::selects_log_messages(source) || source.selects_non_outbox_tables() {
             let text = format!("only the rows of outbox tables are {done}, and no messages or other changes");
             if self.from.is_some() || kept.is_some() {
-                gaps.print_note(text)
+                gaps.print_note(text);
             } else {
                 gaps.add_failure(format!(
                     "{text}: {KEEP_THE_LOG}. Give --from rows if the rows are enough"
-                ))
+                ));
             }
         }
         let order_by = match (&pipeline.backfill, self.order_by.is_empty()) {
@@ -322,9 +322,9 @@ impl EventSelection {
         if has_backfilled.unwrap_or(pipeline.backfill.is_some()) {
             let text = "the log does not have the rows of a backfill; --from rows reads those too";
             if self.from.is_none() && has_backfilled.is_some() {
-                gaps.add_failure(format!("{text}. Give --from log if the log is enough"))
+                gaps.add_failure(format!("{text}. Give --from log if the log is enough"));
             } else {
-                gaps.print_note(text.to_owned())
+                gaps.print_note(text.to_owned());
             }
         }
         Ok(ReplayOrigin::Log(start))

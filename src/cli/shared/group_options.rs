@@ -6,13 +6,12 @@ use std::sync::Arc;
 
 use clap::Args;
 use secrecy::ExposeSecret;
-
-use crate::clients::kafka::group::{GroupCluster, GroupName};
-use crate::config::{
+use tailpost_base::config::{
     CheckpointConfig, DeadLetterStorage, DispatchOutputConfig, KafkaConfig, LoadedPipeline, Pipeline, SinkConfig,
 };
-use crate::model::report::finding::Finding;
-use crate::status::group_view::{FileSummaries, FileSummary};
+use tailpost_base::model::report::finding::Finding;
+use tailpost_base::status::group_view::{FileSummaries, FileSummary};
+use tailpost_io::clients::kafka::group::{GroupCluster, GroupName};
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct GroupArguments {

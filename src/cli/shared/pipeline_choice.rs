@@ -6,11 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
-
-use crate::config::pipeline_names::{NamedPipelineFile, list_files_with_pipeline_names};
-use crate::config::{LoadedPipeline, Pipeline, ProcessEnvironment};
-use crate::model::report::shell::pipeline_arguments;
-use crate::stores::marks::{OneLineStateFile, StateFileKind};
+use tailpost_base::config::pipeline_names::{NamedPipelineFile, list_files_with_pipeline_names};
+use tailpost_base::config::{LoadedPipeline, Pipeline, ProcessEnvironment};
+use tailpost_base::model::report::shell::pipeline_arguments;
+use tailpost_io::stores::marks::{OneLineStateFile, StateFileKind};
 
 const SEARCH_VARIABLE: &str = "TAILPOST_PIPELINES";
 const DEFAULT_FOLDERS: [&str; 3] = [".", "pipelines", "/etc/tailpost"];

@@ -4,8 +4,9 @@ use std::env;
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
+use tailpost_engine::readers::comparison::ShowProgress;
+
 use super::output::{print_to_stderr, terminal_columns};
-use crate::readers::comparison::ShowProgress;
 
 const REDRAW: Duration = Duration::from_millis(200);
 const LOG_LINE: Duration = Duration::from_secs(5);
@@ -33,7 +34,7 @@ impl ProgressBar {
     pub(in crate::cli) fn update(&mut self, count: u64, fraction: Option<f64>) {
         let counted = self.counted;
         self.draw_or_log(count, fraction, || {
-            tracing::info!(count, percent = fraction.map(percent), "{counted}")
+            tracing::info!(count, percent = fraction.map(percent), "{counted}");
         });
     }
 
@@ -66,9 +67,9 @@ impl ProgressBar {
         }
         self.shown_at = Instant::now();
         if self.is_terminal {
-            self.redraw(count, fraction)
+            self.redraw(count, fraction);
         } else {
-            log()
+            log();
         }
     }
 

@@ -9,17 +9,17 @@ use std::process::ExitCode;
 use std::{fs, io};
 
 use clap::Args;
+use results::{EventResult, TestRun};
 use serde::Serialize;
 use serde_json::{Value, json};
+use tailpost_base::config::ConfigError;
+use tailpost_base::config::test_file::{TestCase, TestFile, list_test_files};
+use tailpost_base::model::report::error_text::error_chain;
+use tailpost_io::clients::schema_registry::{RegistryFolder, RegistryFolderError};
+use tailpost_sources::test_log::TestLog;
 
 use super::shared::output::{print_and_report_write_error, print_json};
 use super::shared::pipeline_choice::{StateFolderArgument, narrow_pipeline_to_sink, resolve_pipeline_path};
-use crate::clients::schema_registry::{RegistryFolder, RegistryFolderError};
-use crate::config::ConfigError;
-use crate::config::test_file::{TestCase, TestFile, list_test_files};
-use crate::model::report::error_text::error_chain;
-use crate::sources::test_log::TestLog;
-use results::{EventResult, TestRun};
 
 #[derive(Debug, Args)]
 pub(super) struct TestArguments {
@@ -77,9 +77,9 @@ pub(super) fn run(arguments: &TestArguments) -> ExitCode {
         summary += &format!("; files with errors: {}", counts.unusable_files);
     }
     if arguments.json {
-        print_json(&json!(counts))
+        print_json(&json!(counts));
     } else {
-        print_and_report_write_error(summary + "\n")
+        print_and_report_write_error(summary + "\n");
     }
     match (counts.unusable_files, counts.failed) {
         (0, 0) => super::SUCCESS,

@@ -7,11 +7,10 @@ use base64::engine::general_purpose::STANDARD;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
-
-use crate::clients::schema_registry::UNKNOWN_VERSION;
-use crate::model::record::Record;
-use crate::model::record::encoded::{RecordPart, UsedSchema};
-use crate::sinks::json_line::write_record;
+use tailpost_base::model::record::Record;
+use tailpost_base::model::record::encoded::{RecordPart, UsedSchema};
+use tailpost_io::clients::schema_registry::UNKNOWN_VERSION;
+use tailpost_sinks::json_line::write_record;
 
 /// The line of `tailpost tail`, without the ids of schemas, which only a registry knows.
 pub(super) fn format_record(record: &Record) -> String {

@@ -5,17 +5,17 @@ use std::fmt;
 use std::time::UNIX_EPOCH;
 
 use futures_util::FutureExt;
+use tailpost_base::config::{ErrorPolicy, Pipeline};
+use tailpost_base::model::batch::LogBatch;
+use tailpost_base::model::dead_letter::DeadLetterReason;
+use tailpost_base::model::event::ChangeEvent;
+use tailpost_base::model::record::Record;
+use tailpost_base::model::skip::SkipReason;
+use tailpost_engine::readers::schemas::{ProcessedEvent, process_to_end};
+use tailpost_io::clients::schema_registry::{RegistryFolder, SchemaRequest};
+use tailpost_processors::{DeadLetterBuilder, ProcessError, ProcessorChain};
 
 use super::record_line::format_record;
-use crate::clients::schema_registry::{RegistryFolder, SchemaRequest};
-use crate::config::{ErrorPolicy, Pipeline};
-use crate::model::batch::LogBatch;
-use crate::model::dead_letter::DeadLetterReason;
-use crate::model::event::ChangeEvent;
-use crate::model::record::Record;
-use crate::model::skip::SkipReason;
-use crate::processors::{DeadLetterBuilder, ProcessError, ProcessorChain};
-use crate::readers::schemas::{ProcessedEvent, process_to_end};
 
 pub(super) struct TestRun {
     pub(super) results: Vec<EventResult>,

@@ -10,20 +10,20 @@ use std::io;
 use std::process::ExitCode;
 
 use clap::Args;
+use rehearsal::RehearsalArguments;
+use tailpost_base::config::{LoadedPipeline, Pipeline};
+use tailpost_base::model::delivery::DeliveryError;
+use tailpost_base::model::report::error_text::error_chain;
+use tailpost_engine::readers::comparison::{MOST_TOPICS, describe_temporary_file_error};
+use tailpost_engine::readers::scan::ScanError;
+use tailpost_io::stores::checkpoints::CheckpointError;
+use tailpost_io::stores::dead_letters::access::DeadLetterAccessError;
+use tailpost_observe::logs::{self, LogFormat};
+use tailpost_sources::SourceError;
 
 use super::shared::event_selection::EventSelection;
 use super::shared::output::{escape_control_chars, print};
 use super::shared::pipeline_choice::{OnePipelineArguments, narrow_pipeline_to_sink};
-use crate::config::{LoadedPipeline, Pipeline};
-use crate::model::delivery::DeliveryError;
-use crate::model::report::error_text::error_chain;
-use crate::observe::logs::{self, LogFormat};
-use crate::readers::comparison::{MOST_TOPICS, describe_temporary_file_error};
-use crate::readers::scan::ScanError;
-use crate::sources::SourceError;
-use crate::stores::checkpoints::CheckpointError;
-use crate::stores::dead_letters::access::DeadLetterAccessError;
-use rehearsal::RehearsalArguments;
 
 pub(super) const EXAMPLE: &str = "Example:\n  tailpost verify orders.yaml --since 2h --where aggregate_id=42\n  tailpost \
     verify orders.yaml --follow --for 10m\n\nExit codes: 0 all events have arrived; 1 events are missing or wrong; 2 the \

@@ -22,12 +22,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::support::{ANY_OUTBOX, DEADLINE, Db, eventually, heavy};
-
 use history::History;
 use verdict::Report;
 use workload::Workload;
 use world::World;
+
+use crate::support::{ANY_OUTBOX, DEADLINE, Db, eventually, heavy};
 
 /// The seed and length of the short run in the test suite.
 const SEED: u64 = 1;

@@ -4,11 +4,10 @@ use std::collections::HashMap;
 use std::fmt;
 use std::time::Duration;
 
+use super::world::{Happened, Rewind};
 use crate::support::kafka::Record;
 use crate::support::load::{Account, Committed, identity};
 use crate::support::relay::event_position::Place;
-
-use super::world::{Happened, Rewind};
 
 /// The result of a run.
 pub struct Report {

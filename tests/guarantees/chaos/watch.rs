@@ -5,12 +5,11 @@ use std::thread;
 use std::time::Duration;
 
 use postgres::{Client, NoTls};
-use tailpost::model::position::{Lsn, Position};
-
-use crate::support::Bed;
+use tailpost_base::model::position::{Lsn, Position};
 
 use super::Mode;
 use super::world::{Rewind, World, now_ms};
+use crate::support::Bed;
 
 const POLL: Duration = Duration::from_millis(100);
 /// A save takes some milliseconds.

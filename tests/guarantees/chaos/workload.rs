@@ -10,12 +10,11 @@ use rand::distr::Alphanumeric;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
+use super::schedule::HUGE;
+use super::world::MAX_MESSAGE_BYTES;
 use crate::support::beds::app::{App, AppError, Door};
 use crate::support::load::{Committed, Written, event};
 use crate::support::{Db, Event};
-
-use super::schedule::HUGE;
-use super::world::MAX_MESSAGE_BYTES;
 
 /// Number of connections that write all the time. Each key belongs to one connection, so its commit order is known.
 const WRITERS: u64 = 4;

@@ -10,19 +10,18 @@ use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use rustix::process::Signal;
-use tailpost::model::position::Position;
+use tailpost_base::model::position::Position;
 
+use super::Mode;
 use super::brokers::{CLUSTER_PARTITIONS, LinkedBroker, is_cluster_wanted, link_addresses, start_brokers};
+use super::schedule::{Event, Fault};
+use super::workload::Workload;
 use crate::support::beds::any::LogEnd;
 use crate::support::faults::proxy::Proxy;
 use crate::support::kafka::positions::Positions;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::{Bed, DEADLINE, Db, eventually};
-
-use super::Mode;
-use super::schedule::{Event, Fault};
-use super::workload::Workload;
 
 /// The log text of a shutdown that could not save its last position.
 const NO_SPACE: &str = "No space left on device";

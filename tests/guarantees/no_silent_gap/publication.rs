@@ -52,7 +52,9 @@ fn a_table_readded_to_the_publication_is_reported_but_an_auto_added_table_is_not
     relay.wait_published(1);
     let newest = bed.app().text("SELECT max(oid)::text FROM pg_publication_rel");
     eventually(DEADLINE, "a checkpoint that knows both tables", || {
-        let revision = relay.saved().and_then(|saved| saved.read_by?.slot.as_ref()?.revision);
+        let revision = relay
+            .saved()
+            .and_then(|saved| saved.read_by?.file.slot.as_ref()?.revision);
         revision.is_some_and(|revision| revision.newest_entry.to_string() == newest)
     });
     relay.stop();

@@ -107,6 +107,7 @@ fn an_old_format_checkpoint_is_resumed_and_then_saved_with_the_list_of_selected_
         .unwrap()
         .reader_identity()
         .unwrap()
+        .file
         .selected
         .to_string();
     assert!(selected.ends_with("outbox`"), "{selected}");

@@ -83,7 +83,7 @@ fn a_payload_is_byte_for_byte_what_was_written(db: Db) {
                 Some(_) => payload[..payload.len().min(8)].to_vec(),
                 None => payload.to_vec(),
             };
-            let param = if is_text {
+            let param = if *is_text {
                 Param::from(String::from_utf8(payload.clone()).unwrap())
             } else {
                 Param::Bytes(payload.clone())

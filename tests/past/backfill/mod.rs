@@ -63,9 +63,9 @@ fn killed_three_times(db: Db, rows: u64, exactly_once: bool) {
         peak >> 20
     );
     if exactly_once {
-        account.assert_exact()
+        account.assert_exact();
     } else {
-        account.assert_sound()
+        account.assert_sound();
     }
     // Only records in flight or after the last checkpoint may come again, and the log's rows were never among them.
     assert!(account.doubled.keys().all(|(_, number)| *number < rows), "{account}");

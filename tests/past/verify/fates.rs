@@ -152,7 +152,7 @@ fn after_a_clean_up_replay_sends_a_remaining_row_and_verify_finds_a_deleted_rows
     let insert = |id: &str, topic: &str| {
         bed.app().run(&format!(
             "INSERT INTO events (id, aggregate_id, payload) VALUES ('{id}', '{topic}', '1')"
-        ))
+        ));
     };
     insert("poison", "no topic");
     relay.run_once();

@@ -168,7 +168,7 @@ fn keys_move_to_added_partitions_after_the_refresh_interval() {
     let emit = || {
         bed.app()
             .emit_all(&Vec::from_iter((0..20).map(|key| Event::of("1").key(key.to_string()))))
-            .unwrap()
+            .unwrap();
     };
     relay.start_ready();
     emit();

@@ -70,7 +70,7 @@ fn in_a_partly_failed_batch_only_the_failed_entries_are_retried_or_dead_lettered
             match entry["MessageBody"].as_str().unwrap() {
                 "\"bad\"" => failed.push(failure("InvalidMessageContents", true)),
                 "\"later\"" if !has_failed.swap(true, std::sync::atomic::Ordering::AcqRel) => {
-                    failed.push(failure("InternalError", false))
+                    failed.push(failure("InternalError", false));
                 }
                 _ => successful.push(json!({"Id": entry["Id"]})),
             }

@@ -78,9 +78,9 @@ fn account(bed: &Bed, relay: &mut Relay, queue: &dyn Queue, topic: &str, committ
         committed.count()
     );
     if queue.drops_repeats() {
-        account.assert_exact()
+        account.assert_exact();
     } else {
-        account.assert_sound()
+        account.assert_sound();
     }
 }
 

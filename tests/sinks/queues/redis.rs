@@ -173,7 +173,7 @@ fn the_sink_fails_over_when_the_only_configured_cluster_node_hangs() {
     let emit = |payload: &str| {
         bed.app()
             .emit_all(&streams.map(|stream| event(stream, stream, payload)))
-            .unwrap()
+            .unwrap();
     };
     emit("1");
     relay.wait_published(3);

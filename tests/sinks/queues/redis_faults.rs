@@ -83,7 +83,7 @@ fn a_planned_fail_over_and_back_loses_nothing() {
         eventually(DEADLINE, what, || {
             load.allow(10);
             is_done()
-        })
+        });
     };
     under_load("the first event", &|| relay.published() > 0);
     for next in [&new, &old] {

@@ -13,9 +13,9 @@ use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db};
 
 fn allow_orders(nats: &Nats, allows: bool) {
     if allows {
-        nats.replace_in_settings("nothing", "orders")
+        nats.replace_in_settings("nothing", "orders");
     } else {
-        nats.replace_in_settings("orders", "nothing")
+        nats.replace_in_settings("orders", "nothing");
     }
 }
 
@@ -26,7 +26,7 @@ fn nats_with_jetstream_loses_nothing_while_access_is_denied() {
     let mut relay = relay(&bed, &nats, &nats.create("orders"), &keys, DEAD_LETTERS);
     relay.checked(0, &["cannot read its settings"]);
     let events = outlast_denial(&bed, &mut relay, "Permissions Violation", |allows| {
-        allow_orders(&nats, allows)
+        allow_orders(&nats, allows);
     });
     events.account(&nats.read("orders")).assert_exact();
 }
@@ -40,7 +40,7 @@ fn core_nats_loses_nothing_while_access_is_denied() {
     );
     let mut relay = relay(&bed, &nats, "orders", &keys, DEAD_LETTERS);
     let events = outlast_denial(&bed, &mut relay, "Permissions Violation", |allows| {
-        allow_orders(&nats, allows)
+        allow_orders(&nats, allows);
     });
     let mut records = Vec::new();
     while !events.account(&records).is_sound() {
@@ -117,7 +117,7 @@ fn redis_with(keys: &str, rights: &[&str]) {
     let mut relay = relay(&bed, &redis, "orders", &format!("{AS_RELAY}{keys}"), DEAD_LETTERS);
     relay.checked(0, &[]);
     let events = outlast_denial(&bed, &mut relay, "NOPERM", |allows| {
-        set(&[if allows { "+xadd" } else { "-xadd" }])
+        set(&[if allows { "+xadd" } else { "-xadd" }]);
     });
     events.account(&redis.read("orders")).assert_exact();
 }
@@ -141,7 +141,7 @@ fn aws(service: &'static str, code: &'static str) {
     let mut relay = aws.relay(&bed);
     relay.checked(0, &[]);
     let events = outlast_denial(&bed, &mut relay, SENTENCE, |allows| {
-        aws.fail_with((!allows).then_some((403, code, SENTENCE)))
+        aws.fail_with((!allows).then_some((403, code, SENTENCE)));
     });
     events.account(&aws.messages()).assert_exact();
 }

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use tailpost::config::{self, Environment};
+use tailpost_base::config::{self, Environment};
 
 use crate::support::cli::tailpost;
 use crate::support::variable;

@@ -2,7 +2,7 @@
 
 use std::ops::Deref;
 
-use tailpost::model::position::{LogCoordinates, Lsn};
+use tailpost_base::model::position::{LogCoordinates, Lsn};
 
 use super::app::App;
 use super::mysql;

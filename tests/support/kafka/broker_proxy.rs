@@ -394,9 +394,9 @@ impl Answer {
         self.at += 2 + 4; // error, session
         for _ in 0..self.count() {
             if version >= FETCH_BY_ID {
-                self.at += 16
+                self.at += 16;
             } else {
-                self.text()
+                self.text();
             }
             for _ in 0..self.count() {
                 self.at += 4 + 2; // index, error

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use rdkafka::producer::{BaseRecord, Producer};
-use tailpost::config::{self, CheckpointTopic, Envelope, OnFenced};
-use tailpost::model::position::Position;
-use tailpost::stores::checkpoints::CheckpointError;
-use tailpost::stores::checkpoints::CheckpointOwner;
-use tailpost::stores::checkpoints::kafka::{KafkaStore, WrittenBy};
+use tailpost_base::config::{self, CheckpointTopic, Envelope, OnFenced};
+use tailpost_base::model::position::Position;
+use tailpost_io::stores::checkpoints::CheckpointError;
+use tailpost_io::stores::checkpoints::CheckpointOwner;
+use tailpost_io::stores::checkpoints::kafka::{KafkaStore, WrittenBy};
 
 use super::{ANSWER, Kafka};
 use crate::support::beds::topics::Plot;

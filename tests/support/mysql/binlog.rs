@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use tailpost::model::position::BinlogCoordinates;
+use tailpost_base::model::position::BinlogCoordinates;
 
 use super::{Flavor, Script};
 use crate::support::beds::mysql::MysqlBed;

@@ -3,11 +3,11 @@
 pub mod binlog;
 pub mod conn;
 
+use conn::Conn;
 use mysql_async::Opts;
 
 use super::server::with_database;
 use super::{unique_name, variable};
-use conn::Conn;
 
 /// Two kinds of server with one protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -176,9 +176,9 @@ impl Queue for Aws {
 
     fn refuse(&self, _: &str, refuses: bool) -> &'static str {
         if refuses {
-            self.lead_to(&self.throttling.address().to_string())
+            self.lead_to(&self.throttling.address().to_string());
         } else {
-            self.restart()
+            self.restart();
         }
         "limits the rate"
     }

@@ -1,7 +1,7 @@
 //! Parses the log location in a derived event id, and compares it with a saved position.
 
-use tailpost::model::position::gtid::MariadbGtids;
-use tailpost::model::position::{Lsn, MysqlBase, MysqlPosition, Position, PostgresPosition, TransactionId};
+use tailpost_base::model::position::gtid::MariadbGtids;
+use tailpost_base::model::position::{Lsn, MysqlBase, MysqlPosition, Position, PostgresPosition, TransactionId};
 
 /// An event's location in the log, parsed from its derived id.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use tailpost::model::position::{MysqlPosition, Position, PostgresPosition};
-use tailpost::stores::dead_letters::{DeadLetterRow, DeadLetterStore};
+use tailpost_base::model::position::{MysqlPosition, Position, PostgresPosition};
+use tailpost_io::stores::dead_letters::{DeadLetterRow, DeadLetterStore};
 use tempfile::TempDir;
 
 use super::cli::{Ended, program, tailpost, tailpost_in};

@@ -266,7 +266,7 @@ fn sns_form(topic: &str, batch: &[Message]) -> String {
     let mut form = format!("Action=PublishBatch&TopicArn=arn:aws:sns:eu-west-1:{ACCOUNT}:{topic}");
     for (number, message) in (1..).zip(batch) {
         let mut add = |name: &str, text: &str| {
-            form.push_str(&format!("&PublishBatchRequestEntries.member.{number}.{name}={text}"))
+            form.push_str(&format!("&PublishBatchRequestEntries.member.{number}.{name}={text}"));
         };
         add("Id", &message.id);
         add("Message", &String::from_utf8_lossy(&message.value));

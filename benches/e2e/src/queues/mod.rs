@@ -4,6 +4,8 @@ mod bare;
 
 use std::process::Command;
 
+pub use bare::{Failure, QueueServer, http};
+
 use crate::backlogs_postgres::{Layers, PAD, Waiting, pipeline};
 use crate::bench::Bench;
 use crate::compare::{Row, Way, alternate};
@@ -13,8 +15,6 @@ use crate::postgres::{self, Postgres};
 use crate::process::{self, Usage};
 use crate::results::Results;
 use crate::servers::OwnServer;
-
-pub use bare::{Failure, QueueServer, http};
 
 /// The first argument that makes this program run as the bare loop.
 pub const ARGUMENT: &str = "loop";

@@ -14,17 +14,15 @@ use std::process::Command;
 use std::time::Duration;
 
 use clap::ValueEnum;
+pub(super) use programs::RequiredServerPrograms;
+pub(super) use script::DemoScript;
+use tailpost_base::model::position::LogCoordinates;
 use tokio_postgres::Client as PostgresClient;
-
-use crate::model::position::LogCoordinates;
 
 use super::error::DemoError;
 use super::folder::DemoFolder;
 use super::process::ChildProcess;
 use super::wait;
-
-pub(super) use programs::RequiredServerPrograms;
-pub(super) use script::DemoScript;
 
 /// The name of the database that holds the demo application's tables.
 const DATABASE: &str = "shop";

@@ -6,17 +6,16 @@ use std::sync::Arc;
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder, Row};
-
-use crate::cli::demo::error::DemoError;
-use crate::cli::demo::folder::DemoFolder;
-use crate::cli::demo::process::{ChildProcess, StopMethod};
-use crate::config::{MysqlDsn, MysqlHost, SslMode, TlsSettings};
-use crate::model::position::{BinlogCoordinates, LogCoordinates};
+use tailpost_base::config::{MysqlDsn, MysqlHost, SslMode, TlsSettings};
+use tailpost_base::model::position::{BinlogCoordinates, LogCoordinates};
 
 use super::programs::{
     RequiredServerPrograms, ServerInstallation, capture_stdout, find_versioned_bin_folders, folders_in_path_variable,
 };
 use super::{DemoDatabase, START, USER, server_command};
+use crate::cli::demo::error::DemoError;
+use crate::cli::demo::folder::DemoFolder;
+use crate::cli::demo::process::{ChildProcess, StopMethod};
 
 /// How the demo finds MySQL's executables.
 pub(super) static WANTED: RequiredServerPrograms = RequiredServerPrograms {

@@ -3,17 +3,16 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use tailpost_base::model::position::{LogCoordinates, Lsn};
 use tokio_postgres::{Client, Config, NoTls, Row};
-
-use crate::cli::demo::error::DemoError;
-use crate::cli::demo::folder::DemoFolder;
-use crate::cli::demo::process::{ChildProcess, StopMethod};
-use crate::model::position::{LogCoordinates, Lsn};
 
 use super::programs::{
     RequiredServerPrograms, ServerInstallation, capture_stdout, find_versioned_bin_folders, folders_in_path_variable,
 };
 use super::{DATABASE, START, USER, server_command};
+use crate::cli::demo::error::DemoError;
+use crate::cli::demo::folder::DemoFolder;
+use crate::cli::demo::process::{ChildProcess, StopMethod};
 
 /// The port number is only part of the Unix socket's file name. The server opens no TCP port.
 const PORT: u16 = 5432;

@@ -6,27 +6,27 @@
 mod report;
 
 use jiff::Timestamp;
+use report::{PastEventsReport, choose_verdict};
+use tailpost_base::config::{ErrorPolicy, LoadedPipeline, Pipeline};
+use tailpost_base::model::position::Position;
+use tailpost_base::model::row::NameCase;
+use tailpost_engine::readers::comparison::MOST_TOPICS;
+use tailpost_engine::readers::comparison::dead_letters::DeadLetterIndex;
+use tailpost_engine::readers::comparison::fate::EventFate;
+use tailpost_engine::readers::comparison::past::PastEventsComparison;
+use tailpost_engine::readers::comparison::tally::FateTally;
+use tailpost_engine::readers::past_events::{PastEventSelection, ReplayOrigin};
+use tailpost_engine::readers::scan::{EventScan, ScanOutcome};
+use tailpost_io::stores::checkpoints::read_saved_position;
+use tailpost_sources::TimeRange;
+use tailpost_sources::database::{self, TemporaryReaderStart};
+use tailpost_sources::replay::PublishHistory;
 
 use super::{VerifyArguments, VerifyError, VerifyVerdict, print_json, print_lines};
 use crate::cli::shared::coverage_gaps::{CommandVerbForms, RangeCoverageGaps};
 use crate::cli::shared::event_selection::{KEEP_THE_LOG, ReplayFrom, format_shell_option};
 use crate::cli::shared::output::escape_control_chars;
 use crate::cli::shared::progress::{ProgressBar, start_progress};
-use crate::config::{ErrorPolicy, LoadedPipeline, Pipeline};
-use crate::model::position::Position;
-use crate::model::row::NameCase;
-use crate::readers::comparison::MOST_TOPICS;
-use crate::readers::comparison::dead_letters::DeadLetterIndex;
-use crate::readers::comparison::fate::EventFate;
-use crate::readers::comparison::past::PastEventsComparison;
-use crate::readers::comparison::tally::FateTally;
-use crate::readers::past_events::{PastEventSelection, ReplayOrigin};
-use crate::readers::scan::{EventScan, ScanOutcome};
-use crate::sources::TimeRange;
-use crate::sources::database::{self, TemporaryReaderStart};
-use crate::sources::replay::PublishHistory;
-use crate::stores::checkpoints::read_saved_position;
-use report::{PastEventsReport, choose_verdict};
 
 const WORDS: CommandVerbForms = CommandVerbForms {
     verb: "verify",

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
+use tailpost_engine::readers::comparison::fate::EventFate;
+use tailpost_engine::readers::comparison::tally::ListedEvent;
 
 use crate::cli::verify::VerifyVerdict;
-use crate::readers::comparison::fate::EventFate;
-use crate::readers::comparison::tally::ListedEvent;
 
 #[derive(Serialize)]
 pub(super) struct PastEventsReport {

@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use serde_json::Value;
-
-use crate::model::record::Record;
-use crate::processors::ProcessError;
-use crate::readers::comparison::fingerprint::headers_stable_across_deliveries;
-use crate::readers::comparison::format_bytes_preview;
-use crate::readers::comparison::reencoder::schema_id_of;
+use tailpost_base::model::record::Record;
+use tailpost_engine::readers::comparison::fingerprint::headers_stable_across_deliveries;
+use tailpost_engine::readers::comparison::format_bytes_preview;
+use tailpost_engine::readers::comparison::reencoder::schema_id_of;
+use tailpost_processors::ProcessError;
 
 const TOPIC_KEYS: &str = "change `topic` or `route`";
 /// A shown value begins this many bytes before its first difference.

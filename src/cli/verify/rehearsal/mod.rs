@@ -10,22 +10,22 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use globset::{Glob, GlobMatcher};
 use jiff::Timestamp;
+use pairing::RecordPairing;
+use report::RehearsalReport;
+use tailpost_base::config::Pipeline;
+use tailpost_base::config::syntax::quantity::parse_duration;
+use tailpost_base::model::report::error_text::error_chain;
+use tailpost_engine::readers::comparison::fingerprint::Fingerprinter;
+use tailpost_engine::readers::comparison::reencoder::Reencoder;
+use tailpost_engine::readers::comparison::{CLOCK_SKEW_MS, MOST_TOPICS};
+use tailpost_engine::readers::scan::{EventScan, ScanOutcome, ScannedEvent};
+use tailpost_sinks::read_back::{ReadPurpose, StartTimeByTopic, TargetReader, UnverifiableCause};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{VerifyArguments, VerifyError, VerifyVerdict};
 use crate::cli::shared::progress::ProgressBar;
 use crate::cli::shared::signals::stop_on_signals;
-use crate::config::Pipeline;
-use crate::config::syntax::quantity::parse_duration;
-use crate::model::report::error_text::error_chain;
-use crate::readers::comparison::fingerprint::Fingerprinter;
-use crate::readers::comparison::reencoder::Reencoder;
-use crate::readers::comparison::{CLOCK_SKEW_MS, MOST_TOPICS};
-use crate::readers::scan::{EventScan, ScanOutcome, ScannedEvent};
-use crate::sinks::read_back::{ReadPurpose, StartTimeByTopic, TargetReader, UnverifiableCause};
-use pairing::RecordPairing;
-use report::RehearsalReport;
 
 /// The time between two reads of the target.
 const ROUND: Duration = Duration::from_millis(250);
@@ -163,7 +163,7 @@ impl LiveComparison<'_> {
             }
             ScanOutcome::Filtered(_) => report.counts.skipped += 1,
             ScanOutcome::Refused(error, _) => {
-                report.add_event(&event.id, vec![difference::rejected_event_difference(&error)])
+                report.add_event(&event.id, vec![difference::rejected_event_difference(&error)]);
             }
         }
     }

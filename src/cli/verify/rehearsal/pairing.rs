@@ -5,14 +5,14 @@ use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use tailpost_base::model::record::Record;
+use tailpost_engine::readers::comparison::fingerprint::{Fingerprint, Fingerprinter, checksum};
+use tailpost_engine::readers::comparison::reencoder::Reencoder;
+use tailpost_sinks::RECORD_OVERHEAD;
+use tailpost_sinks::read_back::{RecordPlace, TargetReader};
 
 use super::difference;
 use super::report::RehearsalReport;
-use crate::model::record::Record;
-use crate::readers::comparison::fingerprint::{Fingerprint, Fingerprinter, checksum};
-use crate::readers::comparison::reencoder::Reencoder;
-use crate::sinks::RECORD_OVERHEAD;
-use crate::sinks::read_back::{RecordPlace, TargetReader};
 
 /// The memory for the unpaired records of each side.
 const MOST_BYTES: u64 = 32 << 20;

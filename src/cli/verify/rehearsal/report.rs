@@ -60,9 +60,9 @@ impl RehearsalReport {
 
     pub(super) fn add_event(&mut self, id: &str, differences: Vec<RecordDifference>) {
         if differences.is_empty() {
-            self.counts.same += 1
+            self.counts.same += 1;
         } else {
-            self.counts.different += 1
+            self.counts.different += 1;
         }
         differences
             .into_iter()

@@ -24,12 +24,12 @@ use std::time::Instant;
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
+use stage::Stage;
 
 use super::brokers::{is_cluster_wanted, link_addresses, start_brokers};
 use crate::support::beds::mysql::MysqlBed;
 use crate::support::server::OwnServer;
 use crate::support::{Bed, Db, TestBed, over_each};
-use stage::Stage;
 
 /// The number of times that a seed lets people act and then counts the events.
 const ROUNDS: usize = 4;

@@ -1,0 +1,61 @@
+//! Counts of data stored outside the process: dead letters and outbox tables.
+
+use super::PipelineStatus;
+
+/// Counts of the pipeline's dead letters in their file or topic.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct DeadLetterCounts {
+    /// Number of dead letters that have not been replayed successfully.
+    pub open: u64,
+    pub replayed: u64,
+}
+
+/// The size of one outbox table, according to the database's statistics.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OutboxSize {
+    /// The table's name, as `schema.table`.
+    pub table: String,
+    pub rows: u64,
+    /// The table's size, including its indexes.
+    pub bytes: u64,
+}
+
+/// The old outbox rows that the clean-up keeps, because nothing shows that they were delivered.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct KeptRows {
+    pub rows: u64,
+    /// The tables and the remedy; `None` if no row is kept.
+    pub text: Option<String>,
+}
+
+impl PipelineStatus {
+    /// Sets the last count; `None` if this instance does not count. Returns the count before.
+    pub fn replace_undeleted_row_counts(&self, kept: Option<KeptRows>) -> Option<KeptRows> {
+        std::mem::replace(&mut self.lock_fields().kept_rows, kept)
+    }
+
+    /// Records the size of the notes of delivered rows.
+    pub fn set_delivered_row_store_bytes(&self, bytes: u64) {
+        self.lock_fields().notes_bytes = Some(bytes);
+    }
+
+    /// Notes a metrics scrape, which triggers a new count of dead letters and outbox rows.
+    pub fn record_metrics_scrape(&self) {
+        self.scrapes.send_replace(());
+    }
+
+    pub fn subscribe_to_scrapes(&self) -> tokio::sync::watch::Receiver<()> {
+        self.scrapes.subscribe()
+    }
+
+    /// Sets the counts of stored dead letters; `None` if counting failed. A failure does not end the alert.
+    pub fn set_dead_letter_counts(&self, letters: Option<DeadLetterCounts>) {
+        let mut fields = self.lock_fields();
+        fields.stored_dead_letters = letters;
+        fields.open_dead_letters = letters.map_or(fields.open_dead_letters, |letters| letters.open);
+    }
+
+    pub fn set_outbox_sizes(&self, sizes: Vec<OutboxSize>) {
+        self.lock_fields().outbox_sizes = sizes;
+    }
+}

@@ -1,0 +1,246 @@
+//! Shows that a target has lost events which it had acknowledged, until an operator reloads the pipeline.
+
+use std::sync::Weak;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::{PipelineStatus, StatusFields};
+
+/// Writes that one primary has acknowledged, and that the next primary must have too.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct AcknowledgedWrites {
+    pub server: String,
+    /// A time before the commit of each of their events, in seconds since 1970. `None` if it is unknown.
+    pub since_second: Option<i64>,
+    /// The server's replication id and offset after the last of these writes.
+    pub history: String,
+    pub offset: i64,
+}
+
+/// Why it is unknown whether the replicas have the acknowledged writes.
+#[derive(Debug, Clone, Copy)]
+pub enum ReplicaDoubt {
+    NotAskedYet,
+    InfoRefused,
+    /// A server does not answer, a replica is away or catches up, or a fail-over is under way.
+    Unconfirmed,
+}
+
+/// Why a target may lack acknowledged writes.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TargetLoss {
+    EarlyPromotion {
+        new_primary: String,
+        writes: AcknowledgedWrites,
+    },
+    /// The file in which an earlier process may have recorded a loss.
+    UnreadableNote { file: String },
+    /// The target has the records, but their consumers may be unable to read them.
+    ChangedSchemaId {
+        subject: String,
+        old_id: u32,
+        /// When the registry last confirmed the id, in seconds since 1970.
+        confirmed_second: i64,
+    },
+}
+
+/// What the next process must know of one sink, so that its clean-up does not delete the last copy of an event.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct TargetLossState {
+    pub sink: String,
+    unreplicated: Option<AcknowledgedWrites>,
+    loss: Option<TargetLoss>,
+}
+
+/// Keeps the [`TargetLossState`] of a pipeline's sinks for the next process.
+pub trait TargetLossStore: Send + Sync {
+    fn save(&self);
+}
+
+impl StatusFields {
+    /// Whether the sink has a fault that lasts until `tailpost reload`.
+    pub(super) fn needs_reload(&self) -> bool {
+        self.has_sink_failed || self.target_loss.is_some()
+    }
+
+    fn describe_failover_risk(&self) -> Option<&'static str> {
+        match (&self.uncopied_writes, self.replica_doubt) {
+            (Some(_), _) => Some(
+                "a replica lacks acknowledged events. Remedy: start that replica; if it is gone for good, run \
+                 `SENTINEL RESET` on each sentinel",
+            ),
+            (None, Some(ReplicaDoubt::InfoRefused)) => Some(
+                "Redis does not say which replicas have the events. Remedy: allow the user `+info +wait` on every \
+                 server",
+            ),
+            (None, Some(ReplicaDoubt::Unconfirmed)) => Some(
+                "the sentinels do not confirm that all replicas have the events. Remedy: start the sentinels and \
+                 servers, and let each replica catch up",
+            ),
+            (None, None | Some(ReplicaDoubt::NotAskedYet)) => None,
+        }
+    }
+}
+
+impl PipelineStatus {
+    /// Raises the alert `failed`. The pipeline of a required sink is then not ready, so its clean-up deletes nothing.
+    pub fn report_data_lost_by_target(&self, loss: TargetLoss) {
+        tracing::error!(
+            name = self.name,
+            sink = self.sink,
+            "{}",
+            self.describe_data_lost_by_target(&loss)
+        );
+        // The first loss reaches furthest back.
+        self.lock_fields().target_loss.get_or_insert(loss);
+    }
+
+    /// The text is built when it is shown, because an edit can rename the sink.
+    pub(super) fn describe_data_lost_by_target(&self, loss: &TargetLoss) -> String {
+        let sink = &self.sink;
+        let cleanup = if self.required {
+            ", and the clean-up waits until a reload"
+        } else {
+            ""
+        };
+        let (cause, since_second) = match loss {
+            TargetLoss::ChangedSchemaId {
+                subject,
+                old_id,
+                confirmed_second,
+            } => {
+                let since = Timestamp::from_second(*confirmed_second).unwrap_or_default();
+                return format!(
+                    "the schema registry has lost or replaced id {old_id} of subject `{subject}`, so since {since:.0} \
+                     all records with that id may be unreadable or misread; encoded keys that get a new id move to \
+                     other partitions; delivery goes on{cleanup}. Remedy: restore the registry with its old ids; or \
+                     register the schema and run `tailpost replay` with `--sink {sink}` and `--since \
+                     1970-01-01T00:00:00Z`, or from the commit of the oldest event that a consumer still needs (it exits \
+                     with 1 if older events are gone), then `tailpost dlq replay PIPELINE --all --again` if those had dead \
+                     letters; only then run `tailpost reload`"
+                );
+            }
+            TargetLoss::EarlyPromotion { new_primary, writes } => (
+                format!("Redis {new_primary} was promoted before it had caught up"),
+                writes.since_second,
+            ),
+            TargetLoss::UnreadableNote { file } => {
+                (format!("the note of possible losses in {file} cannot be read"), None)
+            }
+        };
+        let time = match since_second.and_then(|second| Timestamp::from_second(second).ok()) {
+            Some(since) => format!(", at the latest `--since {since:.0}`"),
+            None => String::new(),
+        };
+        format!(
+            "{cause}, so acknowledged events may be \
+             missing; delivery goes on{cleanup}. Remedy: run `tailpost replay` with `--sink {sink}` and \
+             `--since 1970-01-01T00:00:00Z`; only if the new primary has kept its older data, it is enough to begin before it fell \
+             behind and before the transactions of that moment began{time}; repeat \
+             any replay that ran since then; only then run `tailpost reload`. To prevent this, set `wait_for_replicas` \
+             to the number of all replicas"
+        )
+    }
+
+    /// Keeps the losses of an earlier run. An edit or a new secret does not say that the events were sent again.
+    pub fn inherit_data_loss_reports(&self, earlier: &Self) {
+        let is_new = |status: &&Self| earlier.sink_statuses().all(|old| old.sink != status.sink);
+        for earlier in earlier.sink_statuses() {
+            let same = self.sink_statuses().find(|status| status.sink == earlier.sink);
+            // A renamed sink has an id that is new. A removed sink leaves its loss to the leading sink.
+            let heir = same.or_else(|| self.sink_statuses().find(is_new)).unwrap_or(self);
+            let (mut fields, earlier) = (heir.lock_fields(), earlier.lock_fields());
+            fields.target_loss = fields.target_loss.take().or(earlier.target_loss.clone());
+            fields.replicas_complete_at = fields.replicas_complete_at.or(earlier.replicas_complete_at);
+            fields.uncopied_writes = fields.uncopied_writes.take().or(earlier.uncopied_writes.clone());
+        }
+    }
+
+    /// `None` if no replica lacks this sink's events, and none was lost.
+    pub fn loss_state(&self) -> Option<TargetLossState> {
+        let fields = self.lock_fields();
+        (fields.uncopied_writes.is_some() || fields.target_loss.is_some()).then(|| TargetLossState {
+            sink: self.sink.to_string(),
+            unreplicated: fields.uncopied_writes.clone(),
+            loss: fields.target_loss.clone(),
+        })
+    }
+
+    pub fn set_loss_store(&self, store: Weak<dyn TargetLossStore>) {
+        self.lock_fields().loss_store = Some(store);
+    }
+
+    pub fn save_loss_state(&self) {
+        let store = self.lock_fields().loss_store.as_ref().and_then(Weak::upgrade);
+        if let Some(store) = store {
+            store.save();
+        }
+    }
+
+    /// What this process has seen itself takes precedence.
+    pub fn restore_loss_state(&self, saved: TargetLossState) {
+        self.update_unreplicated_writes(|writes| *writes = writes.take().or(saved.unreplicated));
+        if let Some(loss) = saved.loss.filter(|_| self.lock_fields().target_loss.is_none()) {
+            self.report_data_lost_by_target(loss);
+        }
+    }
+
+    /// The writes that all replicas had at the last look. A replica can still lose them with its disk.
+    pub fn update_replicated_writes<T>(&self, update: impl FnOnce(&mut Option<AcknowledgedWrites>) -> T) -> T {
+        update(&mut self.lock_fields().replicated_writes)
+    }
+
+    /// The writes since all replicas last had a write.
+    pub fn update_unreplicated_writes<T>(&self, update: impl FnOnce(&mut Option<AcknowledgedWrites>) -> T) -> T {
+        update(&mut self.lock_fields().uncopied_writes)
+    }
+
+    pub fn set_replica_warning(&self, doubt: Option<ReplicaDoubt>) {
+        self.lock_fields().replica_doubt = doubt;
+    }
+
+    /// Notes that all replicas have every acknowledged write.
+    pub fn record_replicas_caught_up(&self, writes: Option<AcknowledgedWrites>) {
+        let mut fields = self.lock_fields();
+        fields.replicated_writes = writes;
+        fields.uncopied_writes = None;
+        fields.replicas_complete_at = Some(Timestamp::now());
+    }
+
+    /// Whether a fail-over could still lose delivered events, so that the clean-up must keep their rows.
+    pub fn must_keep_delivered_rows(&self) -> bool {
+        self.sink_statuses().filter(|status| status.required).any(|status| {
+            let fields = status.lock_fields();
+            fields.uncopied_writes.is_some() || fields.replica_doubt.is_some()
+        })
+    }
+
+    /// `None` if no rows are kept, or only until the first look at the replicas.
+    pub fn reason_to_keep_delivered_rows(&self) -> Option<String> {
+        self.sink_statuses()
+            .filter(|status| status.required)
+            .find_map(|status| {
+                let cause = status.lock_fields().describe_failover_risk()?;
+                Some(format!("rows are kept for sink `{}`, because {cause}", status.sink))
+            })
+    }
+
+    pub fn clear_data_loss_reports(&self) {
+        for status in self.sink_statuses() {
+            status.lock_fields().target_loss = None;
+        }
+    }
+
+    /// A time before the commit of each event that a replica lacks now; `None` if this process never saw all replicas.
+    pub fn time_before_unreplicated_events(&self) -> Option<Timestamp> {
+        let complete_at = self.lock_fields().replicas_complete_at?;
+        let in_flight = Timestamp::from_microsecond(self.oldest_us.load(Ordering::Relaxed));
+        let committed = in_flight.map_or(complete_at, |oldest| oldest.min(complete_at));
+        // A row's own time is a little before its commit.
+        committed.saturating_sub(Duration::from_secs(1)).ok()
+    }
+}

@@ -1,0 +1,120 @@
+//! The checksums by which a built record is recognised among those of the target.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use memchr::{memchr, memmem};
+use tailpost_base::config::{CloudEventsMode, Envelope, Pipeline, ProcessorConfig};
+use tailpost_base::model::record::{Header, REPLAYED_AT, Record};
+
+/// Headers that carry an event's id if the outbox processor's own header is switched off.
+const FURTHER_ID_HEADERS: [&str; 2] = ["ce_id", "Nats-Msg-Id"];
+/// Headers that describe one delivery, and not the event.
+const DELIVERY_HEADERS: [&str; 3] = [REPLAYED_AT, "tailpost-replay-of", "tailpost-timestamp"];
+const DEBEZIUM_CONTEXT: &str = "__debezium.context.";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Fingerprint {
+    /// `None` if no header has the event's id.
+    pub id: Option<u64>,
+    pub topic: u64,
+    pub key: u64,
+    /// `None` if values are not compared.
+    pub value: Option<u64>,
+    pub headers: u64,
+}
+
+pub struct Fingerprinter {
+    id_headers: Vec<String>,
+    has_debezium_envelope: bool,
+    has_debezium_cloudevent: bool,
+    /// A row tells neither its place in the log nor the time of its commit, and envelopes contain both.
+    is_from_rows: bool,
+    /// An encoding changes the content type, and an older record may lack the encoding.
+    ignores_content_type: bool,
+    pub compares_values: bool,
+}
+
+impl Fingerprinter {
+    pub fn new(pipeline: &Pipeline, is_from_rows: bool) -> Self {
+        let outboxes = || pipeline.processors.iter().filter_map(ProcessorConfig::as_outbox);
+        let own_headers = outboxes().filter_map(|outbox| outbox.header_names.event_id.as_deref());
+        let envelope = pipeline.sink.envelope();
+        let is_beside_value =
+            matches!(envelope, Envelope::CloudEvents(events) if events.mode == CloudEventsMode::Binary);
+        Self {
+            id_headers: own_headers.chain(FURTHER_ID_HEADERS).map(str::to_owned).collect(),
+            has_debezium_envelope: matches!(envelope, Envelope::Debezium { .. }),
+            has_debezium_cloudevent: outboxes().any(|outbox| outbox.debezium_cloudevent.is_some()),
+            is_from_rows,
+            ignores_content_type: pipeline.sink.encoding().value.is_some(),
+            compares_values: !is_from_rows
+                || is_beside_value
+                || outboxes().all(|outbox| outbox.raw_payload && outbox.debezium_cloudevent.is_none()),
+        }
+    }
+
+    pub fn fingerprint(&self, record: &Record) -> Fingerprint {
+        let named = |name: &String| {
+            record
+                .headers
+                .iter()
+                .find(|header| *header.name == **name)?
+                .value
+                .as_ref()
+        };
+        let headers = headers_stable_across_deliveries(record)
+            .filter(|header| !(self.is_from_rows && &*header.name == "ce_time"))
+            .filter(|header| !(self.ignores_content_type && header.name.eq_ignore_ascii_case("content-type")));
+        Fingerprint {
+            id: self.id_headers.iter().find_map(named).map(checksum),
+            topic: checksum(&record.topic),
+            key: checksum(&record.key),
+            value: self.value_checksum(record.value.as_deref()),
+            // A sum, because NATS keeps no order of headers.
+            headers: headers
+                .map(|header| checksum((&header.name, &header.value)))
+                .fold(0, u64::wrapping_add),
+        }
+    }
+
+    /// `None` if values are not compared.
+    pub(super) fn value_checksum(&self, value: Option<&[u8]>) -> Option<u64> {
+        self.compares_values
+            .then(|| checksum(value.map(|value| self.parts_without_debezium_sequences(value))))
+    }
+
+    /// Leaves out `source.sequence` of Debezium's envelopes, which depends on where the reader of the log began.
+    fn parts_without_debezium_sequences<'v>(&self, value: &'v [u8]) -> [&'v [u8]; 3] {
+        let cut_list = |bytes: &'v [u8], start: Option<usize>| {
+            let (before, rest) = bytes.split_at(start.unwrap_or(bytes.len()));
+            (before, rest.split_at(memchr(b']', rest).unwrap_or(0)).1)
+        };
+        let has_position_id = self.has_debezium_cloudevent && value.starts_with(br#"{"id":"name:"#);
+        let (id_start, value) = match has_position_id.then(|| memmem::find(value, b";sequence:[")).flatten() {
+            None => (&[][..], value),
+            start => cut_list(value, start),
+        };
+        let start = self
+            .has_debezium_envelope
+            .then(|| memmem::rfind(value, br#""sequence":"["#));
+        let in_cloudevent = self
+            .has_debezium_cloudevent
+            .then(|| memmem::find(value, br#""iodebeziumsequence":"["#));
+        let (before, after) = cut_list(value, in_cloudevent.flatten().or(start.flatten()));
+        [id_start, before, after]
+    }
+}
+
+/// The headers that are the same in each delivery of an event.
+pub fn headers_stable_across_deliveries(record: &Record) -> impl Iterator<Item = &Header> {
+    record
+        .headers
+        .iter()
+        .filter(|header| !DELIVERY_HEADERS.contains(&&*header.name) && !header.name.starts_with(DEBEZIUM_CONTEXT))
+}
+
+pub fn checksum(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}

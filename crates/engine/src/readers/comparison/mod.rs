@@ -1,0 +1,41 @@
+//! Compares events with the records in the target, for `verify` and for `replay --kept`.
+
+mod checksum_set;
+pub mod dead_letters;
+mod disk_sort;
+mod earlier_encodings;
+pub mod fate;
+pub mod fingerprint;
+pub mod kept_rows;
+mod labels;
+mod matching;
+pub mod past;
+pub mod reencoder;
+pub mod tally;
+
+use std::io;
+
+/// The clocks of the database and of the target may differ by this much.
+pub const CLOCK_SKEW_MS: i64 = 60_000;
+/// A template can make up a topic for each event.
+pub const MOST_TOPICS: usize = 100_000;
+const MOST_SHOWN_BYTES: usize = 4096;
+
+/// Begins to show the progress of one step, with the words that follow the count.
+pub type StartProgress = fn(&'static str) -> ShowProgress;
+/// Takes the count, and the finished part from 0 to 1 if that is known. Dropping it ends the display.
+pub type ShowProgress = Box<dyn FnMut(u64, Option<f64>) + Send>;
+
+pub fn describe_temporary_file_error(error: &io::Error) -> String {
+    format!("cannot use a temporary file: {error}. Remedy: set TMPDIR to a writable folder with free space")
+}
+
+/// The start of a key, a header's value or a payload, for `--show-values`.
+pub fn format_bytes_preview(bytes: Option<&[u8]>) -> String {
+    let Some(bytes) = bytes else { return "(none)".to_owned() };
+    let (start, rest) = bytes.split_at(bytes.len().min(MOST_SHOWN_BYTES));
+    let text = start
+        .utf8_chunks()
+        .map(|chunk| format!("{}{}", chunk.valid(), chunk.invalid().escape_ascii()));
+    String::from_iter(text) + if rest.is_empty() { "" } else { "..." }
+}

@@ -1,0 +1,15 @@
+//! Reads a pipeline's events beside the pipeline, for `tail`, `replay`, `verify`, `check`, `test` and `dlq`.
+//!
+//! A reader has its own connection, and saves no checkpoint. So the pipeline may be running.
+
+pub mod comparison;
+pub mod dead_letters;
+mod direct_source;
+pub mod id_list;
+mod isolation;
+pub mod past_events;
+pub mod replay;
+pub mod scan;
+pub mod schemas;
+pub mod tail;
+pub mod unpublished;

@@ -1,0 +1,37 @@
+//! Names a cluster in messages, and leads to the tokens of its clients.
+
+use std::fmt;
+use std::ops::Deref;
+
+use tailpost_base::config;
+use tailpost_base::model::client_cache::ClientCache;
+
+/// The broker addresses of the pipeline file.
+#[derive(Debug, Clone)]
+pub struct BootstrapBrokers {
+    addresses: String,
+    pub(super) memory: ClientCache,
+}
+
+impl BootstrapBrokers {
+    pub fn from_config(kafka: &config::KafkaConfig) -> Self {
+        Self {
+            addresses: kafka.brokers.clone(),
+            memory: kafka.memory.clone(),
+        }
+    }
+}
+
+impl Deref for BootstrapBrokers {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.addresses
+    }
+}
+
+impl fmt::Display for BootstrapBrokers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self)
+    }
+}

@@ -1,0 +1,117 @@
+//! Single calls that the `rdkafka` crate lacks, or makes slow.
+
+use std::ffi::{CStr, CString};
+use std::ptr::NonNull;
+use std::time::Duration;
+
+use rdkafka::bindings;
+use rdkafka::client::{Client, ClientContext};
+use rdkafka::error::RDKafkaErrorCode;
+use rdkafka::message::BorrowedMessage;
+use rdkafka::producer::{Producer, ProducerContext};
+
+use crate::clients::kafka::transaction::{TransactionError, TransactionErrorKind};
+
+/// Waits until every record has its delivery report.
+///
+/// Calls librdkafka directly, because the flush of the `rdkafka` crate always takes 100 ms.
+pub fn flush<C: ProducerContext>(producer: &impl Producer<C>, timeout: Duration) -> Result<(), TransactionError> {
+    // SAFETY: the handle is valid for as long as `producer` lives, which is borrowed over the call, and librdkafka's
+    // handles may be used by several threads at once.
+    let code = unsafe { bindings::rd_kafka_flush(producer.client().native_ptr(), timeout_ms(timeout)) };
+    match RDKafkaErrorCode::from(code) {
+        RDKafkaErrorCode::NoError => Ok(()),
+        code => Err(TransactionError {
+            // A flush only waits, so it can always be repeated.
+            kind: TransactionErrorKind::Unfinished,
+            code,
+            reason: code.to_string(),
+        }),
+    }
+}
+
+pub(super) fn timeout_ms(timeout: Duration) -> i32 {
+    i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX)
+}
+
+/// Waits until all records of the transaction are delivered, and commits it.
+///
+/// Calls librdkafka directly, because the commit of the `rdkafka` crate starts with a flush of 100 ms: see [`flush`].
+pub fn commit_transaction<C: ProducerContext>(
+    producer: &impl Producer<C>,
+    timeout: Duration,
+) -> Result<(), TransactionError> {
+    // SAFETY: the handle is valid for as long as `producer` lives, which is borrowed over the call, and librdkafka's
+    // handles may be used by several threads at once.
+    let error = unsafe { bindings::rd_kafka_commit_transaction(producer.client().native_ptr(), timeout_ms(timeout)) };
+    let Some(error) = NonNull::new(error).map(NativeError) else {
+        return Ok(());
+    };
+    let pointer = error.0.as_ptr();
+    // SAFETY: `error` is an error that librdkafka gave us and that is destroyed only when it is dropped, at this
+    // function's end; these calls read it.
+    let (code, is_fatal, is_retriable, requires_abort) = unsafe {
+        (
+            RDKafkaErrorCode::from(bindings::rd_kafka_error_code(pointer)),
+            bindings::rd_kafka_error_is_fatal(pointer) != 0,
+            bindings::rd_kafka_error_is_retriable(pointer) != 0,
+            bindings::rd_kafka_error_txn_requires_abort(pointer) != 0,
+        )
+    };
+    // SAFETY: the text of an error is a C string, never null, that lives as long as the error; it is copied here.
+    let reason = unsafe { CStr::from_ptr(bindings::rd_kafka_error_string(pointer)) }
+        .to_string_lossy()
+        .into_owned();
+    Err(TransactionError {
+        kind: TransactionErrorKind::from_code_and_flags(code, is_fatal, is_retriable, requires_abort),
+        code,
+        reason,
+    })
+}
+
+/// An owned librdkafka error object.
+struct NativeError(NonNull<bindings::rd_kafka_error_t>);
+
+impl Drop for NativeError {
+    fn drop(&mut self) {
+        // SAFETY: we own the error object, and nothing refers to it any more.
+        unsafe { bindings::rd_kafka_error_destroy(self.0.as_ptr()) }
+    }
+}
+
+/// Whether a broker has accepted the client's login and named the cluster's controller. Sends no request.
+pub fn has_received_metadata<C: ClientContext>(client: &Client<C>) -> bool {
+    // SAFETY: the handle is valid while `client` is borrowed, and any thread may use it.
+    unsafe { bindings::rd_kafka_controllerid(client.native_ptr(), 0) >= 0 }
+}
+
+/// The id of the broker that has answered for a record; -1 if none has.
+pub fn answering_broker(message: &BorrowedMessage<'_>) -> i32 {
+    // SAFETY: the message lives while it is borrowed, and the call only reads it.
+    unsafe { bindings::rd_kafka_message_broker_id(message.ptr()) }
+}
+
+/// Adds brokers to an existing client, and returns their number.
+pub(crate) fn add_brokers<C: ClientContext>(client: &Client<C>, brokers: &str) -> i32 {
+    let brokers = CString::new(brokers).unwrap_or_default();
+    // SAFETY: the handle is valid while `client` is borrowed, any thread may use it, and librdkafka copies the text.
+    unsafe { bindings::rd_kafka_brokers_add(client.native_ptr(), brokers.as_ptr()) }
+}
+
+/// The partition that the partitioner `murmur2_random` chooses for a key; `None` if there are no partitions.
+pub fn partition_for_key(key: &[u8], partitions: usize) -> Option<i32> {
+    let count = i32::try_from(partitions).ok().filter(|count| *count > 0)?;
+    let (no_topic, no_opaque) = (std::ptr::null(), std::ptr::null_mut());
+    // SAFETY: this partitioner reads only the key's bytes, and divides by a count that is not 0.
+    let partition = unsafe {
+        rdkafka::bindings::rd_kafka_msg_partitioner_murmur2(
+            no_topic,
+            key.as_ptr().cast(),
+            key.len(),
+            count,
+            no_opaque,
+            no_opaque,
+        )
+    };
+    Some(partition)
+}

@@ -1,0 +1,165 @@
+//! Hands a token, or the reason why there is none, to a librdkafka client.
+
+use std::ffi::{CStr, CString, c_char};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use rdkafka::admin::AdminClient;
+use rdkafka::bindings;
+use rdkafka::bindings::rd_kafka_t;
+use rdkafka::client::ClientContext;
+use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
+use rdkafka::producer::{BaseProducer, Producer, ProducerContext, ThreadedProducer};
+use rdkafka::types::RDKafkaRespErr;
+
+/// The address of a librdkafka client, which the holder must stop using before the client is destroyed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct NativeClient(*mut bindings::rd_kafka_t);
+
+// SAFETY: librdkafka locks a client's token itself, so any thread may set it.
+unsafe impl Send for NativeClient {}
+// SAFETY: as for `Send`.
+unsafe impl Sync for NativeClient {}
+
+#[derive(Clone)]
+pub(crate) struct KafkaToken {
+    pub(crate) value: String,
+    pub(crate) end: SystemTime,
+    pub(crate) extensions: Vec<(String, String)>,
+}
+
+fn to_c_string(text: &str) -> CString {
+    CString::new(text.replace('\0', " ")).unwrap_or_default()
+}
+
+impl NativeClient {
+    /// # Safety
+    /// The client must be alive.
+    unsafe fn set_token_or_failure(self, token: Result<&KafkaToken, &str>) {
+        // SAFETY: the caller guarantees that the client is alive.
+        unsafe {
+            match token {
+                Ok(token) => self.set_token(token),
+                Err(why) => self.set_token_failure(why),
+            }
+        }
+    }
+
+    /// # Safety
+    /// The client must be alive.
+    unsafe fn set_token(self, token: &KafkaToken) {
+        let texts = token.extensions.iter().flat_map(|(name, value)| [name, value]);
+        let texts: Vec<CString> = texts.map(|text| to_c_string(text)).collect();
+        let mut extensions: Vec<*const c_char> = texts.iter().map(|text| text.as_ptr()).collect();
+        let end = token.end.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+        let (value, mut error) = (to_c_string(&token.value), [0_u8; 512]);
+        // SAFETY: all texts end with a zero and outlive the call, which copies them. The lengths are those of the arrays.
+        let code = unsafe {
+            bindings::rd_kafka_oauthbearer_set_token(
+                self.0,
+                value.as_ptr(),
+                i64::try_from(end).unwrap_or(i64::MAX),
+                c"tailpost".as_ptr(),
+                extensions.as_mut_ptr(),
+                extensions.len(),
+                error.as_mut_ptr().cast(),
+                error.len(),
+            )
+        };
+        if code != RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR {
+            let error = CStr::from_bytes_until_nul(&error).unwrap_or_default().to_string_lossy();
+            tracing::warn!(%error, "the Kafka client refuses a token");
+        }
+    }
+
+    /// Makes the client report an authentication error.
+    ///
+    /// # Safety
+    /// The client must be alive.
+    unsafe fn set_token_failure(self, why: &str) {
+        let why = to_c_string(why);
+        // SAFETY: the text ends with a zero and outlives the call, which copies it.
+        unsafe { bindings::rd_kafka_oauthbearer_set_token_failure(self.0, why.as_ptr()) };
+    }
+}
+
+/// A client of the `rdkafka` crate.
+pub trait HasNativeClient {
+    fn native_client_ptr(&self) -> *mut rd_kafka_t;
+}
+
+impl<C: ProducerContext> HasNativeClient for BaseProducer<C> {
+    fn native_client_ptr(&self) -> *mut rd_kafka_t {
+        self.client().native_ptr()
+    }
+}
+
+impl<C: ProducerContext + 'static> HasNativeClient for ThreadedProducer<C> {
+    fn native_client_ptr(&self) -> *mut rd_kafka_t {
+        self.client().native_ptr()
+    }
+}
+
+impl<C: ConsumerContext> HasNativeClient for BaseConsumer<C> {
+    fn native_client_ptr(&self) -> *mut rd_kafka_t {
+        self.client().native_ptr()
+    }
+}
+
+impl<C: ClientContext> HasNativeClient for AdminClient<C> {
+    fn native_client_ptr(&self) -> *mut rd_kafka_t {
+        self.inner().native_ptr()
+    }
+}
+
+/// The living clients of one login.
+#[derive(Clone, Default)]
+pub(crate) struct TokenRecipients(Arc<Mutex<Vec<NativeClient>>>);
+
+/// A client that is in a [`TokenRecipients`] until it is destroyed.
+pub(crate) struct RegisteredClient<T> {
+    client: T,
+    native: NativeClient,
+    list: TokenRecipients,
+}
+
+impl TokenRecipients {
+    fn lock(&self) -> MutexGuard<'_, Vec<NativeClient>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn add<T: HasNativeClient>(&self, client: T) -> RegisteredClient<T> {
+        let native = NativeClient(client.native_client_ptr());
+        self.lock().push(native);
+        RegisteredClient {
+            client,
+            native,
+            list: self.clone(),
+        }
+    }
+
+    /// Gives each client a token, or the reason why there is none.
+    pub(crate) fn set_token_or_failure(&self, token: Result<&KafkaToken, &str>) {
+        for client in self.lock().iter() {
+            // SAFETY: a client leaves the list before it is destroyed, and that needs the lock which this loop holds.
+            unsafe { client.set_token_or_failure(token) }
+        }
+    }
+}
+
+impl<T> RegisteredClient<T> {
+    pub(crate) fn client(&self) -> &T {
+        &self.client
+    }
+
+    pub(crate) fn set_token_or_failure(&self, token: Result<&KafkaToken, &str>) {
+        // SAFETY: this value owns the client.
+        unsafe { self.native.set_token_or_failure(token) }
+    }
+}
+
+impl<T> Drop for RegisteredClient<T> {
+    fn drop(&mut self) {
+        self.list.lock().retain(|client| *client != self.native);
+    }
+}

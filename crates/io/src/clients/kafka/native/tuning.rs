@@ -1,0 +1,84 @@
+//! Changes the settings of a client that has no brokers yet.
+//!
+//! librdkafka calls these settings immutable. They can be changed here because only the threads of its brokers read
+//! them. That was checked in its source, so Cargo.toml pins its version.
+
+use std::ffi::{CStr, c_char, c_int, c_void};
+use std::time::Duration;
+
+use rdkafka::bindings;
+use rdkafka::config::ClientConfig;
+use rdkafka::error::{KafkaError, KafkaResult};
+use rdkafka::producer::{BaseProducer, Producer as _, ProducerContext};
+
+use super::calls::add_brokers;
+
+/// Learns of the waits that a broker imposes because of a quota.
+pub trait ThrottleListener {
+    fn on_throttled(&self, delay: Duration);
+}
+
+/// Creates a producer, and gives it `late_settings` without librdkafka's checks across settings.
+///
+/// # Errors
+/// When librdkafka rejects a setting.
+pub fn create_producer_with_overrides<C: ProducerContext + ThrottleListener>(
+    mut config: ClientConfig,
+    late_settings: &[(&CStr, &CStr)],
+    context: C,
+) -> KafkaResult<BaseProducer<C>> {
+    if needs_brokers_at_creation(&config) {
+        return config.create_with_context(context);
+    }
+    let brokers = config.get("bootstrap.servers").unwrap_or_default().to_owned();
+    // Azure drops a connection in silence after four idle minutes. librdkafka allows for that only if it sees the brokers.
+    if brokers.to_ascii_lowercase().contains("azure") && config.get("connections.max.idle.ms").is_none() {
+        config.set("connections.max.idle.ms", "230000");
+    }
+    let producer: BaseProducer<C> = config.remove("bootstrap.servers").create_with_context(context)?;
+    // SAFETY: the client owns these settings, and lives over all calls below.
+    let settings = unsafe { bindings::rd_kafka_conf(producer.client().native_ptr()) }.cast_mut();
+    for (name, value) in late_settings {
+        let mut reason: [c_char; 256] = [0; 256];
+        // SAFETY: no thread reads the setting yet, and librdkafka writes no more than the given length into `reason`.
+        let result = unsafe {
+            bindings::rd_kafka_conf_set(
+                settings,
+                name.as_ptr(),
+                value.as_ptr(),
+                reason.as_mut_ptr(),
+                reason.len(),
+            )
+        };
+        if result != bindings::rd_kafka_conf_res_t::RD_KAFKA_CONF_OK {
+            return Err(KafkaError::ClientCreation(format!(
+                "librdkafka refuses the setting {name:?}"
+            )));
+        }
+    }
+    // SAFETY: no thread reads the callback before a broker has answered.
+    unsafe { bindings::rd_kafka_conf_set_throttle_cb(settings, Some(pass_throttle_time_on::<C>)) };
+    add_brokers(producer.client(), &brokers);
+    Ok(producer)
+}
+
+/// Whether the producer cannot be tuned. librdkafka finds canonical names only for the brokers of its creation.
+pub fn needs_brokers_at_creation(config: &ClientConfig) -> bool {
+    config
+        .get("client.dns.lookup")
+        .is_some_and(|lookup| !lookup.eq_ignore_ascii_case("use_all_dns_ips"))
+}
+
+/// librdkafka calls this while the producer is polled.
+unsafe extern "C" fn pass_throttle_time_on<C: ThrottleListener>(
+    _: *mut bindings::rd_kafka_t,
+    _: *const c_char,
+    _: i32,
+    delay_ms: c_int,
+    context: *mut c_void,
+) {
+    if let Ok(delay_ms @ 1..) = u64::try_from(delay_ms) {
+        // SAFETY: the `rdkafka` crate makes the context the client's opaque value, and keeps it as long as the client.
+        unsafe { &*context.cast::<C>() }.on_throttled(Duration::from_millis(delay_ms));
+    }
+}

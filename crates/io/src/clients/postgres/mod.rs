@@ -1,0 +1,11 @@
+//! Connects to PostgreSQL and logs in, for the source and for the shared store.
+
+pub mod backend;
+pub mod endpoint;
+mod error;
+pub mod handover;
+pub mod login;
+mod pooler;
+mod scram;
+
+pub use error::{PostgresClientError, PostgresServerError};

@@ -1,0 +1,96 @@
+//! The socket to a database server: TCP, a unix socket, or TLS over TCP.
+
+use std::io;
+use std::path::Path;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use socket2::{SockRef, TcpKeepalive};
+use tailpost_base::model::time::timer::PreciseTimer;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::{TcpStream, UnixStream};
+use tokio::time::sleep;
+use tokio_rustls::client::TlsStream;
+
+/// A connected socket. An enum and not a trait object: it is read in the hot path.
+#[derive(Debug)]
+pub enum Transport {
+    Tcp(TcpStream),
+    Tls(Box<TlsStream<TcpStream>>),
+    Unix(UnixStream, PreciseTimer),
+}
+
+/// The pause that lets data accumulate in a TCP socket. It is short, so that the socket buffers do not fill up.
+const GATHER: Duration = Duration::from_millis(1);
+/// The pause that lets data accumulate in a unix socket. It is shorter than for TCP: the small buffer would fill up and
+/// block the server.
+const UNIX_GATHER: Duration = Duration::from_micros(250);
+
+impl Transport {
+    pub(crate) async fn connect_tcp(host: &str, port: u16, keepalive_idle: Duration) -> io::Result<TcpStream> {
+        let stream = TcpStream::connect((host, port)).await?;
+        stream.set_nodelay(true)?;
+        // The server's keep-alives reveal a dead server. TCP keep-alives reveal a dead network path even while we do
+        // not read.
+        SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(keepalive_idle))?;
+        Ok(stream)
+    }
+
+    pub(crate) async fn connect_unix(socket: &Path) -> io::Result<Self> {
+        let stream = UnixStream::connect(socket).await?;
+        Ok(Self::Unix(stream, PreciseTimer::new()?))
+    }
+
+    /// Pauses so that data accumulates in the socket during a backlog. This speeds up the server: waking us for each
+    /// message costs it more than sending the message. Cancel safe.
+    pub async fn pause_to_batch_reads(&mut self) -> io::Result<()> {
+        match self {
+            Self::Tcp(_) | Self::Tls(_) => {
+                sleep(GATHER).await;
+                Ok(())
+            }
+            Self::Unix(_, pause) => pause.wait(UNIX_GATHER).await,
+        }
+    }
+
+    pub fn is_tls(&self) -> bool {
+        matches!(self, Self::Tls(_))
+    }
+}
+
+impl AsyncRead for Transport {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Tcp(stream) => Pin::new(stream).poll_read(cx, buf),
+            Self::Tls(stream) => Pin::new(stream).poll_read(cx, buf),
+            Self::Unix(stream, _) => Pin::new(stream).poll_read(cx, buf),
+        }
+    }
+}
+
+impl AsyncWrite for Transport {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        match self.get_mut() {
+            Self::Tcp(stream) => Pin::new(stream).poll_write(cx, buf),
+            Self::Tls(stream) => Pin::new(stream).poll_write(cx, buf),
+            Self::Unix(stream, _) => Pin::new(stream).poll_write(cx, buf),
+        }
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Tcp(stream) => Pin::new(stream).poll_flush(cx),
+            Self::Tls(stream) => Pin::new(stream).poll_flush(cx),
+            Self::Unix(stream, _) => Pin::new(stream).poll_flush(cx),
+        }
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Tcp(stream) => Pin::new(stream).poll_shutdown(cx),
+            Self::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
+            Self::Unix(stream, _) => Pin::new(stream).poll_shutdown(cx),
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! Opens the store of a pipeline's dead letters for a command, and reads, marks or deletes them.
+
+use std::path::Path;
+use std::time::SystemTime;
+
+use tailpost_base::config::{DeadLetterStorage, KafkaConfig, Pipeline};
+use tailpost_base::model::delivery::DeliveryError;
+
+use super::{
+    DeadLetterId, DeadLetterStore, DeadLetterStoreError, DeadLetterTopicError, EventHeaderNames, ListedDeadLetter,
+    SharedDeadLetters, StoredDeadLetter, TopicContents, read_topic,
+};
+
+#[derive(Debug, thiserror::Error)]
+pub enum DeadLetterAccessError {
+    #[error("pipeline `{pipeline}` stores no dead letters: its pipeline file has no `spec.dead_letter`")]
+    NoDeadLetterStore { pipeline: String },
+    #[error(
+        "{path} does not exist, and the pipeline creates it at its start: run this command on the pipeline's machine, with its \
+         --state-dir. If `dead_letter` is new, start the pipeline first. \
+         If the file is lost, replay with a copy of the pipeline file that has no `dead_letter`"
+    )]
+    FileElsewhere { path: String },
+    #[error(transparent)]
+    Store(#[from] DeadLetterStoreError),
+    #[error(transparent)]
+    Shared(DeliveryError),
+    #[error(transparent)]
+    Topic(#[from] DeadLetterTopicError),
+    #[error("cannot read the dead letters: {reason}")]
+    Task { reason: String },
+}
+
+/// The file, Kafka topic or shared store that holds dead letters.
+pub enum OpenedDeadLetterStore<'p> {
+    File {
+        store: DeadLetterStore,
+        path: String,
+    },
+    Shared(SharedDeadLetters),
+    Topic {
+        cluster: &'p KafkaConfig,
+        name: &'p str,
+        pipeline: &'p Pipeline,
+    },
+}
+
+impl<'p> OpenedDeadLetterStore<'p> {
+    /// A shared store keeps pipelines apart by itself, and is opened for `owner` only.
+    pub fn open(pipeline: &'p Pipeline, owner: &str, state_dir: &Path) -> Result<Self, DeadLetterAccessError> {
+        let place = pipeline.dead_letter.as_ref().map(|dead_letter| &dead_letter.place);
+        match (place, pipeline.sink.as_kafka()) {
+            (Some(DeadLetterStorage::File(file)), _) => {
+                let path = file.resolve_against_folder(state_dir).path;
+                Ok(Self::File {
+                    store: DeadLetterStore::open_existing(&path)?,
+                    path: path.display().to_string(),
+                })
+            }
+            (Some(DeadLetterStorage::Shared(place)), _) => Ok(Self::Shared(SharedDeadLetters::new(place, owner))),
+            (Some(DeadLetterStorage::Topic(name)), Some(cluster)) => Ok(Self::Topic {
+                cluster,
+                name,
+                pipeline,
+            }),
+            (Some(DeadLetterStorage::Topic(_)), None) | (None, _) => Err(DeadLetterAccessError::NoDeadLetterStore {
+                pipeline: pipeline.name.clone(),
+            }),
+        }
+    }
+
+    /// Names the store for messages.
+    pub fn display_name(&self) -> String {
+        match self {
+            Self::File { path, .. } => format!("file `{path}`"),
+            Self::Shared(store) => store.storage_name(),
+            Self::Topic { name, .. } => format!("Kafka topic `{name}`"),
+        }
+    }
+
+    /// The wanted dead letters, of whichever pipeline.
+    pub async fn read_dead_letters(
+        &mut self,
+        mut wanted: impl FnMut(DeadLetterId, &StoredDeadLetter) -> bool + Send + 'static,
+    ) -> Result<TopicContents, DeadLetterAccessError> {
+        match self {
+            Self::File { store, .. } => {
+                let mut held = TopicContents::default();
+                store.for_each_dead_letter(|kept| {
+                    if wanted(DeadLetterId::Row(kept.id), &kept.letter) {
+                        held.letters.push(kept.into());
+                    }
+                })?;
+                Ok(held)
+            }
+            Self::Shared(store) => Ok(TopicContents {
+                letters: store.list(wanted).await.map_err(DeadLetterAccessError::Shared)?,
+                ..TopicContents::default()
+            }),
+            Self::Topic {
+                cluster,
+                name,
+                pipeline,
+            } => {
+                let (cluster, name) = (cluster.clone(), (*name).to_owned());
+                let fields = EventHeaderNames::from_pipeline(pipeline);
+                let read = tokio::task::spawn_blocking(move || read_topic(&cluster, &name, &fields, wanted));
+                match read.await {
+                    Ok(read) => Ok(read?),
+                    Err(panic) => Err(DeadLetterAccessError::Task {
+                        reason: panic.to_string(),
+                    }),
+                }
+            }
+        }
+    }
+
+    /// Records the outcome of a replay for a dead letter that is not kept in a topic.
+    pub async fn record_replay_outcome(
+        &mut self,
+        id: DeadLetterId,
+        now: SystemTime,
+        outcome: &str,
+    ) -> Result<(), DeadLetterAccessError> {
+        match (self, id) {
+            (Self::File { store, .. }, DeadLetterId::Row(id)) => Ok(store.record_replay(id, now, outcome)?),
+            (Self::Shared(store), DeadLetterId::Row(id)) => store
+                .record_replay(id, now, outcome)
+                .await
+                .map_err(DeadLetterAccessError::Shared),
+            // Dead letters in a topic are marked by a record that is sent through the sink.
+            _ => Ok(()),
+        }
+    }
+
+    /// Deletes dead letters that are not kept in a topic.
+    pub async fn delete_dead_letters(&mut self, letters: &[ListedDeadLetter]) -> Result<(), DeadLetterAccessError> {
+        let number = |listed: &ListedDeadLetter| match listed.id {
+            DeadLetterId::Row(id) => Some(id),
+            DeadLetterId::Record { .. } => None,
+        };
+        let ids: Vec<i64> = letters.iter().filter_map(number).collect();
+        match self {
+            Self::File { store, .. } => Ok(store.remove(&ids)?),
+            Self::Shared(store) => store.remove(&ids).await.map_err(DeadLetterAccessError::Shared),
+            Self::Topic { .. } => Ok(()),
+        }
+    }
+}
+
+pub async fn read_unreplayed_from_store(
+    pipeline: &Pipeline,
+    sink: &str,
+    state_dir: &Path,
+) -> Result<Vec<ListedDeadLetter>, DeadLetterAccessError> {
+    match pipeline.dead_letter.as_ref().map(|dead_letter| &dead_letter.place) {
+        None => return Ok(Vec::new()),
+        Some(DeadLetterStorage::File(file)) if !file.resolve_against_folder(state_dir).path.exists() => {
+            return Err(DeadLetterAccessError::FileElsewhere {
+                path: file.resolve_against_folder(state_dir).path.display().to_string(),
+            });
+        }
+        Some(_) => {}
+    }
+    let (owner, sink) = (pipeline.name.clone(), sink.to_owned());
+    let mut store = OpenedDeadLetterStore::open(pipeline, &owner, state_dir)?;
+    let is_own =
+        move |_, letter: &StoredDeadLetter| letter.pipeline == owner && (letter.sink == sink || letter.sink.is_empty());
+    let letters = match store.read_dead_letters(is_own).await {
+        Err(DeadLetterAccessError::Topic(DeadLetterTopicError::Missing { .. })) => Vec::new(),
+        read => read?.letters,
+    };
+    Ok(letters.into_iter().filter(|listed| !listed.is_replayed()).collect())
+}
+
+/// Deletes the pipeline's dead letters, unless they are in a topic.
+pub async fn delete_all_dead_letters(pipeline: &Pipeline, state_dir: &Path) -> Result<(), DeadLetterAccessError> {
+    let owner = pipeline.name.clone();
+    let mut store = OpenedDeadLetterStore::open(pipeline, &owner, state_dir)?;
+    let own = store
+        .read_dead_letters(move |_, letter| letter.pipeline == owner)
+        .await?;
+    store.delete_dead_letters(&own.letters).await
+}

@@ -1,0 +1,131 @@
+//! Counts a pipeline's stored dead letters, for the metrics.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use tailpost_base::config::{self, DeadLetterStorage, Pipeline, SharedStorage};
+use tailpost_base::model::delivery::DeliveryError;
+use tailpost_base::status::DeadLetterCounts;
+
+use super::topic::{self, TopicRecordKind};
+use super::{
+    DeadLetterId, DeadLetterStore, DeadLetterStoreError, DeadLetterTopicError, EventHeaderNames, SharedDeadLetters,
+};
+use crate::stores::shared;
+use crate::stores::state_files::StateFileKind;
+
+/// The maximum number of dead letters that are counted in a Kafka topic. This limit bounds the memory.
+const MOST_IN_TOPIC: usize = 1_000_000;
+
+#[derive(Debug, thiserror::Error)]
+pub enum DeadLetterCountError {
+    #[error(transparent)]
+    File(#[from] DeadLetterStoreError),
+    #[error(transparent)]
+    Topic(#[from] DeadLetterTopicError),
+    #[error(transparent)]
+    Shared(#[from] DeliveryError),
+}
+
+/// Counts a pipeline's stored dead letters. For a Kafka topic, it remembers earlier records, so that each count reads
+/// only the new ones.
+#[derive(Debug)]
+pub struct DeadLetterCounter {
+    pipeline: String,
+    place: CountedStore,
+}
+
+#[derive(Debug)]
+enum CountedStore {
+    File(PathBuf),
+    Topic(Box<DeadLetterTopicCounter>),
+    Shared(Arc<SharedStorage>),
+}
+
+#[derive(Debug)]
+struct DeadLetterTopicCounter {
+    kafka: config::KafkaConfig,
+    name: String,
+    /// The next offset to read in each partition.
+    next: BTreeMap<i32, i64>,
+    /// For each dead letter, whether it was replayed with success.
+    letters: BTreeMap<DeadLetterId, bool>,
+}
+
+impl DeadLetterCounter {
+    /// Returns `None` if the pipeline has no file of given-up events.
+    pub fn for_given_up_events_file(pipeline: &str, state_dir: &Path) -> Option<Self> {
+        let path = StateFileKind::GivenUpEvents.path(state_dir, pipeline);
+        path.exists().then(|| Self {
+            pipeline: pipeline.to_owned(),
+            place: CountedStore::File(path),
+        })
+    }
+
+    /// Returns `None` if the pipeline has no store for dead letters.
+    pub fn new(pipeline: &Pipeline, state_dir: &Path) -> Option<Self> {
+        let place = match &pipeline.dead_letter.as_ref()?.place {
+            DeadLetterStorage::File(file) => CountedStore::File(file.resolve_against_folder(state_dir).path),
+            DeadLetterStorage::Shared(place) => CountedStore::Shared(Arc::clone(place)),
+            DeadLetterStorage::Topic(name) => CountedStore::Topic(Box::new(DeadLetterTopicCounter {
+                kafka: pipeline.sink.as_kafka()?.clone(),
+                name: name.clone(),
+                next: BTreeMap::new(),
+                letters: BTreeMap::new(),
+            })),
+        };
+        let pipeline = pipeline.name.clone();
+        Some(Self { pipeline, place })
+    }
+
+    /// Whether the dead letters are on a server, so that each count opens connections.
+    pub fn is_remote(&self) -> bool {
+        !matches!(self.place, CountedStore::File(_))
+    }
+
+    /// Counts the stored dead letters, with blocking I/O. A file or topic that does not exist yet counts as empty.
+    pub fn count(&mut self) -> Result<DeadLetterCounts, DeadLetterCountError> {
+        match &mut self.place {
+            CountedStore::File(path) => Ok(DeadLetterStore::count(path, &self.pipeline)?),
+            CountedStore::Shared(place) => Ok(shared::DedicatedRuntime::default()
+                .block_on(async { SharedDeadLetters::new(place, &self.pipeline).count().await })?),
+            CountedStore::Topic(topic) => Ok(topic.count(&self.pipeline)?),
+        }
+    }
+}
+
+impl DeadLetterTopicCounter {
+    fn count(&mut self, pipeline: &str) -> Result<DeadLetterCounts, DeadLetterTopicError> {
+        let letters = &mut self.letters;
+        let take = |id, meaning| match meaning {
+            TopicRecordKind::DeadLetter(letter) if letter.pipeline == pipeline && letters.len() < MOST_IN_TOPIC => {
+                letters.insert(id, false);
+            }
+            TopicRecordKind::Marker { of, replay } => {
+                letters
+                    .entry(of)
+                    .and_modify(|is_replayed| *is_replayed = replay.is_published());
+            }
+            TopicRecordKind::DeadLetter(_) | TopicRecordKind::Foreign => {}
+        };
+        let kept = match topic::scan_records(&self.kafka, &self.name, &EventHeaderNames::default(), &self.next, take) {
+            Err(DeadLetterTopicError::Missing { .. }) => BTreeMap::new(),
+            kept => kept?,
+        };
+        // Forget the dead letters that a purge or the topic's retention has deleted from the start of a partition.
+        self.letters.retain(|id, _| match id {
+            DeadLetterId::Record { partition, offset } => kept.get(partition).is_some_and(|kept| kept.contains(offset)),
+            DeadLetterId::Row(_) => false,
+        });
+        self.next = kept
+            .into_iter()
+            .map(|(partition, kept)| (partition, kept.end))
+            .collect();
+        let replayed = self.letters.values().filter(|is_replayed| **is_replayed).count() as u64;
+        Ok(DeadLetterCounts {
+            open: self.letters.len() as u64 - replayed,
+            replayed,
+        })
+    }
+}

@@ -1,0 +1,15 @@
+//! Everything that tailpost keeps over a restart: checkpoints, dead letters, the audit log, sequence numbers and the
+//! notes of delivered rows.
+
+mod atomic_file;
+pub mod audit;
+pub mod checkpoints;
+pub mod dead_letters;
+pub mod delivered;
+pub mod disk;
+pub mod leftovers;
+pub mod line_end;
+pub mod marks;
+pub mod sequences;
+pub mod shared;
+pub mod state_files;

@@ -1,0 +1,81 @@
+//! `POST /pipelines/NAME/give-up`: an operator turns one waiting event into a dead letter.
+
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use serde::{Deserialize, Serialize};
+use tailpost_base::status::{GiveUpRefusal, PipelineStatus, State};
+use tokio::time::{Instant, timeout_at};
+
+/// How long to wait for a relay's answer. A running relay checks for requests at least once a second, and the CLI
+/// commands wait longer than this.
+const PATIENCE: Duration = Duration::from_secs(8);
+
+/// The body of a request to give up an event.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct GiveUp {
+    /// The event's id or position.
+    pub event: String,
+    /// The sink at which to give the event up; `None` means every sink that the event is waiting for.
+    pub sink: Option<String>,
+}
+
+/// One sink at which the event was given up.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GivenUp {
+    pub sink: String,
+    pub position: String,
+}
+
+/// Asks the relays of the pipeline's sinks to give the event up.
+///
+/// # Errors
+/// No sink gave the event up. The error contains the HTTP status and the text of the response.
+pub(super) async fn ask_relays_to_give_up_event(
+    pipeline: &PipelineStatus,
+    request: &GiveUp,
+) -> Result<Vec<GivenUp>, (StatusCode, String)> {
+    if matches!(pipeline.state(), State::StandBy { .. }) {
+        let text = "this instance stands by: give --http the address of the instance that streams\n";
+        return Err((StatusCode::CONFLICT, text.to_owned()));
+    }
+    let is_meant = |status: &&PipelineStatus| request.sink.as_ref().is_none_or(|id| *id == status.sink);
+    let sinks = pipeline.sink_statuses().filter(is_meant);
+    let asked: Vec<_> = sinks
+        .map(|status| (&status.sink, status.request_giving_up_event(&request.event)))
+        .collect();
+    if let (true, Some(id)) = (asked.is_empty(), &request.sink) {
+        let ids: Vec<&str> = pipeline.sink_statuses().map(|status| status.sink.as_str()).collect();
+        return Err((
+            StatusCode::NOT_FOUND,
+            format!(
+                "there is no sink `{id}`; the pipeline's sinks are: {}\n",
+                ids.join(", ")
+            ),
+        ));
+    }
+    let deadline = Instant::now() + PATIENCE;
+    let mut given_up = Vec::new();
+    let mut failure = (StatusCode::NOT_FOUND, format!("{}\n", GiveUpRefusal::NotWaiting));
+    for (sink, answer) in asked {
+        match timeout_at(deadline, answer).await {
+            Ok(Ok(Ok(event))) => given_up.push(GivenUp {
+                sink: sink.clone(),
+                position: event.position,
+            }),
+            Ok(Ok(Err(GiveUpRefusal::NotWaiting))) => {}
+            Ok(Ok(Err(reason))) => failure = (StatusCode::CONFLICT, format!("sink `{sink}`: {reason}\n")),
+            Ok(Err(_)) | Err(_) => {
+                let text =
+                    format!("sink `{sink}` is not running now: try again when `tailpost status` shows `streaming`\n");
+                failure = (StatusCode::CONFLICT, text);
+            }
+        }
+    }
+    if given_up.is_empty() {
+        Err(failure)
+    } else {
+        Ok(given_up)
+    }
+}

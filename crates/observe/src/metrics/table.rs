@@ -1,0 +1,458 @@
+//! Every metric with its unit, labels and meaning, in the order of docs/reference/metrics.md.
+
+use std::fmt;
+
+use tailpost_base::model::sequence_fault::SequenceFault;
+use tailpost_base::model::skip::SkipReason;
+use tailpost_base::status::OutboxSize;
+
+use super::{
+    AddCount, AddSample, DeadLetterReason, Metric, MetricReading, RetainedLog, SinkSnapshot, State, StatusSnapshot,
+};
+
+/// The definitions of all metrics.
+pub(crate) const METRICS: &[Metric] = &[
+    Metric {
+        name: "events_received",
+        unit: "events",
+        labels: &[],
+        help: "Changes that the source received, including those that it skips",
+        reading: MetricReading::Counter(|_, s, add| add(&[], s.totals.received)),
+    },
+    Metric {
+        name: "events_published",
+        unit: "events",
+        labels: &["sink"],
+        help: "Events that the sink acknowledged",
+        reading: MetricReading::Counter(|_, s, add| add_sink_counters(s, add, |sink| sink.published)),
+    },
+    Metric {
+        name: "events_dropped_as_repeats",
+        unit: "events",
+        labels: &["sink"],
+        help: "Published events that JetStream dropped because it had seen their ids",
+        reading: MetricReading::Counter(|_, s, add| add_sink_counters(s, add, |sink| sink.dropped_repeats)),
+    },
+    Metric {
+        name: "events_skipped",
+        unit: "events",
+        labels: &["reason"],
+        help: "Changes that were received but skipped",
+        reading: MetricReading::Counter(|_, s, add| {
+            let mut skipped = s.totals.skipped.iter();
+            skipped.try_for_each(|(reason, count)| add(&[("reason", reason.label())], count))
+        }),
+    },
+    Metric {
+        name: "events_skipped_by_policy",
+        unit: "events",
+        labels: &["sink"],
+        help: "Undelivered events whose error policy is `skip`",
+        reading: MetricReading::Counter(|_, s, add| add_sink_counters(s, add, |sink| sink.skipped_by_policy)),
+    },
+    Metric {
+        name: "events_dead_lettered",
+        unit: "events",
+        labels: &["reason"],
+        help: "Events that were stored as dead letters",
+        // Export every reason from 0 on, because Prometheus' `increase` misses the first value of a new series.
+        reading: MetricReading::Counter(|_, s, add| {
+            DeadLetterReason::ALL.into_iter().try_for_each(|reason| {
+                let count = s.dead_lettered.get(reason.label());
+                add(&[("reason", reason.label())], count.copied().unwrap_or(0))
+            })
+        }),
+    },
+    Metric {
+        name: "dead_letter_notices",
+        unit: "requests",
+        labels: &["outcome"],
+        help: "Notifications to `dead_letter.notify`: `taken` or `failed`",
+        reading: MetricReading::Counter(|_, s, add| {
+            add(&[("outcome", "taken")], s.totals.notices_taken)?;
+            add(&[("outcome", "failed")], s.totals.notices_failed)
+        }),
+    },
+    Metric {
+        name: "events_processed",
+        unit: "events",
+        labels: &["processor"],
+        help: "Events that a processor accepted or filtered out, including repeats",
+        reading: MetricReading::Counter(|_, s, add| {
+            let mut processed = s.totals.processed.iter();
+            processed.try_for_each(|(processor, count)| add(&[("processor", processor)], *count))
+        }),
+    },
+    Metric {
+        name: "sequence_faults",
+        unit: "events",
+        labels: &["kind"],
+        help: "Events that fail `validate.sequence`: `repeat`, `gap` or `backwards`",
+        reading: MetricReading::Counter(|_, s, add| {
+            SequenceFault::ALL.into_iter().try_for_each(|fault| {
+                let count = s.sequence_faults.get(&fault);
+                add(&[("kind", fault.label())], count.copied().unwrap_or(0))
+            })
+        }),
+    },
+    Metric {
+        name: "idempotency_conflicts",
+        unit: "events",
+        labels: &[],
+        help: "Events that fail `validate.unique`",
+        reading: MetricReading::Counter(|_, s, add| add(&[], s.key_conflicts)),
+    },
+    Metric {
+        name: "events_failed",
+        unit: "deliveries",
+        labels: &["sink"],
+        help: "Failed deliveries, counted before any retry or error policy",
+        reading: MetricReading::Counter(|_, s, add| add_sink_counters(s, add, |sink| sink.failed)),
+    },
+    Metric {
+        name: "network_errors",
+        unit: "errors",
+        labels: &["sink"],
+        help: "Connections to the target that failed or broke",
+        reading: MetricReading::Counter(|_, s, add| add_sink_counters(s, add, |sink| sink.network_errors)),
+    },
+    Metric {
+        name: "timeouts",
+        unit: "errors",
+        labels: &["sink"],
+        help: "Requests that the target did not answer in time",
+        reading: MetricReading::Counter(|_, s, add| add_sink_counters(s, add, |sink| sink.timeouts)),
+    },
+    Metric {
+        name: "events_lost",
+        unit: "events",
+        labels: &["sink"],
+        help: "Events that a sink may have missed, because the checkpoint does not wait for it",
+        reading: MetricReading::Counter(|_, s, add| add_sink_counters(s, add, |sink| sink.lost)),
+    },
+    Metric {
+        name: "restarts",
+        unit: "restarts",
+        labels: &[],
+        help: "Restarts of a source or sink",
+        reading: MetricReading::Counter(|_, s, add| add(&[], s.totals.restarts)),
+    },
+    Metric {
+        name: "accepted_gaps",
+        unit: "gaps",
+        labels: &[],
+        help: "Gaps in the database's log that an operator accepted",
+        reading: MetricReading::Counter(|_, s, add| add(&[], s.totals.accepted_gaps)),
+    },
+    Metric {
+        name: "pending_bytes",
+        unit: "bytes",
+        labels: &[],
+        help: "Size of the database's log after the events in flight",
+        reading: MetricReading::Gauge(|s| s.pending_bytes.map(|bytes| bytes as f64)),
+    },
+    Metric {
+        name: "pending_events",
+        unit: "events",
+        labels: &[],
+        help: "Events that were read and wait to be sent. Unread events are not counted",
+        reading: MetricReading::Gauge(|s| Some(s.pending_events as f64)),
+    },
+    Metric {
+        name: "in_flight_events",
+        unit: "events",
+        labels: &[],
+        help: "Events received, but not yet published, skipped or dead-lettered",
+        reading: MetricReading::Gauge(|s| Some(s.totals.in_flight_count() as f64)),
+    },
+    Metric {
+        name: "in_flight_records",
+        unit: "records",
+        labels: &[],
+        help: "Sent records without a final result",
+        reading: MetricReading::Gauge(|s| Some(s.in_flight_records as f64)),
+    },
+    Metric {
+        name: "in_flight_bytes",
+        unit: "bytes",
+        labels: &[],
+        help: "Size of the unacknowledged records, including queue overhead",
+        reading: MetricReading::Gauge(|s| Some(s.in_flight_bytes as f64)),
+    },
+    Metric {
+        name: "dead_letters",
+        unit: "events",
+        labels: &[],
+        help: "Dead letters stored since the process started",
+        reading: MetricReading::Gauge(|s| Some(s.dead_lettered.values().sum::<u64>() as f64)),
+    },
+    Metric {
+        name: "dead_letters_stored",
+        unit: "events",
+        labels: &["state"],
+        help: "Dead letters in the store: `open` or `replayed`",
+        reading: MetricReading::Gauges(|s, add| {
+            let Some(letters) = s.stored_dead_letters else {
+                return Ok(());
+            };
+            add(&[("state", "open")], letters.open as f64)?;
+            add(&[("state", "replayed")], letters.replayed as f64)
+        }),
+    },
+    Metric {
+        name: "outbox_table_rows",
+        unit: "rows",
+        labels: &["table"],
+        help: "Estimated rows of an outbox table",
+        reading: MetricReading::Gauges(|s, add| add_table_gauges(s, add, |size| size.rows)),
+    },
+    Metric {
+        name: "outbox_table_bytes",
+        unit: "bytes",
+        labels: &["table"],
+        help: "Size of an outbox table, with indexes and partitions",
+        reading: MetricReading::Gauges(|s, add| add_table_gauges(s, add, |size| size.bytes)),
+    },
+    Metric {
+        name: "oldest_unpublished_seconds",
+        unit: "seconds",
+        labels: &[],
+        help: "Age of the oldest event that was read and is not finished, or 0",
+        reading: MetricReading::Gauge(|s| Some(s.oldest_unpublished_seconds)),
+    },
+    Metric {
+        name: "source_lag_bytes",
+        unit: "bytes",
+        labels: &[],
+        help: "Size of the database's log after the acknowledged position",
+        reading: MetricReading::Gauge(|s| s.lag_bytes.map(|bytes| bytes as f64)),
+    },
+    Metric {
+        name: "source_lag_seconds",
+        unit: "seconds",
+        labels: &[],
+        help: "Age of the oldest event in flight, or 0",
+        reading: MetricReading::Gauge(|s| Some(s.lag_seconds)),
+    },
+    Metric {
+        name: "stalled_seconds",
+        unit: "seconds",
+        labels: &[],
+        help: "Time without an acknowledgement while events wait, or 0",
+        reading: MetricReading::Gauge(|s| Some(s.stalled.as_secs_f64())),
+    },
+    Metric {
+        name: "retained_bytes",
+        unit: "bytes",
+        labels: &[],
+        help: "Size of the slot's WAL, or of all binlog files",
+        reading: MetricReading::Gauge(|s| s.kept.as_ref().and_then(RetainedLog::bytes).map(|bytes| bytes as f64)),
+    },
+    Metric {
+        name: "checkpoint_age_seconds",
+        unit: "seconds",
+        labels: &[],
+        help: "Time since the checkpoint was saved",
+        reading: MetricReading::Gauge(|s| s.checkpoint_age_seconds),
+    },
+    Metric {
+        name: "confirmed_age_seconds",
+        unit: "seconds",
+        labels: &[],
+        help: "Time since a position was confirmed to PostgreSQL",
+        reading: MetricReading::Gauge(|s| s.confirmed_age_seconds),
+    },
+    Metric {
+        name: "up",
+        unit: "0 or 1",
+        labels: &[],
+        help: "1 while the pipeline streams",
+        reading: MetricReading::Gauge(|s| Some(bool_as_gauge(s.state == State::Streaming))),
+    },
+    Metric {
+        name: "ready",
+        unit: "0 or 1",
+        labels: &[],
+        help: "1 while the pipeline streams and its sink and checkpoint store work. Ignores the --ready-max flags",
+        reading: MetricReading::Gauge(|s| Some(bool_as_gauge(s.ready.is_ok()))),
+    },
+    Metric {
+        name: "access_denied",
+        unit: "0 or 1",
+        labels: &[],
+        help: "1 while the pipeline waits for a refused login, right or certificate",
+        reading: MetricReading::Gauge(|s| Some(bool_as_gauge(!s.denied.is_empty()))),
+    },
+    Metric {
+        name: "not_captured",
+        unit: "0 or 1",
+        labels: &[],
+        help: "1 while changes of a selected table do not arrive",
+        reading: MetricReading::Gauge(|s| Some(bool_as_gauge(!s.not_captured.is_empty()))),
+    },
+    Metric {
+        name: "left_out_events",
+        unit: "events",
+        labels: &[],
+        help: "Events skipped because the pipeline file selects less than before; 0 once that is confirmed",
+        reading: MetricReading::Gauge(|s| {
+            let count = s
+                .left_out
+                .as_ref()
+                .map(|_| s.totals.skipped.count_for(SkipReason::LeftOut));
+            Some(count.unwrap_or(0).max(s.left_out_earlier.into()) as f64)
+        }),
+    },
+    Metric {
+        name: "sink_up",
+        unit: "0 or 1",
+        labels: &["sink"],
+        help: "1 while the sink has no known problem",
+        reading: MetricReading::Gauges(|s, add| add_sink_gauges(s, add, |sink| bool_as_gauge(sink.trouble.is_none()))),
+    },
+    Metric {
+        name: "sink_oldest_unpublished_seconds",
+        unit: "seconds",
+        labels: &["sink"],
+        help: "Age of the sink's oldest event in flight, or 0",
+        reading: MetricReading::Gauges(|s, add| add_sink_gauges(s, add, |sink| sink.oldest_unpublished_seconds)),
+    },
+    Metric {
+        name: "paused",
+        unit: "0 or 1",
+        labels: &[],
+        help: "1 while the pipeline is paused",
+        reading: MetricReading::Gauge(|s| Some(bool_as_gauge(s.paused))),
+    },
+    Metric {
+        name: "state",
+        unit: "0 or 1",
+        labels: &["state"],
+        help: "1 for the current state, 0 for the others",
+        reading: MetricReading::Gauges(|s, add| {
+            let mut names = State::NAMES.iter();
+            names.try_for_each(|name| add(&[("state", *name)], bool_as_gauge(*name == s.state.name())))
+        }),
+    },
+    Metric {
+        name: "backfill_rows_done",
+        unit: "rows",
+        labels: &[],
+        help: "Rows that a running backfill has finished",
+        reading: MetricReading::Gauge(|s| Some(s.saved.as_ref()?.backfill_position()?.rows as f64)),
+    },
+    Metric {
+        name: "backfill_rows_expected",
+        unit: "rows",
+        labels: &[],
+        help: "Rows that a running backfill counted at its start",
+        reading: MetricReading::Gauge(|s| Some(s.saved.as_ref()?.backfill_position()?.total? as f64)),
+    },
+    Metric {
+        name: "replay_kept_bytes",
+        unit: "bytes",
+        labels: &[],
+        help: "WAL that PostgreSQL keeps for `replay.keep`",
+        reading: MetricReading::Gauge(|s| Some(s.replay_kept_bytes? as f64)),
+    },
+    Metric {
+        name: "cleanup_rows",
+        unit: "rows",
+        labels: &[],
+        help: "Delivered outbox rows that the clean-up deleted",
+        reading: MetricReading::Counter(|_, s, add| add(&[], s.totals.cleaned_rows)),
+    },
+    Metric {
+        name: "cleanup_partitions",
+        unit: "partitions",
+        labels: &[],
+        help: "Outbox partitions that the clean-up dropped",
+        reading: MetricReading::Counter(|_, s, add| add(&[], s.totals.dropped_partitions)),
+    },
+    Metric {
+        name: "cleanup_kept_rows",
+        unit: "rows",
+        labels: &[],
+        help: "Old outbox rows that stay, because nothing shows their delivery",
+        reading: MetricReading::Gauge(|s| Some(s.kept_rows.as_ref()?.rows as f64)),
+    },
+    Metric {
+        name: "cleanup_notes_bytes",
+        unit: "bytes",
+        labels: &[],
+        help: "Size of the list of delivered rows, which `cleanup.max_notes_bytes` limits",
+        reading: MetricReading::Gauge(|s| Some(s.notes_bytes? as f64)),
+    },
+    Metric {
+        name: "cleanup_failures",
+        unit: "errors",
+        labels: &[],
+        help: "Clean-up runs that failed",
+        reading: MetricReading::Counter(|_, s, add| add(&[], s.totals.cleanup_failures)),
+    },
+    Metric {
+        name: "delivery_seconds",
+        unit: "seconds",
+        labels: &[],
+        help: "Time from sending a record to its acknowledgement",
+        reading: MetricReading::Histogram(|s| &s.delivery),
+    },
+    Metric {
+        name: "end_to_end_seconds",
+        unit: "seconds",
+        labels: &[],
+        help: "Time from the commit to the sink's acknowledgement",
+        reading: MetricReading::Histogram(|s| &s.end_to_end),
+    },
+    Metric {
+        name: "retry_delay_seconds",
+        unit: "seconds",
+        labels: &[],
+        help: "Delays before an HTTP retry, or before a restart of a source or sink",
+        reading: MetricReading::Histogram(|s| &s.retry_delays),
+    },
+    Metric {
+        name: "spans_dropped",
+        unit: "spans",
+        labels: &[],
+        help: "Spans that did not reach the OpenTelemetry collector",
+        reading: MetricReading::Counter(|status, _, add| {
+            add(&[], status.tracer().map_or(0, |tracer| tracer.dropped_count()))
+        }),
+    },
+    Metric {
+        name: "dispatch_records_dropped",
+        unit: "records",
+        labels: &[],
+        help: "Dispatch records that did not reach the OpenTelemetry collector",
+        reading: MetricReading::Counter(|status, _, add| {
+            add(&[], status.dispatch_queue().map_or(0, |queue| queue.dropped_count()))
+        }),
+    },
+    Metric {
+        name: "pipeline_info",
+        unit: "1",
+        labels: &["tenant", "label_...", "annotation_..."],
+        help: "Always 1; carries the pipeline's tenant, labels and annotations",
+        reading: MetricReading::Info,
+    },
+];
+
+fn bool_as_gauge(holds: bool) -> f64 {
+    f64::from(u8::from(holds))
+}
+
+fn add_sink_counters(s: &StatusSnapshot, add: &mut AddCount<'_>, count: fn(&SinkSnapshot) -> u64) -> fmt::Result {
+    let mut sinks = s.sinks.iter();
+    sinks.try_for_each(|sink| add(&[("sink", sink.id.as_str())], count(sink)))
+}
+
+fn add_sink_gauges(s: &StatusSnapshot, add: &mut AddSample<'_>, value: fn(&SinkSnapshot) -> f64) -> fmt::Result {
+    let mut sinks = s.sinks.iter();
+    sinks.try_for_each(|sink| add(&[("sink", sink.id.as_str())], value(sink)))
+}
+
+fn add_table_gauges(s: &StatusSnapshot, add: &mut AddSample<'_>, value: fn(&OutboxSize) -> u64) -> fmt::Result {
+    let mut sizes = s.outbox_sizes.iter();
+    sizes.try_for_each(|size| add(&[("table", size.table.as_str())], value(size) as f64))
+}

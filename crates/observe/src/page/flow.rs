@@ -1,0 +1,167 @@
+//! Draws the flow of a pipeline's events from the database's log to its sinks, and marks where they wait or are blocked.
+
+use tailpost_base::status::{PipelinePart, RetainedLog, State};
+
+use super::PipelineView;
+use super::html::HtmlEscaped;
+use super::number_format::{format_bytes, format_count, format_count_with_noun, format_duration};
+use crate::report::{PipelineReport, SinkReport};
+
+/// One box of the picture.
+struct DiagramBox {
+    title: String,
+    figure: String,
+    /// The words after the figure, such as "published".
+    unit: &'static str,
+    notes: Vec<String>,
+    /// A word or two that mark the box as the place of a fault.
+    fault: Option<&'static str>,
+}
+
+impl DiagramBox {
+    fn render(&self) -> String {
+        let (class, fault) = match self.fault {
+            Some(fault) => (" trouble", format!(r#"<span class="badge"><i>✕</i>{fault}</span>"#)),
+            None => ("", String::new()),
+        };
+        let (title, figure, unit) = (HtmlEscaped(&self.title), HtmlEscaped(&self.figure), self.unit);
+        let notes = self.notes.join(" · ");
+        format!(
+            r#"<div class="box{class}"><h4>{title}{fault}</h4><p><b>{figure}</b> {unit}</p><small>{}</small></div>"#,
+            HtmlEscaped(&notes)
+        )
+    }
+}
+
+pub(super) fn render(view: &PipelineView<'_>) -> String {
+    let pipeline = view.report;
+    let fault = |part, words| view.health.faulty.contains(&part).then_some(words);
+    let log = database_log_diagram_box(pipeline, fault(PipelinePart::Source, "source problem"));
+    let window = in_flight_diagram_box(pipeline, fault(PipelinePart::Registry, "schema registry"));
+    let sinks: String = pipeline
+        .sinks
+        .iter()
+        .map(|one| sink_diagram_box(one).render())
+        .collect();
+    let streams = pipeline.source == State::Streaming;
+    let arrow = |is_blocked: bool| match (is_blocked, streams) {
+        (true, _) => r#"<div class="arrow blocked trouble" role="img" aria-label="blocked"><i>✕</i></div>"#,
+        (false, true) => r#"<div class="arrow"></div>"#,
+        (false, false) => r#"<div class="arrow still"></div>"#,
+    };
+    let way = [
+        &log.render(),
+        arrow(log.fault.is_some()),
+        &queue_diagram_box(pipeline).render(),
+        arrow(false),
+        &window.render(),
+        arrow(view.health.faulty.contains(&PipelinePart::Sink)),
+    ];
+    let stores =
+        fault(PipelinePart::Checkpoint, "checkpoint not saved").or(fault(PipelinePart::Audit, "audit log not written"));
+    format!(
+        "<div class=\"flow\">{}<div class=\"sinks\">{sinks}</div></div>\n{}",
+        way.concat(),
+        render_positions(pipeline, stores)
+    )
+}
+
+fn database_log_diagram_box(pipeline: &PipelineReport, fault: Option<&'static str>) -> DiagramBox {
+    let kept = pipeline.server_keeps.as_ref();
+    let title = match kept {
+        Some(RetainedLog::Slot { .. }) => "PostgreSQL log",
+        Some(RetainedLog::Binlog { .. }) => "Binlog",
+        None => "Database log",
+    };
+    let (figure, unit) = match pipeline.lag_bytes {
+        Some(lag) => (format_bytes(lag as f64), "to deliver"),
+        None => ("?".to_owned(), "not known yet"),
+    };
+    let notes = [
+        kept.and_then(RetainedLog::bytes)
+            .map(|kept| format!("the server keeps {}", format_bytes(kept as f64))),
+        match kept {
+            Some(RetainedLog::Slot { wal_status, .. }) => wal_status
+                .as_ref()
+                .filter(|status| *status != "reserved")
+                .map(|status| format!("wal_status {status}")),
+            _ => None,
+        },
+    ];
+    DiagramBox {
+        title: title.to_owned(),
+        figure,
+        unit,
+        notes: notes.into_iter().flatten().collect(),
+        fault,
+    }
+}
+
+fn queue_diagram_box(pipeline: &PipelineReport) -> DiagramBox {
+    let events = &pipeline.events;
+    let mut notes = vec![format!("{} received", format_count(events.received))];
+    let pending = &pipeline.states.pending;
+    // A full queue stops the source, and events that it has not read cannot be counted.
+    if pending.events_read > 0 && pending.bytes.is_some_and(|bytes| bytes > 0) {
+        notes.push("more may wait in the log".to_owned());
+    }
+    DiagramBox {
+        title: "Read".to_owned(),
+        figure: format_count(pending.events_read),
+        unit: "waiting to be sent",
+        notes,
+        fault: None,
+    }
+}
+
+fn in_flight_diagram_box(pipeline: &PipelineReport, fault: Option<&'static str>) -> DiagramBox {
+    let mut notes = vec![format_bytes(pipeline.in_flight_bytes as f64)];
+    let age = pipeline.oldest_unpublished_seconds;
+    notes.extend((age > 0.0).then(|| format!("oldest {}", format_duration(age))));
+    DiagramBox {
+        title: "In flight".to_owned(),
+        figure: format_count(pipeline.states.claimed),
+        unit: "not finished yet",
+        notes,
+        fault,
+    }
+}
+
+fn sink_diagram_box(sink: &SinkReport) -> DiagramBox {
+    let notes = [
+        Some(format!("{} in flight", format_count(sink.in_flight_records))),
+        (sink.retry.as_ref()).map(|retry| format!("tried {}", format_count_with_noun(retry.attempt.into(), "time"))),
+        (sink.dead > 0).then(|| format_count_with_noun(sink.dead, "dead letter")),
+        (sink.skipped_by_policy > 0).then(|| format!("{} skipped", format_count(sink.skipped_by_policy))),
+        (sink.lost > 0).then(|| format!("{} lost", format_count(sink.lost))),
+        (!sink.required).then(|| "not required".to_owned()),
+    ];
+    DiagramBox {
+        title: format!("Sink {}", sink.id),
+        figure: format_count(sink.published),
+        unit: "published",
+        notes: notes.into_iter().flatten().collect(),
+        fault: sink.trouble.as_ref().map(|_| "fails"),
+    }
+}
+
+/// Shows the acknowledged, saved and confirmed positions, which flow from the sinks back to the database.
+fn render_positions(pipeline: &PipelineReport, fault: Option<&str>) -> String {
+    let positions = &pipeline.positions;
+    let steps = [
+        ("acknowledged", &positions.acked),
+        ("saved", &positions.saved),
+        ("confirmed", &positions.confirmed),
+    ];
+    let steps = steps.into_iter().filter_map(|(step, place)| {
+        let place = HtmlEscaped(place.as_ref()?);
+        Some(format!("<span>{step} <code>{place}</code></span>"))
+    });
+    let fault = fault.map(|fault| format!(r#"<span class="badge trouble"><i>✕</i>{fault}</span>"#));
+    let steps: String = fault.into_iter().chain(steps).collect();
+    if steps.is_empty() {
+        steps
+    } else {
+        format!("<div class=\"back\"><p>{steps}</p></div>\n")
+    }
+}

@@ -1,0 +1,374 @@
+//! The status lines that an operator sees for a pipeline. The terminal and the web page show the same lines.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use tailpost_base::status::{OldestEvent, PipelinePart, RetainedLog, State};
+
+use super::report::{BackfillReport, PipelineReport, SinkReport, SinkRetryReport};
+
+/// One status line: a label and its text.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct StatusLine {
+    pub(super) about: &'static str,
+    pub(super) text: String,
+}
+
+/// One line with the pipeline's state and the time at which it began. `now` is in seconds since 1970.
+pub(super) fn describe_state_and_age(pipeline: &PipelineReport, now: u64) -> String {
+    let state = pipeline.source.name().replace('_', " ");
+    let (since, age) = (
+        format_utc_time(pipeline.since),
+        format_age(now.saturating_sub(pipeline.since)),
+    );
+    format!("{state} since {since} ({age})")
+}
+
+/// The status lines below the headline, the most important first.
+pub(super) fn status_detail_lines(pipeline: &PipelineReport) -> Vec<StatusLine> {
+    let p = pipeline;
+    let mut facts = Vec::new();
+    let mut say = |about, text: Option<String>| facts.extend(text.map(|text| StatusLine { about, text }));
+    let ready = match &p.not_ready_because {
+        Some(reason) => format!("no: {reason}"),
+        None => "yes".to_owned(),
+    };
+    say("ready", Some(ready));
+    let at_rest = if p.at_rest { "yes" } else { "not yet" };
+    say("at rest", p.paused.then(|| at_rest.to_owned()));
+    say("next retry", describe_next_retry(p));
+    say("last error", describe_last_error(p));
+    p.describe_sinks_rejecting_all_events()
+        .for_each(|line| say("likely cause", Some(line)));
+    let per_second = p.published_per_second;
+    say(
+        "published",
+        Some(format!(
+            "{}, {per_second:.1}/s over the last minute",
+            p.states.published
+        )),
+    );
+    let repeats: u64 = p.sinks.iter().map(|sink| sink.dropped_repeats).sum();
+    let repeats = (repeats > 0).then(|| format!("{repeats}, because the target had seen their ids"));
+    say("dropped as repeats", repeats);
+    say("backfill", p.backfill.map(describe_backfill));
+    say("pending", Some(describe_pending_events(p)));
+    let (claimed, records, bytes) = (p.states.claimed, p.in_flight_records, format_size(p.in_flight_bytes));
+    let claimed = format!("{claimed} in flight; with the sink: {records}, {bytes}");
+    say("claimed", Some(claimed));
+    say("dead", Some(format_counts_by_reason(&p.events.dead_lettered)));
+    say("dead letters", p.describe_open_dead_letters());
+    say("skipped", Some(format_counts_by_reason(&p.events.skipped)));
+    say("left out", p.left_out.clone());
+    say("kept rows", p.describe_rows_kept_by_cleanup());
+    let oldest = match p.oldest_unpublished_seconds {
+        seconds if seconds > 0.0 => format!("{} old", format_seconds(seconds)),
+        _ => "none".to_owned(),
+    };
+    say("oldest unpublished", Some(oldest));
+    say("oldest event", p.oldest_event.as_ref().map(describe_oldest_event));
+    p.sinks
+        .iter()
+        .for_each(|sink| say("busy key", describe_backlogged_key(sink)));
+    let bytes = p.lag_bytes.map_or("not known yet".to_owned(), |bytes| {
+        format!("{} of log", format_size(bytes))
+    });
+    let seconds = (p.lag_seconds > 0.0).then(|| format!("; oldest event in flight: {}", format_seconds(p.lag_seconds)));
+    say("lag", Some(bytes + &seconds.unwrap_or_default()));
+    let stalled = (p.stalled_seconds >= 1.0).then(|| format!("no progress for {}", format_seconds(p.stalled_seconds)));
+    say("stalled", stalled);
+    let delay =
+        "PostgreSQL is decoding a large transaction, which may be of any table; events after its commit wait for it";
+    say("delay", p.decoding_large_transaction.then(|| delay.to_owned()));
+    for (about, place) in [
+        ("read", &p.positions.read),
+        ("acked", &p.positions.acked),
+        ("saved", &p.positions.saved),
+        ("confirmed", &p.positions.confirmed),
+    ] {
+        let age = p.checkpoint_age_seconds.filter(|_| about == "saved");
+        let age = age.map(|age| format!(" ({} ago)", format_seconds(age)));
+        say(about, place.clone().map(|place| place + &age.unwrap_or_default()));
+    }
+    if p.sinks.len() > 1 {
+        p.sinks.iter().for_each(|one| say("sink", Some(describe_sink(one))));
+    }
+    say("server keeps", p.server_keeps.as_ref().map(describe_retained_log));
+    say("restarts", Some(p.restarts.to_string()));
+    let gaps = (p.accepted_gaps > 0).then(|| p.accepted_gaps.to_string());
+    say("accepted gaps", gaps);
+    facts
+}
+
+fn describe_backfill(BackfillReport { rows, total }: BackfillReport) -> String {
+    match total {
+        Some(total) => format!("{rows} of {total} rows ({} %)", rows * 100 / total.max(rows).max(1)),
+        None => "the rows are being counted".to_owned(),
+    }
+}
+
+fn describe_oldest_event(event: &OldestEvent) -> String {
+    let OldestEvent {
+        position,
+        sink,
+        attempts,
+        ..
+    } = event;
+    // The id comes from the application, so replace control characters that could manipulate a terminal.
+    let id = event
+        .id
+        .as_ref()
+        .map(|id| format!("id {}, ", id.replace(char::is_control, "\u{fffd}")));
+    let target = event.target.as_ref().map(|target| format!(" to {target}"));
+    let error = event.last_error.as_ref().map(|error| format!("; last error: {error}"));
+    let key = event.key.as_ref().map(|key| format!("key {key}, "));
+    let [id, key, target, error] = [id, key, target, error].map(Option::unwrap_or_default);
+    format!("{id}{key}at {position}, for sink {sink}{target}, attempts {attempts}{error}")
+}
+
+fn describe_backlogged_key(sink: &SinkReport) -> Option<String> {
+    let busy = sink.busy_key.as_ref()?;
+    let key = busy.key.as_deref().unwrap_or("one ordering key");
+    Some(format!(
+        "{key}: {} events wait for each other in sink {}",
+        busy.waiting_events, sink.id
+    ))
+}
+
+/// The status line for one sink of a pipeline with several sinks.
+fn describe_sink(sink: &SinkReport) -> String {
+    let mut text = format!("{}: published {}", sink.id, sink.published);
+    let mut add = |more: String| text.push_str(&more);
+    match (sink.required, sink.lost) {
+        (true, _) => {}
+        (false, lost) => add(format!(", not waited for, lost {lost}")),
+    }
+    if sink.dead > 0 {
+        add(format!(", dead {}", sink.dead));
+    }
+    if sink.skipped_by_policy > 0 {
+        add(format!(", skipped by policy {}", sink.skipped_by_policy));
+    }
+    if sink.oldest_unpublished_seconds > 0.0 {
+        add(format!(
+            ", oldest in flight {}",
+            format_seconds(sink.oldest_unpublished_seconds)
+        ));
+    }
+    if let Some(trouble) = &sink.trouble {
+        add(format!("; {trouble}"));
+    }
+    if let Some(retry) = &sink.retry {
+        add(format!("; {}", describe_retries(retry)));
+    }
+    text
+}
+
+fn describe_next_retry(p: &PipelineReport) -> Option<String> {
+    let of_sink = || {
+        let waits = p.not_ready.iter().any(|found| found.part == PipelinePart::Sink);
+        waits.then(|| "the sink's client reconnects automatically every few seconds".to_owned())
+    };
+    let Some(retry) = &p.retry else { return of_sink() };
+    let Some(id) = &retry.sink else {
+        return Some(format!(
+            "attempt {} of the {} in {}, at {}",
+            retry.attempt,
+            retry.part.name(),
+            format_seconds(retry.next_in_seconds),
+            format_utc_time(retry.next_at)
+        ));
+    };
+    let sink = p.sinks.iter().find(|sink| sink.id == *id)?;
+    Some(format!("sink {id}: {}", describe_retries(sink.retry.as_ref()?)))
+}
+
+/// Describes the deliveries that a sink is retrying.
+fn describe_retries(retry: &SinkRetryReport) -> String {
+    let times = match retry.attempt {
+        1 => "once".to_owned(),
+        attempts => format!("{attempts} times"),
+    };
+    let at = format_utc_time(retry.next_at);
+    let next = match retry.next_in_seconds {
+        seconds if seconds > 0.0 => format!("in {}, at {at}", format_seconds(seconds)),
+        _ => format!("due since {at}"),
+    };
+    format!("tried {times}, next attempt {next}; blocked keys: {}", retry.keys)
+}
+
+fn describe_last_error(p: &PipelineReport) -> Option<String> {
+    let error = p.last_error.as_ref()?;
+    Some(match p.last_error_at {
+        Some(at) => format!("{}: {error}", format_utc_time(at)),
+        None => error.clone(),
+    })
+}
+
+fn describe_pending_events(p: &PipelineReport) -> String {
+    let pending = &p.states.pending;
+    let bytes = pending.bytes.map_or("not known yet".to_owned(), |bytes| {
+        format!("{} of log", format_size(bytes))
+    });
+    format!("{bytes}; events read and waiting: {}", pending.events_read)
+}
+
+/// The sum, followed by the count of each reason that has occurred.
+fn format_counts_by_reason(counts: &BTreeMap<String, u64>) -> String {
+    let total: u64 = counts.values().sum();
+    let reasons = counts.iter().filter(|(_, count)| **count > 0);
+    let reasons: Vec<String> = reasons.map(|(reason, count)| format!("{reason} {count}")).collect();
+    if reasons.is_empty() {
+        total.to_string()
+    } else {
+        format!("{total} ({})", reasons.join(", "))
+    }
+}
+
+fn describe_retained_log(kept: &RetainedLog) -> String {
+    match kept {
+        RetainedLog::Slot {
+            slot,
+            bytes,
+            wal_status,
+        } => {
+            let bytes = bytes.map_or("nothing".to_owned(), format_size);
+            let status = wal_status.as_deref().unwrap_or("not known");
+            format!("{bytes} of WAL for slot {slot}, wal_status {status}")
+        }
+        RetainedLog::Binlog {
+            oldest_file,
+            files,
+            bytes,
+        } => format!(
+            "binlog from {oldest_file} onwards, files: {files}, {}",
+            format_size(*bytes)
+        ),
+    }
+}
+
+/// A pipeline's overall health, used to choose a colour.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum StatusSeverity {
+    Good,
+    /// The pipeline is idle on purpose, or has a problem that may go away by itself.
+    Waits,
+    /// The pipeline has failed, and an operator must act.
+    Bad,
+}
+
+pub(super) fn status_severity(pipeline: &PipelineReport) -> StatusSeverity {
+    match &pipeline.source {
+        State::Failed { .. } => StatusSeverity::Bad,
+        State::Streaming if pipeline.ready => StatusSeverity::Good,
+        _ => StatusSeverity::Waits,
+    }
+}
+
+/// Formats a Unix time as a date and time in UTC.
+pub(super) fn format_utc_time(unix_seconds: u64) -> String {
+    let seconds = i64::try_from(unix_seconds).unwrap_or(i64::MAX);
+    match Timestamp::from_second(seconds) {
+        Ok(time) => time.strftime("%Y-%m-%d %H:%M:%S UTC").to_string(),
+        Err(_) => format!("{unix_seconds} s after 1970"),
+    }
+}
+
+fn format_seconds(seconds: f64) -> String {
+    match Duration::try_from_secs_f64(seconds) {
+        Ok(duration) if duration < Duration::from_secs(60) => format!("{seconds:.1} s"),
+        Ok(duration) => format_age(duration.as_secs()),
+        Err(_) => format!("{seconds} s"),
+    }
+}
+
+/// Formats a duration in its two largest units, such as `3 h 20 min`.
+pub(super) fn format_age(seconds: u64) -> String {
+    match seconds {
+        0..60 => format!("{seconds} s"),
+        60..3600 => format!("{} min {} s", seconds / 60, seconds % 60),
+        3600..86_400 => format!("{} h {} min", seconds / 3600, seconds % 3600 / 60),
+        _ => format!("{} d {} h", seconds / 86_400, seconds % 86_400 / 3600),
+    }
+}
+
+pub(super) fn format_size(bytes: u64) -> String {
+    let mut value = bytes as f64;
+    if bytes < 1024 {
+        return format!("{bytes} B");
+    }
+    for unit in ["KiB", "MiB", "GiB"] {
+        value /= 1024.0;
+        if value < 1024.0 {
+            return format!("{value:.1} {unit}");
+        }
+    }
+    format!("{:.1} TiB", value / 1024.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::UNIX_EPOCH;
+
+    use tailpost_base::status::{SinkRetry, SourceStatus};
+
+    use super::*;
+    use crate::ready::ReadinessLimits;
+    use crate::report::Report;
+    use crate::report::tests::{eventful, retry};
+
+    #[test]
+    fn a_retry_is_shown_with_its_attempts_and_time() {
+        let status = eventful();
+        SourceStatus::new(Arc::clone(&status)).record_stream_start();
+        let told = |attempts, at| {
+            status.set_sink_retry(Some((
+                SinkRetry {
+                    at,
+                    ..retry(attempts, true)
+                },
+                "answers 500",
+            )));
+            let mut report = Report::from_pipelines([&*status], &ReadinessLimits::default());
+            describe_next_retry(&report.pipelines.remove(0)).unwrap()
+        };
+        let soon = retry(3, true).at;
+        let text = told(3, soon);
+        assert!(text.starts_with("sink k1: tried 3 times, next attempt in "), "{text}");
+        assert!(text.ends_with(" UTC; blocked keys: 2"), "{text}");
+        assert_eq!(
+            told(1, UNIX_EPOCH),
+            "sink k1: tried once, next attempt due since 1970-01-01 00:00:00 UTC; blocked keys: 2"
+        );
+    }
+
+    #[test]
+    fn ages_and_sizes_are_shown_in_human_readable_units() {
+        for (seconds, text) in [
+            (0, "0 s"),
+            (59, "59 s"),
+            (61, "1 min 1 s"),
+            (7260, "2 h 1 min"),
+            (200_000, "2 d 7 h"),
+        ] {
+            assert_eq!(format_age(seconds), text);
+        }
+        assert_eq!(
+            (format_seconds(0.25), format_seconds(90.5)),
+            ("0.2 s".into(), "1 min 30 s".into())
+        );
+        for (bytes, text) in [
+            (0, "0 B"),
+            (1023, "1023 B"),
+            (1536, "1.5 KiB"),
+            (16 << 20, "16.0 MiB"),
+            (3 << 30, "3.0 GiB"),
+            (u64::MAX, "16777216.0 TiB"),
+        ] {
+            assert_eq!(format_size(bytes), text);
+        }
+        assert_eq!(format_utc_time(1_700_000_000), "2023-11-14 22:13:20 UTC");
+    }
+}

@@ -1,0 +1,229 @@
+//! Errors for events that cannot become records. The messages contain names and positions, but never the event's data.
+
+mod broken_json;
+mod problem;
+
+use std::sync::Arc;
+
+use broken_json::describe_broken_json;
+use bytes::Bytes;
+pub use problem::EventProblem;
+use problem::sequence_policy_config_key;
+pub(crate) use problem::{MismatchRemedy, MissingValueRemedy, TopicFault, TopicRemedy};
+use tailpost_base::config::pipeline::{BrokenRuleAction, ErrorPolicies, ErrorPolicy, OnUpdate};
+use tailpost_base::config::syntax::path::EventPath;
+use tailpost_base::model::dead_letter::DeadLetterReason;
+use tailpost_base::model::event::{Change, ChangeEvent, SelectedAs};
+use tailpost_base::model::position::EventPosition;
+use tailpost_base::model::record::{EventMetadata, HeaderList, Record};
+use tailpost_base::model::report::diagnosis::Diagnosis;
+use tailpost_base::model::skip::SkipReason;
+
+/// Stored dead letters have these words in their error, so they must not change.
+const AFTER_MASKING: &str = "after masking by the processor";
+const MASK_REMEDY: &str = "correct the schema and run `tailpost dlq replay`. If the mask is wrong, the dead letter lacks the value: \
+     correct the mask and run `tailpost replay --kept`, or without `cleanup` `tailpost replay --since TIME --id EVENT_ID`";
+
+/// Whether a dead letter's error says that a mask changed the event before a schema refused it.
+pub fn was_refused_after_masking(stored_error: &str) -> bool {
+    stored_error.contains(AFTER_MASKING)
+}
+
+/// Replaces the remedy of a failed replay if the dead letter's stored error names a mask. A replay does not mask again, so
+/// its own error cannot name the mask.
+pub fn with_remedy_for_masked_event(replay_error: String, stored_error: &str) -> String {
+    if !was_refused_after_masking(stored_error) {
+        return replay_error;
+    }
+    let cause = Diagnosis::from_message(replay_error).cause;
+    format!("{cause}; a mask changed the event before it was stored. Remedy: {MASK_REMEDY}")
+}
+
+/// An event that could not be processed. The pipeline's error policy decides what happens to it.
+#[derive(Debug, thiserror::Error)]
+#[error("{event} at {position}: {}{}{problem}", describe_broken_json(change, problem), progress.describe_suspected_mask())]
+pub struct ProcessError {
+    /// A description of the event: its kind, and its table or message prefix.
+    pub event: String,
+    pub position: EventPosition,
+    pub problem: Box<EventProblem>,
+    /// The failed event. A dead letter is built from this event and from `partial_record`.
+    pub change: Box<ChangeEvent>,
+    pub partial_record: Box<PartialRecord>,
+    pub(super) progress: Box<ChainProgress>,
+}
+
+/// How far an event came, so that a replay masks nothing twice.
+#[derive(Debug, Default)]
+pub(super) struct ChainProgress {
+    /// The number of the processor that refused it; `None` if it passed all of them.
+    pub(super) processor: Option<usize>,
+    pub(super) mask: MaskFailure,
+    /// The finished record, if only its encoding has failed.
+    pub(super) unencoded: Option<Record>,
+    /// The id of a mask that changed the event before a schema refused it.
+    pub(super) suspected_mask: Option<Arc<str>>,
+}
+
+impl ChainProgress {
+    fn describe_suspected_mask(&self) -> String {
+        self.suspected_mask
+            .as_ref()
+            .map_or_else(String::new, |id| format!("{AFTER_MASKING} `{id}`, "))
+    }
+}
+
+/// Records which rules of a mask failed on an event, and whether the mask had already changed the event.
+#[derive(Debug, Default)]
+pub(super) struct MaskFailure {
+    pub(super) failed_paths: Vec<EventPath>,
+    pub(super) has_changed: bool,
+    /// A value that could not be masked was replaced by null.
+    pub(super) has_removed_value: bool,
+}
+
+/// The parts of a record that could be determined, although the whole record could not be built.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PartialRecord {
+    pub topic: Option<Arc<str>>,
+    pub key: Option<Bytes>,
+    pub headers: HeaderList,
+    pub about: Option<Box<EventMetadata>>,
+}
+
+impl ProcessError {
+    pub(super) fn new(event: ChangeEvent, problem: EventProblem, partial_record: PartialRecord) -> Self {
+        let outbox = match event.selection {
+            SelectedAs::Outbox => "outbox ",
+            SelectedAs::Table => "",
+        };
+        let name = match event.change.underlying_change() {
+            Change::Message(message) => format!("{outbox}message with prefix `{}`", message.prefix),
+            Change::Row(row) => format!("{outbox}row of `{}.{}`", row.table.schema, row.table.name),
+            Change::Oversized(_) | Change::Unreadable(_) => format!("{outbox}event"),
+        };
+        Self {
+            event: name,
+            position: event.position.clone(),
+            problem: Box::new(problem),
+            change: Box::new(event),
+            partial_record: Box::new(partial_record),
+            progress: Box::default(),
+        }
+    }
+
+    pub fn kind(&self) -> ProcessErrorKind {
+        self.problem.kind()
+    }
+
+    /// The finished record, if only its encoding has failed.
+    pub fn unencoded_record(&self) -> Option<&Record> {
+        self.progress.unencoded.as_ref()
+    }
+
+    /// Whether a dead letter would have null in place of a value that could not be masked.
+    pub fn has_lost_unmaskable_value(&self) -> bool {
+        self.progress.mask.has_removed_value
+    }
+
+    /// How to deliver the event after it became a dead letter; `None` if the dead letter's usual remedy applies.
+    pub fn dead_letter_remedy(&self) -> Option<&'static str> {
+        if self.has_lost_unmaskable_value() {
+            return Some(
+                "the dead letter lacks the value that could not be masked: correct the mask, and run `tailpost replay \
+                 --since TIME --id EVENT_ID` while the log or the table has the event",
+            );
+        }
+        if self.progress.suspected_mask.is_some() {
+            return Some(MASK_REMEDY);
+        }
+        (self.progress.unencoded.is_some() || self.problem.lacks_usable_schema()).then_some(
+            "run `tailpost dlq replay` once the event has a schema that fits; `tailpost dlq show` shows the event",
+        )
+    }
+
+    /// The error policy that applies to the failed event.
+    pub fn policy(&self, policies: &ErrorPolicies) -> ErrorPolicy {
+        match &*self.problem {
+            EventProblem::Updated {
+                on_update: OnUpdate::Halt,
+            } => ErrorPolicy::Halt,
+            EventProblem::Updated { .. } => ErrorPolicy::Skip,
+            EventProblem::OutOfSequence { action, .. } | EventProblem::KeyConflict { action, .. } => match action {
+                BrokenRuleAction::DeadLetter => ErrorPolicy::DeadLetter,
+                BrokenRuleAction::Halt | BrokenRuleAction::Warn | BrokenRuleAction::Ignore => ErrorPolicy::Halt,
+            },
+            problem => problem.kind().policy(policies),
+        }
+    }
+
+    /// The key in the pipeline file that sets the policy for this error.
+    pub fn policy_config_key(&self) -> &'static str {
+        match (&*self.problem, self.kind()) {
+            (EventProblem::Updated { .. }, _) => "on_update",
+            (EventProblem::OutOfSequence { fault, .. }, _) => sequence_policy_config_key(*fault),
+            (EventProblem::KeyConflict { .. }, _) => "on_conflict",
+            (_, ProcessErrorKind::Invalid) => "errors.invalid",
+            (_, ProcessErrorKind::Unroutable) => "errors.unroutable",
+            (_, ProcessErrorKind::Rejected) => "errors.rejected",
+        }
+    }
+
+    /// The reason under which the event is counted if it is skipped.
+    pub fn skip_reason(&self) -> SkipReason {
+        match &*self.problem {
+            EventProblem::Updated { .. } => SkipReason::OutboxUpdate,
+            problem => problem.kind().skip_reason(),
+        }
+    }
+
+    /// Whether this error is likely to recur for every event. An application that updates its outbox rows does so for
+    /// each event.
+    pub fn is_likely_to_recur(&self) -> bool {
+        matches!(*self.problem, EventProblem::Updated { .. })
+    }
+
+    /// The reason to record if the event becomes a dead letter.
+    pub fn dead_letter_reason(&self) -> DeadLetterReason {
+        self.problem.dead_letter_reason_and_detail().0
+    }
+}
+
+/// The category of an error, which selects one of the pipeline's error policies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum ProcessErrorKind {
+    /// Data that the processor needs is missing from the event or is malformed.
+    Invalid,
+    /// The event has no topic or URL, or the name is not allowed.
+    Unroutable,
+    /// The event exceeds a size limit.
+    Rejected,
+}
+
+impl ProcessErrorKind {
+    /// The name of this error kind, both as a key under `errors` in the pipeline file and as a metric label.
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Invalid => "invalid",
+            Self::Unroutable => "unroutable",
+            Self::Rejected => "rejected",
+        }
+    }
+
+    /// The reason under which an event is counted if the policy skips it.
+    pub fn skip_reason(self) -> SkipReason {
+        match self {
+            Self::Invalid => SkipReason::Invalid,
+            Self::Unroutable => SkipReason::Unroutable,
+            Self::Rejected => SkipReason::Rejected,
+        }
+    }
+
+    pub fn policy(self, policies: &ErrorPolicies) -> ErrorPolicy {
+        match self {
+            Self::Invalid => policies.invalid,
+            Self::Unroutable => policies.unroutable,
+            Self::Rejected => policies.rejected,
+        }
+    }
+}

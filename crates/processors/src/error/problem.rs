@@ -1,0 +1,443 @@
+//! The reasons why an event cannot become a record, with their messages and remedies.
+
+use tailpost_base::config::pipeline::{BrokenRuleAction, OnUpdate};
+use tailpost_base::json::TextFault;
+use tailpost_base::model::dead_letter::DeadLetterReason;
+use tailpost_base::model::record::encoded::RecordPart;
+use tailpost_base::model::sequence_fault::SequenceFault;
+
+use super::ProcessErrorKind;
+
+/// The reason why an event cannot become a record.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum EventProblem {
+    #[error(
+        "there is no field `{field}` for the payload: expected the JSON member or column that `columns.payload` \
+         names (its value may be null)"
+    )]
+    NoPayload { field: String },
+    #[error(
+        "there is no field `{field}` for {place}. Remedy: add this JSON member or column (its value may be null), or \
+         set `on_missing: skip`"
+    )]
+    NoAdditionalField { place: String, field: String },
+    #[error(
+        "`{field}` is not a time after 1970: expected a date and time, or a number of s, ms, us or ns since 1970 \
+         (`columns.timestamp.unit` sets the unit, and is required for numbers below 10^8)"
+    )]
+    NoTimestamp { field: String },
+    #[error(
+        "its library has scheduled the message for later, and tailpost sends every event at once. Remedy: keep it as \
+         a dead letter, and run `tailpost dlq replay` when it is due"
+    )]
+    Scheduled,
+    #[error(
+        "the event lacks the field `{field}`, which the sink's `{key}` needs. Remedy: add the field, or correct `{key}`"
+    )]
+    NoSinkPayload { key: &'static str, field: String },
+    #[error("`{field}` holds no headers: expected a JSON object or an hstore")]
+    NoHeaders { field: String },
+    #[error(
+        "`{field}` is not a valid partition: expected an integer from 0 to 2147483647, or null to partition by key"
+    )]
+    NoPartition { field: String },
+    #[error("`{field}` is not a valid retry setting: expected {expected}, or null to use the sink's setting")]
+    NoRetrySetting { field: String, expected: &'static str },
+    #[error(
+        "`strict` found no text in {fields}: expected a non-empty text, a number or a boolean in each of these fields"
+    )]
+    StrictFields { fields: String },
+    #[error(
+        "`strict` found no topic: {tried}. Remedy: {remedy}; `strict: false` would send all such events to {later}, \
+         where their consumers may miss them"
+    )]
+    StrictTopic {
+        tried: String,
+        remedy: TopicRemedy,
+        later: String,
+    },
+    #[error("`{field}` is not valid text: {fault}; expected a value that can be written as UTF-8")]
+    NotText { field: String, fault: TextFault },
+    #[error(
+        "the payload is not UTF-8, but the envelope requires UTF-8. Remedy: set `raw_payload: true` to publish the \
+         bytes unchanged"
+    )]
+    PayloadNotText,
+    #[error(
+        "the CloudEvents attribute `{attribute}` has a control character or a Unicode noncharacter: expected text \
+         without such characters"
+    )]
+    IllegalAttribute { attribute: &'static str },
+    #[error("{reason}")]
+    Unreadable { reason: String },
+    #[error("the change has no new row: expected a new row in every INSERT")]
+    NoNewRow,
+
+    #[error(
+        "`{path}` cannot be masked: it is {found}; expected {expected}, or set `on_mismatch: ignore` to leave such \
+         values unmasked"
+    )]
+    Unmaskable {
+        path: String,
+        expected: &'static str,
+        found: &'static str,
+    },
+    #[error("`{path}` cannot be masked: {place} is not JSON; expected JSON, or no mask rule for a path inside it")]
+    MaskedNotJson { path: String, place: &'static str },
+
+    #[error(
+        "there is no schema of version `{version}` for {event}. Remedy: add the schema, or set `on_missing_schema: \
+         allow`"
+    )]
+    NoSchema { event: String, version: String },
+    #[error(
+        "the event's schema `{schema}` in the registry cannot be used: it {fault}. Remedy: register a usable version, or \
+         choose another subject or version in the pipeline file"
+    )]
+    SchemaUnusable { schema: String, fault: String },
+    #[error("the payload does not match its schema `{schema}`: {faults}")]
+    SchemaViolated { schema: String, faults: String },
+    #[error(
+        "the {part} cannot be encoded: the registry lacks {wanted} in subject `{subject}`. Remedy: register the schema, \
+         or correct `{}` of the sink", part.config_key()
+    )]
+    NoEncodingSchema {
+        part: RecordPart,
+        subject: String,
+        wanted: String,
+    },
+    #[error(
+        "the event names the schema version `{version}` for subject `{subject}`: expected a whole number, 1 or more, or \
+         `latest`"
+    )]
+    IllegalSchemaVersion { subject: String, version: String },
+    #[error(
+        "the {part} does not fit version {version} of subject `{subject}` {mismatch}. Remedy: if the event is right, {remedy}"
+    )]
+    NotEncodable {
+        part: RecordPart,
+        subject: String,
+        version: u32,
+        mismatch: String,
+        remedy: MismatchRemedy,
+    },
+    #[error("the payload in `{field}` cannot be read as JSON: {fault}")]
+    PayloadUnreadable { field: String, fault: String },
+    #[error("the payload lacks {paths}: expected a non-null value at each path that `require` lists")]
+    PayloadLacks { paths: String },
+    #[error("the event lacks {fields}: expected a non-null value in each field that `require_fields` lists")]
+    FieldsMissing { fields: String },
+    #[error(
+        "`{field}` is not a valid sequence number: expected a 64-bit integer, or null if the event has none \
+         (`sequence.field`)"
+    )]
+    NoSequenceNumber { field: String },
+    #[error(
+        "the sequence number `{field}` is {number}, {}: expected {}, the next number for this aggregate \
+         (`sequence.{}`)",
+        describe_sequence_fault(*fault), next_sequence_number(*highest), sequence_policy_config_key(*fault)
+    )]
+    OutOfSequence {
+        field: String,
+        number: i64,
+        highest: i64,
+        fault: SequenceFault,
+        action: BrokenRuleAction,
+    },
+    #[error(
+        "an earlier event had the same idempotency key in {fields} but a different payload: expected a new key for a \
+         new payload (`unique.on_conflict`)"
+    )]
+    KeyConflict { fields: String, action: BrokenRuleAction },
+
+    #[error(
+        "the outbox row was updated, but only an INSERT is an event, so the update is not published. Remedy: insert a \
+         new row for each event, and set `on_update: {}` in the outbox processor to {}", suggest_more_lenient_on_update(*on_update).0, suggest_more_lenient_on_update(*on_update).1
+    )]
+    Updated { on_update: OnUpdate },
+
+    #[error(
+        "no outbox processor handles this event: expected a processor whose `tables` match it, or a processor \
+         without `tables`"
+    )]
+    NotTaken,
+    #[error(
+        "the event has no topic: {tried}. Remedy: {remedy}{}", remedy.default_topic_warning()
+    )]
+    NoTopic { tried: String, remedy: TopicRemedy },
+    #[error(
+        "the event has no exchange: the sink's `exchange` finds no usable text in `{field}`; expected a text without a \
+         slash, a number or a boolean in that field"
+    )]
+    NoExchange { field: String },
+    #[error("the event has no topic: {tried}. Remedy: {remedy}")]
+    NoTableTopic { tried: String, remedy: MissingValueRemedy },
+    #[error("the event has no URL: the sink's `url` finds no text in `{field}`. Remedy: {remedy}")]
+    NoTableUrl { field: String, remedy: MissingValueRemedy },
+    #[error("the event has no key: the sink's `{key}` needs the field `{field}`. Remedy: {remedy}")]
+    KeyNotLogged {
+        key: &'static str,
+        field: String,
+        remedy: MissingValueRemedy,
+    },
+    #[error(
+        "the event has no URL: the sink's `url` finds no text in `{field}`; expected a text, a number or a boolean in \
+         that field"
+    )]
+    NoUrl { field: String },
+    #[error(
+        "the value of `{field}` would change the path of the sink's `url`: expected a text other than `.` and `..`"
+    )]
+    IllegalUrl { field: String },
+    #[error(
+        "{origin} gives a topic that kafka does not allow: {fault}; expected 1 to 249 characters from a-z A-Z 0-9 . \
+         _ -. Remedy: correct the name; `route` of an outbox processor can build a topic from parts of a field"
+    )]
+    IllegalTopic { origin: String, fault: TopicFault },
+
+    #[error(
+        "`{name}` sent {bytes} bytes, over the limit of {limit}. Remedy: raise `max_message_bytes` of the source to \
+         accept events of this size"
+    )]
+    Oversized { name: String, bytes: u64, limit: u64 },
+}
+
+/// How an event that does not fit its schema gets a schema that fits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum MismatchRemedy {
+    #[error("register a version that fits")]
+    Register,
+    #[error(
+        "register a version that fits. For events that were written for an earlier version, such as {previous}, set \
+         `encoding.version` to that version until they are sent"
+    )]
+    RegisterOrUseEarlier { previous: u32 },
+    #[error("register a version that fits, and name it in the sink's `encoding`")]
+    RegisterAndName,
+    #[error("name a schema that fits in the sink's `key_encoding`; keys then move to other partitions")]
+    ChangeKeySchema,
+}
+
+/// How an outbox event without a topic still reaches the topic that it belongs in.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum TopicRemedy {
+    #[error("set `topic` of the outbox processor, or name the field with the topic in `columns.topic`")]
+    SetRule,
+    #[error("correct the processor's `topic`, or keep the event as a dead letter (`spec.dead_letter`) if it is wrong")]
+    CorrectTemplate,
+    #[error("correct the processor's `route`, or keep the event as a dead letter (`spec.dead_letter`) if it is wrong")]
+    CorrectRoute,
+    #[error("correct the sink's `{0}`, or keep the event as a dead letter (`spec.dead_letter`) if it is wrong")]
+    CorrectSink(&'static str),
+    #[error(
+        "keep the event as a dead letter (`spec.dead_letter`) and fix the application, because the message is not a \
+         JSON object and so has no fields"
+    )]
+    KeepWithoutFields,
+}
+
+impl TopicRemedy {
+    fn default_topic_warning(self) -> &'static str {
+        match self {
+            // No topic is right for a broken message.
+            Self::KeepWithoutFields => "",
+            _ => "; `default_topic` would send all such events to one topic, where their consumers may miss them",
+        }
+    }
+}
+
+impl EventProblem {
+    /// Whether the event lacks a field. Its row may have that value: the log can leave a column out, and an operator can
+    /// fill it later.
+    pub(super) fn is_missing_field(&self) -> bool {
+        matches!(
+            self,
+            Self::NoPayload { .. }
+                | Self::NoAdditionalField { .. }
+                | Self::NoSinkPayload { .. }
+                | Self::StrictFields { .. }
+                | Self::StrictTopic { .. }
+                | Self::FieldsMissing { .. }
+                | Self::NoTopic { .. }
+                | Self::NoExchange { .. }
+                | Self::NoUrl { .. }
+        )
+    }
+
+    /// The reason to record if the event becomes a dead letter, and a word with more detail for the dead letter's
+    /// headers.
+    pub fn dead_letter_reason_and_detail(&self) -> (DeadLetterReason, &'static str) {
+        let reason = match self {
+            Self::StrictFields { .. }
+            | Self::StrictTopic { .. }
+            | Self::NoSchema { .. }
+            | Self::NoEncodingSchema { .. }
+            | Self::IllegalSchemaVersion { .. }
+            | Self::NotEncodable { .. }
+            | Self::SchemaUnusable { .. }
+            | Self::SchemaViolated { .. }
+            | Self::PayloadUnreadable { .. }
+            | Self::PayloadLacks { .. }
+            | Self::FieldsMissing { .. }
+            | Self::NoSequenceNumber { .. }
+            | Self::KeyConflict { .. }
+            | Self::OutOfSequence { .. } => DeadLetterReason::SchemaValidationFailed,
+            _ => DeadLetterReason::PoisonMessage,
+        };
+        let detail = match self {
+            Self::Oversized { .. } => "oversized",
+            other => other.kind().label(),
+        };
+        (reason, detail)
+    }
+
+    /// Whether the event was never compared with a schema, because none was found or none can be used.
+    pub(super) fn lacks_usable_schema(&self) -> bool {
+        match self {
+            Self::NoSchema { .. }
+            | Self::NoEncodingSchema { .. }
+            | Self::IllegalSchemaVersion { .. }
+            | Self::SchemaUnusable { .. } => true,
+            Self::NoSinkPayload { key, .. } => [RecordPart::Key, RecordPart::Value]
+                .map(RecordPart::config_key)
+                .contains(key),
+            _ => false,
+        }
+    }
+
+    /// Whether a masked value can cause this problem, by choosing the schema or by violating it.
+    pub(crate) fn may_be_caused_by_mask(&self) -> bool {
+        self.lacks_usable_schema()
+            || matches!(
+                self,
+                Self::NotEncodable { .. } | Self::SchemaViolated { .. } | Self::PayloadLacks { .. }
+            )
+    }
+
+    /// Whether the event might be valid under a different schema.
+    pub(crate) fn is_schema_problem(&self) -> bool {
+        matches!(
+            self,
+            Self::NoSchema { .. } | Self::SchemaUnusable { .. } | Self::SchemaViolated { .. }
+        )
+    }
+
+    pub fn kind(&self) -> ProcessErrorKind {
+        match self {
+            Self::NoPayload { .. }
+            | Self::NoAdditionalField { .. }
+            | Self::NoTimestamp { .. }
+            | Self::NoPartition { .. }
+            | Self::NoRetrySetting { .. }
+            | Self::NoHeaders { .. }
+            | Self::NoSinkPayload { .. }
+            | Self::StrictFields { .. }
+            | Self::StrictTopic { .. }
+            | Self::NotText { .. }
+            | Self::PayloadNotText
+            | Self::IllegalAttribute { .. }
+            | Self::Scheduled
+            | Self::NoNewRow
+            | Self::Unreadable { .. }
+            | Self::KeyNotLogged { .. }
+            | Self::Unmaskable { .. }
+            | Self::MaskedNotJson { .. }
+            | Self::NoEncodingSchema { .. }
+            | Self::IllegalSchemaVersion { .. }
+            | Self::NotEncodable { .. }
+            | Self::NoSchema { .. }
+            | Self::SchemaUnusable { .. }
+            | Self::SchemaViolated { .. }
+            | Self::PayloadUnreadable { .. }
+            | Self::PayloadLacks { .. }
+            | Self::FieldsMissing { .. }
+            | Self::NoSequenceNumber { .. }
+            | Self::KeyConflict { .. }
+            | Self::OutOfSequence { .. }
+            | Self::Updated { .. } => ProcessErrorKind::Invalid,
+            Self::NotTaken
+            | Self::NoTopic { .. }
+            | Self::NoExchange { .. }
+            | Self::NoTableTopic { .. }
+            | Self::NoTableUrl { .. }
+            | Self::IllegalTopic { .. }
+            | Self::NoUrl { .. }
+            | Self::IllegalUrl { .. } => ProcessErrorKind::Unroutable,
+            Self::Oversized { .. } => ProcessErrorKind::Rejected,
+        }
+    }
+}
+
+/// The advice in the error when a table's change lacks a value that the sink needs. If the log lacks the value, the
+/// advice fixes only future changes. Changes already in the log follow the error policy for the given `ProcessErrorKind`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum MissingValueRemedy {
+    #[error("set `{0}` of the sink")]
+    SetTopic(&'static str),
+    #[error(
+        "the database's log does not contain that field for this change: run ALTER TABLE ... REPLICA IDENTITY FULL, \
+         or use only columns of the replica identity; for changes that are in the log already, set `errors.{}: \
+         dead_letter` or `skip` until the pipeline has passed them",
+        .0.label()
+    )]
+    ReplicaIdentity(ProcessErrorKind),
+    #[error(
+        "the binlog does not contain that field for this change: set binlog_row_image to FULL in the server and the \
+         application's connections, or use only columns of the primary key; for changes that are in the log already, \
+         set `errors.{}: dead_letter` or `skip` until the pipeline has passed them",
+        .0.label()
+    )]
+    RowImage(ProcessErrorKind),
+    #[error(
+        "a TRUNCATE has no row: use only names such as `source.table` in the template, or skip TRUNCATEs with a \
+         processor of type `filter` with `ops: [insert, update, delete]`"
+    )]
+    NoRow,
+    #[error("expected a text, a number or a boolean in that field of every change")]
+    Text,
+}
+
+fn describe_sequence_fault(fault: SequenceFault) -> &'static str {
+    match fault {
+        SequenceFault::Repeat => "which is a repeat",
+        SequenceFault::Gap => "which leaves a gap",
+        SequenceFault::Backwards => "which goes backwards",
+    }
+}
+
+fn next_sequence_number(highest: i64) -> i64 {
+    highest.saturating_add(1)
+}
+
+pub(super) fn sequence_policy_config_key(fault: SequenceFault) -> &'static str {
+    match fault {
+        SequenceFault::Repeat => "on_repeat",
+        SequenceFault::Gap => "on_gap",
+        SequenceFault::Backwards => "on_backwards",
+    }
+}
+
+/// The next more lenient value of `on_update`, and a description of its effect, for the error message.
+fn suggest_more_lenient_on_update(on_update: OnUpdate) -> (&'static str, &'static str) {
+    match on_update {
+        OnUpdate::Halt => ("warn", "continue past this update"),
+        OnUpdate::Skip | OnUpdate::Warn => ("skip", "stop these warnings"),
+    }
+}
+
+/// Why Kafka would refuse a topic's name.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum TopicFault {
+    #[error("the topic's name is empty")]
+    Empty,
+    #[error("the topic's name is {bytes} bytes long")]
+    TooLong { bytes: usize },
+    #[error("the topic's name is `.` or `..`")]
+    Dots,
+    #[error("the topic's name {}has the character {found:?}", name.as_ref().map(|name| format!("`{name}` ")).unwrap_or_default())]
+    Character {
+        found: char,
+        /// `None` unless the name looks like the name of a class. Other text may be personal data from a wrong field.
+        name: Option<String>,
+    },
+}

@@ -1,0 +1,543 @@
+//! Access to an event's fields, which are a message's JSON members or a row's cells. Fields are never copied.
+//!
+//! Field names are resolved to [`FieldSlot`]s when the pipeline starts. Reading a message then takes one pass over it. A
+//! table's columns are looked up again only when the table differs from that of the previous row.
+
+pub(super) mod lookup;
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tailpost_base::json;
+use tailpost_base::json::TextFault;
+use tailpost_base::model::row::{CellValue, Column, ColumnKind, Row, Table};
+
+use super::error::EventProblem;
+
+/// The value of one field, borrowed from the event.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum FieldValue<'a> {
+    /// The event has no such field, or the log does not contain its value.
+    Missing,
+    Null,
+    /// A JSON value other than null, exactly as it is written in the event.
+    Json {
+        text: &'a str,
+        event: &'a Bytes,
+    },
+    Cell {
+        text: &'a Bytes,
+        kind: ColumnKind,
+    },
+    Binary(&'a Bytes),
+}
+
+impl<'a> FieldValue<'a> {
+    pub(super) fn from_json(text: &'a str, event: &'a Bytes) -> Self {
+        match text {
+            "null" => Self::Null,
+            text => Self::Json { text, event },
+        }
+    }
+
+    pub(super) fn from_cell(value: &'a CellValue, kind: ColumnKind) -> Self {
+        match value {
+            CellValue::Null => Self::Null,
+            CellValue::Text(text) => Self::Cell { text, kind },
+            CellValue::Bytes(bytes) => Self::Binary(bytes),
+            CellValue::Unchanged | CellValue::Absent => Self::Missing,
+        }
+    }
+
+    /// The field as text. JSON strings lose their quotes and escapes, numbers stay as written, and booleans become
+    /// `true` or `false`. 16 bytes become a UUID, and other bytes become hexadecimal digits. Returns `None` for a
+    /// missing field, null, an object or an array.
+    pub(super) fn text(self) -> Result<Option<FieldText<'a>>, TextFault> {
+        match self {
+            Self::Missing | Self::Null => Ok(None),
+            Self::Json { text, event } => json_scalar_to_text(text, event),
+            Self::Cell { text: cell, kind } => {
+                let text = std::str::from_utf8(cell).map_err(|_| TextFault::NotUtf8)?;
+                match (kind, text) {
+                    (ColumnKind::Json, _) => json_scalar_to_text(json::trim_whitespace(text), cell),
+                    (ColumnKind::Boolean, "t") => Ok(Some(FieldText::Plain("true"))),
+                    (ColumnKind::Boolean, "f") => Ok(Some(FieldText::Plain("false"))),
+                    _ => Ok(Some(FieldText::Slice { text, event: cell })),
+                }
+            }
+            Self::Binary(bytes) => Ok(Some(FieldText::Made(format_as_uuid_or_hex(bytes)))),
+        }
+    }
+
+    /// Whether the field is SQL NULL or JSON `null`.
+    pub(super) fn is_null(self) -> bool {
+        match self {
+            Self::Null => true,
+            Self::Cell { text, kind } => kind == ColumnKind::Json && text.trim_ascii() == b"null",
+            Self::Missing | Self::Json { .. } | Self::Binary(_) => false,
+        }
+    }
+
+    /// Whether the field is known to be JSON, because it is a member of a message or comes from a JSON column.
+    pub(super) fn is_json(self) -> bool {
+        match self {
+            Self::Json { .. } => true,
+            Self::Cell { kind, .. } => kind == ColumnKind::Json,
+            Self::Missing | Self::Null | Self::Binary(_) => false,
+        }
+    }
+
+    /// Whether the field is a JSON string, in a message or in a JSON column.
+    pub(super) fn is_json_string(self) -> bool {
+        let text = match self {
+            Self::Json { text, .. } => text.as_bytes(),
+            Self::Cell {
+                text,
+                kind: ColumnKind::Json,
+            } => text.trim_ascii_start(),
+            _ => return false,
+        };
+        text.first() == Some(&b'"')
+    }
+
+    /// Whether the field is a number or a boolean, so that its text is already valid JSON.
+    pub(super) fn is_number_or_boolean(self) -> bool {
+        match self {
+            Self::Json { text, .. } => json::is_number_or_boolean(text.as_bytes()),
+            Self::Cell { text, kind } => match kind {
+                ColumnKind::Boolean => true,
+                ColumnKind::Integer | ColumnKind::Float => json::is_number(text),
+                ColumnKind::Json => json::is_number_or_boolean(text.trim_ascii()),
+                _ => false,
+            },
+            Self::Missing | Self::Null | Self::Binary(_) => false,
+        }
+    }
+
+    /// The field's raw text, and the buffer that contains it. Returns `None` if the field is missing or null.
+    pub(super) fn raw_text_and_buffer(self) -> Result<Option<(&'a str, &'a Bytes)>, TextFault> {
+        match self {
+            Self::Missing | Self::Null => Ok(None),
+            Self::Json { text, event } => Ok(Some((text, event))),
+            Self::Cell { text: bytes, .. } | Self::Binary(bytes) => match std::str::from_utf8(bytes) {
+                Ok(text) => Ok(Some((text, bytes))),
+                Err(_) => Err(TextFault::NotUtf8),
+            },
+        }
+    }
+
+    /// Follows a path of member names through nested JSON objects. A cell of any type is treated as JSON if it contains
+    /// JSON.
+    pub(super) fn follow_path(self, path: &[String]) -> Self {
+        path.iter().fold(self, |field, name| {
+            let Ok(Some((text, event))) = field.raw_text_and_buffer() else {
+                return Self::Missing;
+            };
+            json::find_member(text, name).map_or(Self::Missing, |value| Self::from_json(value, event))
+        })
+    }
+
+    /// The field's raw bytes, shared with the event; `None` if the field is missing or null.
+    pub(super) fn bytes(self) -> Option<Bytes> {
+        match self {
+            Self::Missing | Self::Null => None,
+            Self::Json { text, event } => Some(event.slice_ref(text.as_bytes())),
+            Self::Cell { text: bytes, .. } | Self::Binary(bytes) => Some(bytes.clone()),
+        }
+    }
+}
+
+fn json_scalar_to_text<'a>(text: &'a str, event: &'a Bytes) -> Result<Option<FieldText<'a>>, TextFault> {
+    Ok(match text.as_bytes().first() {
+        Some(b'"') => Some(match json::decode_string(text)? {
+            Cow::Borrowed(text) => FieldText::Slice { text, event },
+            Cow::Owned(text) => FieldText::Made(text),
+        }),
+        Some(b'{' | b'[' | b'n') | None => None,
+        Some(_) => Some(FieldText::Slice { text, event }),
+    })
+}
+
+/// Formats bytes as hexadecimal digits. Exactly 16 bytes are formatted as a UUID.
+fn format_as_uuid_or_hex(bytes: &[u8]) -> String {
+    let mut out = Vec::with_capacity(bytes.len() * 2 + 4);
+    if bytes.len() == 16 {
+        for (at, byte) in bytes.iter().enumerate() {
+            if matches!(at, 4 | 6 | 8 | 10) {
+                out.push(b'-');
+            }
+            json::write_hex(&mut out, &[*byte]);
+        }
+    } else {
+        json::write_hex(&mut out, bytes);
+    }
+    String::from_utf8_lossy(&out).into_owned()
+}
+
+/// A field's text, borrowed from the event where possible.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum FieldText<'a> {
+    Slice { text: &'a str, event: &'a Bytes },
+    Plain(&'a str),
+    Made(String),
+}
+
+impl FieldText<'_> {
+    pub(super) fn as_str(&self) -> &str {
+        match self {
+            Self::Slice { text, .. } => text,
+            Self::Plain(text) => text,
+            Self::Made(text) => text,
+        }
+    }
+
+    pub(super) fn into_bytes(self) -> Bytes {
+        match self {
+            Self::Slice { text, event } => event.slice_ref(text.as_bytes()),
+            Self::Plain(text) => Bytes::copy_from_slice(text.as_bytes()),
+            Self::Made(text) => Bytes::from(text),
+        }
+    }
+}
+
+/// The index of a field name in [`FieldRegistry`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct FieldSlot(usize);
+
+/// The names of the fields that a processor reads, and their column indexes in the most recent table.
+#[derive(Debug, Default)]
+pub(super) struct FieldRegistry {
+    names: Vec<String>,
+    columns: Vec<Option<usize>>,
+    /// Field names that contain dots, each with the nested path to use if the event has no field with exactly that
+    /// name.
+    dotted: Vec<(FieldSlot, FieldPath)>,
+    /// Standard names, each with the field that a path starts at if the event has no field with the standard name.
+    aliases: Vec<(&'static str, FieldSlot)>,
+    /// The table that `columns` refers to. It is kept alive because tables are compared by address.
+    table: Option<Arc<Table>>,
+}
+
+impl FieldRegistry {
+    pub(super) fn register_name(&mut self, name: &str) -> FieldSlot {
+        if let Some(known) = self.names.iter().position(|known| known == name) {
+            return FieldSlot(known);
+        }
+        let slot = FieldSlot(self.names.len());
+        self.names.push(name.to_owned());
+        slot
+    }
+
+    /// Like [`Self::register_name`], but a name with dots may also be a path into a JSON field.
+    pub(super) fn register_name_or_dotted_path(&mut self, name: &str) -> FieldSlot {
+        let slot = self.register_name(name);
+        if name.contains('.') {
+            let steps: Vec<String> = name.split('.').map(str::to_owned).collect();
+            let path = self.register_path(&steps);
+            self.dotted.push((slot, FieldPath { fallback: None, ..path }));
+        }
+        slot
+    }
+
+    /// Lets the paths that are registered from now on use `alias` for the field `name`.
+    pub(super) fn register_alias(&mut self, alias: &'static str, name: &str) {
+        let slot = self.register_name_or_dotted_path(name);
+        self.aliases.push((alias, slot));
+    }
+
+    pub(super) fn names(&self) -> &[String] {
+        &self.names
+    }
+
+    pub(super) fn register_path(&mut self, path: &[String]) -> FieldPath {
+        let (first, rest) = path
+            .split_first()
+            .map_or(("", path), |(first, rest)| (first.as_str(), rest));
+        FieldPath {
+            slot: self.register_name(first),
+            fallback: self
+                .aliases
+                .iter()
+                .find(|(alias, _)| *alias == first)
+                .map(|(_, slot)| *slot),
+            rest: rest.to_vec(),
+        }
+    }
+
+    pub(super) fn name(&self, slot: FieldSlot) -> &str {
+        &self.names[slot.0]
+    }
+
+    /// Extracts the named members from a message; `None` if the message is not a JSON object.
+    pub(super) fn extract_message_fields<'a>(&self, content: &'a Bytes) -> Option<EventFields<'a>> {
+        let text = std::str::from_utf8(content).ok()?;
+        let mut members = vec![None; self.names.len()];
+        json::for_each_member(text, |written, value| {
+            if let Some(slot) = self.names.iter().position(|name| written.equals_text(name)) {
+                members[slot] = Some(value);
+            }
+        })
+        .ok()?;
+        for (slot, path) in &self.dotted {
+            let inside = |outer| {
+                path.rest
+                    .iter()
+                    .try_fold(outer, |text, name| json::find_member(text, name))
+            };
+            members[slot.0] = members[slot.0].or_else(|| inside(members[path.slot.0]?));
+        }
+        Some(EventFields::Members { members, content })
+    }
+
+    /// Whether this table was looked up last.
+    pub(super) fn has_resolved_columns_of(&self, table: &Arc<Table>) -> bool {
+        self.table.as_ref().is_some_and(|known| Arc::ptr_eq(known, table))
+    }
+
+    /// Looks up the field names among a table's columns, for [`Self::row_fields`]. Returns true if the table differs from
+    /// that of the previous call.
+    pub(super) fn resolve_columns_if_new_table(&mut self, table: &Arc<Table>) -> bool {
+        let is_known = self.has_resolved_columns_of(table);
+        if !is_known {
+            self.columns.clear();
+            self.columns
+                .extend(self.names.iter().map(|name| table.column_index(name)));
+            self.table = Some(Arc::clone(table));
+        }
+        !is_known
+    }
+
+    /// The field's column index in the table that was looked up last.
+    pub(super) fn column_index(&self, slot: FieldSlot) -> Option<usize> {
+        self.columns.get(slot.0).copied().flatten()
+    }
+
+    /// The fields of a row of the table that was looked up last. Unchanged cells are taken from the old row, if the log
+    /// has them there.
+    pub(super) fn row_fields<'a>(&'a self, table: &'a Table, row: &'a Row, old: Option<&'a Row>) -> EventFields<'a> {
+        EventFields::Cells {
+            names: self,
+            table,
+            row,
+            old,
+        }
+    }
+}
+
+/// The path to a possibly nested field, such as `${payload.customer.id}`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct FieldPath {
+    slot: FieldSlot,
+    /// The field where the path starts if the event lacks `slot`.
+    fallback: Option<FieldSlot>,
+    rest: Vec<String>,
+}
+
+impl FieldPath {
+    /// The message member or column where the path starts.
+    pub(super) fn slot(&self) -> FieldSlot {
+        self.slot
+    }
+}
+
+/// The fields that a processor reads from one event.
+#[derive(Debug)]
+pub(super) enum EventFields<'a> {
+    /// The event is a message that is not a JSON object, so it has no fields.
+    None,
+    Members {
+        members: Vec<Option<&'a str>>,
+        content: &'a Bytes,
+    },
+    Cells {
+        names: &'a FieldRegistry,
+        table: &'a Table,
+        row: &'a Row,
+        old: Option<&'a Row>,
+    },
+}
+
+impl<'a> EventFields<'a> {
+    // Measurements showed that inlining this function makes its small callers too large to be inlined themselves.
+    #[inline(never)]
+    pub(super) fn field(&self, slot: FieldSlot) -> FieldValue<'a> {
+        match self {
+            Self::Cells { names, .. } if !names.dotted.is_empty() => self.field_by_dotted_name(names, slot),
+            _ => self.top_level_field(slot),
+        }
+    }
+
+    #[inline(always)]
+    fn top_level_field(&self, slot: FieldSlot) -> FieldValue<'a> {
+        let field = match self {
+            Self::None => None,
+            Self::Members { members, content } => members
+                .get(slot.0)
+                .copied()
+                .flatten()
+                .map(|text| FieldValue::from_json(text, content)),
+            Self::Cells { names, table, row, old } => names.column_index(slot).and_then(|column| {
+                Some(FieldValue::from_cell(
+                    cell_or_old_value(row, *old, column)?,
+                    table.columns.get(column)?.kind,
+                ))
+            }),
+        };
+        field.unwrap_or(FieldValue::Missing)
+    }
+
+    #[cold]
+    fn field_by_dotted_name(&self, names: &FieldRegistry, slot: FieldSlot) -> FieldValue<'a> {
+        match names.dotted.iter().find(|(dotted, _)| *dotted == slot) {
+            Some((_, path)) if names.column_index(slot).is_none() => self.field_at_path(path),
+            _ => self.top_level_field(slot),
+        }
+    }
+
+    pub(super) fn field_at_path(&self, path: &FieldPath) -> FieldValue<'a> {
+        let start = match (self.top_level_field(path.slot), path.fallback) {
+            (FieldValue::Missing, Some(fallback)) => self.field(fallback),
+            (field, _) => field,
+        };
+        start.follow_path(&path.rest)
+    }
+
+    /// The field's column and its table; `None` for a member of a message or of a JSON column.
+    pub(super) fn column(&self, slot: FieldSlot) -> Option<(&'a Table, &'a Column)> {
+        let Self::Cells { names, table, .. } = self else {
+            return None;
+        };
+        Some((table, table.columns.get(names.column_index(slot)?)?))
+    }
+
+    /// Whether the path starts at a column whose value the log does not contain.
+    pub(super) fn is_missing_from_log(&self, path: &FieldPath) -> bool {
+        let Self::Cells { names, row, old, .. } = self else {
+            return false;
+        };
+        let column = names.column_index(path.slot);
+        let value = column.and_then(|column| cell_or_old_value(row, *old, column));
+        matches!(value, Some(CellValue::Unchanged | CellValue::Absent))
+    }
+}
+
+/// Returns a row's cell. If the cell is unchanged or absent, the old row's value is used where there is one. For
+/// example, with `binlog_row_image=MINIMAL` the new row of an UPDATE lacks the key.
+pub(super) fn cell_or_old_value<'a>(row: &'a Row, old: Option<&'a Row>, column: usize) -> Option<&'a CellValue> {
+    let value = row.values.get(column)?;
+    let old_value = || {
+        old?.values
+            .get(column)
+            .filter(|old| !matches!(old, CellValue::Absent | CellValue::Unchanged))
+    };
+    match value {
+        CellValue::Unchanged | CellValue::Absent => Some(old_value().unwrap_or(value)),
+        _ => Some(value),
+    }
+}
+
+/// A field's text, or an error that names the field if its value cannot be converted to text.
+pub(super) fn field_text_or_error<'a>(
+    field: FieldValue<'a>,
+    name: &str,
+) -> Result<Option<FieldText<'a>>, EventProblem> {
+    field.text().map_err(|fault| EventProblem::NotText {
+        field: name.to_owned(),
+        fault,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cell_text(text: &'static [u8], kind: ColumnKind) -> Result<Option<String>, TextFault> {
+        let value = CellValue::Text(Bytes::from_static(text));
+        Ok(FieldValue::from_cell(&value, kind)
+            .text()?
+            .map(|text| text.as_str().to_owned()))
+    }
+
+    fn binary(bytes: &'static [u8]) -> String {
+        let value = CellValue::Bytes(Bytes::from_static(bytes));
+        let text = FieldValue::from_cell(&value, ColumnKind::Binary)
+            .text()
+            .unwrap()
+            .unwrap();
+        String::from_utf8(text.into_bytes().to_vec()).unwrap()
+    }
+
+    fn json(text: &'static str) -> Result<Option<String>, TextFault> {
+        let event = Bytes::from_static(text.as_bytes());
+        let text = std::str::from_utf8(&event).unwrap();
+        Ok(FieldValue::from_json(text, &event)
+            .text()?
+            .map(|text| String::from_utf8(text.into_bytes().to_vec()).unwrap()))
+    }
+
+    #[test]
+    fn json_scalars_convert_to_text_but_null_objects_and_arrays_do_not() {
+        let some = |text: &str| Ok(Some(text.to_owned()));
+        assert_eq!(json(r#""plain""#), some("plain"));
+        assert_eq!(json(r#""\u00e9\n\"""#), some("é\n\""));
+        assert_eq!(json(r#""""#), some(""));
+        assert_eq!(json("12345678901234567890.10"), some("12345678901234567890.10"));
+        assert_eq!(json("true"), some("true"));
+        for none in ["null", "{}", "[]", r#"{"a":1}"#] {
+            assert_eq!(json(none), Ok(None));
+        }
+        assert_eq!(json(r#""\udfff""#), Err(TextFault::LoneSurrogate));
+    }
+
+    #[test]
+    fn cells_convert_to_text_by_column_type() {
+        let some = |text: &str| Ok(Some(text.to_owned()));
+        assert_eq!(cell_text(b"t", ColumnKind::Boolean), some("true"));
+        assert_eq!(cell_text(b"f", ColumnKind::Boolean), some("false"));
+        assert_eq!(cell_text(b"t", ColumnKind::Text), some("t"));
+        assert_eq!(cell_text(b"1.50", ColumnKind::Numeric), some("1.50"));
+        assert_eq!(cell_text(b" \"a\\tb\" ", ColumnKind::Json), some("a\tb"));
+        assert_eq!(cell_text(b" 5 ", ColumnKind::Json), some("5"));
+        assert_eq!(cell_text(b" null", ColumnKind::Json), Ok(None));
+        assert_eq!(cell_text(b"{}", ColumnKind::Json), Ok(None));
+        assert_eq!(cell_text(b"\xff", ColumnKind::Text), Err(TextFault::NotUtf8));
+    }
+
+    #[test]
+    fn bytes_are_formatted_as_a_uuid_or_as_hex() {
+        let uuid = b"\x01\x23\x45\x67\x89\xab\xcd\xef\x01\x23\x45\x67\x89\xab\xcd\xef";
+        assert_eq!(binary(uuid), "01234567-89ab-cdef-0123-456789abcdef");
+        assert_eq!(binary(b"\x00\xff"), "00ff");
+        assert_eq!(binary(b""), "");
+    }
+
+    #[test]
+    fn paths_descend_into_json_in_text_and_binary_cells() {
+        let path = ["customer".to_owned(), "id".to_owned()];
+        let json = Bytes::from_static(br#"{"customer": {"id": 1, "id": 42}}"#);
+        let text = FieldValue::Cell {
+            text: &json,
+            kind: ColumnKind::Text,
+        }
+        .follow_path(&path)
+        .text()
+        .unwrap()
+        .unwrap();
+        assert_eq!(text.as_str(), "42");
+        assert_eq!(
+            FieldValue::Binary(&json).follow_path(&path).bytes().as_deref(),
+            Some(&b"42"[..])
+        );
+        let scalar = Bytes::from_static(b"5");
+        assert_eq!(
+            FieldValue::Cell {
+                text: &scalar,
+                kind: ColumnKind::Json
+            }
+            .follow_path(&path),
+            FieldValue::Missing
+        );
+        assert_eq!(FieldValue::Null.follow_path(&path), FieldValue::Missing);
+    }
+}

@@ -1,0 +1,248 @@
+//! The filter processor, which drops and counts the changes that do not meet its conditions.
+//!
+//! - A condition names a field in the same way as a sink's template. A bare name is a column of the new row, or of the
+//!   old row for a DELETE. Other forms are `before.column`, `after.column`, `op` and `source.table`. In a message, a
+//!   name is a member of the JSON object.
+//! - A field is compared as text. If the pipeline file gives an integer, the comparison is numeric, so `100` equals
+//!   `100.00`.
+//! - A missing or null field passes `exists: false`, `ne` and `not_in`, and fails every other test.
+//! - A condition counts as true if the log lacks the value, so that no wanted change is lost. Examples are a value that
+//!   an UPDATE left unchanged, and a column outside the replica identity or row image. A condition is also true if the
+//!   field cannot be converted to text.
+//! - A column that a table does not have counts as missing in every row. This is logged once, unless the test is
+//!   `exists: false`.
+//! - Outbox events always pass, unless the pipeline file applies the filter to them too.
+
+mod number;
+
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+use tailpost_base::config::pipeline::{self, Comparison, FieldTest, FilterLiteral, KeptTables, MatchMode};
+use tailpost_base::config::syntax::pattern::OutboxPattern;
+use tailpost_base::model::event::{ChangeEvent, Operation, SelectedAs};
+use tailpost_base::model::skip::SkipReason;
+
+use super::field::lookup::{ChangeFieldRef, FieldLookup, FieldLookupResult};
+use super::field::{FieldRegistry, FieldText, FieldValue};
+use super::inspected_change::InspectedChange;
+use super::unknown_columns::{UnknownColumn, UnknownColumns};
+use super::{ProcessError, ProcessEvent, ProcessOutcome, StepOutcome};
+
+/// A processor of type `filter`.
+#[derive(Debug)]
+pub(super) struct FilterProcessor {
+    pub(super) id: Arc<str>,
+    /// The number of events that were dropped since the last `take_count`.
+    taken: u64,
+    source_id: String,
+    tables: Vec<OutboxPattern>,
+    outboxes: bool,
+    kept_tables: KeptTables,
+    operations: Option<Vec<Operation>>,
+    names: FieldRegistry,
+    conditions: Vec<CompiledCondition>,
+    match_mode: MatchMode,
+    unknown: UnknownColumns,
+    /// Whether the last event was dropped, and its table lacks a column that a condition needs.
+    pub(super) has_dropped_unseen: bool,
+}
+
+#[derive(Debug)]
+struct CompiledCondition {
+    place: ChangeFieldRef,
+    /// The field's name as written in the pipeline file.
+    name: String,
+    test: FieldTest,
+}
+
+impl FilterProcessor {
+    pub(super) fn new(config: &pipeline::FilterConfig, source_id: &str) -> Self {
+        let mut names = FieldRegistry::default();
+        let conditions = config.conditions.iter().map(|condition| CompiledCondition {
+            place: ChangeFieldRef::new(&condition.field, &mut names),
+            name: condition.field.join("."),
+            test: condition.test.clone(),
+        });
+        Self {
+            id: Arc::from(config.id.as_str()),
+            taken: 0,
+            source_id: source_id.to_owned(),
+            tables: config.tables.clone(),
+            outboxes: config.outboxes,
+            kept_tables: config.kept_tables.clone(),
+            operations: config.operations.clone(),
+            conditions: conditions.collect(),
+            names,
+            match_mode: config.demand,
+            unknown: UnknownColumns::default(),
+            has_dropped_unseen: false,
+        }
+    }
+
+    /// The columns that were found missing from their tables since the last call.
+    pub(super) fn take_unknown_columns(&mut self) -> Vec<UnknownColumn> {
+        self.unknown.take_unreported()
+    }
+
+    /// The names of the message members and columns that this filter reads.
+    pub(super) fn field_names(&self) -> &[String] {
+        self.names.names()
+    }
+
+    pub(super) fn take_dropped_count(&mut self) -> u64 {
+        std::mem::take(&mut self.taken)
+    }
+
+    /// The change that the filter must test; `None` if the filter does not apply to this event.
+    fn change_if_filter_applies<'a>(&self, event: &'a ChangeEvent) -> Option<InspectedChange<'a>> {
+        let subject = InspectedChange::from_event(event)?;
+        if event.selection == SelectedAs::Outbox && !self.outboxes {
+            return None;
+        }
+        (self.tables.is_empty() || subject.table_or_prefix_matches_any(&self.tables)).then_some(subject)
+    }
+
+    pub(super) fn applies_to(&self, event: &ChangeEvent) -> bool {
+        self.change_if_filter_applies(event).is_some()
+    }
+
+    pub(super) fn keeps_event(&mut self, event: &ChangeEvent) -> bool {
+        let Some(subject) = self.change_if_filter_applies(event) else {
+            return true;
+        };
+        let KeptTables { include, exclude } = &self.kept_tables;
+        let is_kept = (include.is_empty() || subject.table_or_prefix_matches_any(include))
+            && !subject.table_or_prefix_matches_any(exclude);
+        let operation = subject.operation();
+        let is_asked_for = |operations: &Vec<Operation>| operations.contains(&operation);
+        is_kept && self.operations.as_ref().is_none_or(is_asked_for) && self.meets_conditions(subject)
+    }
+
+    fn outbox_lacks_filtered_column(&self, event: &ChangeEvent) -> bool {
+        let Some((table, _)) = event
+            .change
+            .inserted_row()
+            .filter(|_| event.selection == SelectedAs::Outbox)
+        else {
+            return false;
+        };
+        let needed = self.conditions.iter().filter(|it| !passes_for_missing_field(&it.test));
+        self.names.has_resolved_columns_of(table)
+            && needed
+                .filter_map(|it| it.place.column_slot())
+                .any(|slot| self.names.column_index(slot).is_none())
+    }
+
+    fn meets_conditions(&mut self, subject: InspectedChange<'_>) -> bool {
+        if self.conditions.is_empty() {
+            return true;
+        }
+        let places = match subject {
+            InspectedChange::Row(row) => {
+                if self.names.resolve_columns_if_new_table(&row.table) {
+                    // A missing column deserves a warning if its condition would drop every row of the table. Otherwise
+                    // it deserves a warning only if the filter names this table.
+                    let is_of_table = !self.tables.is_empty();
+                    let asked = self.conditions.iter().filter(|it| !is_absence_test(&it.test));
+                    let asked = asked.filter_map(|it| {
+                        let is_meant = is_of_table || !passes_for_missing_field(&it.test);
+                        Some((it.place.column_slot()?, it.name.as_str(), is_meant))
+                    });
+                    self.unknown.note_missing_columns(&self.names, &row.table, asked);
+                }
+                FieldLookup::for_row(&self.names, &self.source_id, row)
+            }
+            InspectedChange::Message(message) => FieldLookup::for_message(&self.names, &self.source_id, message),
+        };
+        let mut conditions = self.conditions.iter();
+        let holds = |condition: &CompiledCondition| {
+            evaluate_field_test(&condition.test, places.find(&condition.place)) != Some(false)
+        };
+        match self.match_mode {
+            MatchMode::All => conditions.all(holds),
+            MatchMode::Any => conditions.any(holds),
+        }
+    }
+}
+
+impl ProcessEvent for FilterProcessor {
+    /// Drops the events that fail the filter, and passes all other events on.
+    fn process(&mut self, event: ChangeEvent) -> Result<StepOutcome, ProcessError> {
+        if self.keeps_event(&event) {
+            return Ok(StepOutcome::Pass(event));
+        }
+        self.taken += 1;
+        self.has_dropped_unseen = self.outbox_lacks_filtered_column(&event);
+        Ok(StepOutcome::Done(ProcessOutcome::Skip(SkipReason::Filtered)))
+    }
+}
+
+/// Whether the test passes for a missing field, so that a missing column causes no rows to be dropped.
+fn passes_for_missing_field(test: &FieldTest) -> bool {
+    evaluate_field_test(test, FieldLookupResult::Field(FieldValue::Missing)) == Some(true)
+}
+
+/// Whether the test is `exists: false`. With this test, a table that lacks the column is not a mistake.
+fn is_absence_test(test: &FieldTest) -> bool {
+    matches!(test, FieldTest::Exists(false))
+}
+
+/// Applies a test to a field. Returns `None` if the log lacks the value or the value cannot be converted to text.
+fn evaluate_field_test(test: &FieldTest, found: FieldLookupResult<'_>) -> Option<bool> {
+    let field = match found {
+        FieldLookupResult::Constant(text) => return Some(text_passes_test(test, Some(FieldText::Plain(text)), true)),
+        FieldLookupResult::NotLogged => return None,
+        FieldLookupResult::Field(field) => field,
+    };
+    let exists = !matches!(field, FieldValue::Missing | FieldValue::Null);
+    match test {
+        // Test existence without the field's text: a JSON object exists but has no text.
+        FieldTest::Exists(wanted) => Some(exists == *wanted),
+        test => Some(text_passes_test(test, field.text().ok()?, exists)),
+    }
+}
+
+fn text_passes_test(test: &FieldTest, text: Option<FieldText<'_>>, exists: bool) -> bool {
+    let is_one_of = |literals: &[FilterLiteral]| {
+        let text = text.as_ref().map(FieldText::as_str);
+        literals
+            .iter()
+            .any(|literal| text.is_some_and(|text| equals_literal(text, literal)))
+    };
+    match test {
+        FieldTest::OneOf(literals) => is_one_of(literals),
+        FieldTest::NoneOf { of, or_missing } => !is_one_of(of) && (exists || *or_missing),
+        FieldTest::Exists(wanted) => exists == *wanted,
+        FieldTest::Matches(regex) => text.is_some_and(|text| regex.is_match(text.as_str())),
+        FieldTest::Compares(comparison, literal) => {
+            let order = text.and_then(|text| compare_with_literal(text.as_str(), literal));
+            order.is_some_and(|order| match comparison {
+                Comparison::Less => order.is_lt(),
+                Comparison::LessOrEqual => order.is_le(),
+                Comparison::Greater => order.is_gt(),
+                Comparison::GreaterOrEqual => order.is_ge(),
+            })
+        }
+    }
+}
+
+fn equals_literal(text: &str, literal: &FilterLiteral) -> bool {
+    match literal {
+        FilterLiteral::Text(wanted) => text == wanted,
+        FilterLiteral::Integer(number) => number::compare(text, *number) == Some(Ordering::Equal),
+        FilterLiteral::Boolean(flag) => text == if *flag { "true" } else { "false" },
+    }
+}
+
+/// Compares a field's text with a value from the pipeline file; `None` if the two cannot be ordered.
+fn compare_with_literal(text: &str, literal: &FilterLiteral) -> Option<Ordering> {
+    match literal {
+        FilterLiteral::Text(bound) => Some(text.cmp(bound)),
+        FilterLiteral::Integer(bound) => number::compare(text, *bound),
+        FilterLiteral::Boolean(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,106 @@
+//! Writes dead letters to an SQLite file or a shared store.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tailpost_base::config::{DeadLetterFile, DeadLetterStorage, Pipeline, SharedStorage};
+use tailpost_base::model::dead_letter::DeadLetter;
+use tailpost_base::model::delivery::DeliveryError;
+use tailpost_base::model::report::error_text::error_chain;
+use tailpost_io::stores::dead_letters::{DeadLetterStore, DeadLetterStoreError, SharedDeadLetters, StoredDeadLetter};
+use tailpost_io::stores::shared::DedicatedRuntime;
+
+use super::writer_thread::BlockingWriter;
+
+/// An older connection is replaced, because a firewall may have dropped it in silence.
+const LONGEST_IDLE: Duration = Duration::from_secs(30);
+
+/// The settings of a store for dead letters that is not the sink's own target.
+#[derive(Debug, Clone)]
+pub(super) enum DeadLetterStoreSettings {
+    File {
+        file: DeadLetterFile,
+        pipeline: String,
+    },
+    Shared {
+        place: Arc<SharedStorage>,
+        pipeline: String,
+    },
+}
+
+impl DeadLetterStoreSettings {
+    pub(super) fn new(pipeline: &Pipeline, state_dir: &Path) -> Option<Self> {
+        match &pipeline.dead_letter.as_ref()?.place {
+            DeadLetterStorage::File(file) => Some(Self::File {
+                file: file.resolve_against_folder(state_dir),
+                pipeline: pipeline.name.clone(),
+            }),
+            DeadLetterStorage::Shared(place) => Some(Self::Shared {
+                place: Arc::clone(place),
+                pipeline: pipeline.name.clone(),
+            }),
+            DeadLetterStorage::Topic(_) => None,
+        }
+    }
+
+    pub(super) fn open(&self) -> Result<DeadLetterWriter, DeadLetterStoreError> {
+        Ok(match self.clone() {
+            Self::File { file, pipeline } => DeadLetterWriter::File(Box::new(DeadLetterStore::open(&file, &pipeline)?)),
+            Self::Shared { place, pipeline } => DeadLetterWriter::Shared {
+                place,
+                pipeline,
+                connection: None,
+            },
+        })
+    }
+}
+
+pub(super) enum DeadLetterWriter {
+    File(Box<DeadLetterStore>),
+    Shared {
+        place: Arc<SharedStorage>,
+        pipeline: String,
+        /// `None` unless the last write has succeeded.
+        connection: Option<Box<StoreConnection>>,
+    },
+}
+
+pub(super) struct StoreConnection {
+    store: SharedDeadLetters,
+    runtime: DedicatedRuntime,
+    used_at: Instant,
+}
+
+impl BlockingWriter<DeadLetter> for DeadLetterWriter {
+    fn write(&mut self, dead_letters: &[DeadLetter]) -> Result<(), DeliveryError> {
+        let letters: Vec<StoredDeadLetter> = dead_letters.iter().map(StoredDeadLetter::from).collect();
+        match self {
+            Self::File(store) => store.insert(&letters).map_err(|error| {
+                if error.is_transient() {
+                    DeliveryError::unavailable(error_chain(&error))
+                } else {
+                    DeliveryError::fatal(error_chain(&error))
+                }
+            }),
+            Self::Shared {
+                place,
+                pipeline,
+                connection,
+            } => {
+                let (mut store, mut runtime) =
+                    match connection.take().filter(|kept| kept.used_at.elapsed() < LONGEST_IDLE) {
+                        Some(kept) => (kept.store, kept.runtime),
+                        None => (SharedDeadLetters::new(place, pipeline), DedicatedRuntime::default()),
+                    };
+                runtime.block_on(store.insert(letters))?;
+                *connection = Some(Box::new(StoreConnection {
+                    store,
+                    runtime,
+                    used_at: Instant::now(),
+                }));
+                Ok(())
+            }
+        }
+    }
+}

@@ -1,0 +1,591 @@
+//! Takes events from the ordering queues, sends several requests concurrently, and retries failed requests.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use tailpost_base::config::RetryConfig;
+use tailpost_base::config::syntax::quantity::format_duration;
+use tailpost_base::model::acks::{Acks, RefusalReport, Seq};
+use tailpost_base::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
+use tailpost_base::model::report::diagnosis::Diagnosis;
+use tailpost_base::model::report::error_text::one_line_excerpt;
+use tailpost_base::model::time::timer::sleep_until_or_forever;
+use tailpost_base::status::{PipelineStatus, RequiredAccess};
+use tailpost_io::clients::backoff::retry_delay;
+use tailpost_io::clients::tls;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+
+use super::busy_key::BusyKeyDetector;
+use super::dropped_duplicates::DroppedDuplicates;
+use super::missing_topics::MissingTopics;
+use super::ordering_queues::{DeliveryJob, OrderingQueues, QueuedRecord, RecordsPerKey};
+use super::pause::TargetPause;
+use super::requeue::requeue_later_records_of_key;
+use super::retried::{RetriedJob, RetriedJobs};
+use super::verdict::{AttemptFailure, AttemptVerdicts, DeliveryVerdict};
+use super::{ConcurrencyLimit, EngineSettings, TargetClient, retry_limits};
+
+/// If attempts are unlimited, a failing batch is split into single events after this many attempts.
+const BATCH_ATTEMPTS: u32 = 5;
+
+/// A message to the dispatcher task.
+#[derive(Debug)]
+pub(super) enum DispatchCommand {
+    Item(QueuedRecord),
+    /// The refused record with this sequence number has been stored as a dead letter or skipped.
+    Released(Seq),
+    /// An operator gave this record up.
+    Withdrawn(Seq),
+}
+
+/// A refused request, and its events that are not settled yet.
+#[derive(Debug)]
+struct RefusedJob {
+    job: DeliveryJob,
+    open: Vec<Seq>,
+}
+
+/// The task that sends and retries a sink's requests.
+pub(super) struct Dispatcher<C> {
+    target: Arc<C>,
+    queues: OrderingQueues,
+    per_key: RecordsPerKey,
+    retry: RetryConfig,
+    concurrency: ConcurrencyLimit,
+    acks: Acks,
+    status: Arc<PipelineStatus>,
+    under_way: JoinSet<(DeliveryJob, AttemptVerdicts, Duration)>,
+    /// Jobs that wait for a retry, by due time. The number in the key separates jobs with the same time.
+    waiting: BTreeMap<(Instant, u64), DeliveryJob>,
+    number: u64,
+    /// Refused jobs keep their ordering queues blocked until settled. If such an event is delivered again, no later
+    /// event with its key may have overtaken it.
+    refused: Vec<RefusedJob>,
+    /// Records that an operator gave up. Each is refused only when its turn comes, to keep the order of its key.
+    withdrawn: BTreeSet<Seq>,
+    retried: RetriedJobs,
+    pause: TargetPause,
+    dropped: DroppedDuplicates,
+    busy_key: BusyKeyDetector,
+    missing: MissingTopics,
+}
+
+/// The dispatcher must stop, because the sink was dropped or a fatal error was reported.
+struct DispatchEnd;
+
+impl<C: TargetClient> Dispatcher<C> {
+    pub(super) fn new(client: C, settings: EngineSettings, acks: Acks, status: Arc<PipelineStatus>) -> Self {
+        Self {
+            target: Arc::new(client),
+            queues: OrderingQueues::new(settings.limits),
+            per_key: settings.limits.per_key,
+            retry: settings.retry,
+            concurrency: settings.concurrency,
+            acks,
+            status,
+            under_way: JoinSet::new(),
+            waiting: BTreeMap::new(),
+            number: 0,
+            refused: Vec::new(),
+            withdrawn: BTreeSet::new(),
+            retried: RetriedJobs::default(),
+            pause: TargetPause::default(),
+            dropped: DroppedDuplicates::default(),
+            busy_key: BusyKeyDetector::default(),
+            missing: MissingTopics::default(),
+        }
+    }
+
+    /// Runs until the sink is dropped or the target denies access.
+    pub(super) async fn run(mut self, mut given: mpsc::UnboundedReceiver<DispatchCommand>) {
+        match timeout(self.retry.attempt_timeout, Box::pin(self.target.connect())).await {
+            Ok(Err(error))
+                if error.kind == DeliveryErrorKind::Refused
+                    && !self.status.would_wait_for_access(RequiredAccess::SinkLogin) =>
+            {
+                return self.acks.report_sink_broken(error);
+            }
+            Ok(Err(error)) => tracing::warn!(%error, "the sink is not connected; it tries again with the first event"),
+            // After a timeout, the first attempt tells what is wrong.
+            Err(_) => {}
+            Ok(Ok(())) => self.status.record_access_success(RequiredAccess::SinkLogin),
+        }
+        while self.run_dispatch_iteration(&mut given).await.is_ok() {}
+    }
+
+    async fn run_dispatch_iteration(
+        &mut self,
+        given: &mut mpsc::UnboundedReceiver<DispatchCommand>,
+    ) -> Result<(), DispatchEnd> {
+        // Take all queued messages before a request starts, so that the events that are ready can share it.
+        while let Ok(next) = given.try_recv() {
+            self.execute_command(next);
+        }
+        let held_until = self.pause.ends_at(Instant::now());
+        match held_until {
+            None => self.start_requests(),
+            Some(end) => self.fail_expired_jobs_during_pause(end),
+        }
+        // At the concurrency limit, set no retry timer: a due job must wait for a running request to end.
+        let has_room = self.under_way.len() < self.concurrency.limit || held_until.is_some();
+        let first = self.waiting.first_key_value().filter(|_| has_room);
+        let first = first.map(|((at, _), _)| *at);
+        let next = match (held_until, self.retry.give_up_after) {
+            (Some(end), Some(_)) => Some(first.map_or(end, |at| at.min(end))),
+            _ => held_until.or(first),
+        };
+        let could_send_more = has_room && held_until.is_none() && self.retried.status_summary().is_none();
+        self.busy_key
+            .report_busy_key_if_due(&self.queues, could_send_more, &self.status);
+        let next = next.into_iter().chain(self.busy_key.next_look).min();
+        tokio::select! {
+            first = given.recv() => self.execute_command(first.ok_or(DispatchEnd)?),
+            Some(ended) = self.under_way.join_next() => match ended {
+                Ok((job, verdicts, took)) => {
+                    self.adapt_concurrency(&verdicts, took);
+                    self.settle_or_retry_job(job, verdicts)?;
+                }
+                Err(error) => {
+                    let (kind, text) = (DeliveryErrorKind::Unavailable, format!("the task of a delivery attempt failed: {error}"));
+                    self.acks.report_sink_broken(DeliveryError::new(kind, text));
+                    return Err(DispatchEnd);
+                }
+            },
+            () = sleep_until_or_forever(next) => {}
+        }
+        Ok(())
+    }
+
+    fn execute_command(&mut self, given: DispatchCommand) {
+        let seq = match given {
+            DispatchCommand::Item(mut item) => {
+                item.bytes = self.target.record_size_in_request(&item.record);
+                return self.queues.push(item);
+            }
+            DispatchCommand::Withdrawn(seq) => return self.cancel_record(seq),
+            DispatchCommand::Released(seq) => seq,
+        };
+        let Some(index) = self.refused.iter().position(|refused| refused.open.contains(&seq)) else {
+            return;
+        };
+        let open = &mut self.refused[index].open;
+        open.retain(|other| *other != seq);
+        if open.is_empty() {
+            self.queues.finish_job(self.refused.swap_remove(index).job);
+        }
+    }
+
+    fn cancel_record(&mut self, seq: Seq) {
+        self.withdrawn.insert(seq);
+        let waits = self.waiting.iter().find(|(_, job)| self.is_job_cancelled(job));
+        if let Some(job) = waits.map(|(key, _)| *key).and_then(|key| self.waiting.remove(&key)) {
+            self.fail_cancelled_job(job);
+        }
+    }
+
+    fn is_job_cancelled(&self, job: &DeliveryJob) -> bool {
+        !self.withdrawn.is_empty() && job.items.iter().any(|item| self.withdrawn.contains(&item.seq))
+    }
+
+    fn fail_cancelled_job(&mut self, job: DeliveryJob) {
+        self.fail_job_permanently(job, &DeliveryError::given_up().text, RecordFault::GivenUp);
+    }
+
+    /// Starts requests up to the concurrency limit.
+    fn start_requests(&mut self) {
+        while self.under_way.len() < self.concurrency.limit {
+            let now = Instant::now();
+            // After a pause, send a new job first. Otherwise an event that always gets a 503 could block all other
+            // events.
+            let first = self.pause.clear_if_ended(now).then(|| self.take_next_batch()).flatten();
+            let due = self.waiting.first_entry().filter(|entry| entry.key().0 <= now);
+            let job = first
+                .or_else(|| due.map(|entry| entry.remove()))
+                .or_else(|| self.take_next_batch());
+            let Some(mut job) = job else { return };
+            if self.is_job_cancelled(&job) {
+                self.fail_cancelled_job(job);
+                continue;
+            }
+            // Only a job that has already failed can expire here, so a job that only waited in the queue gets one
+            // attempt.
+            if job.trouble.is_some() && self.is_expired(&job, now) {
+                self.fail_expired_job(job);
+                continue;
+            }
+            job.attempts += 1;
+            let attempt = attempt_with_timeout(Arc::clone(&self.target), job, self.retry.attempt_timeout);
+            self.under_way.spawn(attempt);
+        }
+    }
+
+    fn take_next_batch(&mut self) -> Option<DeliveryJob> {
+        let target = &self.target;
+        self.queues
+            .take_mixed_or_single_key_batch(self.concurrency.limit, &|records| target.max_ordered_batch_len(records))
+    }
+
+    /// Gives up expired and withdrawn events during a pause. They get no further attempt, because nothing is sent
+    /// during a pause.
+    fn fail_expired_jobs_during_pause(&mut self, pause_end: Instant) {
+        if self.retry.give_up_after.is_none() && self.withdrawn.is_empty() {
+            return;
+        }
+        let now = Instant::now().min(pause_end - Duration::from_nanos(1));
+        loop {
+            let due = self.waiting.first_entry().filter(|entry| entry.key().0 <= now);
+            let Some(job) = due
+                .map(|entry| entry.remove())
+                .or_else(|| self.queues.take_mixed_batch())
+            else {
+                return;
+            };
+            if self.is_job_cancelled(&job) {
+                self.fail_cancelled_job(job);
+            } else if self.is_expired(&job, now) {
+                self.fail_expired_job(job);
+            } else {
+                self.schedule_job_retry(pause_end, job);
+            }
+        }
+    }
+
+    fn is_expired(&self, job: &DeliveryJob, now: Instant) -> bool {
+        retry_limits::retry_deadline(&self.retry, job).is_some_and(|deadline| deadline <= now)
+    }
+
+    fn fail_expired_job(&mut self, job: DeliveryJob) {
+        let limit = format_duration(self.retry.give_up_after.unwrap_or_default());
+        let why = format!("the target did not accept it within {limit} (`retry.give_up_after`)");
+        self.fail_job_permanently(job, &why, RecordFault::Expired);
+    }
+
+    /// Refuses the job's event, and adds the last error to the reason. A batch is split into single events instead.
+    fn fail_job_permanently(&mut self, mut job: DeliveryJob, why: &str, fault: RecordFault) {
+        let why = match &job.trouble {
+            Some(trouble) => format!("{why}; last error: {}", trouble.why),
+            None => why.to_owned(),
+        };
+        self.clear_retry_status(&mut job);
+        match job.items.len() {
+            1 => self.report_job_refused(job, why, String::new(), fault),
+            _ => self.queues.requeue_records_individually(job),
+        }
+    }
+
+    /// Schedules the job for `moment`, or for its deadline if that is earlier.
+    fn schedule_job_retry(&mut self, moment: Instant, job: DeliveryJob) {
+        let moment = retry_limits::retry_deadline(&self.retry, &job).map_or(moment, |deadline| deadline.min(moment));
+        self.number += 1;
+        self.waiting.insert((moment, self.number), job);
+    }
+
+    fn adapt_concurrency(&mut self, verdicts: &AttemptVerdicts, took: Duration) {
+        if matches!(verdicts, AttemptVerdicts::All(DeliveryVerdict::Later { .. }))
+            || took > self.retry.attempt_timeout / 10
+        {
+            self.concurrency.record_slow_or_failed_attempt(Instant::now());
+        } else {
+            self.concurrency
+                .record_fast_response(self.under_way.len() + 1, Instant::now());
+        }
+    }
+
+    fn settle_or_retry_job(&mut self, mut job: DeliveryJob, verdicts: AttemptVerdicts) -> Result<(), DispatchEnd> {
+        let has_followers = self.per_key != RecordsPerKey::Unlimited && job.has_duplicate_keys();
+        match verdicts {
+            AttemptVerdicts::All(verdict) => {
+                if has_followers
+                    && matches!(
+                        verdict,
+                        DeliveryVerdict::Later { .. } | DeliveryVerdict::Forbidden { .. }
+                    )
+                {
+                    let verdicts = vec![verdict.clone(); job.items.len()];
+                    requeue_later_records_of_key(&mut self.queues, &mut job, verdicts);
+                }
+                self.settle_or_retry_whole_job(job, verdict)
+            }
+            AttemptVerdicts::Each(mut verdicts) => {
+                assert_eq!(verdicts.len(), job.items.len(), "a verdict for each record");
+                if has_followers {
+                    verdicts = requeue_later_records_of_key(&mut self.queues, &mut job, verdicts);
+                }
+                self.settle_or_retry_each_record(job, verdicts)
+            }
+        }
+    }
+
+    /// Settles a job whose records have verdicts of their own.
+    fn settle_or_retry_each_record(
+        &mut self,
+        mut job: DeliveryJob,
+        verdicts: Vec<DeliveryVerdict>,
+    ) -> Result<(), DispatchEnd> {
+        if let Some(first) = verdicts.first()
+            && (first.allows_retry_as_batch() || verdicts.len() == 1)
+            && verdicts.iter().all(|verdict| verdict == first)
+        {
+            return self.settle_or_retry_whole_job(job, first.clone());
+        }
+        // Keep the old failure in the status until the parts have added theirs, so that it is not logged again.
+        let mut whole = DeliveryJob {
+            trouble: job.trouble.take(),
+            ..DeliveryJob::default()
+        };
+        for (verdict, part) in
+            self.queues
+                .split_job_by_record_label(job, verdicts, DeliveryVerdict::allows_retry_as_batch)
+        {
+            self.settle_or_retry_whole_job(part, verdict)?;
+        }
+        self.clear_retry_status(&mut whole);
+        Ok(())
+    }
+
+    fn settle_or_retry_whole_job(&mut self, mut job: DeliveryJob, verdict: DeliveryVerdict) -> Result<(), DispatchEnd> {
+        if !verdict.is_delivered() {
+            self.status
+                .update_totals(|totals| totals.failed += job.items.len() as u64);
+        }
+        let verdict = match verdict {
+            DeliveryVerdict::Forbidden { why, access } if self.status.would_wait_for_access(access) => {
+                DeliveryVerdict::retry_later(AttemptFailure::Denied, why)
+            }
+            DeliveryVerdict::Later {
+                why,
+                how: AttemptFailure::Unreached | AttemptFailure::Cut,
+                ..
+            } if tls::mentions_certificate_refusal(&why) => {
+                DeliveryVerdict::retry_later(AttemptFailure::Certificate, Diagnosis::from_message(why).cause)
+            }
+            verdict => verdict,
+        };
+        if let DeliveryVerdict::Later { why, said, after, how } = verdict {
+            self.retry_or_give_up(job, why, said, after, how);
+            return Ok(());
+        }
+        self.clear_retry_status(&mut job);
+        match verdict {
+            DeliveryVerdict::Later { .. } => {}
+            DeliveryVerdict::Accepted | DeliveryVerdict::Repeat => {
+                if verdict == DeliveryVerdict::Repeat {
+                    self.dropped
+                        .report_job_dropped_as_duplicate(&job, &self.status, &self.acks);
+                }
+                self.pause.reset_backoff();
+                self.missing.forget_topics_of(&job);
+                self.status.record_access_success(RequiredAccess::SinkWrite);
+                for item in &job.items {
+                    self.withdrawn.remove(&item.seq);
+                }
+                self.acks
+                    .report_acked_out_of_order(job.items.iter().map(|item| item.seq));
+                self.queues.finish_job(job);
+            }
+            DeliveryVerdict::Refused { .. } if job.items.len() > 1 => self.queues.requeue_in_smaller_batches(job),
+            DeliveryVerdict::Refused { why, said, fault } => self.report_job_refused(job, why, said, fault),
+            DeliveryVerdict::Suspect | DeliveryVerdict::Postponed { .. } => self.queues.requeue_in_smaller_batches(job),
+            DeliveryVerdict::Fatal { why } => {
+                self.acks.report_sink_broken(DeliveryError::fatal(why));
+                return Err(DispatchEnd);
+            }
+            DeliveryVerdict::Forbidden { why, .. } => {
+                self.acks.report_sink_broken(DeliveryError::refused(why));
+                return Err(DispatchEnd);
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the job from the retries that the status shows.
+    fn clear_retry_status(&mut self, job: &mut DeliveryJob) {
+        let Some(trouble) = job.trouble.take() else { return };
+        self.retried.remove(&trouble);
+        self.status.set_sink_retry(self.retried.status_summary());
+        self.status
+            .set_earliest_failed_attempts(self.retried.failed_attempts_of_oldest_jobs());
+    }
+
+    fn retry_or_give_up(
+        &mut self,
+        mut job: DeliveryJob,
+        why: String,
+        said: String,
+        after: Option<Duration>,
+        how: AttemptFailure,
+    ) {
+        self.count_failure(how);
+        if matches!(how, AttemptFailure::Overloaded | AttemptFailure::Denied) {
+            self.pause.begin(Instant::now(), after.unwrap_or_default(), |count| {
+                retry_delay(&self.retry.delays, count)
+            });
+        }
+        let retry = retry_limits::job_retry_settings(&self.retry, &job);
+        let attempts = job.attempts;
+        let most = retry.max_attempts;
+        let is_batch = job.items.len() > 1;
+        job.reached += u32::from(
+            how.counts_toward_max_attempts(C::CAN_FAIL_ON_AN_EVENT)
+                || (is_batch && how.counts_toward_splitting_batch()),
+        );
+        // Limit a batch's attempts even if retries are unlimited, so that one bad event cannot block the others for
+        // ever.
+        let is_enough = most
+            .or(is_batch.then_some(BATCH_ATTEMPTS))
+            .is_some_and(|most| job.reached >= most);
+        // Retry settings from the file or the event keep their meaning.
+        let is_known_missing =
+            how == AttemptFailure::Missing && self.missing.has_all_topics_of(&job) && retry == RetryConfig::default();
+        if is_enough || is_known_missing {
+            if how == AttemptFailure::Missing && !is_batch {
+                self.missing.remember_topics_of(&job);
+            }
+            self.clear_retry_status(&mut job);
+            let why =
+                Diagnosis::from_message(why).append_cause_and_remedy("; ", format!("it was tried {attempts} times"));
+            return if is_batch {
+                self.queues.requeue_records_individually(job);
+            } else {
+                self.report_job_refused(job, why.to_string(), said, how.to_record_fault());
+            };
+        }
+        job.items
+            .iter()
+            .for_each(|item| self.acks.report_failed_attempt(item.seq, attempts, &why));
+        let wait = retry_delay(&retry.delays, attempts).max(after.unwrap_or_default());
+        self.status.record_retry_delay(wait);
+        let events = job.items.len();
+        let wait_ms = wait.as_millis();
+        self.number += 1;
+        let why: Arc<str> = match C::remedy_for_failure(how) {
+            Some(remedy) => Arc::from(
+                Diagnosis::from_message(why)
+                    .append_cause_and_remedy("; ", remedy)
+                    .to_string(),
+            ),
+            None => Arc::from(why),
+        };
+        let first = job.items.iter().min_by_key(|item| item.seq);
+        let trouble = RetriedJob {
+            is_denied: Reverse(matches!(how, AttemptFailure::Denied | AttemptFailure::Certificate)),
+            attempts: Reverse(attempts),
+            at: SystemTime::now() + wait,
+            number: self.number,
+            keys: job.key_count(),
+            is_reached: how != AttemptFailure::Unreached,
+            why: Arc::clone(&why),
+            first: first.map_or(Seq(0), |item| item.seq),
+            key: first
+                .and_then(|item| item.record.unencoded_key())
+                .map(|key| one_line_excerpt(key)),
+            event_id: first.and_then(|item| Some(one_line_excerpt(item.record.about.as_ref()?.event_id.as_bytes()))),
+            answer: said,
+        };
+        let is_news = !self.retried.has_job_with_error(&why);
+        if let Some(before) = job.trouble.replace(trouble.clone()) {
+            self.retried.remove(&before);
+        }
+        self.retried.add(trouble);
+        self.status.record_failed_delivery(self.retried.status_summary(), &why);
+        self.status
+            .set_earliest_failed_attempts(self.retried.failed_attempts_of_oldest_jobs());
+        // The level of a log line must be a constant.
+        let error = &*why;
+        let message = "the delivery failed and will be retried";
+        if is_news {
+            tracing::warn!(error, attempts, most, events, wait_ms, "{message}");
+        } else {
+            tracing::debug!(error, attempts, most, events, wait_ms, "{message}");
+        }
+        if self.is_job_cancelled(&job) {
+            self.fail_cancelled_job(job);
+        } else {
+            self.schedule_job_retry(Instant::now() + wait, job);
+        }
+    }
+
+    fn count_failure(&self, how: AttemptFailure) {
+        self.status.update_totals(|totals| {
+            totals.network_errors += u64::from(matches!(
+                how,
+                AttemptFailure::Unreached | AttemptFailure::Cut | AttemptFailure::Certificate
+            ));
+            totals.timeouts += u64::from(how == AttemptFailure::TimedOut);
+        });
+    }
+
+    fn report_job_refused(&mut self, mut job: DeliveryJob, why: String, said: String, fault: RecordFault) {
+        let open = job.items.iter().map(|item| item.seq).collect();
+        for item in std::mem::take(&mut job.items) {
+            self.withdrawn.remove(&item.seq);
+            self.acks.report_refused(RefusalReport {
+                seq: item.seq,
+                record: item.record,
+                error: DeliveryError::new(DeliveryErrorKind::Record(fault), why.clone()),
+                attempts: job.attempts,
+                said: said.clone(),
+            });
+        }
+        self.refused.push(RefusedJob { job, open });
+    }
+}
+
+/// Makes one attempt, and gives it up after `limit`.
+async fn attempt_with_timeout(
+    client: Arc<impl TargetClient>,
+    job: DeliveryJob,
+    limit: Duration,
+) -> (DeliveryJob, AttemptVerdicts, Duration) {
+    let begun = Instant::now();
+    let verdicts = timeout(limit, client.attempt(&job)).await.unwrap_or_else(|_| {
+        let why = format!(
+            "{} did not answer within {limit:?} (`retry.attempt_timeout`); it may have processed the request anyway",
+            client.target_name(&job)
+        );
+        AttemptVerdicts::All(DeliveryVerdict::retry_later(AttemptFailure::TimedOut, why))
+    });
+    (job, verdicts, begun.elapsed())
+}
+
+impl<C> Drop for Dispatcher<C> {
+    fn drop(&mut self) {
+        self.status.set_sink_retry(None);
+        self.status.set_busy_key(None);
+        self.status.set_earliest_failed_attempts(Vec::new());
+        if std::thread::panicking() {
+            let kind = DeliveryErrorKind::Unavailable;
+            let text = "the sink's task failed; this is a bug in tailpost".to_owned();
+            self.acks.report_sink_broken(DeliveryError::new(kind, text));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use super::*;
+    use crate::engine::tests::{Scripted, acks_and_status, settings};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_due_retry_waits_at_the_concurrency_limit_without_busy_looping() {
+        let (acks, status) = acks_and_status();
+        let client = Scripted::new(|_| DeliveryVerdict::Accepted);
+        let settings = EngineSettings {
+            concurrency: ConcurrencyLimit::fixed(1),
+            ..settings()
+        };
+        let mut dispatcher = Dispatcher::new(client, settings, acks, status);
+        dispatcher.under_way.spawn(pending());
+        dispatcher.waiting.insert((Instant::now(), 0), DeliveryJob::default());
+        #[expect(clippy::disallowed_methods, reason = "nothing is sent")]
+        let (_sender, mut given) = mpsc::unbounded_channel();
+        let step = timeout(Duration::from_secs(60), dispatcher.run_dispatch_iteration(&mut given)).await;
+        assert!(step.is_err(), "it came by for nothing");
+    }
+}

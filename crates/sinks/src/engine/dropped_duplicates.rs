@@ -1,0 +1,76 @@
+//! Counts the records that a target dropped as repeats, and warns about those that were not sent before.
+
+use tailpost_base::model::acks::Acks;
+use tailpost_base::model::record::{REPLAYED_AT, Record};
+use tailpost_base::model::report::error_text::one_line_excerpt;
+use tailpost_base::model::report::log_throttle::LogThrottle;
+use tailpost_base::status::PipelineStatus;
+use tokio::time::Instant;
+
+use super::DeliveryJob;
+
+#[derive(Debug, Default)]
+pub(super) struct DroppedDuplicates {
+    warnings: LogThrottle,
+}
+
+impl DroppedDuplicates {
+    /// Notes that the target dropped all records of this job.
+    pub(super) fn report_job_dropped_as_duplicate(&mut self, job: &DeliveryJob, status: &PipelineStatus, acks: &Acks) {
+        status.update_totals(|totals| totals.dropped_repeats += job.items.len() as u64);
+        // A counter can give two events one id, so such a row must stay even if it may have been sent before.
+        let is_counted = |record: &Record| {
+            record
+                .about
+                .as_ref()
+                .is_some_and(|about| about.event_id.parse::<i64>().is_ok())
+        };
+        job.items
+            .iter()
+            .filter(|item| is_counted(&item.record))
+            .for_each(|item| acks.report_dropped_as_duplicate(item.seq));
+        // An earlier attempt may have reached the target although it failed.
+        if job.attempts > 1 {
+            return;
+        }
+        let is_replay = |record: &Record| record.headers.iter().any(|header| &*header.name == REPLAYED_AT);
+        for item in job
+            .items
+            .iter()
+            .filter(|item| !item.may_have_arrived && !is_replay(&item.record))
+        {
+            let record = &item.record;
+            if !status.is_first_delivery(record.timestamp_ms) {
+                if !status.knows_of_earlier_run()
+                    && self
+                        .warnings
+                        .suppressed_count_if_may_log("maybe sent", Instant::now())
+                        .is_some()
+                {
+                    tracing::warn!(
+                        "the target drops events whose ids it has seen. That is harmless if the last run was killed, \
+                         which this state folder does not show; otherwise different events have the same id. Remedy: \
+                         set a new `id_prefix` of the sink, and send them again with `tailpost replay`"
+                    );
+                }
+                continue;
+            }
+            acks.report_dropped_as_duplicate(item.seq);
+            let Some(spared) = self.warnings.suppressed_count_if_may_log("dropped", Instant::now()) else {
+                continue;
+            };
+            tracing::warn!(
+                topic = one_line_excerpt(record.topic.as_bytes()),
+                event_id = record
+                    .about
+                    .as_ref()
+                    .map(|about| one_line_excerpt(about.event_id.as_bytes())),
+                spared = (spared > 0).then_some(spared),
+                "the target dropped an event as a repeat at its first sending, because another message has its id. \
+                 Remedy: if another pipeline uses the same ids, or a restore or TRUNCATE has set their counter back, \
+                 set a new `id_prefix` of the sink; if the application repeats ids, set `columns.event_id` to a unique \
+                 field or to null; then send the event again with `tailpost replay`"
+            );
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! Takes the records out of a job that follow a failed record of their ordering key.
+//!
+//! Only a key's first failed record is retried or refused. Its followers wait in their queue, and use up no attempt.
+
+use std::mem;
+
+use tailpost_base::model::record::OrderingKey;
+
+use super::ordering_queues::{DeliveryJob, OrderingQueues};
+use super::verdict::{AttemptFailure, DeliveryVerdict};
+
+/// Puts the followers and the postponed records back. Returns the verdicts of the records that stay in the job.
+pub(super) fn requeue_later_records_of_key(
+    queues: &mut OrderingQueues,
+    job: &mut DeliveryJob,
+    verdicts: Vec<DeliveryVerdict>,
+) -> Vec<DeliveryVerdict> {
+    if verdicts.iter().all(DeliveryVerdict::is_delivered) {
+        return verdicts;
+    }
+    let mut kept = Vec::new();
+    let mut followers = Vec::new();
+    // The records of one key follow each other in a job.
+    let mut failed_key = OrderingKey::Unordered;
+    let mut is_suspect = false;
+    for (mut item, mut verdict) in mem::take(&mut job.items).into_iter().zip(verdicts) {
+        if !verdict.is_delivered() {
+            let key = item.ordering_key();
+            let is_follower = key == failed_key && key != OrderingKey::Unordered;
+            if !is_follower {
+                (failed_key, is_suspect) = (key, verdict == DeliveryVerdict::Suspect);
+            }
+            if is_suspect {
+                // The search for the record at fault needs all of them.
+                verdict = DeliveryVerdict::Suspect;
+            } else if is_follower || matches!(verdict, DeliveryVerdict::Postponed { .. }) {
+                if !verdict.allows_retry_as_batch() {
+                    item.batch_limit = Some(1);
+                }
+                item.may_have_arrived |= matches!(
+                    verdict,
+                    DeliveryVerdict::Later {
+                        how: AttemptFailure::Cut | AttemptFailure::TimedOut,
+                        ..
+                    } | DeliveryVerdict::Forbidden { .. }
+                );
+                followers.push(item);
+                continue;
+            }
+        }
+        job.items.push(item);
+        kept.push(verdict);
+    }
+    followers.into_iter().rev().for_each(|item| queues.put_back(item));
+    kept
+}

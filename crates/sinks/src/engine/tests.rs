@@ -1,0 +1,167 @@
+//! The engine with a target that answers for each record.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tailpost_base::model::acks::SharedAckState;
+use tailpost_base::model::delivery::{DeliveryErrorKind, RecordFault};
+use tailpost_base::model::record::{EventMetadata, OrderingKey};
+
+use super::*;
+
+/// A target whose verdict depends on the record's topic. It notes the topics of the records that it accepted.
+pub(super) struct Scripted {
+    verdict: Box<dyn Fn(&str) -> DeliveryVerdict + Send + Sync>,
+    accepted: Arc<Mutex<Vec<String>>>,
+}
+
+impl Scripted {
+    pub(super) fn new(verdict: impl Fn(&str) -> DeliveryVerdict + Send + Sync + 'static) -> Self {
+        Self {
+            verdict: Box::new(verdict),
+            accepted: Arc::default(),
+        }
+    }
+}
+
+impl TargetClient for Scripted {
+    async fn attempt(&self, job: &DeliveryJob) -> AttemptVerdicts {
+        let judge = |record: &Record| {
+            let verdict = (self.verdict)(&record.topic);
+            if verdict == DeliveryVerdict::Accepted {
+                self.accepted.lock().unwrap().push(record.topic.to_string());
+            }
+            verdict
+        };
+        AttemptVerdicts::Each(job.records().map(judge).collect())
+    }
+
+    fn target_name(&self, _: &DeliveryJob) -> String {
+        "the target".to_owned()
+    }
+}
+
+pub(super) fn settings() -> EngineSettings {
+    EngineSettings {
+        limits: BatchLimits {
+            events: 10,
+            bytes: u64::MAX,
+            topics: BatchTopics::Any,
+            per_key: RecordsPerKey::AtMost(1),
+        },
+        concurrency: ConcurrencyLimit::fixed(2),
+        retry: RetryConfig::default(),
+    }
+}
+
+pub(super) fn acks_and_status() -> (Acks, Arc<PipelineStatus>) {
+    let acks = Acks(Arc::new(SharedAckState::new(10_000, false)));
+    (
+        acks,
+        PipelineStatus::with_single_sink("p", "k", None, [].into(), [].into()),
+    )
+}
+
+/// In place of a name, this lets a minute pass.
+const PAUSE: &str = "pause";
+
+/// Gives the engine one record for each name, lets an hour pass, and returns the accepted names and the refusals. A
+/// name's first letter is its ordering key, and the part after a `>` is its topic.
+async fn outcome(client: Scripted, names: &[&str]) -> (Vec<String>, Vec<(u64, DeliveryErrorKind, u32)>) {
+    outcome_with_settings(client, settings(), names).await
+}
+
+async fn outcome_with_settings(
+    client: Scripted,
+    settings: EngineSettings,
+    names: &[&str],
+) -> (Vec<String>, Vec<(u64, DeliveryErrorKind, u32)>) {
+    let (acks, status) = acks_and_status();
+    let accepted = Arc::clone(&client.accepted);
+    let mut sink = EngineSink::start(client, settings, acks.clone(), status);
+    for (seq, name) in (0..).zip(names) {
+        if *name == PAUSE {
+            tokio::time::sleep(Duration::from_secs(60)).await;
+            continue;
+        }
+        let about = EventMetadata {
+            event_id: (*name).to_owned(),
+            id_scope: None,
+            event_type: None,
+            aggregate_type: None,
+            aggregate_id: None,
+            ordering: OrderingKey::Key(Bytes::copy_from_slice(&name.as_bytes()[..1])),
+            audited: Vec::new(),
+            retry: Default::default(),
+        };
+        let record = Record {
+            topic: Arc::from(name.rsplit('>').next().unwrap()),
+            partition: None,
+            key: None,
+            value: None,
+            headers: [].into(),
+            timestamp_ms: 0,
+            about: Some(Box::new(about)),
+            encoded_from: None,
+        };
+        sink.send(Seq(seq), OutgoingRecord::Record(record)).unwrap();
+    }
+    // The clock is paused, so this only lets every retry run.
+    tokio::time::sleep(Duration::from_secs(3600)).await;
+    let refused = acks.0.take_refused_records().into_iter();
+    let refused = refused.map(|refused| (refused.seq.0, refused.error.kind, refused.attempts));
+    let accepted = accepted.lock().unwrap().clone();
+    (accepted, refused.collect())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_record_of_a_batch_holds_back_its_own_key_and_the_others_are_sent_once() {
+    for how in [AttemptFailure::Busy, AttemptFailure::Cut, AttemptFailure::TimedOut] {
+        let client = Scripted::new(move |name| match name {
+            "a1" => DeliveryVerdict::retry_later(how, "not now".to_owned()),
+            _ => DeliveryVerdict::Accepted,
+        });
+        let (accepted, refused) = outcome(client, &["a1", "b1", "a2", "b2"]).await;
+        assert_eq!(accepted, ["b1", "b2"], "{how:?}");
+        assert_eq!(refused, [], "a broker's {how:?} is never the event's fault");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_failed_record_of_a_batch_reports_its_own_error_and_attempt_count() {
+    let client = Scripted::new(|name| match name {
+        "a1" => DeliveryVerdict::refused(RecordFault::TooLarge, "too large".to_owned()),
+        "b1" | "c1" => DeliveryVerdict::retry_later(AttemptFailure::Missing, "no queue".to_owned()),
+        _ => DeliveryVerdict::Accepted,
+    });
+    let (accepted, mut refused) = outcome(client, &["a1", "b1", "c1", "d1", "a2"]).await;
+    refused.sort_by_key(|(seq, ..)| *seq);
+    let [large, missing] = [RecordFault::TooLarge, RecordFault::UnknownTopic].map(DeliveryErrorKind::Record);
+    assert_eq!(refused, [(0, large, 1), (1, missing, 5), (2, missing, 5)]);
+    assert_eq!(accepted, ["d1"], "a2 waits until the refusal of a1 is settled");
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_first_failed_record_of_a_key_uses_up_attempts() {
+    let client = Scripted::new(|name| match name {
+        "a2" | "a3" => DeliveryVerdict::retry_later(AttemptFailure::Missing, "no queue".to_owned()),
+        _ => DeliveryVerdict::Accepted,
+    });
+    let mut settings = settings();
+    settings.limits.per_key = RecordsPerKey::AtMost(4);
+    let (accepted, refused) = outcome_with_settings(client, settings, &["a1", "a2", "a3", "a4", "a5"]).await;
+    assert_eq!(accepted, ["a1", "a4"], "only a record of the same request overtakes");
+    assert_eq!(refused, [(1, DeliveryErrorKind::Record(RecordFault::UnknownTopic), 5)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_topic_known_to_be_missing_gets_one_attempt_unless_max_attempts_is_configured() {
+    for (max_attempts, expected) in [(5, [5, 1]), (3, [3, 3])] {
+        let client = Scripted::new(|_| DeliveryVerdict::retry_later(AttemptFailure::Missing, "no queue".to_owned()));
+        let mut settings = settings();
+        settings.retry.max_attempts = Some(max_attempts);
+        let (_, refused) = outcome_with_settings(client, settings, &["a>gone", PAUSE, "b>gone"]).await;
+        assert_eq!(Vec::from_iter(refused.iter().map(|(.., attempts)| *attempts)), expected);
+    }
+}

@@ -1,0 +1,182 @@
+//! A target's client reports these verdicts to the engine after each attempt.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use tailpost_base::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
+use tailpost_base::model::report::error_text::one_line_excerpt;
+use tailpost_base::status::RequiredAccess;
+
+/// The result of one attempt.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum AttemptVerdicts {
+    /// The target answered for the job as a whole.
+    All(DeliveryVerdict),
+    /// One verdict for each record, in the job's order. After a record that was not accepted, the client must not have
+    /// delivered a later record with the same ordering key and topic, unless the user has allowed that.
+    Each(Vec<DeliveryVerdict>),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum DeliveryVerdict {
+    /// The target has the records.
+    Accepted,
+    /// The target has dropped the records, because it already has messages with their ids. They count as accepted.
+    Repeat,
+    /// The records should be retried. If there was no answer, the target may have them anyway.
+    Later {
+        why: String,
+        /// The target's own words, which may contain event data.
+        said: String,
+        /// The delay that the target asked for.
+        after: Option<Duration>,
+        how: AttemptFailure,
+    },
+    /// The target will never accept this request. A batch is sent again in smaller parts, to find the culprit.
+    Refused {
+        why: String,
+        said: String,
+        fault: RecordFault,
+    },
+    /// Some record of the batch made the attempt fail. Send this record again at once, in a smaller batch.
+    Suspect,
+    /// The target did not store this record of a run. It is sent again, and that is no failed attempt. With `alone`, the
+    /// record may be at fault, and an attempt of its own must tell.
+    Postponed { alone: bool },
+    /// The target denies access, whatever the event. The engine waits if this access has worked, and halts otherwise.
+    Forbidden { why: String, access: RequiredAccess },
+    /// The pipeline must halt.
+    Fatal { why: String },
+}
+
+impl DeliveryVerdict {
+    pub(crate) fn retry_later(how: AttemptFailure, why: String) -> Self {
+        Self::Later {
+            why,
+            said: String::new(),
+            after: None,
+            how,
+        }
+    }
+
+    /// The target denies the right to write.
+    pub(crate) fn forbidden(why: String) -> Self {
+        Self::Forbidden {
+            why,
+            access: RequiredAccess::SinkWrite,
+        }
+    }
+
+    /// The connection to `target` broke during the attempt.
+    pub(crate) fn connection_broken(target: &str, error: &dyn Display) -> Self {
+        let why = format!("the connection to {target} broke ({error}); tailpost connects again");
+        Self::retry_later(AttemptFailure::Cut, why)
+    }
+
+    pub(crate) fn refused(fault: RecordFault, why: String) -> Self {
+        Self::Refused {
+            why,
+            said: String::new(),
+            fault,
+        }
+    }
+
+    pub(crate) fn is_delivered(&self) -> bool {
+        matches!(self, Self::Accepted | Self::Repeat)
+    }
+
+    /// The reason; empty for a verdict that has none.
+    pub(crate) fn reason(&self) -> &str {
+        match self {
+            Self::Later { why, .. } | Self::Refused { why, .. } | Self::Forbidden { why, .. } | Self::Fatal { why } => {
+                why
+            }
+            Self::Accepted | Self::Repeat | Self::Suspect | Self::Postponed { .. } => "",
+        }
+    }
+
+    /// Adds the target's own words, which only the dead letter shows.
+    pub(crate) fn with_target_error_text(mut self, words: &str) -> Self {
+        if let Self::Later { said, .. } | Self::Refused { said, .. } = &mut self {
+            *said = one_line_excerpt(words.as_bytes());
+        }
+        self
+    }
+
+    /// Whether records with this verdict may be retried together, because none of them is at fault.
+    pub(super) fn allows_retry_as_batch(&self) -> bool {
+        match self {
+            Self::Accepted | Self::Repeat | Self::Suspect | Self::Forbidden { .. } | Self::Fatal { .. } => true,
+            Self::Later { how, .. } => !matches!(how, AttemptFailure::Answered | AttemptFailure::Missing),
+            Self::Refused { .. } => false,
+            Self::Postponed { alone } => !alone,
+        }
+    }
+}
+
+/// The verdict for a failure to connect.
+impl From<DeliveryError> for DeliveryVerdict {
+    fn from(error: DeliveryError) -> Self {
+        match error.kind {
+            DeliveryErrorKind::Refused => Self::Forbidden {
+                why: error.text,
+                access: RequiredAccess::SinkLogin,
+            },
+            DeliveryErrorKind::Fatal | DeliveryErrorKind::PartlyWritten => Self::Fatal { why: error.text },
+            DeliveryErrorKind::Record(fault) => Self::refused(fault, error.text),
+            DeliveryErrorKind::Unavailable | DeliveryErrorKind::Fenced => {
+                Self::retry_later(AttemptFailure::Unreached, error.text)
+            }
+        }
+    }
+}
+
+/// How an attempt failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AttemptFailure {
+    /// No connection could be made. Nothing was sent, so the event is not the cause.
+    Unreached,
+    /// The target did not answer in time.
+    TimedOut,
+    /// The connection broke before the answer was complete.
+    Cut,
+    /// The target answered with an error that the event may have caused.
+    Answered,
+    /// The target has no stream, queue or topic for the record.
+    Missing,
+    /// A gateway reports that the target behind it is unavailable.
+    Away,
+    /// The target cannot take these records now, for example because their queue is full. It may take others.
+    Busy,
+    /// The target asks for a pause of all requests.
+    Overloaded,
+    /// The target refuses a login or a right that has worked.
+    Denied,
+    /// One side does not accept the other side's certificate.
+    Certificate,
+}
+
+impl AttemptFailure {
+    /// Whether the event may have caused the failure. Only such attempts count towards `retry.max_attempts`.
+    pub(super) fn counts_toward_max_attempts(self, can_fail_on_an_event: bool) -> bool {
+        match self {
+            Self::Answered | Self::Missing => true,
+            Self::TimedOut | Self::Cut => can_fail_on_an_event,
+            Self::Unreached | Self::Away | Self::Busy | Self::Overloaded | Self::Denied | Self::Certificate => false,
+        }
+    }
+
+    /// Whether the attempt counts against a batch. Its size may be the cause, and splitting it loses no event.
+    pub(super) fn counts_toward_splitting_batch(self) -> bool {
+        self.counts_toward_max_attempts(true) || self == Self::Away
+    }
+
+    /// The fault of a record whose last attempt failed in this way.
+    pub(super) fn to_record_fault(self) -> RecordFault {
+        match self {
+            Self::TimedOut => RecordFault::TimedOut,
+            Self::Missing => RecordFault::UnknownTopic,
+            _ => RecordFault::Exhausted,
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! Makes one delivery attempt: builds the HTTP request, sends it and reads the response.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use bytes::Bytes;
+use reqwest::Url;
+use tailpost_base::config::HttpMethod;
+use tailpost_base::model::delivery::RecordFault;
+use tailpost_base::model::record::Record;
+use tailpost_base::model::report::error_text::error_chain;
+use tailpost_io::clients::http::read_body_up_to;
+use tailpost_io::clients::tls;
+
+use super::answer::{StatusCodeRules, turn_409_refusal_into_retry};
+use super::client::TlsReloadingHttpClient;
+use super::request::{HttpRequestFactory, NotBatchable};
+use crate::engine::{
+    AttemptFailure, AttemptVerdicts, DeliveryJob, DeliveryVerdict, REFUSED_CERTIFICATE, SLOW_TARGET, TargetClient,
+};
+
+/// Maximum number of response bytes to read. A longer response closes its connection.
+const MAX_ANSWER: usize = 64 * 1024;
+/// Records with more headers than this are refused. The limit is higher than what servers accept.
+const MAX_HEADERS: usize = 500;
+
+/// The HTTP client and the settings that all requests share.
+#[derive(Debug)]
+pub(super) struct HttpTarget {
+    pub(super) client: TlsReloadingHttpClient,
+    pub(super) method: HttpMethod,
+    pub(super) requests: HttpRequestFactory,
+    pub(super) rules: StatusCodeRules,
+}
+
+fn refused_verdict(why: String) -> DeliveryVerdict {
+    DeliveryVerdict::refused(RecordFault::Refused, why)
+}
+
+impl TargetClient for HttpTarget {
+    const CAN_FAIL_ON_AN_EVENT: bool = true;
+
+    async fn attempt(&self, job: &DeliveryJob) -> AttemptVerdicts {
+        AttemptVerdicts::All(self.deliver_job(job).await)
+    }
+
+    fn target_name(&self, job: &DeliveryJob) -> String {
+        let url = job.records().next().and_then(|record| Url::parse(&record.topic).ok());
+        url.map(|url| url.origin().ascii_serialization()).unwrap_or_default()
+    }
+
+    fn record_size_in_request(&self, record: &Record) -> u64 {
+        record.value.as_ref().map_or(0, |value| value.len() as u64)
+    }
+
+    fn remedy_for_failure(how: AttemptFailure) -> Option<&'static str> {
+        Some(match how {
+            AttemptFailure::Unreached => {
+                "expected a connection. Remedy: start the target, or correct `url` of the sink"
+            }
+            AttemptFailure::Away | AttemptFailure::Busy | AttemptFailure::Overloaded => {
+                "expected a status in `success`: the target is away or overloaded; tailpost waits and retries"
+            }
+            AttemptFailure::TimedOut => SLOW_TARGET,
+            AttemptFailure::Denied => return None,
+            AttemptFailure::Certificate => REFUSED_CERTIFICATE,
+            AttemptFailure::Cut | AttemptFailure::Answered | AttemptFailure::Missing => {
+                "expected a complete answer with a status in `success`. Remedy: check the target; the request is \
+                 retried"
+            }
+        })
+    }
+}
+
+impl HttpTarget {
+    async fn deliver_job(&self, job: &DeliveryJob) -> DeliveryVerdict {
+        let Some(url) = job.items.first().map(|item| &item.record.topic) else {
+            return DeliveryVerdict::Accepted;
+        };
+        let url = match Url::parse(url) {
+            Ok(url) => url,
+            Err(error) => return refused_verdict(format!("the URL for this event is invalid: {error}")),
+        };
+        let host = url.origin().ascii_serialization();
+        let body = match self.requests.build_body(&job.items) {
+            Ok(body) => body,
+            Err(NotBatchable { .. }) => {
+                let why = "the event's value is not JSON, which `batch` requires. Remedy: remove `batch`, or set `body: envelope`";
+                return refused_verdict(why.to_owned());
+            }
+        };
+        if let Some(count) = job
+            .items
+            .iter()
+            .map(|item| item.record.headers.len())
+            .find(|count| *count > MAX_HEADERS)
+        {
+            return refused_verdict(format!(
+                "the record has {count} headers, expected at most {MAX_HEADERS} for one request"
+            ));
+        }
+        match self.send_request(job, url, &host, body).await {
+            Ok(verdict) => verdict,
+            // The request could not be built, for example because its URL is too long.
+            Err(error) if error.is_builder() => refused_verdict(error_chain(&error.without_url())),
+            Err(error) => {
+                let how = match (error.is_connect(), error.is_timeout()) {
+                    _ if tls::is_caused_by_tls_refusal(&error) => AttemptFailure::Certificate,
+                    (true, _) => AttemptFailure::Unreached,
+                    (false, true) => AttemptFailure::TimedOut,
+                    (false, false) => AttemptFailure::Cut,
+                };
+                DeliveryVerdict::retry_later(how, format!("{host}: {}", error_chain(&error.without_url())))
+            }
+        }
+    }
+
+    async fn send_request(
+        &self,
+        job: &DeliveryJob,
+        url: Url,
+        host: &str,
+        body: Bytes,
+    ) -> Result<DeliveryVerdict, reqwest::Error> {
+        let now = SystemTime::now();
+        let seconds = now.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
+        let headers = self.requests.build_headers(&job.items, &body, seconds);
+        // The Idempotency-Key draft specifies a 409 while an earlier request is running. That request may date from
+        // before a restart.
+        let may_still_run = job.is_retry() || headers.contains_key("idempotency-key");
+        let method = match self.method {
+            HttpMethod::Post => reqwest::Method::POST,
+            HttpMethod::Put => reqwest::Method::PUT,
+            HttpMethod::Patch => reqwest::Method::PATCH,
+        };
+        let mut answer = self
+            .client
+            .client_with_current_tls_files()
+            .request(method, url)
+            .headers(headers)
+            .body(body)
+            .send()
+            .await?;
+        // An incomplete response counts as a failure whatever its status, because the target may have failed while
+        // processing.
+        let said = read_body_up_to(&mut answer, MAX_ANSWER).await?.bytes;
+        let status = answer.status().as_u16();
+        let headers = answer.headers();
+        let verdict = self.rules.classify_response(host, status, headers, &said, now);
+        Ok(match (status, may_still_run) {
+            (409, true) => turn_409_refusal_into_retry(verdict, host, headers, now),
+            _ => verdict,
+        })
+    }
+}

@@ -1,0 +1,233 @@
+//! The checks that `tailpost check` runs against a Kafka cluster.
+
+use std::collections::BTreeSet;
+
+use rdkafka::config::RDKafkaLogLevel;
+use rdkafka::error::RDKafkaErrorCode;
+use rdkafka::metadata::Metadata;
+use rdkafka::producer::BaseProducer;
+use tailpost_base::config;
+use tailpost_base::model::record::Record;
+use tailpost_base::model::report::finding::Finding;
+use tailpost_io::clients::kafka::admin::KafkaAdmin;
+use tailpost_io::clients::kafka::metadata::{REQUEST, first_broker_id};
+use tailpost_io::clients::kafka::native::creation::TopicCreationMode;
+use tailpost_io::clients::kafka::remedies::advice_for_rejection;
+use tailpost_io::clients::kafka::replicas::ReplicaShortage;
+use tailpost_io::clients::kafka::settings::{KafkaSettings, SettingsResource, fetch_settings};
+use tailpost_io::clients::kafka::{checkpoint_topic, replicas};
+
+use super::client::{configured_client_property, producer_config, transaction_timeout, wanted_batch_size};
+use super::diagnosis::reachability;
+use super::error::producer_creation_error;
+use super::request_limit;
+use super::size::{RecordSizeChecker, single_record_batch_bytes};
+use super::topics::creation::{create_event_topic, topic_creation_error};
+use super::topics::risks::check_risky_topic_settings;
+
+/// Limits how many further topics are checked for missing replicas. Each costs a request, and a cluster that lost a
+/// broker can have thousands of degraded topics.
+const MOST_OTHER_TOPICS: usize = 20;
+
+/// Checks the brokers and the `topics` of the events, without creating anything. The checkpoint topic is
+/// checked only if this sink `leads`, because only that sink's cluster stores the checkpoint.
+pub(crate) async fn check_kafka_sink(
+    kafka: &config::KafkaConfig,
+    pipeline: &config::Pipeline,
+    topics: BTreeSet<String>,
+    samples: Vec<Record>,
+    leads: bool,
+) -> Vec<Finding> {
+    let subject = format!("Kafka {}", kafka.brokers);
+    let kafka = kafka.clone();
+    let pipeline = pipeline.clone();
+    let looked = tokio::task::spawn_blocking(move || check_cluster(&kafka, &pipeline, topics, &samples, leads)).await;
+    looked
+        .unwrap_or_else(|panic| Err(panic.to_string()))
+        .unwrap_or_else(|text| vec![Finding::bad(subject, text)])
+}
+
+fn check_cluster(
+    kafka: &config::KafkaConfig,
+    pipeline: &config::Pipeline,
+    mut topics: BTreeSet<String>,
+    samples: &[Record],
+    leads: bool,
+) -> Result<Vec<Finding>, String> {
+    let unusable = |error| producer_creation_error(&error, kafka).to_string();
+    let transactional = leads && pipeline.transactional_id().is_some();
+    // librdkafka finds conflicts between settings only when it creates a client. So create a client that has no brokers
+    // to connect to.
+    producer_config(kafka, 1, wanted_batch_size(kafka), transactional)
+        .remove("bootstrap.servers")
+        .set("log_level", "0")
+        .set_log_level(RDKafkaLogLevel::Emerg)
+        .create::<BaseProducer>()
+        .map_err(unusable)?;
+    reachability::fetch_cluster_metadata(kafka, REQUEST).map_err(|error| error.to_string())?;
+    let admin = KafkaAdmin::new(kafka).map_err(unusable)?;
+    // The admin client can only query brokers that it knows from its own metadata request.
+    let metadata = admin.fetch_metadata(None).map_err(|error| error.to_string())?;
+    let broker = first_broker_id(&metadata, admin.brokers()).map_err(|error| error.text)?;
+    let provider = admin.provider().name().map(|name| format!(" ({name})"));
+    let mut findings = vec![Finding::good(
+        format!("Kafka {}", kafka.brokers),
+        format!(
+            "answers; brokers in the cluster: {}{}",
+            metadata.brokers().len(),
+            provider.unwrap_or_default()
+        ),
+    )];
+    findings.extend(super::in_flight_limit_warning(kafka));
+    if leads && let config::CheckpointConfig::Kafka(topic) = &pipeline.checkpoint {
+        if let Err(error) = checkpoint_topic::dry_run_checkpoint_topic_setup(&admin, topic) {
+            findings.push(Finding::bad("checkpoint", error.text));
+        }
+        findings.extend(check_topic_replicas(&admin, &metadata, &topic.name));
+    }
+    if transactional {
+        findings.extend(check_transaction_timeout(&admin, kafka, broker));
+    }
+    let request_limit = request_limit::fetch_request_size_limit(&admin, kafka, broker);
+    topics.extend(
+        pipeline
+            .dead_letter
+            .as_ref()
+            .and_then(|dead_letter| dead_letter.topic().map(str::to_owned)),
+    );
+    let named = Vec::from_iter(topics);
+    for name in &named {
+        let samples = Vec::from_iter(samples.iter().filter(|record| *record.topic == **name));
+        let Some(topic) = metadata.topics().iter().find(|topic| topic.name() == name) else {
+            let defaults = fetch_settings(&admin, SettingsResource::Broker, broker).unwrap_or_default();
+            findings.push(check_missing_topic(&admin, kafka, name, &defaults));
+            findings.extend(check_sample_records(kafka, &samples, &defaults));
+            continue;
+        };
+        let settings = fetch_settings(&admin, SettingsResource::Topic(name), broker).unwrap_or_default();
+        let room = request_limit.map_or(u64::MAX, |limit| {
+            request_limit::max_batch_bytes_in_request(limit, kafka, name)
+        });
+        let limit = settings.numeric_value::<u64>("max.message.bytes");
+        let limit = limit.map(|bytes| format!(", records up to {} bytes", bytes.min(room)));
+        let text = format!("{} partitions{}", topic.partitions().len(), limit.unwrap_or_default());
+        findings.push(Finding::good(format!("topic {name}"), text));
+        findings.extend(check_risky_topic_settings(name, topic.into(), &settings));
+        findings.extend(check_sample_records(kafka, &samples, &settings));
+        findings.extend(check_topic_replicas(&admin, &metadata, name));
+    }
+    if has_dynamic_topics(kafka, pipeline) {
+        findings.extend(check_replicas_of_unlisted_topics(&admin, &metadata, &named));
+    }
+    Ok(findings)
+}
+
+fn check_missing_topic(
+    admin: &KafkaAdmin,
+    kafka: &config::KafkaConfig,
+    name: &str,
+    broker_settings: &KafkaSettings,
+) -> Finding {
+    let subject = format!("topic {name}");
+    let Some(wanted) = kafka.create_topics else {
+        let switches = [
+            broker_settings.text_value("auto.create.topics.enable"),
+            configured_client_property(kafka, &["allow.auto.create.topics"]),
+        ];
+        let remedy = admin.provider().missing_topic_remedy();
+        return if switches.contains(&Some("false")) {
+            Finding::bad(
+                subject,
+                format!("does not exist, and automatic creation is off. Remedy: {remedy}"),
+            )
+        } else {
+            Finding::warning(subject, format!("does not exist. Remedy: {remedy}"))
+        };
+    };
+    match create_event_topic(admin.client.inner(), name, wanted, TopicCreationMode::Trial) {
+        Ok(()) => Finding::good(subject, "does not exist; it is created when the first event comes"),
+        Err(error) => Finding::bad(subject, topic_creation_error(name, &error).text),
+    }
+}
+
+/// Finds a record that its topic would refuse. For a missing topic, `settings` are those of a broker.
+fn check_sample_records(kafka: &config::KafkaConfig, samples: &[&Record], settings: &KafkaSettings) -> Option<Finding> {
+    let subject = format!("topic {}", samples.first()?.topic);
+    if settings.has_cleanup_policy("compact") == Some(true) && samples.iter().any(|record| record.key.is_none()) {
+        let text = "is compacted, and refuses the tried rows that have no key. Remedy: give each event a key, or set \
+                    cleanup.policy=delete";
+        return Some(Finding::bad(subject, text));
+    }
+    let limit: u64 = settings
+        .numeric_value("max.message.bytes")
+        .or_else(|| settings.numeric_value("message.max.bytes"))?;
+    let largest = samples.iter().copied().map(single_record_batch_bytes).max()?;
+    let text = format!(
+        "takes up to {limit} bytes, but a tried row has {largest} before any compression. Remedy: raise \
+         max.message.bytes of the topic, or make the payload smaller"
+    );
+    (largest > limit).then(|| {
+        if RecordSizeChecker::new(kafka).is_compressed() {
+            Finding::warning(subject, text)
+        } else {
+            Finding::bad(subject, text)
+        }
+    })
+}
+
+fn check_topic_replicas(admin: &KafkaAdmin, metadata: &Metadata, topic: &str) -> Option<Finding> {
+    let ReplicaShortage { text, is_certain } = replicas::find_replica_shortage(admin, metadata, |name| name == topic)?;
+    Some(if is_certain {
+        Finding::bad("replicas", text)
+    } else {
+        Finding::warning("replicas", text)
+    })
+}
+
+/// Looks for a lack of in-sync replicas in topics that the pipeline file does not name, but that an event may choose.
+fn check_replicas_of_unlisted_topics(admin: &KafkaAdmin, metadata: &Metadata, named: &[String]) -> Option<Finding> {
+    let degraded = metadata
+        .topics()
+        .iter()
+        .filter(|topic| replicas::has_under_replicated_partition(topic));
+    let others = degraded.map(|topic| topic.name());
+    let others = others.filter(|name| !name.starts_with("__") && !named.iter().any(|named| named == name));
+    let others: Vec<&str> = others.take(MOST_OTHER_TOPICS).collect();
+    let shortage = replicas::find_replica_shortage(admin, metadata, |name| others.contains(&name))?;
+    Some(Finding::warning(
+        "replicas",
+        format!("events may be routed to this topic: {}", shortage.text),
+    ))
+}
+
+/// Whether events can choose topics that the file does not name.
+fn has_dynamic_topics(kafka: &config::KafkaConfig, pipeline: &config::Pipeline) -> bool {
+    let mut outboxes = pipeline
+        .processors
+        .iter()
+        .filter_map(config::ProcessorConfig::as_outbox);
+    kafka.topic.as_ref().is_some_and(|topic| !topic.is_constant())
+        || outboxes.any(|outbox| {
+            let template = outbox.topic.as_ref().and_then(config::TopicRule::template);
+            !template.is_some_and(config::Template::is_constant)
+        })
+}
+
+/// Compares the transaction timeout with the broker's maximum. A trial transaction would fence a running instance.
+fn check_transaction_timeout(admin: &KafkaAdmin, kafka: &config::KafkaConfig, broker: i32) -> Option<Finding> {
+    let limit: u128 = fetch_settings(admin, SettingsResource::Broker, broker)
+        .ok()?
+        .numeric_value("transaction.max.timeout.ms")?;
+    let wanted = transaction_timeout(kafka).as_millis();
+    let remedy = advice_for_rejection(
+        RDKafkaErrorCode::InvalidTransactionTimeout,
+        &kafka.transactional_id,
+        admin.provider(),
+    )?;
+    (wanted > limit).then(|| {
+        Finding::bad(
+            "transactions",
+            format!("transaction.timeout.ms is {wanted} ms, which is over the brokers' limit of {limit} ms. Remedy: {remedy}"),
+        )
+    })
+}

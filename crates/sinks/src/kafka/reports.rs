@@ -1,0 +1,171 @@
+//! Polls a producer's reports about deliveries and connection problems.
+//!
+//! librdkafka frees a record on the thread that polls its report. Freeing is much cheaper on the thread that allocated
+//! the record, and saves waking another thread. So the task that sends also polls. librdkafka writes to a pipe to
+//! signal that reports are waiting.
+
+use std::future::Future;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use rdkafka::producer::Producer as _;
+use tailpost_io::clients::kafka::native::queue::{NativeQueue, SignalPipe, SignallingQueue};
+use tokio::net::unix::pipe;
+
+use super::partition_queues::PartitionQueues;
+use super::producer::SharedProducer;
+
+/// A producer's queue of reports, and the pipe that signals new reports.
+pub(super) struct DeliveryReportQueue {
+    // Declared first, so that the queue is dropped before its producer.
+    signalling: SignallingQueue,
+    producer: SharedProducer,
+    arrived: pipe::Receiver,
+    /// A report makes room for the next group of records.
+    queues: Mutex<PartitionQueues>,
+}
+
+impl DeliveryReportQueue {
+    /// `signal` and `arrived` are the two ends of one pipe.
+    pub(super) fn new(
+        producer: &SharedProducer,
+        signal: SignalPipe,
+        arrived: pipe::Receiver,
+        queues: PartitionQueues,
+    ) -> Self {
+        let reports = Self {
+            signalling: SignallingQueue::new(NativeQueue::main_queue_of(producer.client()), signal),
+            producer: SharedProducer::clone(producer),
+            arrived,
+            queues: Mutex::new(queues),
+        };
+        // librdkafka signals only a report that enters an empty queue, so empty the queue now.
+        reports.drain_reports_and_send_queued_records();
+        reports
+    }
+
+    /// Handles all waiting reports. librdkafka signals no new report until the queue has been emptied.
+    pub(super) fn drain_reports_and_send_queued_records(&self) {
+        // Each poll handles one report, which covers a batch of records.
+        while !self.signalling.queue.is_empty() {
+            self.producer.poll(Duration::ZERO);
+        }
+        let mut queues = self.lock_partition_queues();
+        if let Some(extras) = &mut queues.extras {
+            extras.poll();
+        }
+        queues.send_ready_record_groups(self.producer.context());
+    }
+
+    pub(super) fn lock_partition_queues(&self) -> MutexGuard<'_, PartitionQueues> {
+        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits until librdkafka signals new reports, or a group is overdue. Cancel safe.
+    pub(super) async fn wait_for_reports_or_send_time(&self) {
+        let room_at = self.lock_partition_queues().next_send_attempt_at();
+        match room_at {
+            Some(at) => drop(tokio::time::timeout_at(at, self.wait_for_report_signal()).await),
+            None => self.wait_for_report_signal().await,
+        }
+    }
+
+    async fn wait_for_report_signal(&self) {
+        // The signal may be for reports that were handled already. Such a wake-up is harmless: the next report is
+        // signalled again.
+        if self.arrived.readable().await.is_ok() {
+            let mut told = [0; 64];
+            while matches!(self.arrived.try_read(&mut told), Ok(1..)) {}
+        }
+    }
+
+    /// Handles reports while it awaits `other`, which may depend on them. Cancel safe if `other` is.
+    pub(super) async fn await_while_handling_reports<T>(&self, other: impl Future<Output = T>) -> T {
+        tokio::pin!(other);
+        loop {
+            self.drain_reports_and_send_queued_records();
+            tokio::select! {
+                done = &mut other => return done,
+                () = self.wait_for_reports_or_send_time() => {}
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashMap;
+    use std::sync::Arc;
+
+    use rdkafka::producer::{BaseRecord, PurgeConfig};
+    use tailpost_base::config;
+    use tailpost_base::model::acks::{Acks, Seq, SharedAckState};
+    use tailpost_base::status::PipelineStatus;
+
+    use super::super::producer::ProducerSettings;
+    use super::*;
+
+    fn acks() -> Acks {
+        Acks(Arc::new(SharedAckState::new(100, false)))
+    }
+
+    /// Sends a record and purges it, which causes a delivery report.
+    fn drop_one(producer: &SharedProducer, seq: usize) {
+        let record = BaseRecord::with_opaque_to("t", seq).payload("x").key("k");
+        producer.send(record).map_err(|(error, _)| error).unwrap();
+        producer.purge(PurgeConfig::default().queue());
+    }
+
+    /// Settings with an address at which no broker answers.
+    fn settings(acks: &Acks) -> ProducerSettings {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("p.yaml");
+        let text = "{apiVersion: tailpost/v1, kind: Pipeline, metadata: {name: p}, spec: {\
+             source: {type: postgres, config: {id: s, dsn: 'postgres://u@h/d', slot: s, publication: p, outbox: {prefixes: [o]}}}, \
+             processors: [{type: outbox, default_topic: t}], \
+             sinks: [{type: kafka, config: {id: k, brokers: '127.0.0.1:1'}}]}}";
+        std::fs::write(&path, text).unwrap();
+        let pipeline = config::load(&path, &HashMap::new()).unwrap().pipeline;
+        let status = PipelineStatus::with_single_sink("p", "k", None, [].into(), [].into());
+        let config::SinkConfig::Kafka(kafka) = pipeline.sink else {
+            panic!("a sink of type kafka")
+        };
+        ProducerSettings {
+            config: Arc::new(kafka),
+            max_events: 100,
+            transactional: false,
+            survives_refusals: false,
+            names_partitions: false,
+            acks: acks.clone(),
+            status,
+        }
+    }
+
+    #[tokio::test]
+    async fn each_delivery_report_wakes_the_waiting_task_and_records_the_result_of_its_record() {
+        let acks = acks();
+        let (producer, reports) = settings(&acks).create_producer(1_000_000).unwrap();
+        // The first notifications are about the unreachable brokers. Later ones are about the records of each purge.
+        for round in 0..3_usize {
+            drop_one(&producer, round);
+            let failed = loop {
+                let failed = acks.0.take_failures();
+                if failed.iter().any(|failure| failure.seq == Some(Seq(round as u64))) {
+                    break failed;
+                }
+                reports.wait_for_reports_or_send_time().await;
+                reports.drain_reports_and_send_queued_records();
+            };
+            assert_eq!(failed.len(), 1);
+        }
+    }
+
+    #[tokio::test]
+    async fn delivery_reports_are_handled_while_another_future_is_awaited() {
+        let acks = acks();
+        let (producer, reports) = settings(&acks).create_producer(1_000_000).unwrap();
+        drop_one(&producer, 0);
+        reports.await_while_handling_reports(acks.0.changed.notified()).await;
+        assert_eq!(acks.0.take_failures().len(), 1);
+    }
+}

@@ -1,0 +1,190 @@
+//! Publishes the rows that the selected tables had before the start that first selects them. Then the log follows, from the
+//! position of that start.
+//!
+//! The rows come from a snapshot, which is always younger than that position: much younger after a restart. So the source
+//! streams as usual, but its batches are diverted to this module, which notes the rows that were inserted since the
+//! position. The backfill leaves those rows out. They come from the log afterwards, once and in commit order. The diverted
+//! stream also holds the pipeline's lock, and it confirms nothing.
+
+mod chunks;
+mod cursor_cipher;
+mod inserted;
+mod key_file;
+mod key_query;
+mod keys;
+mod log_redirect;
+mod order;
+mod plan;
+mod preflight;
+mod replay;
+mod row_sender;
+pub mod sample;
+mod snapshot;
+mod start_decision;
+mod unsent;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use log_redirect::BackfillChannels;
+pub(crate) use log_redirect::BackfillRedirectRequest;
+pub(crate) use plan::BackfillPlan;
+pub use plan::BackfillPurpose;
+pub use preflight::check_new_tables;
+pub use replay::RowReplay;
+pub(super) use start_decision::ExistingRowsDecision;
+use tailpost_base::model::batch::LogBatch;
+use tailpost_base::model::position::{BackfillPosition, Position};
+use tailpost_base::model::skip::SkipCounts;
+use tokio::sync::oneshot;
+pub(super) use unsent::warn_of_unsent_rows;
+
+use super::table_access::TableError;
+use super::{LogChannel, RecoveryOverride, SourceError, SourceOptions};
+
+/// A backfill that waits for one connection of the source to start streaming.
+pub(crate) struct Backfill {
+    plan: Arc<BackfillPlan>,
+    stall_timeout: Duration,
+    diverted: oneshot::Receiver<Box<BackfillChannels>>,
+}
+
+/// How a backfill ended.
+pub(crate) struct BackfillEnd {
+    /// The pipeline's own channel; `None` if no backfill was due, so that the stream was not diverted.
+    log: Option<LogChannel>,
+    /// Whether all rows were handed over.
+    result: Result<bool, SourceError>,
+}
+
+impl Backfill {
+    /// Makes the source's next connection divert its batches if a backfill is due.
+    pub(crate) fn attach_to_log_channel(
+        plan: &Arc<BackfillPlan>,
+        options: SourceOptions,
+        log: &mut LogChannel,
+    ) -> Self {
+        let (diversion, diverted) = BackfillRedirectRequest::new(Arc::clone(plan));
+        log.diversion = Some(diversion);
+        Self {
+            plan: Arc::clone(plan),
+            stall_timeout: options.stall_timeout,
+            diverted,
+        }
+    }
+
+    /// Runs beside the source's connection, and ends that connection when the backfill ends.
+    pub(crate) async fn run(self) -> BackfillEnd {
+        let Ok(mut diverted) = self.diverted.await else {
+            return BackfillEnd {
+                log: None,
+                result: Ok(false),
+            };
+        };
+        let stop = diverted.log.stop.clone();
+        let reading = Box::pin(send_rows_then_log_position(
+            &self.plan,
+            &mut diverted,
+            self.stall_timeout,
+        ));
+        let result = stop.run_until_cancelled(reading).await;
+        if result.is_none() {
+            // As at any stop, the stream keeps the lock until the last checkpoint is saved.
+            diverted.log.batches.close();
+            while diverted.log.confirmed.changed().await.is_ok() {}
+        }
+        diverted.stop.cancel();
+        BackfillEnd {
+            log: Some(diverted.log),
+            result: result.unwrap_or(Ok(false)),
+        }
+    }
+}
+
+impl BackfillEnd {
+    /// Gives the pipeline's channel back. Returns true if the backfill is complete, so that the log must be read now.
+    /// `streamed` is the result of the source's connection.
+    pub(crate) fn restore_log_channel(
+        self,
+        log: &mut LogChannel,
+        streamed: Result<(), SourceError>,
+    ) -> Result<bool, SourceError> {
+        if let Some(own) = self.log {
+            *log = own;
+        }
+        streamed.and(self.result)
+    }
+}
+
+/// Hands over the remaining rows, and then the log's position. Returns false if the source's stream ended first.
+async fn send_rows_then_log_position(
+    plan: &BackfillPlan,
+    diverted: &mut BackfillChannels,
+    stall_timeout: Duration,
+) -> Result<bool, SourceError> {
+    let is_abandoned = plan.backfill_settings().is_none() && plan.replay_settings().is_none();
+    if let Some(unread) = diverted.position.unread.take() {
+        diverted.fail_unless_gap_accepted(TableError::Unread { rows: unread })?;
+    }
+    if let Some(choice) = plan.row_selection_settings_checksum()
+        && diverted
+            .position
+            .choice
+            .replace(choice)
+            .is_some_and(|before| before != choice)
+    {
+        if diverted.position.after.is_some() {
+            diverted.fail_unless_gap_accepted(TableError::OtherChoice)?;
+        }
+        diverted.position.total = None;
+    }
+    if is_abandoned {
+        diverted.fail_unless_gap_accepted(TableError::Abandoned)?;
+    } else if !row_sender::send_remaining_rows(plan, diverted, stall_timeout).await? {
+        return Ok(false);
+    }
+    let log = diverted.position.log.clone();
+    let rows = diverted.position.rows;
+    let mut end = Some(empty_batch(match diverted.next.take() {
+        None => log,
+        scope => position_from_backfill(&BackfillPosition {
+            rows,
+            scope,
+            ..BackfillPosition::before_first_row(log)
+        }),
+    }));
+    Ok(diverted
+        .stream
+        .await_while_discarding_batches(diverted.log.batches.send_batch(&mut end))
+        .await
+        .is_some())
+}
+
+impl BackfillChannels {
+    /// Returns the error, unless the operator has accepted that rows are missing.
+    fn fail_unless_gap_accepted(&self, gap: TableError) -> Result<(), TableError> {
+        if self.recovery != RecoveryOverride::AcceptGap {
+            return Err(gap);
+        }
+        tracing::warn!(
+            rows_sent = self.position.rows,
+            %gap,
+            "a gap was accepted by the operator; some rows of the backfill are not published"
+        );
+        self.log.source_status.record_accepted_gap();
+        Ok(())
+    }
+}
+
+fn empty_batch(end: Position) -> LogBatch {
+    LogBatch {
+        events: Vec::new(),
+        skipped: SkipCounts::default(),
+        end,
+        more_follows: false,
+    }
+}
+
+fn position_from_backfill(backfill: &BackfillPosition) -> Position {
+    Position::Backfill(Box::new(backfill.clone()))
+}

@@ -1,0 +1,148 @@
+//! The lines of `tailpost check` about the rows that the tables already have.
+
+use std::sync::Arc;
+
+use tailpost_base::config::Pipeline;
+use tailpost_base::model::event::SelectedAs;
+use tailpost_base::model::position::Position;
+use tailpost_base::model::report::error_text::error_chain;
+use tailpost_base::model::report::finding::Finding;
+
+use super::ExistingRowsDecision;
+use super::plan::{BackfillPlan, BackfillPurpose, TableToBackfill};
+use crate::table_access::{TableConnection, TableDescription};
+use crate::{RecoveryOverride, SourceError};
+
+const BACKFILL: &str = "backfill";
+const EXISTING: &str = "existing rows";
+/// A count stops here, so that a check stays quick.
+const MOST_COUNTED: u64 = 10_000_000;
+
+/// Says what the next start does with the old rows of each table that is new to the pipeline.
+pub async fn check_new_tables(pipeline: &Pipeline, checkpoint: Option<&Position>) -> Vec<Finding> {
+    let source = pipeline.source.clone();
+    let mut findings = Vec::new();
+    if !source.selects_non_outbox_tables() && !source.selects_outbox_tables() {
+        return findings;
+    }
+    let plan = Arc::new(BackfillPlan {
+        source,
+        purpose: BackfillPurpose::Pipeline(Box::new(pipeline.clone())),
+    });
+    let old_rows = ExistingRowsDecision::new(&plan, checkpoint, RecoveryOverride::Nothing, false);
+    let resumed = old_rows.resumed.iter().filter(|_| plan.backfill_settings().is_some());
+    let resumed = resumed.map(|position| (position.scope.as_deref(), position.after.as_ref()));
+    let backfills: Vec<_> = resumed
+        .chain(old_rows.next_backfill_scope().map(|scope| (Some(scope), None)))
+        .collect();
+    let mut grants = Vec::new();
+    let checked = async {
+        let mut connection = TableConnection::connect(&plan.source).await?;
+        let tables = connection.list_tables().await?;
+        grants.extend(tables.iter().map(TableDescription::grant_select_sql));
+        let mut others: Vec<_> = tables.iter().collect();
+        for &(scope, cursor) in &backfills {
+            connection.require_snapshot_support()?;
+            plan.find_inaccessible_table_error(&mut connection, &tables, scope)
+                .await?
+                .map_or(Ok(()), Err)?;
+            for planned in plan.plan_tables(&mut connection, tables.clone(), scope, cursor).await? {
+                findings.extend(check_table_for_backfill(&plan, &mut connection, &planned).await?);
+                others.retain(|table| table.name != planned.table.name);
+            }
+        }
+        connection.limit_query_time().await?;
+        let copied = connection.list_tables_awaiting_copy().await?;
+        for table in others {
+            let is_copied = copied.iter().any(|name| **name == *table.name);
+            findings.extend(check_existing_rows_of_new_table(&mut connection, table, &old_rows, is_copied).await);
+        }
+        connection.close().await;
+        Ok::<_, SourceError>(())
+    };
+    // Without a backfill, the pipeline needs no access to the rows.
+    if let (Err(error), false) = (Box::pin(checked).await, backfills.is_empty()) {
+        let mut finding = Finding::bad(BACKFILL, error_chain(&error));
+        if error.is_table_access_denied() && !grants.is_empty() {
+            finding.diagnosis.remedy = Some(format!("run {}", grants.join("; ")));
+        }
+        findings.push(finding);
+    }
+    findings
+}
+
+async fn check_table_for_backfill(
+    plan: &BackfillPlan,
+    connection: &mut TableConnection,
+    planned: &TableToBackfill,
+) -> Result<Vec<Finding>, SourceError> {
+    let table = &planned.table;
+    let remaining = planned.remaining_rows_sql_filter(&planned.after);
+    let select = table.select_sql(&Vec::from_iter(0..table.columns.len()), &[]);
+    connection.for_each_row(&format!("{select} LIMIT 0"), &mut drop).await?;
+    let rows = row_count_text(connection.count_rows_up_to(table, &remaining, MOST_COUNTED).await?);
+    let order = format!(
+        "`{}` is read in the order of {}",
+        table.name,
+        planned.order.names.join(", ")
+    );
+    let mut findings = vec![
+        Finding::good(EXISTING, format!("the backfill publishes {rows} of `{}`", table.name)),
+        plan.check_order_ambiguity(connection, planned)
+            .await?
+            .map_or(Finding::good(BACKFILL, order), |doubt| {
+                Finding::warning(BACKFILL, doubt)
+            }),
+    ];
+    if planned.is_masked && planned.seal.is_none() {
+        let text = format!(
+            "the checkpoint holds the last row's {} of `{}` unmasked. Remedy: keep the checkpoint where the consumers \
+             cannot read it, or add a `hash` rule, whose key then encrypts these values",
+            planned.order.names.join(", "),
+            table.name
+        );
+        findings.push(Finding::warning(BACKFILL, text));
+    }
+    Ok(findings)
+}
+
+/// `None` if the table is not new, is empty, or cannot be read.
+async fn check_existing_rows_of_new_table(
+    connection: &mut TableConnection,
+    stored: &TableDescription,
+    old_rows: &ExistingRowsDecision,
+    is_copied: bool,
+) -> Option<Finding> {
+    let table = &stored.table;
+    let name = &stored.name;
+    let is_new = old_rows.is_new_table(table.name_case, &table.schema, &table.name);
+    let is_copied = is_copied && !old_rows.is_backfilled_or_skipped(&table.schema, &table.name);
+    if !is_new && !is_copied {
+        return None;
+    }
+    let rows = connection.describe_row_count(stored).await?;
+    let published = format!("`{name}` has {rows}, which are published when tailpost adds the table to its publication");
+    Some(match (is_copied, is_new) {
+        (true, true) => Finding::warning(EXISTING, format!("{published}; `existing_rows: skip` leaves them out")),
+        (true, false) => Finding::good(EXISTING, published),
+        (false, _) if stored.selection == SelectedAs::Outbox && old_rows.lacks_existing_rows_setting() => {
+            Finding::warning(
+                EXISTING,
+                format!(
+                    "`{name}` has {rows}; those from before the start position will not be sent. Remedy: if they still \
+                 wait for delivery, set `existing_rows: publish` in `spec` for a backfill; `existing_rows: skip` ends this warning"
+                ),
+            )
+        }
+        (false, _) => Finding::good(
+            EXISTING,
+            format!(
+                "`{name}` has {rows}; those from before the start position are not published without `existing_rows: publish`"
+            ),
+        ),
+    })
+}
+
+fn row_count_text(rows: u64) -> String {
+    format!("{}{rows} rows", if rows == MOST_COUNTED { "at least " } else { "" })
+}

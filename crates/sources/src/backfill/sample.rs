@@ -1,0 +1,147 @@
+//! Makes events of the newest rows of the selected tables, as a backfill would, so that `tailpost check` can try them.
+
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use tailpost_base::config::SourceConfig;
+use tailpost_base::config::pipeline::find_column;
+use tailpost_base::model::event::{ChangeEvent, SelectedAs};
+use tailpost_base::model::position::{BackfilledRow, DatabaseKind, EventPosition};
+use tailpost_base::model::report::error_text::error_chain;
+use tailpost_base::model::row::{CellValue, Row, Table};
+
+use super::chunks::row_to_change;
+use super::inserted::row_identity;
+use crate::SourceError;
+use crate::layouts::LayoutUnpacker;
+pub use crate::table_access::RowChoice;
+use crate::table_access::{TableConnection, TableDescription};
+
+const SAMPLED_ROWS: usize = 10;
+
+/// Reads the selected tables one by one, the outboxes first.
+pub struct TableRowSampler<'a> {
+    source: &'a SourceConfig,
+    connection: TableConnection,
+    tables: std::vec::IntoIter<TableDescription>,
+}
+
+pub struct TableSample {
+    pub table: Arc<Table>,
+    pub selection: SelectedAs,
+    /// The INSERT of a row whose cells are all NULL. It shows the table's columns to the processors.
+    pub blank_event: ChangeEvent,
+    pub rows: Result<SampledRows, UnreadRows>,
+}
+
+pub struct SampledRows {
+    pub count: usize,
+    pub choice: RowChoice,
+    /// The newest first. The row of a library can give no event, or several.
+    pub events: Vec<ChangeEvent>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum UnreadRows {
+    #[error("the DSN's user may not read them. Remedy: if `check` should try them, run {grant}")]
+    Denied { grant: String },
+    #[error("{}", error_chain(&**.0))]
+    Failed(Box<SourceError>),
+}
+
+impl<'a> TableRowSampler<'a> {
+    pub async fn connect(source: &'a SourceConfig) -> Result<Self, SourceError> {
+        let mut connection = TableConnection::connect(source).await?;
+        connection.limit_query_time().await?;
+        let mut tables = connection.list_tables().await?;
+        tables.sort_by_key(|table| table.selection != SelectedAs::Outbox);
+        Ok(Self {
+            source,
+            connection,
+            tables: tables.into_iter(),
+        })
+    }
+
+    pub fn remaining_table_count(&self) -> usize {
+        self.tables.len()
+    }
+
+    pub async fn sample_next_table(&mut self) -> Option<TableSample> {
+        let table = self.tables.next()?;
+        let denied = UnreadRows::Denied {
+            grant: table.grant_select_sql(),
+        };
+        let rows = if table.hides_columns || table.hides_rows {
+            Err(denied)
+        } else {
+            self.read_rows(&table).await.map_err(|error| {
+                if error.is_table_access_denied() {
+                    denied
+                } else {
+                    UnreadRows::Failed(Box::new(error))
+                }
+            })
+        };
+        let nulls = vec![CellValue::Null; table.columns.len()];
+        Some(TableSample {
+            blank_event: row_to_event(self.source, self.connection.database_kind(), &table, nulls),
+            table: table.table,
+            selection: table.selection,
+            rows,
+        })
+    }
+
+    async fn read_rows(&mut self, table: &TableDescription) -> Result<SampledRows, SourceError> {
+        let source = self.source;
+        let database = self.connection.database_kind();
+        let time = find_column(
+            &table.table,
+            source.outbox_fields().fields_for_table(&table.table).time_column,
+        );
+        let all = Vec::from_iter(0..table.columns.len());
+        let mut rows = Vec::new();
+        let mut take = |cells| {
+            let mut values = vec![CellValue::Absent; all.len()];
+            let filled = table.fill_row(&mut values, &all, cells);
+            rows.push(filled.map(|()| row_to_event(source, database, table, values)));
+        };
+        let choice = self
+            .connection
+            .for_each_newest_row(table, time, SAMPLED_ROWS, &mut take)
+            .await?;
+        let count = rows.len();
+        let mut events: Vec<_> = rows.into_iter().collect::<Result<_, _>>()?;
+        if let Some(mut unpacker) = LayoutUnpacker::new(source.outbox_fields()) {
+            events = events
+                .into_iter()
+                .flat_map(|event| unpacker.unpack_row(event, || None))
+                .collect();
+        }
+        Ok(SampledRows { count, choice, events })
+    }
+
+    pub async fn close(self) {
+        self.connection.close().await;
+    }
+}
+
+fn row_to_event(
+    source: &SourceConfig,
+    database: DatabaseKind,
+    table: &TableDescription,
+    values: Vec<CellValue>,
+) -> ChangeEvent {
+    ChangeEvent {
+        position: EventPosition::Backfill(Arc::new(BackfilledRow {
+            identity: row_identity(table, table.key.iter().map(|at| &values[*at])),
+            database,
+            number: 1,
+            cursor: None,
+        })),
+        commit_time_us: Timestamp::now().as_microsecond(),
+        selection: table.selection,
+        change: row_to_change(table, Row { values }, source.max_message_bytes()),
+        receipt: None,
+        replicated_from: None,
+    }
+}

@@ -1,0 +1,89 @@
+//! Decides whether a start begins a backfill, and for which tables. This module does no I/O.
+
+use std::sync::Arc;
+
+use tailpost_base::config::ExistingRows;
+use tailpost_base::model::position::{BackfillPosition, BackfillScope, Position};
+use tailpost_base::model::row::NameCase;
+use tailpost_base::model::scope::Scope;
+
+use super::plan::{BackfillPlan, BackfillPurpose};
+use crate::RecoveryOverride;
+
+/// The decision of one start about the rows that the tables already have.
+#[derive(Debug)]
+pub(crate) struct ExistingRowsDecision {
+    plan: Arc<BackfillPlan>,
+    /// The backfill that the checkpoint is in.
+    pub(super) resumed: Option<BackfillPosition>,
+    /// The tables that the pipeline has not selected before; `None` if there are none, or that is not known.
+    new_tables: Option<BackfillScope>,
+    is_backfill_due: bool,
+}
+
+impl ExistingRowsDecision {
+    pub(crate) fn new(
+        plan: &Arc<BackfillPlan>,
+        checkpoint: Option<&Position>,
+        recovery: RecoveryOverride,
+        is_past_backfill: bool,
+    ) -> Self {
+        let checkpoint = checkpoint.filter(|_| recovery != RecoveryOverride::FromSlot);
+        let resumed = checkpoint.and_then(Position::backfill_position).cloned();
+        let earlier = match (checkpoint, &resumed) {
+            (None, _) => (!is_past_backfill).then(Scope::default),
+            (_, Some(resumed)) => resumed.scope.as_ref().map(|scope| scope.selected.union(&scope.earlier)),
+            (Some(checkpoint), None) => checkpoint
+                .reader_identity()
+                .map(|read_by| read_by.last_run_patterns().clone()),
+        };
+        let selected = plan.source.selection_patterns();
+        let earlier = earlier.filter(|earlier| selected.selects_tables_not_in(earlier));
+        Self {
+            is_backfill_due: match plan.existing_rows_setting() {
+                _ if plan.backfill_settings().is_none() => false,
+                Some(ExistingRows::Publish) => true,
+                Some(ExistingRows::Skip) => checkpoint.is_none(),
+                None => checkpoint.is_none() || resumed.is_some(),
+            },
+            new_tables: earlier.map(|earlier| BackfillScope { selected, earlier }),
+            resumed,
+            plan: Arc::clone(plan),
+        }
+    }
+
+    /// The tables of the backfill that begins now, or after the resumed one.
+    pub(super) fn next_backfill_scope(&self) -> Option<&BackfillScope> {
+        self.new_tables.as_ref().filter(|_| self.is_backfill_due)
+    }
+
+    /// Whether the pipeline has new tables and an outbox table, and its file says nothing about their rows.
+    pub(super) fn lacks_existing_rows_setting(&self) -> bool {
+        let BackfillPurpose::Pipeline(pipeline) = &self.plan.purpose else {
+            return false;
+        };
+        let is_decided = pipeline.existing_rows.is_some() || self.is_backfill_due;
+        !is_decided && self.new_tables.is_some() && pipeline.source.selects_outbox_tables()
+    }
+
+    pub(super) fn is_new_table(&self, case: NameCase, schema: &str, name: &str) -> bool {
+        self.new_tables
+            .as_ref()
+            .is_some_and(|new| new.includes_table(case, schema, name))
+    }
+
+    /// Whether the pipeline file decides about this table's rows, so that PostgreSQL's source must not copy them.
+    pub(crate) fn is_backfilled_or_skipped(&self, schema: &str, name: &str) -> bool {
+        let is_decided = self.is_backfill_due || self.plan.existing_rows_setting() == Some(ExistingRows::Skip);
+        is_decided && self.is_new_table(NameCase::Sensitive, schema, name)
+    }
+}
+
+impl BackfillPlan {
+    fn existing_rows_setting(&self) -> Option<ExistingRows> {
+        match &self.purpose {
+            BackfillPurpose::Pipeline(pipeline) => pipeline.existing_rows,
+            BackfillPurpose::None | BackfillPurpose::Replay(_) => None,
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! A table as the catalog describes it, in the same terms for all databases.
+
+use bytes::Bytes;
+
+#[derive(Debug, Clone, Default)]
+pub struct FoundTable {
+    pub schema: String,
+    pub name: String,
+    /// The columns that the log can have, in the table's order.
+    pub columns: Vec<FoundColumn>,
+    /// The names of the generated columns that the log lacks.
+    pub unlogged_columns: Vec<String>,
+    /// Whether the table inherits from another table, which then stands for both.
+    pub is_child: bool,
+    /// Whether the samples are missing for lack of a privilege.
+    pub is_read_denied: bool,
+}
+
+#[derive(Debug, Clone)]
+pub struct FoundColumn {
+    pub name: String,
+    pub stored_as: StoredType,
+    pub is_nullable: bool,
+    /// Whether a key or an index keeps this column unique by itself.
+    pub is_unique: bool,
+    /// Whether the server counts the column up, and never gives a number twice.
+    pub is_counter: bool,
+    /// The start of the column's value in a few rows. `None` is NULL.
+    pub samples: Vec<Option<Bytes>>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StoredType {
+    Json,
+    /// PostgreSQL's `hstore`.
+    Map,
+    /// `char`, `varchar` or an enum.
+    ShortText,
+    LongText,
+    Binary,
+    /// PostgreSQL's `oid`, which refers to content outside the table.
+    LargeObject,
+    /// Also `BINARY(16)`.
+    Uuid,
+    Integer,
+    /// A time whose zone is known.
+    Instant,
+    Other,
+}
+
+impl FoundTable {
+    pub fn full_name(&self) -> String {
+        format!("{}.{}", self.schema, self.name)
+    }
+
+    pub fn has_samples(&self) -> bool {
+        self.columns.iter().any(|column| !column.samples.is_empty())
+    }
+
+    /// The list's entry for a row of the catalog. The rows of one table must follow each other.
+    pub(crate) fn reuse_last_or_append_table(tables: &mut Vec<Self>, schema: String, name: String) -> &mut Self {
+        if tables
+            .last()
+            .is_none_or(|table| table.schema != schema || table.name != name)
+        {
+            tables.push(Self {
+                schema,
+                name,
+                ..Self::default()
+            });
+        }
+        tables.last_mut().expect("the list has the table")
+    }
+
+    /// The query for a few rows: the newest, if an index gives them cheaply. `start_of` cuts a quoted column short.
+    pub(crate) fn sample_rows_sql(
+        &self,
+        quote: fn(&str) -> String,
+        start_of: fn(&str, StoredType) -> String,
+    ) -> String {
+        const ROWS: usize = 20;
+        let qualified = |column: &FoundColumn| format!("t.{}", quote(&column.name));
+        let cells: Vec<_> = self
+            .columns
+            .iter()
+            .map(|column| start_of(&qualified(column), column.stored_as))
+            .collect();
+        let counter = self.columns.iter().find(|column| column.is_counter && column.is_unique);
+        let order = counter
+            .map(|column| format!("ORDER BY {} DESC", qualified(column)))
+            .unwrap_or_default();
+        format!(
+            "SELECT {} FROM {}.{} t {order} LIMIT {ROWS}",
+            cells.join(", "),
+            quote(&self.schema),
+            quote(&self.name)
+        )
+    }
+
+    pub(crate) fn push_sample_row(&mut self, row: Vec<Option<Bytes>>) {
+        self.columns
+            .iter_mut()
+            .zip(row)
+            .for_each(|(column, cell)| column.samples.push(cell));
+    }
+}
+
+impl FoundColumn {
+    /// A sample has at most this many characters.
+    pub(crate) const SAMPLE_LENGTH: usize = 16_384;
+
+    /// The samples that are not NULL.
+    pub fn non_null_samples(&self) -> impl Iterator<Item = &[u8]> {
+        self.samples.iter().flatten().map(|value| &value[..])
+    }
+
+    /// Whether some values were seen, and all meet the condition.
+    pub fn all_samples_match(&self, condition: impl Fn(&[u8]) -> bool) -> bool {
+        self.non_null_samples().next().is_some() && self.non_null_samples().all(condition)
+    }
+}

@@ -1,0 +1,322 @@
+//! Sources. Each source reads one database's log and sends the events to the relay, in log order.
+//!
+//! A source owns its connection and keeps answering the server even while the relay is blocked. It sends
+//! [`LogBatch`](tailpost_base::model::batch::LogBatch)es. It gets back only the saved position, which it may then confirm to the server.
+
+pub mod backfill;
+mod batches;
+mod checkpoint_echo;
+pub mod cleanup;
+pub mod database;
+pub mod discovery;
+pub mod layouts;
+pub mod mysql;
+mod ownership;
+pub mod postgres;
+mod read_ahead;
+pub mod replay;
+mod run_history;
+mod select;
+mod table_access;
+mod table_coverage;
+pub mod test_log;
+mod type_name;
+
+use std::future::Future;
+use std::mem;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub(crate) use backfill::BackfillRedirectRequest;
+pub use batches::BatchSender;
+pub use mysql::MysqlError;
+pub(crate) use ownership::OwnershipError;
+pub use ownership::PositionOrMarks;
+pub use ownership::{GivenFlag, PipelineIdentity};
+pub use postgres::PostgresError;
+pub use read_ahead::ReadAhead;
+pub(crate) use table_access::TableError;
+pub use table_access::{LogEnd, TimeRange};
+pub use table_coverage::TableCoverageReport;
+use tailpost_base::model::position::{Position, RecoveryFlag};
+use tailpost_base::status::SourceStatus;
+pub(crate) use tailpost_io::clients::hosting::DatabaseHosting;
+use tailpost_io::clients::mysql::MysqlClientError;
+use tokio::sync::{Notify, watch};
+use tokio_util::sync::CancellationToken;
+
+/// Tails one database's log.
+pub trait Source: Send + 'static {
+    /// Takes the source's lock, gets the start position from [`LogChannel::resolve_start_position`], and streams until it is stopped.
+    /// With `--once`, the stream ends at the end of the log.
+    ///
+    /// On a clean end, the source closes [`LogChannel::batches`], waits until [`LogChannel::confirmed`] is closed too,
+    /// and confirms the last saved position.
+    ///
+    /// # Errors
+    /// [`SourceError::recovery_action`] says whether a new run can resume after the last batch that was sent.
+    fn run(self, log: &mut LogChannel) -> impl Future<Output = Result<(), SourceError>> + Send;
+}
+
+/// The channels between a source and the rest of its pipeline. They outlive a database connection.
+#[derive(Debug)]
+pub struct LogChannel {
+    pub batches: BatchSender,
+    /// The position in the checkpoint. The source may confirm it to the server.
+    pub confirmed: watch::Receiver<Option<Position>>,
+    pub stop: CancellationToken,
+    /// Tells the first connection of a session how to get its start position.
+    pub claim: StartPositionSource,
+    /// The source reports its status to operators here.
+    pub source_status: SourceStatus,
+    /// Set before a connection whose batches may have to go to a backfill.
+    pub diversion: Option<BackfillRedirectRequest>,
+}
+
+impl LogChannel {
+    /// Returns the start position: the end of the last batch sent or, before any batch, the checkpoint. `None` on the
+    /// first start.
+    ///
+    /// Reading a checkpoint that is shared with other machines shuts out every other instance. So a source must take
+    /// its lock before this call, unless [`LogChannel::is_start_position_known`].
+    ///
+    /// The source must hold the lock for the whole call. A call that is cancelled cannot be repeated.
+    ///
+    /// # Errors
+    /// [`SourceError::Ended`] if the pipeline has ended. [`SourceError::TakenOver`] if an earlier call was cancelled.
+    pub async fn resolve_start_position(&mut self) -> Result<Option<Position>, SourceError> {
+        if let StartPositionSource::Ask(claim) = &mut self.claim {
+            // The connection that asked first has lost its lock, so another instance may have saved a newer checkpoint.
+            if mem::replace(&mut claim.asked, true) {
+                return Err(SourceError::TakenOver(Box::new(SourceError::LockLost)));
+            }
+            claim.ask.notify_one();
+            let answered = claim.answer.wait_for(Option::is_some).await;
+            let from = answered.ok().and_then(|from| from.clone());
+            self.batches.last = from.ok_or(SourceError::Ended)?;
+            self.claim = StartPositionSource::Known { shared: true };
+        }
+        Ok(self.batches.last.clone())
+    }
+
+    /// Called by a source before its first batch, with the position at which its stream starts. Returns true if the
+    /// batches now go to a backfill, which ends the stream itself. `recovery` is the operator's flag, if it has taken effect.
+    fn begin_stream_or_divert_to_backfill(&mut self, start: &Position, recovery: RecoveryOverride) -> bool {
+        self.batches.set_start_position(start);
+        self.diversion
+            .take()
+            .is_some_and(|diversion| diversion.redirect_batches_if_backfill_due(self, start, recovery))
+    }
+
+    /// Whether the start position is already known, so that the source need not take its lock first.
+    pub fn is_start_position_known(&self) -> bool {
+        matches!(self.claim, StartPositionSource::Known { .. })
+    }
+
+    /// Whether another instance may have advanced the checkpoint since this instance read it.
+    pub fn may_have_stale_checkpoint(&self) -> bool {
+        matches!(self.claim, StartPositionSource::Known { shared: true })
+    }
+}
+
+/// How the first connection of a session gets its start position.
+#[derive(Debug)]
+pub enum StartPositionSource {
+    /// The checkpoint is shared with other machines, so the source asks for it only while holding its lock.
+    Ask(CheckpointRequest),
+    /// The start position is already in [`BatchSender::last_sent_position`].
+    Known { shared: bool },
+}
+
+/// A source's request for the checkpoint. It can be made once per session.
+#[derive(Debug)]
+pub struct CheckpointRequest {
+    ask: Arc<Notify>,
+    asked: bool,
+    answer: watch::Receiver<Option<Option<Position>>>,
+}
+
+/// The handle that answers a [`CheckpointRequest`].
+#[derive(Debug)]
+pub struct CheckpointResponder {
+    asked: Arc<Notify>,
+    answer: watch::Sender<Option<Option<Position>>>,
+}
+
+impl CheckpointRequest {
+    pub fn new() -> (Self, CheckpointResponder) {
+        let ask = Arc::new(Notify::new());
+        let (sender, receiver) = watch::channel(None);
+        let asked = Arc::clone(&ask);
+        let question = Self {
+            ask,
+            asked: false,
+            answer: receiver,
+        };
+        (question, CheckpointResponder { asked, answer: sender })
+    }
+}
+
+impl CheckpointResponder {
+    /// Waits until the source asks for the checkpoint. Returns false if the source is gone. Cancel safe.
+    pub async fn wait_until_asked(&self) -> bool {
+        tokio::select! {
+            biased; // a question that was asked is answered
+            () = self.asked.notified() => true,
+            () = self.answer.closed() => false,
+        }
+    }
+
+    /// Waits until the source no longer wants the checkpoint. Cancel safe.
+    pub async fn wait_until_receiver_closed(&self) {
+        self.answer.closed().await;
+    }
+
+    /// Sends the checkpoint to the source. If `self` is dropped without this call, the source's request fails.
+    pub fn send_checkpoint(self, from: Option<Position>) {
+        self.answer.send_replace(Some(from));
+    }
+}
+
+/// Options for one connection of a source.
+#[derive(Debug, Clone, Copy)]
+pub struct SourceOptions {
+    pub stall_timeout: Duration,
+    /// How long the stream may deliver nothing, for no known reason, while the server's log grows.
+    pub progress_timeout: Duration,
+    /// Stop at the position where the log ended when the source started.
+    pub once: bool,
+    pub recovery: RecoveryOverride,
+    /// Whether this process has connected before. If so, problems that are not urgent must not stop the running
+    /// pipeline.
+    pub again: bool,
+}
+
+/// The recovery flag that the operator gave on the command line, for this start only.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum RecoveryOverride {
+    #[default]
+    Nothing,
+    /// `--accept-gap`: resume with the log that the server still has, although events may be missing.
+    AcceptGap,
+    /// `--from-slot`: ignore the checkpoint. PostgreSQL resumes at the slot's position, and MySQL at the configured
+    /// `start`.
+    FromSlot,
+}
+
+/// Converts the checkpoint to this source's position type. A checkpoint from another kind of database is an error,
+/// unless `--from-slot` was given.
+fn checkpoint_to_source_position<P: TryFrom<Position, Error = Position>>(
+    from: Option<Position>,
+    recovery: RecoveryOverride,
+) -> Result<Option<P>, SourceError> {
+    match from.map(|from| P::try_from(Position::from(from.log_position()))) {
+        None => Ok(None),
+        Some(Ok(position)) => Ok(Some(position)),
+        Some(Err(_)) if recovery == RecoveryOverride::FromSlot => Ok(None),
+        Some(Err(other)) => {
+            let place = format!("the checkpoint ({other})");
+            Err(Box::new(OwnershipError::OtherKind { place }).into())
+        }
+    }
+}
+
+/// Why a source ended.
+#[derive(Debug, thiserror::Error)]
+pub enum SourceError {
+    #[error(transparent)]
+    Postgres(#[from] PostgresError),
+    #[error(transparent)]
+    Mysql(#[from] MysqlError),
+    #[error(transparent)]
+    Table(#[from] TableError),
+    /// Another instance may have taken over the source since the shared checkpoint was read.
+    #[error("another instance may have taken over since the checkpoint was read")]
+    TakenOver(#[source] Box<SourceError>),
+    #[error("the lock on the source was lost while tailpost was reading the checkpoint")]
+    LockLost,
+    /// The pipeline ended before the source got its start position.
+    #[error("the pipeline ended before the source got its start position")]
+    Ended,
+    #[error(transparent)]
+    Ownership(#[from] Box<OwnershipError>),
+    #[error(
+        "{reason}. This start has {flag}, but an earlier start has used that flag. Remedy: give {flag}={number} to \
+         use it once more"
+    )]
+    FlagUsed {
+        reason: String,
+        flag: RecoveryFlag,
+        number: u32,
+    },
+    /// A halt whose text has further advice.
+    #[error("{text}")]
+    Explained { text: String, may_be_overtaken: bool },
+}
+
+/// Ends the remedy for a log that may have been restored.
+const REUSED_IDS: &str = "A restored counter repeats ids, so first give a sink that drops repeats a new `id_prefix`";
+
+impl From<MysqlClientError> for SourceError {
+    fn from(error: MysqlClientError) -> Self {
+        Self::Mysql(error.into())
+    }
+}
+
+impl SourceError {
+    pub fn recovery_action(&self) -> RecoveryAction {
+        match self {
+            Self::Postgres(error) => error.recovery_action(),
+            Self::Mysql(error) => error.recovery_action(),
+            Self::Table(error) => error.recovery_action(),
+            Self::Ownership(_) | Self::FlagUsed { .. } | Self::Explained { .. } => RecoveryAction::Halt,
+            Self::TakenOver(_) | Self::LockLost | Self::Ended => RecoveryAction::Retry,
+        }
+    }
+
+    /// Whether a login, a right or a certificate has failed.
+    pub fn is_access_denied(&self) -> bool {
+        match self {
+            Self::Postgres(PostgresError::Client(error)) => error.is_auth_or_tls_failure(),
+            Self::Mysql(error) => error.is_access_denied(),
+            _ => false,
+        }
+    }
+
+    /// Whether the cause is a server, a right or a setting, and not the log or the checkpoint.
+    pub fn is_setup_error(&self) -> bool {
+        match self {
+            Self::Postgres(error) => error.is_setup_error(),
+            Self::Mysql(error) => error.is_setup_error(),
+            Self::Table(error) => !matches!(error, TableError::OtherOrder { .. } | TableError::OtherChoice),
+            Self::Ownership(_) | Self::FlagUsed { .. } | Self::Explained { .. } => false,
+            Self::TakenOver(_) | Self::LockLost | Self::Ended => true,
+        }
+    }
+
+    /// Whether this error may mean that another instance has taken over.
+    pub fn may_be_caused_by_other_instance(&self) -> bool {
+        match self {
+            Self::Postgres(error) => error.may_be_caused_by_other_instance(),
+            Self::Mysql(error) => error.may_be_caused_by_other_instance(),
+            Self::TakenOver(_) | Self::LockLost => true,
+            Self::Explained { may_be_overtaken, .. } => *may_be_overtaken,
+            Self::Table(_) | Self::Ownership(_) | Self::FlagUsed { .. } | Self::Ended => false,
+        }
+    }
+}
+
+/// How the pipeline reacts to an error of its source.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RecoveryAction {
+    /// The error may be temporary: retry with back-off.
+    Retry,
+    /// The source disconnected because the pipeline was full: reconnect as soon as there is room.
+    RetryWhenThereIsRoom,
+    /// Another instance is reading the source: retry at a fixed interval, ready to take over.
+    StandBy,
+    /// A reader that is not known to be this pipeline has the source: retry at a fixed interval.
+    WaitForReader,
+    /// The error is permanent: stop until an operator acts.
+    Halt,
+}

@@ -1,0 +1,171 @@
+//! Lists a database's tables for `tailpost init`, and reads a few rows.
+
+mod setup;
+
+use tailpost_base::config::MysqlDsn;
+use tailpost_io::clients::mysql::MysqlClientError;
+use tailpost_io::clients::mysql::account::query_user_at_host;
+use tailpost_io::clients::mysql::client::MysqlClient;
+
+use super::connection::endpoint::MysqlEndpoint;
+use super::connection::server::{Flavor, flavor_from_version, query_binlog_files, quote_literal};
+use super::error::MysqlError;
+use crate::discovery::{FirstStart, FoundColumn, FoundTable, StoredType};
+
+pub struct MysqlDiscovery {
+    pub database: Option<String>,
+    /// The node that answered, if the server is in a Galera cluster.
+    pub galera_node: Option<String>,
+    /// The user as a GRANT statement names it.
+    account: String,
+    client: MysqlClient,
+    endpoint: MysqlEndpoint,
+}
+
+impl MysqlDiscovery {
+    pub async fn connect(dsn: &MysqlDsn) -> Result<Self, MysqlError> {
+        // The server refuses a login to a database in which the user has no privilege yet.
+        let mut dsn = dsn.clone();
+        let database = dsn.database.take();
+        let mut connected = MysqlEndpoint::connect_to_first_usable(&dsn, None).await;
+        let galera_node = connected.as_ref().err().and_then(galera_node_from_error);
+        if galera_node.is_some() {
+            connected = MysqlEndpoint::connect_to_first_usable(&dsn, galera_node.as_deref()).await;
+        }
+        let (endpoint, mut client) = connected?;
+        flavor_from_version(client.version())?;
+        client
+            .query("limit the wait for locks", "SET SESSION lock_wait_timeout = 5")
+            .await?;
+        if let Some(database) = &database {
+            const NO_PRIVILEGE: u16 = 1044;
+            match client
+                .query("open the database", &format!("USE {}", quote_name(database)))
+                .await
+            {
+                Err(MysqlClientError::Server { source, .. }) if source.code == NO_PRIVILEGE => {}
+                opened => drop(opened?),
+            }
+        }
+        let account = Box::pin(query_user_at_host(&dsn))
+            .await
+            .ok_or(MysqlClientError::Closed)?;
+        Ok(Self {
+            account,
+            database,
+            galera_node,
+            client,
+            endpoint,
+        })
+    }
+
+    pub async fn list_tables(&mut self) -> Result<Vec<FoundTable>, MysqlError> {
+        let in_scope = match &self.database {
+            Some(database) => format!("TABLE_SCHEMA = {}", quote_literal(database)),
+            None => "TABLE_SCHEMA NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')".to_owned(),
+        };
+        // A table that keeps no rows enforces no key, and its counter restarts. The window function has a column of its
+        // own, because MariaDB gives NULL for it inside a condition.
+        let statement = format!(
+            "SELECT c.TABLE_SCHEMA, c.TABLE_NAME, COLUMN_NAME, COLUMN_TYPE, IS_NULLABLE = 'YES', \
+               IF(keeps_rows, COLUMN_KEY, ''), \
+               SUM(COLUMN_KEY = 'PRI') OVER (PARTITION BY c.TABLE_SCHEMA, c.TABLE_NAME), \
+               keeps_rows AND EXTRA LIKE '%auto_increment%' \
+             FROM information_schema.COLUMNS c JOIN ( \
+               SELECT DISTINCT TABLE_SCHEMA, TABLE_NAME, ENGINE NOT IN ('BLACKHOLE', 'MEMORY') AS keeps_rows \
+               FROM information_schema.TABLES WHERE {in_scope} AND TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED') \
+             ) t USING (TABLE_SCHEMA, TABLE_NAME) WHERE c.{in_scope} \
+             ORDER BY CAST(c.TABLE_SCHEMA AS BINARY), CAST(c.TABLE_NAME AS BINARY), ORDINAL_POSITION"
+        );
+        let mut tables = Vec::new();
+        for row in self.client.query("list the database's tables", &statement).await? {
+            let mut cells = row.into_iter();
+            let [
+                schema,
+                table,
+                name,
+                column_type,
+                nullable,
+                key,
+                primary_columns,
+                counter,
+            ] = std::array::from_fn(|_| cells.next().flatten().unwrap_or_default());
+            let column = FoundColumn {
+                name,
+                stored_as: classify_column_type(&column_type),
+                is_nullable: nullable == "1",
+                is_unique: key == "UNI" || (key == "PRI" && primary_columns == "1"),
+                is_counter: counter == "1",
+                samples: Vec::new(),
+            };
+            FoundTable::reuse_last_or_append_table(&mut tables, schema, table)
+                .columns
+                .push(column);
+        }
+        Ok(tables)
+    }
+
+    pub async fn read_sample_rows(&mut self, table: &mut FoundTable) -> Result<(), MysqlError> {
+        let query = table.sample_rows_sql(quote_name, |column, stored_as| match stored_as {
+            StoredType::Other => "NULL".to_owned(),
+            _ => format!("LEFT({column}, {})", FoundColumn::SAMPLE_LENGTH),
+        });
+        match self
+            .client
+            .for_each_row("read a few rows of the outbox", &query, &mut |row| {
+                table.push_sample_row(row);
+            })
+            .await
+        {
+            Ok(()) | Err(MysqlClientError::Server { .. }) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Prefers GTIDs, which need no privilege and stay valid after a fail-over.
+    pub(crate) async fn query_log_end(&mut self) -> Result<FirstStart, MysqlError> {
+        let statement = match flavor_from_version(self.client.version())? {
+            Flavor::Mysql => "SELECT IF(@@GLOBAL.gtid_mode = 'ON', @@GLOBAL.gtid_executed, '')",
+            Flavor::Mariadb => "SELECT @@GLOBAL.gtid_binlog_pos",
+        };
+        let rows = self.client.query("read the server's GTIDs", statement).await?;
+        if let Some(gtids) = rows.into_iter().flatten().flatten().find(|gtids| !gtids.is_empty()) {
+            return Ok(FirstStart::AfterGtids(gtids.replace('\n', "")));
+        }
+        match query_binlog_files(&mut self.client).await {
+            Ok(mut files) => Ok(files.pop().map_or(FirstStart::WholeLog, FirstStart::InFile)),
+            Err(MysqlError::Client(MysqlClientError::Server { .. })) => Ok(FirstStart::WholeLog),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub async fn close(self) {
+        self.client.close().await;
+    }
+}
+
+fn galera_node_from_error(error: &MysqlError) -> Option<String> {
+    match error {
+        MysqlError::Galera { node } => Some(node.clone()),
+        MysqlError::NoServer { tried } => tried.iter().find_map(|server| galera_node_from_error(&server.error)),
+        _ => None,
+    }
+}
+
+fn quote_name(name: &str) -> String {
+    format!("`{}`", name.replace('`', "``"))
+}
+
+fn classify_column_type(column_type: &str) -> StoredType {
+    match column_type.split(['(', ' ']).next().unwrap_or_default() {
+        "json" => StoredType::Json,
+        "char" | "varchar" | "enum" | "tinytext" => StoredType::ShortText,
+        "text" | "mediumtext" | "longtext" => StoredType::LongText,
+        "uuid" => StoredType::Uuid,
+        _ if column_type.ends_with("binary(16)") => StoredType::Uuid,
+        "binary" | "varbinary" | "tinyblob" | "blob" | "mediumblob" | "longblob" => StoredType::Binary,
+        "tinyint" | "smallint" | "mediumint" | "int" | "bigint" | "decimal" => StoredType::Integer,
+        "timestamp" => StoredType::Instant,
+        _ => StoredType::Other,
+    }
+}

@@ -1,0 +1,196 @@
+//! Queries information_schema for the current definitions of tables.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tailpost_base::model::position::{BinlogCoordinates, KeptTable, LogCoordinates};
+use tailpost_io::clients::mysql::MysqlClientError;
+use tailpost_io::clients::mysql::client::MysqlClient;
+
+use crate::mysql::assemble::tables::TableLookupResult;
+use crate::mysql::connection::endpoint::MysqlEndpoint;
+use crate::mysql::connection::server::{query_binlog_files, quote_literal};
+use crate::mysql::error::MysqlError;
+use crate::mysql::rows::{DescribedColumn, DescribedTable};
+use crate::mysql::sql::ddl::split_schema_and_table;
+
+/// The error codes `ER_BAD_DB_ERROR` and `ER_NO_SUCH_TABLE`.
+const NOT_THERE: [u16; 2] = [1049, 1146];
+
+/// A connection for querying table definitions. Its methods take table names as `schema.table`.
+#[derive(Debug)]
+pub(crate) struct SchemaConnection(MysqlClient);
+
+#[derive(Debug)]
+pub(crate) enum TablePresence {
+    There(PresentTable),
+    Gone,
+    /// The user may not see the table, so it is unknown whether the table exists.
+    Hidden,
+}
+
+#[derive(Debug)]
+pub(crate) struct PresentTable {
+    pub(crate) table: KeptTable,
+    /// The table's `CREATE_TIME` in seconds since 1970. Every ALTER TABLE updates it.
+    pub(crate) changed_s: Option<i64>,
+}
+
+/// Table definitions that reflect all DDL up to the binlog position `from`, and no DDL after `to`.
+#[derive(Debug)]
+pub(crate) struct CatalogSnapshot {
+    pub(crate) tables: BTreeMap<String, PresentTable>,
+    pub(crate) from: LogCoordinates,
+    pub(crate) to: LogCoordinates,
+}
+
+/// Looks up a table whose binlog description has column names but lacks a type. Uses a separate connection.
+pub(crate) async fn describe_table(endpoint: &MysqlEndpoint, table: &str) -> Result<TableLookupResult, MysqlError> {
+    let mut catalog = SchemaConnection::connect(endpoint).await?;
+    let presence = catalog.query_table(table).await?;
+    catalog.close().await;
+    Ok(match presence {
+        TablePresence::There(present) => TableLookupResult::Table(DescribedTable {
+            columns: present.table.columns,
+        }),
+        TablePresence::Gone => TableLookupResult::Gone,
+        TablePresence::Hidden => TableLookupResult::Hidden,
+    })
+}
+
+impl SchemaConnection {
+    pub(crate) async fn connect(endpoint: &MysqlEndpoint) -> Result<Self, MysqlError> {
+        const ACTION: &str = "prepare the connection for reading table definitions";
+        let mut client = endpoint.connect().await?;
+        client
+            .query(ACTION, "SET SESSION time_zone = '+00:00', lock_wait_timeout = 20")
+            .await?;
+        // Make MySQL show its generated invisible primary key, which the binlog always contains. Other servers reject
+        // this setting, which is harmless.
+        match client
+            .query(
+                ACTION,
+                "SET SESSION show_gipk_in_create_table_and_information_schema = ON",
+            )
+            .await
+        {
+            Ok(_) | Err(MysqlClientError::Server { .. }) => Ok(Self(client)),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    pub(crate) async fn close(self) {
+        self.0.close().await;
+    }
+
+    pub(crate) async fn query_binlog_files(&mut self) -> Result<Vec<BinlogCoordinates>, MysqlError> {
+        query_binlog_files(&mut self.0).await
+    }
+
+    pub(crate) async fn query_table(&mut self, table: &str) -> Result<TablePresence, MysqlError> {
+        const ACTION: &str = "read a table's columns from information_schema";
+        let (schema, name) = split_schema_and_table(table);
+        let condition = format!(
+            "TABLE_SCHEMA = {} AND TABLE_NAME = {}",
+            quote_literal(schema),
+            quote_literal(name)
+        );
+        let statement = format!(
+            "SELECT COLUMN_NAME, COLUMN_TYPE, CHARACTER_SET_NAME, COLUMN_KEY = 'PRI' FROM information_schema.COLUMNS \
+             WHERE {condition} ORDER BY ORDINAL_POSITION"
+        );
+        let columns = self.0.query(ACTION, &statement).await?.into_iter().filter_map(|row| {
+            let mut cells = row.into_iter();
+            Some(DescribedColumn {
+                name: cells.next()??,
+                column_type: cells.next()??,
+                charset: cells.next()?,
+                key: cells.next()?? == "1",
+            })
+        });
+        let columns: Vec<_> = columns.collect();
+        if columns.is_empty() {
+            // A table that had no columns but can be opened now was only just created, so it counts as gone too.
+            return Ok(query_whether_table_is_gone_or_hidden(&mut self.0, table)
+                .await?
+                .unwrap_or(TablePresence::Gone));
+        }
+        let statement = format!(
+            "SELECT SUBSTRING_INDEX(TABLE_COLLATION, '_', 1), FLOOR(UNIX_TIMESTAMP(CREATE_TIME)) FROM information_schema.TABLES \
+             WHERE {condition}"
+        );
+        let mut cells = self.0.query(ACTION, &statement).await?.into_iter().flatten();
+        Ok(TablePresence::There(PresentTable {
+            table: KeptTable {
+                columns,
+                charset: cells.next().flatten(),
+                read_as: None,
+            },
+            changed_s: cells.next().flatten().and_then(|seconds| seconds.parse().ok()),
+        }))
+    }
+
+    /// Returns the default charset of a table's schema.
+    pub(crate) async fn query_schema_charset(&mut self, table: &str) -> Result<Option<String>, MysqlError> {
+        let schema = quote_literal(split_schema_and_table(table).0);
+        let statement =
+            format!("SELECT DEFAULT_CHARACTER_SET_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = {schema}");
+        let rows = self.0.query("read a schema's default charset", &statement).await?;
+        Ok(rows.into_iter().flatten().flatten().next())
+    }
+
+    /// Returns the definitions of the named tables that exist and that the user may read.
+    pub(crate) async fn query_table_definitions(
+        &mut self,
+        names: &BTreeSet<String>,
+    ) -> Result<CatalogSnapshot, MysqlError> {
+        let from = self.query_log_end().await?;
+        let mut tables = BTreeMap::new();
+        for name in names {
+            // An ALTER TABLE reaches the binlog and information_schema at different moments. Opening the table waits
+            // until both show it.
+            query_whether_table_is_gone_or_hidden(&mut self.0, name).await?;
+            if let TablePresence::There(present) = self.query_table(name).await? {
+                tables.insert(name.clone(), present);
+            }
+            query_whether_table_is_gone_or_hidden(&mut self.0, name).await?;
+        }
+        Ok(CatalogSnapshot {
+            tables,
+            from,
+            to: self.query_log_end().await?,
+        })
+    }
+
+    async fn query_log_end(&mut self) -> Result<LogCoordinates, MysqlError> {
+        self.query_binlog_files()
+            .await?
+            .last()
+            .map(BinlogCoordinates::log_coordinates)
+            .ok_or_else(|| MysqlError::Answer {
+                what: "SHOW BINARY LOGS",
+                found: String::new(),
+                expected: "at least one binlog file",
+            })
+    }
+}
+
+/// Opens a table without reading a row. Returns `None` on success, or else whether the table is missing or hidden from
+/// the user. information_schema alone cannot tell these two cases apart.
+pub(crate) async fn query_whether_table_is_gone_or_hidden(
+    client: &mut MysqlClient,
+    table: &str,
+) -> Result<Option<TablePresence>, MysqlError> {
+    let statement = format!("SELECT 1 FROM {} LIMIT 0", quoted_table_name(table));
+    match client.query("check whether a table exists", &statement).await {
+        Ok(_) => Ok(None),
+        Err(MysqlClientError::Server { source, .. }) if NOT_THERE.contains(&source.code) => {
+            Ok(Some(TablePresence::Gone))
+        }
+        Err(MysqlClientError::Server { source, .. }) if !source.is_transient() => Ok(Some(TablePresence::Hidden)),
+        Err(error) => Err(error.into()),
+    }
+}
+
+pub(crate) fn quoted_table_name(table: &str) -> String {
+    format!("`{}`", table.replace('`', "``").replacen('.', "`.`", 1))
+}

@@ -1,0 +1,270 @@
+//! Checks that this server's binlog can carry the changes of every table that the pipeline selects.
+
+mod filters;
+mod outbox_columns;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+pub(crate) use filters::run_first_supported_query;
+use tailpost_base::config::{self, NamePattern};
+use tailpost_base::model::event::SelectedAs;
+use tailpost_base::model::report::error_text::error_chain;
+use tailpost_base::model::row::NameCase;
+use tailpost_base::status::SourceStatus;
+use tailpost_io::clients::mysql::client::MysqlClient;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+use self::filters::ReplicationFilters;
+use crate::TableCoverageReport;
+use crate::mysql::assemble::tables::{SYSTEM_SCHEMAS, TABLE_TYPES};
+use crate::mysql::connection::endpoint::MysqlEndpoint;
+use crate::mysql::connection::server::{ServerVariables, quote_literal, table_patterns_to_sql_condition};
+use crate::mysql::error::MysqlError;
+use crate::mysql::history::schema::{self, TablePresence};
+use crate::select::ChangeSelector;
+use crate::table_coverage::TableCoverageResult;
+
+/// Interval between two checks of the selected tables. DDL in the binlog also triggers a check; the interval catches
+/// changes that the binlog does not show.
+const PACE: Duration = Duration::from_secs(20);
+const PACE_WITH_FAULTS: Duration = Duration::from_secs(3);
+/// Delay between a DDL statement and the check of the tables, so that a migration's DROP followed by CREATE raises no
+/// alarm.
+const SETTLE: Duration = Duration::from_secs(1);
+
+/// A table or view that may match one of the configured table patterns.
+#[derive(Debug, Clone)]
+pub(crate) struct ListedTable {
+    pub(crate) schema: String,
+    pub(crate) name: String,
+    /// The storage engine, or `None` for a view.
+    pub(crate) engine: Option<String>,
+    /// How the pipeline uses the table. `None` for a view, or if no configured pattern matches the table on this
+    /// server.
+    pub(crate) selection: Option<SelectedAs>,
+}
+
+impl ListedTable {
+    pub(crate) fn full_name(&self) -> String {
+        format!("{}.{}", self.schema, self.name)
+    }
+}
+
+/// Checks the selected tables periodically and after DDL. Each check opens its own connection, so that a slow answer
+/// cannot cause the loss of the pipeline's lock.
+pub(crate) async fn watch_selected_tables(
+    endpoint: MysqlEndpoint,
+    config: Arc<config::MysqlSourceConfig>,
+    ddl_seen: Arc<Notify>,
+    report: TableCoverageReport,
+    source_status: SourceStatus,
+) {
+    loop {
+        let pace = if report.has_faults() { PACE_WITH_FAULTS } else { PACE };
+        if timeout(pace, ddl_seen.notified()).await.is_ok() {
+            sleep(SETTLE).await;
+        }
+        let compared = async {
+            let mut client = endpoint.connect().await?;
+            let variables = ServerVariables::query(&mut client).await?;
+            let compared = check_selected_tables(&mut client, &config, &variables).await;
+            client.close().await;
+            compared
+        };
+        match compared.await {
+            Ok((comparison, _)) => report.report_coverage_changes(&source_status, comparison),
+            Err(error) => {
+                tracing::debug!(error = %error_chain(&error), "cannot check whether the selected tables are captured");
+            }
+        }
+    }
+}
+
+/// Checks the selected tables against the server. Returns the problems found and the selected tables.
+pub(crate) async fn check_selected_tables(
+    client: &mut MysqlClient,
+    config: &config::MysqlSourceConfig,
+    variables: &ServerVariables,
+) -> Result<(TableCoverageResult, Vec<ListedTable>), MysqlError> {
+    let selector = ChangeSelector::for_mysql(config).with_name_case(variables.name_case());
+    let mut tables = list_tables_with_retries(client, &selector).await?;
+    let filters = ReplicationFilters::query(client, variables).await?;
+    let mut comparison = TableCoverageResult::default();
+    for pattern in selector.table_patterns() {
+        let matches = |table: &ListedTable| {
+            table.selection.is_some() && pattern.matches_with_case(selector.name_case(), &table.schema, &table.name)
+        };
+        if !tables.iter().any(matches) {
+            explain_unmatched_pattern(client, &config.dsn, pattern, &tables, variables, &mut comparison).await?;
+            // Check the server's filters for the missing table too: it may be hidden from the user, or be created
+            // later.
+            let named = pattern.as_str().split_once('.').filter(|_| pattern.is_literal());
+            comparison
+                .faults
+                .extend(named.and_then(|(schema, name)| filters.describe_filter_excluding_table(schema, name)));
+        }
+    }
+    tables.retain(|table| table.selection.is_some());
+    for table in &tables {
+        comparison.tables.insert(table.full_name());
+        comparison
+            .faults
+            .extend(filters.describe_filter_excluding_table(&table.schema, &table.name));
+        comparison.faults.extend(unreplicated_engine_message(table, variables));
+        if table.selection == Some(SelectedAs::Outbox) {
+            let problems =
+                outbox_columns::find_column_problems(client, &config.outbox_fields, selector.name_case(), table)
+                    .await?;
+            comparison.add_column_problems(problems);
+        }
+    }
+    filters.add_binlog_setting_findings(&selector, variables, &mut comparison);
+    Ok((comparison, tables))
+}
+
+/// Lists the tables, and retries if a pattern matches none. MariaDB lists tables by their files, and ALTER TABLE
+/// briefly removes a table's file. There are always a few retries, and more if the named table can be opened.
+pub(crate) async fn list_tables_with_retries(
+    client: &mut MysqlClient,
+    selector: &ChangeSelector,
+) -> Result<Vec<ListedTable>, MysqlError> {
+    const FEWEST_REPEATS: u32 = 2;
+    const MOST_REPEATS: u32 = 20;
+    const PAUSE: Duration = Duration::from_millis(50);
+    let mut tables = list_matching_tables(client, selector).await?;
+    for repeats in 0..MOST_REPEATS {
+        let mut may_appear = false;
+        for pattern in selector.table_patterns() {
+            if !tables
+                .iter()
+                .any(|table| pattern.matches_with_case(NameCase::Insensitive, &table.schema, &table.name))
+            {
+                let is_full_name = pattern.is_literal() && pattern.as_str().contains('.');
+                may_appear |= repeats < FEWEST_REPEATS
+                    || (is_full_name
+                        && schema::query_whether_table_is_gone_or_hidden(client, pattern.as_str())
+                            .await?
+                            .is_none());
+            }
+        }
+        if !may_appear {
+            break;
+        }
+        sleep(PAUSE).await;
+        tables = list_matching_tables(client, selector).await?;
+    }
+    Ok(tables)
+}
+
+/// Lists the tables and views that match a configured pattern, ignoring case.
+async fn list_matching_tables(
+    client: &mut MysqlClient,
+    selector: &ChangeSelector,
+) -> Result<Vec<ListedTable>, MysqlError> {
+    let statement = format!(
+        "SELECT TABLE_SCHEMA, TABLE_NAME, IF(TABLE_TYPE IN ({TABLE_TYPES}), COALESCE(ENGINE, ''), NULL) \
+         FROM information_schema.TABLES WHERE TABLE_SCHEMA NOT IN ({}) AND ({}) ORDER BY 1, 2",
+        SYSTEM_SCHEMAS.map(quote_literal).join(", "),
+        table_patterns_to_sql_condition(selector.table_patterns())
+    );
+    let tables = client
+        .query("list the tables", &statement)
+        .await?
+        .into_iter()
+        .filter_map(|row| {
+            let mut cells = row.into_iter();
+            let schema = cells.next()??;
+            let name = cells.next()??;
+            let engine = cells.next()?;
+            let selection = selector.table_role(&schema, &name).filter(|_| engine.is_some());
+            Some(ListedTable {
+                schema,
+                name,
+                engine,
+                selection,
+            })
+        });
+    Ok(tables.collect())
+}
+
+/// The statement that lets the DSN's user read the tables of a pattern. GRANT has no wildcards for tables.
+pub(crate) fn build_grant_select_sql(pattern: &NamePattern, dsn: &config::MysqlDsn) -> String {
+    let in_default_database = || Some((dsn.database.as_deref()?, pattern.as_str()));
+    let tables = match pattern.as_str().split_once('.').or_else(in_default_database) {
+        Some((schema, table)) if pattern.is_literal() => schema::quoted_table_name(&format!("{schema}.{table}")),
+        Some((schema, _)) if !schema.contains(['*', '%', '?']) => format!("`{}`.*", schema.replace('`', "``")),
+        _ => "*.*".to_owned(),
+    };
+    format!("GRANT SELECT ON {tables} to the DSN's user")
+}
+
+async fn explain_unmatched_pattern(
+    client: &mut MysqlClient,
+    dsn: &config::MysqlDsn,
+    pattern: &NamePattern,
+    tables: &[ListedTable],
+    variables: &ServerVariables,
+    comparison: &mut TableCoverageResult,
+) -> Result<(), MysqlError> {
+    let is_near = |table: &&ListedTable| {
+        pattern.matches_with_case(NameCase::Insensitive, &table.schema, &table.name)
+            && (table.engine.is_some() || pattern.is_literal())
+    };
+    if let Some(near) = tables.iter().find(is_near) {
+        let name = near.full_name();
+        comparison.faults.push(match near.engine {
+            None => format!(
+                "`{name}` is a view, and the binlog never has rows of a view. Remedy: list the underlying tables in \
+                 the pipeline file instead"
+            ),
+            Some(_) => format!(
+                "`{pattern}` matches no table, because this server distinguishes upper case from lower case in table \
+                 names. Remedy: spell the name as in `{name}`"
+            ),
+        });
+        return Ok(());
+    }
+    let text = format!(
+        "`{pattern}` matches no table that the DSN's user can see. Remedy: correct its name in the pipeline \
+         file, create the table, or run {}",
+        build_grant_select_sql(pattern, dsn)
+    );
+    let is_gone = if pattern.is_literal() {
+        pattern.as_str().contains('.')
+            && matches!(
+                schema::query_whether_table_is_gone_or_hidden(client, pattern.as_str()).await?,
+                Some(TablePresence::Gone)
+            )
+    } else {
+        true
+    };
+    // If the binlog has column names, tailpost needs no privilege on the table. A hidden table is then only a warning.
+    if is_gone || !variables.logs_column_names() {
+        comparison.unmatched.push((pattern.clone(), text));
+    } else {
+        comparison.warnings.push(text);
+    }
+    Ok(())
+}
+
+/// Reports a table that does not use InnoDB on a cluster, because clusters replicate only InnoDB tables.
+fn unreplicated_engine_message(table: &ListedTable, variables: &ServerVariables) -> Option<String> {
+    let engine = table.engine.as_deref().filter(|engine| *engine != "InnoDB")?;
+    let effect = match variables.galera_node() {
+        Some(_) => "Galera does not replicate: rows written on other nodes never arrive",
+        None if variables.is_in_replication_group() => "Group Replication refuses to write to",
+        None => return None,
+    };
+    let name = table.full_name();
+    // ALTER TABLE ... ENGINE of a BLACKHOLE table never ends on the other Galera nodes.
+    let remedy = match engine {
+        "BLACKHOLE" => "drop it and create it again with".to_owned(),
+        _ => format!("ALTER TABLE {name}"),
+    };
+    Some(format!(
+        "`{name}` is a {engine} table, which {effect}. Remedy: {remedy} ENGINE = InnoDB, with a primary key. An \
+         outbox stays empty if the application deletes each row in the transaction that inserts it"
+    ))
+}

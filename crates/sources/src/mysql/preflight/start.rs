@@ -1,0 +1,75 @@
+//! Predicts what a start would decide about the lock, the checkpoint and the binlog.
+
+use tailpost_base::config::{self, MysqlStart};
+use tailpost_base::model::position::LogPosition;
+use tailpost_base::model::report::finding::Finding;
+use tailpost_io::clients::mysql::client::MysqlClient;
+
+use crate::mysql::connection::server::MysqlServerInfo;
+use crate::mysql::error::MysqlError;
+use crate::mysql::monitor::lock::PipelineLock;
+use crate::mysql::start::binlog_mismatch::find_binlog_mismatch;
+use crate::mysql::start::given_position::resolve_start_position;
+use crate::mysql::start::ownership::{BinlogOwnershipCheck, EarlierRun, first_start_notice};
+use crate::mysql::start::setup::{plan_start, plan_start_after_binlog_mismatch};
+use crate::{PositionOrMarks, RecoveryAction, RecoveryOverride};
+
+/// Adds the findings about where the pipeline would begin.
+///
+/// # Errors
+/// The error with which a start would halt.
+pub(super) async fn check_start_position(
+    ownership_check: BinlogOwnershipCheck<'_>,
+    config: &config::MysqlSourceConfig,
+    client: &mut MysqlClient,
+    beginning: &PositionOrMarks,
+    findings: &mut Vec<Finding>,
+) -> Result<(), MysqlError> {
+    let BinlogOwnershipCheck { identity, endpoint } = ownership_check;
+    let mut from = beginning.from.as_ref();
+    let recovery = RecoveryOverride::Nothing;
+    let admission = ownership_check
+        .check_pipeline_may_start(from, beginning.marks.found.clone(), recovery)
+        .await?;
+    findings.extend(admission.approved_start.findings());
+    // A server that refuses locks has its own finding.
+    if let Ok(Some(error)) = PipelineLock::for_pipeline(identity)
+        .error_if_held_by_other(client, identity, from.is_some())
+        .await
+    {
+        match error.recovery_action() {
+            RecoveryAction::Halt => return Err(error),
+            RecoveryAction::WaitForReader => findings.push(Finding::warning("lock", error.to_string())),
+            _ if from.is_none() => {
+                let text = "none, but another instance of this pipeline is running. Remedy: give both one checkpoint on a server";
+                findings.push(Finding::warning("checkpoint", text));
+                return Ok(());
+            }
+            _ => {}
+        }
+    }
+    if config.start == MysqlStart::Latest {
+        findings.extend(identity.checkpoint_loss_risk_warning(from.is_some()));
+    }
+    if let EarlierRun::Continued { position, place } = &admission.earlier {
+        let text = format!("none, but the pipeline has run before: it continues from its last one in {place}");
+        findings.push(Finding::warning("checkpoint", text));
+        from = Some(position);
+    }
+    match from.map(|from| from.log_position()) {
+        Some(LogPosition::Mysql(saved)) => {
+            let facts = MysqlServerInfo::query(client).await?;
+            match find_binlog_mismatch(endpoint, &facts, saved).await? {
+                Some(mismatch) => plan_start_after_binlog_mismatch(saved, &facts, mismatch, None, recovery)?,
+                None => plan_start(Some(saved), &facts, &config.start, None, recovery, None)?,
+            };
+        }
+        Some(LogPosition::Postgres(_)) => {}
+        None => {
+            let position = resolve_start_position(config, config.start.clone()).await?;
+            let notice = first_start_notice(endpoint, &config.start, &position).await;
+            findings.push(Finding::warning("first start", notice));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,53 @@
+//! Decodes the rows in the binlog. A TABLE_MAP event becomes a [`TableDecodePlan`], which is used to decode the following
+//! rows events.
+//!
+//! This module does no I/O. Values are formatted as the server prints them (`CAST(… AS CHAR)`, in UTF-8, with TIMESTAMP
+//! in UTC). The exceptions are display attributes, which the binlog does not record: the zeros of ZEROFILL, and the
+//! fixed digits of FLOAT(M,D) and DOUBLE(M,D).
+//!
+//! The decoder does not guess. It fails if neither the binlog nor a table description has a needed detail, or if no
+//! server would store the bytes. No input causes a panic. A stated length is allocated only if the input contains that
+//! many bytes, or can decompress to them.
+//!
+//! | module | its part |
+//! |---|---|
+//! | `table_map`, `optional_metadata`, `column_type` | what the log says of a table |
+//! | `described` | what the database says of it |
+//! | `plan` | both put together, once for many events |
+//! | `walk` | the rows of an event |
+//! | `cell`, `format` | a cell's bytes as a value |
+//! | `charset`, `compressed`, `decimal`, `float`, `jsonb`, `network`, `temporal`, `old_temporal` | single types |
+//! | `reader` | walking bytes |
+
+mod cell;
+mod charset;
+mod column_type;
+mod compressed;
+mod decimal;
+mod declared_type;
+mod described;
+mod float;
+mod format;
+mod jsonb;
+mod old_temporal;
+mod optional_metadata;
+mod plan;
+mod table_map;
+mod temporal;
+#[cfg(test)]
+mod tests;
+mod uuid_and_inet;
+mod walk;
+
+pub(crate) use charset::Charset;
+pub(crate) use described::{DescribedColumn, DescribedTable};
+pub(crate) use float::{write_double, write_float};
+pub(crate) use jsonb::JsonbError;
+#[cfg(feature = "bench")]
+pub(super) use jsonb::write_as_json_text as render_json;
+pub(crate) use plan::PlanError;
+pub(crate) use plan::TableDecodePlan;
+pub(crate) use table_map::TableMapError;
+pub(crate) use table_map::{GuessedColumn, GuessedTable, RetypedColumn, TableMap, TableMapFlavor};
+pub(crate) use walk::RowError;
+pub(crate) use walk::{RowIterator, RowPair, RowSplitter, SplitRow, count_rows};

@@ -1,0 +1,284 @@
+//! Decides whether the checkpoint is this pipeline's, and where a start without a checkpoint begins.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use tailpost_base::config::MysqlStart;
+use tailpost_base::model::position::{LogPosition, MysqlPosition, Position};
+use tailpost_base::model::row::NameCase;
+use tailpost_base::model::scope::Scope;
+use tailpost_io::clients::mysql::client::MysqlClient;
+use tailpost_io::stores::marks::EarlierRunMark;
+
+use super::binlog_mismatch::{find_binlog_mismatch, next_transaction};
+use super::setup::plan_start;
+use crate::RecoveryOverride;
+use crate::mysql::connection::endpoint::MysqlEndpoint;
+use crate::mysql::connection::server::MysqlServerInfo;
+use crate::mysql::error::MysqlError;
+use crate::mysql::history::log_reader::LogReader;
+use crate::mysql::monitor::lock::PipelineLock;
+use crate::mysql::sql::ddl::split_schema_and_table;
+use crate::ownership::{ApprovedStart, EarlierRuns, IdentityLocks, PipelineIdentity};
+use crate::table_coverage::warn_former_outbox_is_not_published;
+
+/// A pipeline that wants to read one server's binlog.
+#[derive(Clone, Copy)]
+pub(crate) struct BinlogOwnershipCheck<'a> {
+    pub(crate) identity: &'a PipelineIdentity,
+    pub(crate) endpoint: &'a MysqlEndpoint,
+}
+
+/// The terms for a start, with what is known of earlier runs.
+#[derive(Debug)]
+pub(crate) struct ApprovedBinlogStart {
+    pub(crate) approved_start: ApprovedStart,
+    pub(crate) earlier: EarlierRun,
+}
+
+/// What the marks say about a pipeline without a checkpoint.
+#[derive(Debug)]
+pub(crate) enum EarlierRun {
+    /// No mark was found, or none was needed.
+    None,
+    /// The pipeline continues at the position of a mark in this place.
+    Continued { position: Position, place: String },
+    /// The operator has accepted this gap since an earlier run.
+    Skipped { gap: String },
+}
+
+impl BinlogOwnershipCheck<'_> {
+    /// Refuses a checkpoint that is plainly another pipeline's, or another server's.
+    pub(crate) async fn reject_other_pipelines_checkpoint(
+        self,
+        client: &mut MysqlClient,
+        saved: Position,
+        recovery: RecoveryOverride,
+    ) -> Result<(), MysqlError> {
+        let approved_start =
+            self.identity
+                .check_pipeline_may_start(None, Some(&saved), &EarlierRuns::default(), recovery)?;
+        let (LogPosition::Mysql(saved), RecoveryOverride::Nothing) = (saved.log_position(), approved_start.recovery)
+        else {
+            return Ok(());
+        };
+        let facts = MysqlServerInfo::query(client).await?;
+        if saved.server.is_same(&facts.identity) {
+            Ok(())
+        } else {
+            other_server_error(saved, &facts).map_or(Ok(()), Err)
+        }
+    }
+
+    /// Compares the pipeline with its checkpoint, or else with the marks of earlier runs.
+    ///
+    /// # Errors
+    /// The checkpoint is another pipeline's, or the pipeline has run before and cannot continue by itself.
+    pub(crate) async fn check_pipeline_may_start(
+        self,
+        from: Option<&Position>,
+        marks: Vec<EarlierRunMark>,
+        recovery: RecoveryOverride,
+    ) -> Result<ApprovedBinlogStart, MysqlError> {
+        let mut runs = self.identity.classify_earlier_runs(marks, None);
+        if !runs.own.is_empty() || !runs.alike.is_empty() {
+            let mut client = self.endpoint.connect().await?;
+            let facts = MysqlServerInfo::query(&mut client).await?;
+            runs.own = self.exclude_runs_on_other_servers(runs.own, &facts).await?;
+            let alike = self.exclude_runs_on_other_servers(runs.alike, &facts).await?;
+            runs.alike = self.exclude_running_pipelines(alike, &mut client).await?;
+            client.close().await;
+        }
+        let approved_start = self.identity.check_pipeline_may_start(None, from, &runs, recovery)?;
+        let earlier = judge_earlier_runs(self.identity, &runs, approved_start.recovery)?;
+        Ok(ApprovedBinlogStart {
+            approved_start,
+            earlier,
+        })
+    }
+
+    /// Drops the marks of other servers, such as those of a staging system with the same names.
+    async fn exclude_runs_on_other_servers(
+        self,
+        marks: Vec<EarlierRunMark>,
+        facts: &MysqlServerInfo,
+    ) -> Result<Vec<EarlierRunMark>, MysqlError> {
+        let mut kept = Vec::new();
+        for mark in marks {
+            let counts = match mark.position().map(Position::log_position) {
+                _ if self.identity.is_mark_in_own_state_folder(&mark) => true,
+                None => true,
+                Some(LogPosition::Postgres(_)) => false,
+                Some(LogPosition::Mysql(saved))
+                    if saved.server.uuid.is_some() && saved.server.is_same(&facts.identity) =>
+                {
+                    true
+                }
+                Some(LogPosition::Mysql(saved)) => {
+                    other_server_error(saved, facts).is_none()
+                        && find_binlog_mismatch(self.endpoint, facts, saved).await?.is_none()
+                }
+            };
+            kept.extend(counts.then_some(mark));
+        }
+        Ok(kept)
+    }
+
+    /// Drops the marks of the pipelines that are reading these tables now.
+    async fn exclude_running_pipelines(
+        self,
+        marks: Vec<EarlierRunMark>,
+        client: &mut MysqlClient,
+    ) -> Result<Vec<EarlierRunMark>, MysqlError> {
+        let mut kept = Vec::new();
+        for mark in marks {
+            let lock = PipelineLock::new(
+                &mark.pipeline,
+                IdentityLocks::new(&mark.pipeline, self.identity.selected_patterns()),
+            );
+            let holder = lock.query_holder(client).await?;
+            let is_running = holder.is_some_and(|(_, holder)| !holder.is_other_pipeline());
+            kept.extend((!is_running).then_some(mark));
+        }
+        Ok(kept)
+    }
+}
+
+/// Decides how a pipeline without a checkpoint goes on after its earlier `runs`. Does no I/O.
+fn judge_earlier_runs(
+    identity: &PipelineIdentity,
+    runs: &EarlierRuns,
+    recovery: RecoveryOverride,
+) -> Result<EarlierRun, MysqlError> {
+    let resumable = runs.own.iter().find_map(|mark| {
+        let checkpoint = mark.checkpoint.as_ref().filter(|checkpoint| checkpoint.can_resume)?;
+        Some(EarlierRun::Continued {
+            position: checkpoint.position.clone(),
+            place: mark.place.to_string(),
+        })
+    });
+    let gone = runs.own.first().map(|mark| identity.checkpoint_gone_error(mark));
+    let obstacle = gone.or_else(|| runs.alike.first().map(|mark| identity.renamed_pipeline_error(mark)));
+    Ok(match (recovery, resumable, obstacle) {
+        (_, None, None) => EarlierRun::None,
+        (RecoveryOverride::FromSlot, ..) => EarlierRun::Skipped {
+            gap: "the marks of an earlier run are set aside because of --from-slot".to_owned(),
+        },
+        (_, Some(continued), _) => continued,
+        (RecoveryOverride::AcceptGap, None, Some(error)) => EarlierRun::Skipped { gap: error.to_string() },
+        (RecoveryOverride::Nothing, None, Some(error)) => return Err(error.into()),
+    })
+}
+
+/// The last run's renamed outboxes, without those that have left the file or that the operator gives up now.
+pub(crate) fn renamed_outboxes_to_watch(
+    identity: &PipelineIdentity,
+    approved_start: &ApprovedStart,
+    has_gap: bool,
+) -> BTreeMap<String, String> {
+    let Some(last_run) = &approved_start.last_run else {
+        return BTreeMap::new();
+    };
+    let removed = last_run.removed_outbox_patterns(identity.selected_patterns());
+    let mut renamed = last_run.history.renamed_outboxes.clone();
+    renamed.retain(|name, _| {
+        let (schema, table) = split_schema_and_table(name);
+        let is_selected_by = |patterns: &Scope| patterns.selects_table(NameCase::Insensitive, schema, table);
+        let is_given_up = approved_start.accept_gap_applies_to_former_outboxes(has_gap)
+            && last_run.history.skipped_until_us.contains_key(name)
+            && !is_selected_by(identity.selected_patterns());
+        if is_given_up {
+            warn_former_outbox_is_not_published(name);
+        }
+        !is_given_up && !is_selected_by(&removed)
+    });
+    renamed
+}
+
+/// The error for a position with transactions or files that this server never had.
+fn other_server_error(saved: &MysqlPosition, facts: &MysqlServerInfo) -> Option<MysqlError> {
+    let planned = plan_start(
+        Some(saved),
+        facts,
+        &MysqlStart::Earliest,
+        None,
+        RecoveryOverride::Nothing,
+        None,
+    );
+    planned.err().filter(|error| {
+        matches!(
+            error,
+            MysqlError::Ahead { .. } | MysqlError::OtherServer { .. } | MysqlError::OtherKind { .. }
+        )
+    })
+}
+
+/// Says from which date a first start at `position` publishes. A binlog keeps no trace of its readers, so only the operator
+/// can know whether the pipeline has run before.
+pub(crate) async fn first_start_notice(
+    endpoint: &MysqlEndpoint,
+    start: &MysqlStart,
+    position: &MysqlPosition,
+) -> String {
+    let first_commit = async {
+        let mut reader = LogReader::open_after(endpoint, position.stream_start()).await.ok()?;
+        let first = next_transaction(&mut reader).await.ok()??;
+        Timestamp::from_microsecond(first.commit_time_us).ok()
+    };
+    let since = match start {
+        MysqlStart::Latest => None,
+        _ => first_commit.await,
+    };
+    let since = since.unwrap_or_else(Timestamp::now).strftime("%Y-%m-%d %H:%M:%S UTC");
+    let does = match start {
+        MysqlStart::Earliest => format!("sends all events that the binlog has, which begins at {since}"),
+        _ => format!("skips the binlog's events before {since}, and sends the later ones"),
+    };
+    format!(
+        "this is a first start, because no checkpoint and no trace of an earlier run was found: the pipeline {does}. If it \
+         has run before, give it its earlier --state-dir and checkpoint"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use RecoveryOverride::{AcceptGap, FromSlot, Nothing};
+
+    use super::*;
+    use crate::ownership::tests::{Edit, MYSQL, NAME, OTHER_EVENTS, Starter, TOPIC, halt_name, mark_of};
+
+    #[test]
+    fn a_mark_decides_whether_a_start_is_the_first_continues_or_halts() {
+        let copy = mark_of(&[MYSQL]);
+        let mut exactly_once = copy.clone();
+        exactly_once.checkpoint.as_mut().unwrap().can_resume = false;
+        let stood_by = EarlierRunMark {
+            read_by: None,
+            checkpoint: None,
+            ..copy.clone()
+        };
+        let cases: &[(&EarlierRunMark, &[Edit], RecoveryOverride, &str)] = &[
+            (&copy, &[MYSQL], Nothing, "continues"),
+            (&copy, &[MYSQL], AcceptGap, "continues"),
+            (&copy, &[MYSQL], FromSlot, "accepts a gap"),
+            (&exactly_once, &[MYSQL], Nothing, "CheckpointGone"),
+            (&stood_by, &[MYSQL], Nothing, "CheckpointGone"),
+            (&stood_by, &[MYSQL], AcceptGap, "accepts a gap"),
+            (&copy, &[MYSQL, NAME], Nothing, "Renamed"),
+            (&copy, &[MYSQL, NAME], AcceptGap, "accepts a gap"),
+            (&copy, &[MYSQL, NAME, TOPIC], Nothing, "first start"),
+            (&copy, &[MYSQL, NAME, OTHER_EVENTS], Nothing, "first start"),
+        ];
+        for case @ &(mark, edits, flag, expected) in cases {
+            let identity = Starter::new(edits, flag).identity;
+            let runs = identity.classify_earlier_runs(vec![mark.clone()], None);
+            let found = match judge_earlier_runs(&identity, &runs, flag) {
+                Err(error) => halt_name(error),
+                Ok(EarlierRun::None) => "first start".to_owned(),
+                Ok(EarlierRun::Continued { .. }) => "continues".to_owned(),
+                Ok(EarlierRun::Skipped { .. }) => "accepts a gap".to_owned(),
+            };
+            assert_eq!(found, expected, "{case:?}");
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! Compares a pipeline with the pipeline that saved its checkpoint or left a mark. This module does no I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tailpost_base::model::position::{CreatedSlots, PipelineFileFacts, ReaderHistory, ReaderIdentity, RetentionWindow};
+
+use super::recovery_flag::RecoveryFlagHistory;
+use super::ways_out::{ACCEPT_GAP, FROM_SLOT};
+use super::{ApprovedStart, OwnerEvidence, OwnershipError, StartContext};
+use crate::RecoveryOverride;
+
+const OTHER_DESTINATION: &str = "the pipeline has sent its events to other topics, sinks or server addresses so far, and \
+                                 those get no event while this file runs. If this file is a second pipeline, stop it, and \
+                                 give it its own `metadata.name` and, on PostgreSQL, its own `slot`";
+const OTHER_KEY_ENCODING: &str = "`key_encoding` has changed since the last run, so keys can move to other partitions, and \
+                                  new events can overtake those that a consumer has not read. Remedy: restore the setting, \
+                                  or pause the pipeline until the consumers have caught up";
+const OTHER_VALUE_FORMAT: &str = "`encoding` gives values another format than in the last run, so consumers may fail on the \
+                                  new records. Remedy: restore the setting and replay the events since this start, or let \
+                                  the consumers read both formats";
+
+/// The facts that decide a start on every database. No method does I/O, logs or reads the clock.
+pub(super) struct StartFacts<'a> {
+    pub(super) context: &'a StartContext,
+    /// The pipeline's identity if this were its first start.
+    pub(super) own: ReaderIdentity,
+    /// The pipeline's checkpoint, or else its furthest mark.
+    pub(super) evidence: Option<OwnerEvidence<'a>>,
+    /// A pipeline that this pipeline may have been under another name.
+    pub(super) before_rename: Option<&'a ReaderIdentity>,
+    /// The operator's flag, even if an earlier start has used it.
+    pub(super) requested: RecoveryOverride,
+    pub(super) now_us: i64,
+}
+
+impl StartFacts<'_> {
+    pub(super) fn decide(&self) -> Result<ApprovedStart, Box<OwnershipError>> {
+        let recovery = self.recovery();
+        let saved = self.saved();
+        let to_confirm = format!(
+            "run `{} --selection --accept-gap`",
+            self.context.format_cli_command("position set")
+        );
+        if let Some((evidence, saved)) = self.evidence.zip(saved)
+            && recovery != RecoveryOverride::FromSlot
+            && !saved.history.is_set_by_hand
+        {
+            check_earlier_run_is_same_pipeline(&self.own.file, evidence, &saved.file, &to_confirm)?;
+        }
+        // `--from-slot` sets the position aside, but it does not confirm a narrower file.
+        let continued = saved
+            .or(self.before_rename.filter(|_| recovery == RecoveryOverride::FromSlot))
+            .filter(|earlier| earlier.file.has_overlapping_patterns(&self.own.file))
+            .unwrap_or(&self.own);
+        let mut file = self.own.file.clone();
+        if let Some(slot) = &mut file.slot {
+            slot.revision = continued.file.slot.as_ref().and_then(|earlier| earlier.revision);
+        }
+        let history = self.continue_history(continued);
+        let last_run = saved.or(self.before_rename.filter(|_| recovery != RecoveryOverride::Nothing));
+        let keeps_rows = saved
+            .or(self.before_rename)
+            .is_some_and(|saved| saved.file.has_given_up_rows || saved.history.is_set_by_hand);
+        Ok(ApprovedStart {
+            recovery,
+            last_run: last_run.cloned().map(Box::new),
+            left_out: continued.file.selected.difference(&file.selected),
+            to_confirm,
+            destination_warnings: describe_changed_destination(&file, &continued.file),
+            gives_up_rows: file.has_given_up_rows && !keeps_rows,
+            read_by: Some(ReaderIdentity { file, history }),
+        })
+    }
+
+    fn saved(&self) -> Option<&ReaderIdentity> {
+        self.evidence?.reader_identity()
+    }
+
+    pub(super) fn flag_history(&self) -> RecoveryFlagHistory {
+        // A flag that stays on the command line is still used up after a rename.
+        let last_run = self.saved().or(self.before_rename);
+        RecoveryFlagHistory {
+            in_checkpoint: last_run.map(|run| run.history.flags).unwrap_or_default(),
+            ..self.context.flags
+        }
+    }
+
+    /// The operator's flag, unless an earlier start has used it.
+    pub(super) fn recovery(&self) -> RecoveryOverride {
+        let (applies, _) = self.flag_history().evaluate_recovery_flag(self.context.flag);
+        if applies {
+            self.requested
+        } else {
+            RecoveryOverride::Nothing
+        }
+    }
+
+    /// The history after this start. It names every field, so that a new field cannot be reset by mistake.
+    fn continue_history(&self, continued: &ReaderIdentity) -> ReaderHistory {
+        let pipeline = &self.context.marks.pipeline;
+        let earlier = &continued.history;
+        let (_, flags) = self.flag_history().evaluate_recovery_flag(self.context.flag);
+        let mut first_run = earlier.first_run.clone().unwrap_or_default();
+        if self.evidence.is_none() && self.recovery() == RecoveryOverride::Nothing {
+            first_run.started_us = self.now_us;
+        }
+        let window = |earlier, keep| RetentionWindow::from_previous_and_retention_time(earlier, keep, self.now_us);
+        let keep = pipeline.source.replay_retention();
+        let cleanup = pipeline.cleanup.as_ref();
+        ReaderHistory {
+            replaced: None,
+            is_set_by_hand: false,
+            was_ever_set_by_hand: earlier.was_ever_set_by_hand,
+            gap_ended_us: continued.end_of_gaps_us(self.now_us),
+            has_left_out: earlier.has_left_out,
+            bare_ids: earlier.bare_ids.clone(),
+            flags,
+            is_past_backfill: self.is_past_backfill(continued),
+            first_run: Some(first_run),
+            selections: earlier
+                .selections
+                .with_current_patterns(&self.own.file.selected, self.now_us),
+            kept_log: keep.map(|keep| window(earlier.kept_log, keep)),
+            uncleaned: cleanup.map(|cleanup| window(earlier.uncleaned, cleanup.after)),
+            created_slots: match (&continued.file.slot, &self.own.file.slot) {
+                (Some(saved), Some(own)) if saved.is_same(own) => earlier.created_slots,
+                _ => CreatedSlots::default(),
+            },
+            publication_changed_us: earlier.publication_changed_us,
+            skipped_until_us: earlier.skipped_until_us.clone(),
+            // The source fills these two fields from `ApprovedStart::last_run`.
+            outbox_ids: BTreeSet::new(),
+            renamed_outboxes: BTreeMap::new(),
+        }
+    }
+
+    fn is_past_backfill(&self, continued: &ReaderIdentity) -> bool {
+        let selected = &self.own.file.selected;
+        if self.context.marks.pipeline.backfill.is_none()
+            || selected.selects_tables_not_in(continued.last_run_patterns())
+        {
+            return false;
+        }
+        match self.evidence {
+            Some(OwnerEvidence::Checkpoint(checkpoint)) => {
+                self.recovery() != RecoveryOverride::FromSlot && checkpoint.backfill_position().is_none()
+            }
+            _ => self.recovery() == RecoveryOverride::Nothing && continued.history.is_past_backfill,
+        }
+    }
+}
+
+fn check_earlier_run_is_same_pipeline(
+    own: &PipelineFileFacts,
+    earlier: OwnerEvidence<'_>,
+    saved: &PipelineFileFacts,
+    to_confirm: &str,
+) -> Result<(), Box<OwnershipError>> {
+    let place = earlier.location_text();
+    if let Some((saved, own)) = saved.conflicting_default_databases(own) {
+        let saved = saved.to_owned();
+        let own = own.to_owned();
+        return Err(Box::new(OwnershipError::OtherDsnDatabase { place, saved, own }));
+    }
+    let has_shared_events = saved.selected.overlaps(&own.selected);
+    Err(Box::new(match saved.slot.clone().zip(own.slot.clone()) {
+        Some((saved, own)) if !saved.is_same_database(&own) => OwnershipError::OtherDatabase { place, saved, own },
+        // The slot of a pipeline with other events is no remedy for this pipeline.
+        Some((saved, own)) if !saved.is_same(&own) && has_shared_events => OwnershipError::OtherSlot {
+            place,
+            saved,
+            own: own.name,
+        },
+        None if saved.slot.is_some() || own.slot.is_some() => OwnershipError::OtherKind { place },
+        _ if has_shared_events => return Ok(()),
+        _ => OwnershipError::OtherScope {
+            place,
+            saved: saved.selected.clone(),
+            own: own.selected.clone(),
+            ways_out: match earlier {
+                OwnerEvidence::Checkpoint(_) => ACCEPT_GAP,
+                OwnerEvidence::Mark(_) => FROM_SLOT,
+            },
+            to_confirm: match earlier {
+                OwnerEvidence::Checkpoint(_) => to_confirm.to_owned(),
+                OwnerEvidence::Mark(_) => "start once with --from-slot".to_owned(),
+            },
+        },
+    }))
+}
+
+fn describe_changed_destination(own: &PipelineFileFacts, earlier: &PipelineFileFacts) -> Vec<&'static str> {
+    if !own.sends_to_all_destinations_of(earlier) {
+        return vec![OTHER_DESTINATION];
+    }
+    // A new destination can bring its own encodings.
+    let (has_other_keys, has_other_values) = if own.destinations == earlier.destinations {
+        (
+            own.key_encodings != earlier.key_encodings,
+            own.value_formats != earlier.value_formats,
+        )
+    } else {
+        (
+            !own.key_encodings.is_superset(&earlier.key_encodings),
+            earlier
+                .value_formats
+                .iter()
+                .any(|format| !own.value_formats.contains(format)),
+        )
+    };
+    let warnings = [
+        has_other_keys.then_some(OTHER_KEY_ENCODING),
+        has_other_values.then_some(OTHER_VALUE_FORMAT),
+    ];
+    warnings.into_iter().flatten().collect()
+}

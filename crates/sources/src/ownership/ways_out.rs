@@ -1,0 +1,174 @@
+//! The flags that each error offers as a way out, and the advice that tailpost adds about those flags.
+
+use std::sync::PoisonError;
+
+use tailpost_base::model::position::RecoveryFlag;
+use tailpost_base::model::report::error_text::error_chain;
+
+use super::{GivenFlag, OwnershipError, PipelineIdentity, StartContext};
+use crate::{MysqlError, PostgresError, RecoveryAction, SourceError, TableError};
+
+type WaysOut = &'static [RecoveryFlag];
+
+pub(super) const ACCEPT_GAP: WaysOut = &[RecoveryFlag::AcceptGap];
+pub(super) const FROM_SLOT: WaysOut = &[RecoveryFlag::FromSlot];
+pub(super) const BOTH_FLAGS: WaysOut = &[RecoveryFlag::AcceptGap, RecoveryFlag::FromSlot];
+
+impl PipelineIdentity {
+    /// Adds advice about the flags in the error's remedy. If this start has ignored such a flag, the error says why.
+    pub(crate) fn explain_ways_out(&self, error: SourceError) -> SourceError {
+        let Some(context) = self.role.context() else {
+            return error;
+        };
+        let offered = ways_out(&error);
+        let error = add_backfill_and_replay_hints(context, error, offered);
+        let next_use = *self.next_use.lock().unwrap_or_else(PoisonError::into_inner);
+        match context.flag.zip(next_use) {
+            Some((GivenFlag { flag, .. }, number)) if offered.contains(&flag) => {
+                let reason = error_chain(&error);
+                SourceError::FlagUsed { reason, flag, number }
+            }
+            _ => error,
+        }
+    }
+}
+
+/// Tells the operator how the `offered` flags of a halt affect the pipeline's rows.
+fn add_backfill_and_replay_hints(context: &StartContext, error: SourceError, offered: WaysOut) -> SourceError {
+    if error.recovery_action() != RecoveryAction::Halt || matches!(error, SourceError::Table(_)) {
+        return error;
+    }
+    let pipeline = &context.marks.pipeline;
+    let mut hints = String::new();
+    if offered.contains(&RecoveryFlag::FromSlot) && pipeline.backfill.is_some() {
+        hints +=
+            ". --from-slot also repeats the backfill, unless you remove `start.backfill` and `existing_rows` first";
+    }
+    let names_its_own_replay = matches!(error, SourceError::Postgres(PostgresError::RowInFormerOutbox { .. }));
+    if offered.contains(&RecoveryFlag::AcceptGap) && !names_its_own_replay && pipeline.source.selects_outbox_tables() {
+        let (rows, option) = match pipeline.cleanup {
+            Some(_) => ("the clean-up keeps them", "--kept"),
+            None => ("if the outbox still has them", "--from rows --since TIME"),
+        };
+        hints += &format!(
+            ". Afterwards, `{} {option}` sends the rows of a gap ({rows})",
+            context.format_cli_command("replay")
+        );
+    }
+    if hints.is_empty() {
+        return error;
+    }
+    SourceError::Explained {
+        text: error_chain(&error) + hints.as_str(),
+        may_be_overtaken: error.may_be_caused_by_other_instance(),
+    }
+}
+
+pub(super) fn ways_out(error: &SourceError) -> WaysOut {
+    match error {
+        SourceError::Postgres(error) => postgres_ways_out(error),
+        SourceError::Mysql(error) => mysql_ways_out(error),
+        SourceError::Table(error) => table_ways_out(error),
+        SourceError::Ownership(error) => ownership_ways_out(error),
+        SourceError::TakenOver(cause) => ways_out(cause),
+        _ => &[],
+    }
+}
+
+fn ownership_ways_out(error: &OwnershipError) -> WaysOut {
+    match error {
+        OwnershipError::OtherScope { ways_out, .. }
+        | OwnershipError::Renamed { ways_out, .. }
+        | OwnershipError::CheckpointGone { ways_out, .. } => ways_out,
+        OwnershipError::OtherKind { .. }
+        | OwnershipError::OtherDatabase { .. }
+        | OwnershipError::OtherSlot { .. }
+        | OwnershipError::SlotOfOther { .. }
+        | OwnershipError::SlotSeenInUse { .. } => FROM_SLOT,
+        _ => &[],
+    }
+}
+
+fn postgres_ways_out(error: &PostgresError) -> WaysOut {
+    match error {
+        PostgresError::Ownership(error) => ownership_ways_out(error),
+        PostgresError::OnStandby { source, .. } => postgres_ways_out(source),
+        PostgresError::PublicationTooYoung { .. }
+        | PostgresError::RowInFormerOutbox { .. }
+        | PostgresError::SlotLost { .. }
+        | PostgresError::SlotInvalidated { .. }
+        | PostgresError::SlotAhead { .. }
+        | PostgresError::SlotAndCheckpointLost { .. }
+        | PostgresError::OtherLog { .. }
+        | PostgresError::Timeline { .. }
+        | PostgresError::PastSwitchPoint { .. }
+        | PostgresError::SlotNotSynchronised { .. }
+        | PostgresError::BeyondLog { .. } => ACCEPT_GAP,
+        PostgresError::OtherServer { .. } | PostgresError::OlderTimeline { .. } => FROM_SLOT,
+        _ => &[],
+    }
+}
+
+fn mysql_ways_out(error: &MysqlError) -> WaysOut {
+    match error {
+        MysqlError::Ownership(error) => ownership_ways_out(error),
+        MysqlError::Purged { .. }
+        | MysqlError::Ahead { .. }
+        | MysqlError::OtherServer { .. }
+        | MysqlError::OtherKind { .. }
+        | MysqlError::StatementForm { .. }
+        | MysqlError::RowIncomplete { .. }
+        | MysqlError::PartialUpdate { .. }
+        | MysqlError::KeyForm { .. }
+        | MysqlError::OtherLog { .. }
+        | MysqlError::RolledBack { .. }
+        | MysqlError::XaTooLarge { .. }
+        | MysqlError::Incident { .. }
+        | MysqlError::Fragments { .. } => ACCEPT_GAP,
+        MysqlError::BeyondProtocol { .. } => BOTH_FLAGS,
+        _ => &[],
+    }
+}
+
+fn table_ways_out(error: &TableError) -> WaysOut {
+    match error {
+        TableError::Interrupted(cause) => ways_out(cause),
+        TableError::OtherOrder { .. } | TableError::Sealed => FROM_SLOT,
+        TableError::OtherChoice | TableError::Unread { .. } => BOTH_FLAGS,
+        TableError::Abandoned | TableError::Hidden { .. } | TableError::Gone { .. } => ACCEPT_GAP,
+        _ => &[],
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use regex::Regex;
+
+    #[test]
+    fn each_error_offers_the_flags_that_its_text_names() {
+        let (_, lists) = include_str!("ways_out.rs").split_once("fn ways_out").unwrap();
+        let variants = Regex::new(r"(?s)#\[error\((.*?)\)\][ \n]*([A-Za-z]+)").unwrap();
+        for (kind, code) in [
+            ("OwnershipError", include_str!("error.rs")),
+            ("PostgresError", include_str!("../postgres/error.rs")),
+            ("MysqlError", include_str!("../mysql/error.rs")),
+            ("TableError", include_str!("../table_access/error.rs")),
+        ] {
+            for variant in variants.captures_iter(code) {
+                let named = match (variant[1].contains("--accept-gap"), variant[1].contains("--from-slot")) {
+                    (true, true) => Some("BOTH_FLAGS"),
+                    (true, false) => Some("ACCEPT_GAP"),
+                    (false, true) => Some("FROM_SLOT"),
+                    (false, false) => None,
+                };
+                let name = format!("{kind}::{}", &variant[2]);
+                let arm = Regex::new(&format!("{name}[ \n][^=]*=>[ \n{{]*([A-Za-z_]+)")).unwrap();
+                let listed = arm.captures(lists).map(|arm| arm.get(1).unwrap().as_str());
+                // The other arms take the flags from a field or from a cause.
+                if listed.is_none_or(|listed| !listed.ends_with("ways_out")) {
+                    assert_eq!(listed, named, "{name}");
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! Lists a database's tables for `tailpost init`, and reads a few rows.
+
+mod setup;
+
+use std::sync::Arc;
+
+use rustls::ClientConfig;
+use tailpost_base::config::PostgresDsn;
+use tailpost_io::clients::postgres::PostgresClientError;
+use tailpost_io::clients::postgres::endpoint::{PostgresEndpoint, session_attrs_to_try};
+use tailpost_io::clients::tls;
+use tokio_postgres::error::SqlState;
+
+use super::OLDEST_VERSION;
+use super::connection::control::{ControlConnection, check_target_session_attrs, column_value, quote_identifier};
+use super::error::PostgresError;
+use super::publication::catalog::GENERATED_COLUMNS;
+use crate::discovery::{FoundColumn, FoundTable, StoredType};
+
+/// `$1` says whether the log can have stored generated columns. A domain counts as its base type.
+const COLUMNS: &str = "
+SELECT n.nspname::text, c.relname::text, a.attname::text, CASE b.typtype WHEN 'e' THEN 'enum' ELSE b.typname::text END, NOT a.attnotnull,
+    EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisunique AND i.indisvalid AND i.indnkeyatts = 1 AND i.indkey[0] = a.attnum AND i.indpred IS NULL),
+    a.attidentity <> '' OR EXISTS (
+        SELECT FROM pg_attrdef f JOIN pg_depend d ON (d.classid, d.objid) = ('pg_attrdef'::regclass, f.oid) JOIN pg_sequence s ON s.seqrelid = d.refobjid
+        WHERE (f.adrelid, f.adnum) = (c.oid, a.attnum)),
+    a.attgenerated = '' OR a.attgenerated = 's' AND $1, EXISTS (SELECT FROM pg_inherits WHERE inhrelid = c.oid)
+FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace JOIN pg_attribute a ON a.attrelid = c.oid
+    JOIN pg_type t ON t.oid = a.atttypid JOIN pg_type b ON b.oid = coalesce(nullif(t.typbasetype, 0), t.oid)
+WHERE c.relkind IN ('r', 'p') AND NOT c.relispartition AND n.nspname !~ '^(pg_|information_schema$)'
+    AND a.attnum > 0 AND NOT a.attisdropped
+ORDER BY 1, 2, a.attnum";
+
+pub struct PostgresDiscovery {
+    pub dsn: PostgresDsn,
+    pub database: String,
+    control: ControlConnection,
+    endpoint: PostgresEndpoint,
+    tls: Arc<ClientConfig>,
+}
+
+impl PostgresDiscovery {
+    pub async fn connect(dsn: &PostgresDsn) -> Result<Self, PostgresError> {
+        let mut failure = PostgresError::Client(PostgresClientError::Closed);
+        for wanted in session_attrs_to_try(dsn) {
+            for endpoint in PostgresEndpoint::list_from_dsn(dsn) {
+                failure = match Box::pin(Self::connect_to(dsn, endpoint)).await {
+                    Ok(server) => match check_target_session_attrs(wanted, server.control.is_in_recovery().await?) {
+                        Ok(()) => return Ok(server),
+                        Err(error) => error,
+                    },
+                    Err(error) => error,
+                };
+            }
+        }
+        Err(failure)
+    }
+
+    async fn connect_to(dsn: &PostgresDsn, endpoint: PostgresEndpoint) -> Result<Self, PostgresError> {
+        let tls = tls::client_config(&dsn.ssl, tls::LIBPQ)?;
+        let control = ControlConnection::connect(dsn, &endpoint, &tls).await?;
+        if control.version() < OLDEST_VERSION {
+            return Err(PostgresError::Version {
+                found: control.query_setting("server_version").await?,
+            });
+        }
+        Ok(Self {
+            dsn: dsn.clone(),
+            database: control.query_database_name().await?,
+            control,
+            endpoint,
+            tls,
+        })
+    }
+
+    pub async fn list_tables(&self) -> Result<Vec<FoundTable>, PostgresError> {
+        const ACTION: &str = "list the database's tables";
+        let logs_generated = self.control.version() >= GENERATED_COLUMNS;
+        let mut tables = Vec::new();
+        for row in self.control.query_rows(ACTION, COLUMNS, &[&logs_generated]).await? {
+            let column = FoundColumn {
+                name: column_value(&row, 2, ACTION)?,
+                stored_as: classify_column_type(column_value(&row, 3, ACTION)?),
+                is_nullable: column_value(&row, 4, ACTION)?,
+                is_unique: column_value(&row, 5, ACTION)?,
+                is_counter: column_value(&row, 6, ACTION)?,
+                samples: Vec::new(),
+            };
+            let table = FoundTable::reuse_last_or_append_table(
+                &mut tables,
+                column_value(&row, 0, ACTION)?,
+                column_value(&row, 1, ACTION)?,
+            );
+            let is_logged: bool = column_value(&row, 7, ACTION)?;
+            table.is_child = column_value(&row, 8, ACTION)?;
+            if is_logged {
+                table.columns.push(column);
+            } else {
+                table.unlogged_columns.push(column.name);
+            }
+        }
+        Ok(tables)
+    }
+
+    pub async fn read_sample_rows(&self, table: &mut FoundTable) -> Result<(), PostgresError> {
+        const ACTION: &str = "read a few rows of the outbox";
+        let query = table.sample_rows_sql(quote_identifier, |column, stored_as| match stored_as {
+            StoredType::Binary => format!("encode(substr({column}, 1, {}), 'escape')", FoundColumn::SAMPLE_LENGTH),
+            _ => format!("left({column}::text, {})", FoundColumn::SAMPLE_LENGTH),
+        });
+        self.control
+            .execute(ACTION, "BEGIN READ ONLY; SET LOCAL statement_timeout = '5s'")
+            .await?;
+        let read = self
+            .control
+            .for_each_row(ACTION, &query, &mut |row| table.push_sample_row(row))
+            .await;
+        match read {
+            Ok(_) => {}
+            Err(PostgresError::Client(PostgresClientError::Server { source, .. })) => {
+                table.is_read_denied = source.code == SqlState::INSUFFICIENT_PRIVILEGE.code();
+            }
+            Err(error) => return Err(error),
+        }
+        self.control.execute(ACTION, "ROLLBACK").await
+    }
+}
+
+fn classify_column_type(name: &str) -> StoredType {
+    match name {
+        "json" | "jsonb" => StoredType::Json,
+        "hstore" => StoredType::Map,
+        "varchar" | "bpchar" | "name" | "enum" | "ltree" | "ulid" => StoredType::ShortText,
+        "text" | "citext" | "xml" => StoredType::LongText,
+        "bytea" => StoredType::Binary,
+        "oid" => StoredType::LargeObject,
+        "uuid" => StoredType::Uuid,
+        "int2" | "int4" | "int8" | "numeric" => StoredType::Integer,
+        "timestamptz" => StoredType::Instant,
+        _ => StoredType::Other,
+    }
+}

@@ -1,0 +1,176 @@
+//! PostgreSQL 14 and later, by logical replication with pgoutput.
+
+mod assemble;
+#[cfg(feature = "bench")]
+pub mod bench;
+mod connection;
+pub(super) mod discovery;
+mod error;
+pub(super) mod leftovers;
+mod monitor;
+mod open_writers;
+mod pgoutput;
+mod preflight;
+mod publication;
+mod start;
+mod stream;
+mod table_access;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use assemble::PgoutputAssembler;
+pub(super) use connection::control::{quote_identifier, quote_literal};
+pub use error::PostgresError;
+pub use monitor::outbox_size::fetch_outbox_sizes;
+pub use monitor::replay_slot::ReplaySlot;
+use monitor::{PostgresMonitor, PostgresObservation, StreamState};
+pub(super) use pgoutput::bytea::parse as parse_bytea;
+pub(crate) use preflight::check_postgres_setup;
+pub use publication::temporary::TemporaryPublication;
+pub(crate) use start::log_end::{ReadableLog, query_readable_lsn_range};
+use start::session::{PostgresConnection, StreamStart};
+use stream::{WalStream, WalStreamOptions};
+pub(super) use table_access::lock_watch::PostgresLockWatch;
+pub(super) use table_access::{OldPartition, PartitionAttachment, PostgresTableConnection};
+use tailpost_base::config;
+use tailpost_base::model::position::Position;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
+
+use crate::select::ChangeSelector;
+use crate::{LogChannel, PipelineIdentity, Source, SourceError, SourceOptions, TableCoverageReport};
+
+/// The oldest supported version, as `server_version_num`. pgoutput sends logical messages since PostgreSQL 14.
+const OLDEST_VERSION: u32 = 140_000;
+
+/// The source that reads one PostgreSQL replication slot.
+#[derive(Debug)]
+pub struct PostgresSource {
+    config: Arc<config::PostgresSourceConfig>,
+    identity: Arc<PipelineIdentity>,
+    options: SourceOptions,
+    report: TableCoverageReport,
+    /// Why an earlier stream did not recognise the log; `None` if none has refused it.
+    refused: Option<String>,
+}
+
+impl PostgresSource {
+    pub fn new(
+        config: Arc<config::PostgresSourceConfig>,
+        identity: Arc<PipelineIdentity>,
+        options: SourceOptions,
+        report: TableCoverageReport,
+    ) -> Self {
+        Self {
+            config,
+            identity,
+            options,
+            report,
+            refused: None,
+        }
+    }
+
+    /// Lets `--accept-gap` accept the log that an earlier stream has refused for this reason.
+    pub(crate) fn with_earlier_log_rejection_reason(self, refused: Option<String>) -> Self {
+        Self { refused, ..self }
+    }
+
+    async fn stream_wal(&self, log: &mut LogChannel) -> Result<(), SourceError> {
+        let selector = ChangeSelector::for_postgres(&self.config);
+        let stop = log.stop.clone();
+        let session = tokio::select! {
+            biased; // a stop ends a connection attempt, which has handed over nothing yet
+            () = stop.cancelled() => return Ok(()),
+            session = Box::pin(start::session::open_wal_stream(self, &selector, log)) => session?,
+        };
+        let PostgresConnection {
+            control,
+            link,
+            starter,
+            database,
+            log_end,
+            start,
+        } = session;
+        let StreamStart {
+            position,
+            recovery,
+            gap,
+            left_out,
+            is_against_start,
+            facts,
+        } = start;
+        tracing::info!(
+            server = starter.endpoint.address(),
+            slot = self.config.slot,
+            position = %position,
+            pid = link.pid(),
+            "streaming"
+        );
+        if let Some(gap) = gap {
+            tracing::warn!(
+                gap,
+                position = %position,
+                "a gap was accepted by the operator; events before this position may be missing"
+            );
+            log.source_status.record_accepted_gap();
+        }
+        log.source_status.set_starting();
+        let is_diverted = log.begin_stream_or_divert_to_backfill(&Position::Postgres(position.clone()), recovery);
+        let (observed_sender, observed) = watch::channel(PostgresObservation::default());
+        let (lookups, requests) = monitor::lookup::channel();
+        let (state, stream) = watch::channel(StreamState {
+            pid: link.pid(),
+            ..StreamState::default()
+        });
+        let monitor = PostgresMonitor {
+            starter: starter.clone(),
+            selector: selector.clone(),
+            source_status: log.source_status.clone(),
+            report: self.report.clone(),
+            revision: position
+                .read_by
+                .as_ref()
+                .and_then(|read_by| read_by.file.slot.as_ref()?.revision),
+            stream,
+        };
+        let stop_monitor = CancellationToken::new();
+        let watching = tokio::spawn(
+            monitor
+                .run(control, observed_sender, requests, stop_monitor.clone())
+                .in_current_span(),
+        );
+        let options = WalStreamOptions {
+            slot: self.config.slot.clone(),
+            publication: self.config.publication.clone(),
+            stall_timeout: self.options.stall_timeout,
+            progress_timeout: self.options.progress_timeout,
+            until: (self.options.once && !is_diverted).then_some(log_end),
+            report: self.report.clone(),
+            starter: (!self.config.slot_kind.is_temporary()).then_some(starter),
+        };
+        let assembler = PgoutputAssembler::new(&database, selector.with_earlier_patterns(&left_out), position)
+            .with_database_facts(facts);
+        let stream = WalStream::new(link, assembler, lookups, state, self.config.max_message_bytes);
+        let stream = stream.with_warning_for_events_before(is_against_start.then_some(log_end));
+        let result = stream.run(log, observed, &options).await;
+        stop_monitor.cancel();
+        // The end of the process cancels the task.
+        if let Err(error) = watching.await
+            && error.is_panic()
+        {
+            tracing::error!(error = %error, "the task that monitors the PostgreSQL server failed");
+        }
+        Ok(result.map(drop)?)
+    }
+}
+
+impl Source for PostgresSource {
+    async fn run(self, log: &mut LogChannel) -> Result<(), SourceError> {
+        log.batches
+            .reset_checkpoint_echo_filter(!self.config.state_tables.is_empty());
+        self.stream_wal(log).await
+    }
+}

@@ -1,0 +1,126 @@
+//! Notices that a publication was changed between two looks at it.
+//!
+//! The server decodes each row with the publication as it was at that time, and says nothing about the rows that it leaves
+//! out. So a table that is taken out and put back leaves no trace in the stream. Only its entry in the catalog is new.
+
+use tailpost_base::model::position::PublicationRevision;
+use tailpost_base::model::row::NameCase;
+use tailpost_base::model::scope::Scope;
+
+use super::catalog::PARTS_OF_TABLES;
+use super::coverage::PublicationCoverage;
+use super::statements::quoted_table_names;
+use crate::postgres::connection::control::{ControlConnection, column_value};
+use crate::postgres::error::PostgresError;
+use crate::postgres::pgoutput::relation::RelationName;
+
+/// A publication's row in the catalog, and its entries.
+#[derive(Debug)]
+pub(super) struct PublicationCatalogRows {
+    id: u32,
+    set_by: u32,
+    entries: Vec<PublicationEntry>,
+}
+
+#[derive(Debug)]
+struct PublicationEntry {
+    id: u32,
+    /// The OID of the table or schema.
+    member: u32,
+    /// `None` for a table.
+    schema: Option<String>,
+    /// The transaction that made the entry.
+    added_by: u32,
+    /// Whether that transaction also created the table or schema.
+    is_from_creation: bool,
+}
+
+impl PublicationCatalogRows {
+    /// `None` if the publication does not exist.
+    pub(super) async fn read(control: &ControlConnection, publication: &str) -> Result<Option<Self>, PostgresError> {
+        const ACTION: &str = "read the publication's entries";
+        let schemas = if control.version() >= PARTS_OF_TABLES {
+            "UNION ALL SELECT pnpubid, s.oid, pnnspid, nspname::text, s.xmin, n.xmin FROM pg_publication_namespace s \
+                 JOIN pg_namespace n ON n.oid = pnnspid"
+        } else {
+            ""
+        };
+        let sql = format!(
+            "SELECT p.oid, p.xmin::text::oid, e.oid, e.prrelid, e.schema, e.added::text::oid, e.added = e.created \
+             FROM pg_publication p LEFT JOIN (SELECT prpubid, r.oid, prrelid, NULL::text AS schema, r.xmin AS added, \
+             d.xmin AS created FROM pg_publication_rel r JOIN pg_depend d ON d.refclassid = 'pg_class'::regclass \
+             AND d.refobjid = prrelid AND d.classid = 'pg_type'::regclass AND d.deptype = 'i' {schemas}) e \
+             ON e.prpubid = p.oid WHERE pubname = $1"
+        );
+        let rows = control.query_rows(ACTION, &sql, &[&publication]).await?;
+        let Some(first) = rows.first() else { return Ok(None) };
+        let mut entries = Vec::new();
+        for row in &rows {
+            if let Some(id) = column_value(row, 2, ACTION)? {
+                let member = column_value(row, 3, ACTION)?;
+                let schema = column_value(row, 4, ACTION)?;
+                entries.push(PublicationEntry {
+                    id,
+                    member,
+                    schema,
+                    added_by: column_value(row, 5, ACTION)?,
+                    is_from_creation: column_value(row, 6, ACTION)?,
+                });
+            }
+        }
+        let id = column_value(first, 0, ACTION)?;
+        let set_by = column_value(first, 1, ACTION)?;
+        Ok(Some(Self { id, set_by, entries }))
+    }
+}
+
+impl PublicationCoverage<'_> {
+    /// `None` if the publication is missing, or the pipeline selects no table.
+    pub(crate) fn revision(&self) -> Option<PublicationRevision> {
+        let rows = self.rows.as_ref()?;
+        Some(PublicationRevision {
+            id: rows.id,
+            set_by: (!self.has_tables_to_add()).then_some(rows.set_by),
+            newest_entry: rows.entries.iter().map(|entry| entry.id).max().unwrap_or(0),
+        })
+    }
+
+    /// A warning if the publication may have left out selected rows since it was as `before`.
+    /// `selected` is the selection of that time; `None` if it is the present one.
+    pub(crate) fn missed_rows_warning(
+        &self,
+        before: Option<PublicationRevision>,
+        selected: Option<&Scope>,
+    ) -> Option<String> {
+        let (before, rows) = before.zip(self.rows.as_ref())?;
+        let adoptions = &self.publication.as_ref()?.journal.transactions;
+        let new = rows.entries.iter().filter(|entry| entry.id > before.newest_entry);
+        let (adopted, by_hand): (Vec<_>, Vec<_>) = new.partition(|entry| adoptions.contains(&entry.added_by));
+        let mut returned = self.tables_to_publish();
+        returned.retain(|table| {
+            let mut late = by_hand.iter().filter(|entry| !entry.is_from_creation);
+            let RelationName { schema, name } = table
+                .selected_own_or_ancestor_name(self.selector)
+                .unwrap_or(&table.name);
+            late.any(|entry| entry.member == table.oid || entry.schema.as_ref() == Some(&table.name.schema))
+                && selected.is_none_or(|selected| selected.selects_table(NameCase::Sensitive, schema, name))
+        });
+        // tailpost sets an option itself after it has added a table.
+        let has_added = !adopted.is_empty();
+        let change = if rows.id != before.id {
+            "has replaced the publication that was read before".to_owned()
+        } else if !returned.is_empty() {
+            format!("has been given {} anew", quoted_table_names(&returned))
+        } else if before.set_by.is_some_and(|set_by| set_by != rows.set_by) && !has_added {
+            "has been altered".to_owned()
+        } else {
+            return None;
+        };
+        Some(format!(
+            "publication `{}` {change}, so events may be missing: the server sends no row that was written while the \
+             publication lacked its table or its operation. If there was such a time, send its rows with `tailpost \
+             replay --from rows --since TIME`",
+            self.config.publication
+        ))
+    }
+}

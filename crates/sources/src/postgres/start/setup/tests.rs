@@ -1,0 +1,352 @@
+//! Where to resume, for every conflict between checkpoint, slot and server.
+
+use super::*;
+
+pub(crate) fn slot() -> SlotFacts {
+    SlotFacts {
+        plugin: Some("pgoutput".to_owned()),
+        database: Some("shop".to_owned()),
+        active_pid: None,
+        confirmed: Some(Lsn(100)),
+        restart: Some(Lsn(90)),
+        wal_status: Some("reserved".to_owned()),
+        invalidation_reason: None,
+        two_phase: false,
+        temporary: false,
+        failover: false,
+        synced: false,
+        catalog_xmin_age: Some(1),
+        seen_us: 0,
+    }
+}
+
+fn saved(base: u64) -> PostgresPosition {
+    PostgresPosition {
+        system_identifier: 7,
+        timeline: 1,
+        base: Lsn(base),
+        partial: None,
+        last_event_end: Lsn::ZERO,
+        landmark: None,
+        read_by: None,
+    }
+}
+
+pub(crate) fn server() -> ClusterFacts {
+    ClusterFacts {
+        system_identifier: 7,
+        timeline: 1,
+        log_end: Lsn(1000),
+        history: Ok(TimelineHistory::default()),
+    }
+}
+
+/// A server that left timeline 1 at this LSN.
+fn promoted(switch_point: u64) -> ClusterFacts {
+    ClusterFacts {
+        timeline: 2,
+        history: TimelineHistory::parse(&format!("1\t{}\t", Lsn(switch_point)), 2),
+        ..server()
+    }
+}
+
+fn wanted(recovery: RecoveryOverride) -> StartSettings<'static> {
+    StartSettings {
+        slot: "s",
+        database: "shop",
+        create: true,
+        start: PostgresStart::Earliest,
+        recovery,
+        how_to_keep_slots: "make it with failover",
+        refused: None,
+    }
+}
+
+fn base_of(plan: Result<PostgresStartPlan, PostgresError>) -> (u64, bool) {
+    match plan.expect("a plan") {
+        PostgresStartPlan::Resume { position, gap } => (position.base.0, gap.is_some()),
+        PostgresStartPlan::CreateSlot { .. } => panic!("the slot is there"),
+    }
+}
+
+#[test]
+fn reading_starts_at_the_checkpoint_if_the_slot_is_behind_it() {
+    assert_eq!(
+        base_of(plan_start(
+            Some(&saved(150)),
+            &server(),
+            Some(&slot()),
+            wanted(RecoveryOverride::Nothing)
+        )),
+        (150, false)
+    );
+}
+
+#[test]
+fn without_a_checkpoint_reading_starts_at_the_slot_position() {
+    assert_eq!(
+        base_of(plan_start(
+            None,
+            &server(),
+            Some(&slot()),
+            wanted(RecoveryOverride::Nothing)
+        )),
+        (100, false)
+    );
+}
+
+#[test]
+fn a_slot_ahead_of_the_checkpoint_halts_until_the_gap_is_accepted() {
+    let error = plan_start(
+        Some(&saved(99)),
+        &server(),
+        Some(&slot()),
+        wanted(RecoveryOverride::Nothing),
+    )
+    .expect_err("a gap");
+    let text = error.to_string();
+    assert!(
+        text.contains("0/64") && text.contains("0/63") && text.contains("--accept-gap"),
+        "{text}"
+    );
+    assert_eq!(
+        base_of(plan_start(
+            Some(&saved(99)),
+            &server(),
+            Some(&slot()),
+            wanted(RecoveryOverride::AcceptGap)
+        )),
+        (100, true)
+    );
+}
+
+#[test]
+fn a_missing_slot_halts_with_a_checkpoint_and_is_created_without_one() {
+    assert!(matches!(
+        plan_start(Some(&saved(99)), &server(), None, wanted(RecoveryOverride::Nothing)),
+        Err(PostgresError::SlotLost { .. })
+    ));
+    assert_eq!(
+        plan_start(None, &server(), None, wanted(RecoveryOverride::Nothing)).expect("a plan"),
+        PostgresStartPlan::CreateSlot {
+            drop_first: false,
+            from: Lsn::ZERO,
+            gap: None
+        }
+    );
+}
+
+#[test]
+fn a_checkpoint_of_another_server_is_refused_even_with_the_accept_gap_flag() {
+    let other = ClusterFacts {
+        system_identifier: 8,
+        ..server()
+    };
+    for recovery in [RecoveryOverride::Nothing, RecoveryOverride::AcceptGap] {
+        let error = plan_start(Some(&saved(150)), &other, Some(&slot()), wanted(recovery)).expect_err("another server");
+        assert!(error.to_string().contains("--from-slot"), "{error}");
+    }
+    assert_eq!(
+        base_of(plan_start(
+            Some(&saved(150)),
+            &other,
+            Some(&slot()),
+            wanted(RecoveryOverride::FromSlot)
+        )),
+        (100, false)
+    );
+}
+
+#[test]
+fn a_physical_temporary_two_phase_wrong_plugin_or_wrong_database_slot_is_refused() {
+    let of = |change: fn(&mut SlotFacts)| {
+        let mut slot = slot();
+        change(&mut slot);
+        plan_start(None, &server(), Some(&slot), wanted(RecoveryOverride::AcceptGap))
+            .expect_err("another kind")
+            .to_string()
+    };
+    assert!(of(|slot| slot.plugin = Some("wal2json".to_owned())).contains("wal2json"));
+    assert!(of(|slot| slot.plugin = None).contains("physical"));
+    assert!(of(|slot| slot.database = Some("other".to_owned())).contains("`other`"));
+    assert!(of(|slot| slot.two_phase = true).contains("two_phase"));
+    assert!(of(|slot| slot.temporary = true).contains("temporary"));
+}
+
+#[test]
+fn an_invalidated_slot_gives_an_error_with_the_reason() {
+    let lost = SlotFacts {
+        wal_status: Some("lost".to_owned()),
+        ..slot()
+    };
+    let error = plan_start(
+        Some(&saved(150)),
+        &server(),
+        Some(&lost),
+        wanted(RecoveryOverride::Nothing),
+    )
+    .expect_err("lost");
+    assert!(error.to_string().contains("wal_status is lost"), "{error}");
+    let reason = SlotFacts {
+        invalidation_reason: Some("idle_timeout".to_owned()),
+        ..slot()
+    };
+    let error = plan_start(None, &server(), Some(&reason), wanted(RecoveryOverride::Nothing)).expect_err("lost");
+    assert!(error.to_string().contains("idle_timeout"), "{error}");
+}
+
+#[test]
+fn a_checkpoint_beyond_the_end_of_the_wal_fails_the_start() {
+    assert!(matches!(
+        plan_start(
+            Some(&saved(2000)),
+            &server(),
+            Some(&slot()),
+            wanted(RecoveryOverride::Nothing)
+        ),
+        Err(PostgresError::BeyondLog { .. })
+    ));
+}
+
+#[test]
+fn the_start_setting_applies_only_without_a_checkpoint() {
+    let at = |start| StartSettings {
+        start,
+        ..wanted(RecoveryOverride::Nothing)
+    };
+    assert_eq!(
+        base_of(plan_start(None, &server(), Some(&slot()), at(PostgresStart::Latest))),
+        (1000, false)
+    );
+    assert_eq!(
+        base_of(plan_start(
+            None,
+            &server(),
+            Some(&slot()),
+            at(PostgresStart::Lsn(Lsn(500)))
+        )),
+        (500, false)
+    );
+    assert_eq!(
+        base_of(plan_start(
+            Some(&saved(150)),
+            &server(),
+            Some(&slot()),
+            at(PostgresStart::Latest)
+        )),
+        (150, false)
+    );
+    assert!(matches!(
+        plan_start(None, &server(), Some(&slot()), at(PostgresStart::Lsn(Lsn(50)))),
+        Err(PostgresError::StartTooEarly { .. })
+    ));
+}
+
+fn synced(change: fn(&mut SlotFacts)) -> SlotFacts {
+    let mut slot = SlotFacts {
+        failover: true,
+        synced: true,
+        ..slot()
+    };
+    change(&mut slot);
+    slot
+}
+
+#[test]
+fn after_a_promotion_a_synchronised_slot_resumes_on_the_new_timeline() {
+    let plan = plan_start(
+        Some(&saved(150)),
+        &promoted(200),
+        Some(&synced(|_| {})),
+        wanted(RecoveryOverride::Nothing),
+    );
+    let on_new_timeline = PostgresPosition {
+        timeline: 2,
+        landmark: Some(Landmark::ChosenStart(Lsn(150))),
+        ..saved(150)
+    };
+    assert_eq!(
+        plan.expect("a plan"),
+        PostgresStartPlan::Resume {
+            position: on_new_timeline,
+            gap: None
+        }
+    );
+}
+
+#[test]
+fn a_slot_lost_in_a_promotion_halts_and_recommends_a_failover_slot() {
+    let missing = None;
+    let temporary = Some(synced(|slot| slot.temporary = true));
+    let invalid = Some(synced(|slot| {
+        slot.invalidation_reason = Some("rows_removed".to_owned());
+    }));
+    for (slot, found) in [
+        (missing, "does not exist"),
+        (temporary, "is only temporary"),
+        (invalid, "is invalid (rows_removed)"),
+    ] {
+        let drop_first = slot.is_some();
+        let decide = |recovery| plan_start(Some(&saved(150)), &promoted(200), slot.as_ref(), wanted(recovery));
+        let text = decide(RecoveryOverride::Nothing).expect_err("no slot").to_string();
+        for part in [found, "timeline 2", "make it with failover", "--accept-gap"] {
+            assert!(text.contains(part), "`{part}`: {text}");
+        }
+        assert!(matches!(
+            decide(RecoveryOverride::AcceptGap).expect("a plan"),
+            PostgresStartPlan::CreateSlot { drop_first: first, gap: Some(_), .. } if first == drop_first
+        ));
+    }
+}
+
+#[test]
+fn delivered_events_lost_in_a_failover_fail_the_start_and_accept_gap_resumes_at_the_switch() {
+    let ahead = PostgresPosition {
+        last_event_end: Lsn(150),
+        ..saved(150)
+    };
+    let decide = |recovery| plan_start(Some(&ahead), &promoted(120), Some(&synced(|_| {})), wanted(recovery));
+    assert!(matches!(
+        decide(RecoveryOverride::Nothing),
+        Err(PostgresError::PastSwitchPoint { .. })
+    ));
+    // Resume after the slot's position, 100: the log that both timelines share was already relayed.
+    assert_eq!(base_of(decide(RecoveryOverride::AcceptGap)), (120, true));
+}
+
+#[test]
+fn a_replaced_primary_is_refused_even_with_the_accept_gap_flag() {
+    let ahead = PostgresPosition {
+        timeline: 2,
+        ..saved(150)
+    };
+    for recovery in [RecoveryOverride::Nothing, RecoveryOverride::AcceptGap] {
+        let error = plan_start(Some(&ahead), &server(), Some(&slot()), wanted(recovery)).expect_err("an old primary");
+        assert!(matches!(error, PostgresError::OlderTimeline { .. }), "{error}");
+        assert!(error.may_succeed_on_another_server());
+    }
+    assert_eq!(
+        base_of(plan_start(
+            Some(&ahead),
+            &server(),
+            Some(&slot()),
+            wanted(RecoveryOverride::FromSlot)
+        )),
+        (100, false)
+    );
+}
+
+#[test]
+fn a_slot_recreated_ahead_of_the_checkpoint_after_a_promotion_halts() {
+    let by_hand = SlotFacts {
+        confirmed: Some(Lsn(300)),
+        ..slot()
+    };
+    let error = plan_start(
+        Some(&saved(150)),
+        &promoted(200),
+        Some(&by_hand),
+        wanted(RecoveryOverride::Nothing),
+    );
+    assert!(matches!(error, Err(PostgresError::SlotAhead { .. })));
+}

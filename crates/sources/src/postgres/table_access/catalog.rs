@@ -1,0 +1,166 @@
+//! Describes the selected tables as the log would show them.
+
+use std::sync::Arc;
+
+use tailpost_base::config;
+use tailpost_base::model::event::SelectedAs;
+use tailpost_base::model::row::{Column, ColumnKind, NameCase, Table};
+
+use crate::postgres::connection::control::{ControlConnection, column_value, first_cell, quote_identifier};
+use crate::postgres::error::PostgresError;
+use crate::postgres::pgoutput::types::{column_kind, declared_type};
+use crate::postgres::publication::adoption::copy;
+use crate::postgres::publication::catalog::{MatchedRelations, PublishedTable, PublishedTables, TableFacts};
+use crate::select::ChangeSelector;
+use crate::table_access::{CatalogColumn, ColumnUse, SqlDialect, TableDescription};
+
+/// The ids of the types for a time.
+const DATE: u32 = 1082;
+const TIMESTAMP: u32 = 1114;
+const TIMESTAMPTZ: u32 = 1184;
+
+/// Whether row-level security applies, and whether the sequence of the column `$2` gives its numbers out in blocks.
+const TRAITS: &str = "
+SELECT row_security_active($1::oid), EXISTS (
+    SELECT FROM pg_attribute a LEFT JOIN pg_attrdef f ON (f.adrelid, f.adnum) = (a.attrelid, a.attnum), pg_sequence s
+    WHERE a.attrelid = $1 AND a.attname = $2 AND (s.seqincrement <> 1 OR s.seqcache > 1) AND s.seqrelid IN (
+        SELECT refobjid FROM pg_depend WHERE classid = 'pg_attrdef'::regclass AND objid = f.oid UNION ALL
+        SELECT objid FROM pg_depend WHERE refclassid = 'pg_class'::regclass AND (refobjid, refobjsubid) = ($1, a.attnum)))";
+
+const PRIMARY_KEY: &str = "
+SELECT a.attname::text FROM pg_index i, unnest((i.indkey::int2[])[0:i.indnkeyatts - 1]) WITH ORDINALITY k(number, place), pg_attribute a
+WHERE i.indrelid = $1 AND i.indisprimary AND a.attrelid = i.indrelid AND a.attnum = k.number ORDER BY k.place";
+
+/// Lists the selected tables. A partitioned table stands for its partitions.
+pub(super) async fn list_selected_tables(
+    control: &ControlConnection,
+    config: &config::PostgresSourceConfig,
+    database: &str,
+) -> Result<Vec<TableDescription>, PostgresError> {
+    let selector = ChangeSelector::for_postgres(config);
+    let matched = MatchedRelations::read(control, &selector).await?.tables;
+    let published = PublishedTable::read(control, &config.publication).await?;
+    let mut tables = Vec::new();
+    for facts in matched.iter().filter(|facts| facts.unlogged.is_none()) {
+        let mut ancestors = facts.ancestors.iter();
+        let is_child = ancestors.any(|parent| selector.table_role(&parent.schema, &parent.name).is_some());
+        let Some(selection) = selector
+            .table_role(&facts.name.schema, &facts.name.name)
+            .filter(|_| !is_child)
+        else {
+            continue;
+        };
+        let children = matched.iter().filter(|child| child.ancestors.contains(&facts.name));
+        let family = TableHierarchy {
+            parent: facts,
+            children: children.collect(),
+        };
+        tables.push(describe_table(control, database, &family, selection, &published).await?);
+    }
+    Ok(tables)
+}
+
+/// A table with its partitions or child tables.
+struct TableHierarchy<'a> {
+    parent: &'a TableFacts,
+    children: Vec<&'a TableFacts>,
+}
+
+impl TableHierarchy<'_> {
+    fn unreadable_reason(&self, published: &PublishedTables) -> Option<&'static str> {
+        let is_limited = |child: &&TableFacts| {
+            published.get(&child.name).is_some_and(|published| {
+                let mut columns = child.columns.iter().filter(|name| !child.generated.contains(name));
+                published.row_filter.is_some() || columns.any(|name| published.omits_column(name))
+            })
+        };
+        if !self.parent.partitioned && !self.children.is_empty() {
+            Some(
+                "other tables inherit from it, and its primary key does not cover them. Remedy: select the child \
+                 tables instead",
+            )
+        } else if self.children.iter().any(is_limited) {
+            Some("the publication filters its partitions. Remedy: set publish_via_partition_root = true")
+        } else {
+            None
+        }
+    }
+}
+
+async fn describe_table(
+    control: &ControlConnection,
+    database: &str,
+    family: &TableHierarchy<'_>,
+    selection: SelectedAs,
+    published: &PublishedTables,
+) -> Result<TableDescription, PostgresError> {
+    const ACTION: &str = "read a table's primary key";
+    let TableFacts { oid, name, .. } = family.parent;
+    let own = published.get(name);
+    let (mut columns, serial) = copy::query_columns(control, *oid).await?;
+    let traits = control.query_rows(ACTION, TRAITS, &[oid, &serial]).await?;
+    let is_in_blocks = traits.first().map_or(Ok(false), |row| column_value(row, 1, ACTION))?;
+    columns.retain(|column| !own.is_some_and(|own| own.omits_column(&column.name)));
+    let mut table = Table {
+        database: database.to_owned(),
+        schema: name.schema.clone(),
+        name: name.name.clone(),
+        keyed: columns.iter().any(|column| column.is_key),
+        id_restarts: false,
+        name_case: NameCase::Sensitive,
+        columns: (columns.iter())
+            .map(|column| Column {
+                name: column.name.clone(),
+                kind: column_kind(column.type_id),
+                declared: declared_type(column.type_id, column.type_modifier.unwrap_or(-1)),
+                key: column.is_key,
+            })
+            .collect(),
+    };
+    let mut obstacle = family.unreadable_reason(published);
+    let mut key = Vec::new();
+    for row in control.query_rows(ACTION, PRIMARY_KEY, &[oid]).await? {
+        match table.column_index(column_value(&row, 0, ACTION)?) {
+            Some(at) => key.push(at),
+            None => {
+                obstacle =
+                    Some("the log lacks a column of its primary key. Remedy: add that column to the publication");
+            }
+        }
+    }
+    // The clean-up needs a key also without a replica identity.
+    if !table.keyed && selection == SelectedAs::Outbox {
+        key.iter().for_each(|at| table.columns[*at].key = true);
+        table.keyed = !key.is_empty();
+    }
+    let stored = columns.iter().zip(&table.columns).map(|(found, column)| CatalogColumn {
+        quoted: quote_identifier(&column.name),
+        selected: quote_identifier(&column.name),
+        is_widened: false,
+        follows_updates: false,
+        usable_as: match column.kind {
+            ColumnKind::Json => ColumnUse::Nothing,
+            ColumnKind::Integer if serial.as_ref() == Some(&column.name) => ColumnUse::Counter { is_in_blocks },
+            _ if found.type_id == DATE => ColumnUse::Date,
+            _ if found.type_id == TIMESTAMP => ColumnUse::LocalTime,
+            _ if found.type_id == TIMESTAMPTZ => ColumnUse::Time,
+            _ => ColumnUse::Order,
+        },
+    });
+    Ok(TableDescription {
+        dialect: SqlDialect::Postgres,
+        name: name.to_string().into(),
+        quoted: name.quoted(),
+        partitions: family.children.iter().map(|child| child.name.to_string()).collect(),
+        selection,
+        columns: stored.collect(),
+        table: Arc::new(table),
+        key,
+        key_index: None,
+        // The catalog lists all columns, so a query for a forbidden one fails.
+        hides_columns: false,
+        hides_rows: first_cell(&traits, ACTION)?,
+        published: own.and_then(|own| own.row_filter.clone()),
+        obstacle: obstacle.map(str::to_owned),
+    })
+}

@@ -1,0 +1,60 @@
+//! Notices that a statement waits for a table lock of the snapshot's connection.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::PostgresTableConnection;
+use crate::postgres::connection::control::{ControlConnection, first_cell};
+use crate::postgres::error::PostgresError;
+use crate::postgres::stream::starter::ReplicationStarter;
+use crate::table_access::TableError;
+
+const ACTION: &str = "look for a migration that waits for the snapshot";
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// CREATE INDEX CONCURRENTLY waits for the snapshot too, but not for a table lock, so no writer waits behind it.
+const IS_BLOCKING: &str =
+    "EXISTS (SELECT FROM pg_locks WHERE NOT granted AND locktype = 'relation' AND $1 = ANY (pg_blocking_pids(pid)))";
+
+pub(crate) struct PostgresLockWatch {
+    control: ControlConnection,
+    watched_pid: i32,
+}
+
+impl PostgresTableConnection {
+    /// Call this inside the snapshot: a pooler may use another server process for each transaction.
+    pub(crate) async fn connect_lock_watch(&self) -> Result<PostgresLockWatch, PostgresError> {
+        let ReplicationStarter {
+            config, endpoint, tls, ..
+        } = &self.starter;
+        let pid = self.control.query_rows(ACTION, "SELECT pg_backend_pid()", &[]).await?;
+        Ok(PostgresLockWatch {
+            watched_pid: first_cell(&pid, ACTION)?,
+            control: ControlConnection::connect(&config.dsn, endpoint, tls).await?,
+        })
+    }
+}
+
+impl PostgresLockWatch {
+    /// Returns when the snapshot must end. Cancel safe.
+    pub(crate) async fn wait_until_blocking_others(&self) -> TableError {
+        let sql = format!("SELECT {IS_BLOCKING}");
+        loop {
+            let rows = self.control.query_rows(ACTION, &sql, &[&self.watched_pid]).await;
+            match rows.and_then(|rows| first_cell(&rows, ACTION)) {
+                Ok(false) => sleep(PAUSE).await,
+                Ok(true) => return TableError::GaveWay,
+                Err(error) => return TableError::Interrupted(Box::new(error.into())),
+            }
+        }
+    }
+
+    pub(crate) async fn cancel_watched_query(&self) -> Result<(), PostgresError> {
+        let sql = format!("SELECT pg_cancel_backend($1) WHERE {IS_BLOCKING}");
+        self.control
+            .query_rows(ACTION, &sql, &[&self.watched_pid])
+            .await
+            .map(drop)
+    }
+}

@@ -1,0 +1,161 @@
+//! Why the rows of a table cannot be backfilled, replayed or cleaned up.
+
+use std::time::Duration;
+
+use tailpost_base::model::delivery::DeliveryError;
+use tailpost_io::clients::schema_registry::RegistryError;
+
+use crate::{RecoveryAction, SourceError};
+
+#[derive(Debug, thiserror::Error)]
+pub enum TableError {
+    #[error("table `{table}` has no primary key, so its rows cannot be told apart. Remedy: add a primary key")]
+    NoKey { table: String },
+    #[error("table `{table}` cannot be read in order: {reason}")]
+    Unfit { table: String, reason: String },
+    #[error("table `{table}` has no column `{column}`. Remedy: {remedy}")]
+    NoColumn {
+        table: String,
+        column: String,
+        remedy: &'static str,
+    },
+    #[error(
+        "the events of `{table}` have ids from their positions in the log (`columns.event_id: null`), so events from \
+         its rows would get other ids. Remedy: replay from the log"
+    )]
+    DerivedIds { table: String },
+    #[error("column `{column}` of `{table}` is neither a time nor an integer that counts from 1970. Remedy: {remedy}")]
+    NoTime {
+        table: String,
+        column: String,
+        remedy: &'static str,
+    },
+    #[error(
+        "column `{column}` of `{table}` cannot give the order of the rows: expected an integer, a decimal, a time, a \
+         UUID, a text or bytes"
+    )]
+    Unordered { table: String, column: String },
+    #[error(
+        "{rows} rows of `{table}` have NULL in one of the columns that give their order ({columns}). Remedy: name \
+         other columns in `start.backfill.order_by`, or leave these rows out with `start.backfill.where`. For a \
+         replay, give --order-by"
+    )]
+    NullInOrder { table: String, columns: String, rows: u64 },
+    #[error(
+        "the backfill of `{table}` began in the order of {before}, and would continue in the order of {now}. Remedy: \
+         set `start.backfill.order_by` to the first order, or start once with --from-slot to begin the backfill anew"
+    )]
+    OtherOrder { table: String, before: String, now: String },
+    #[error(
+        "`where` or `tables` of `start.backfill` has changed in the middle of the backfill. Remedy: restore that key, \
+         or start once with --from-slot to begin the backfill anew. --accept-gap applies the change only to the \
+         remaining rows"
+    )]
+    OtherChoice,
+    #[error(
+        "`{pattern}` in `start.backfill.tables` matches no table that the source selects. Remedy: correct the name"
+    )]
+    NoTable { pattern: String },
+    #[error(
+        "the checkpoint is in a backfill, but the pipeline file has no `start.backfill` and no `existing_rows: \
+         publish`. Remedy: restore that key, or start once with --accept-gap to leave out the remaining rows"
+    )]
+    Abandoned,
+    #[error(
+        "the rows that were read differ by {rows} from those that the same snapshot counted, so some may be missing. \
+         Remedy: make sure that `start.backfill.where` always chooses the same rows, and start once with --from-slot to \
+         begin the backfill anew. --accept-gap goes on without those rows"
+    )]
+    Unread { rows: u64 },
+    #[error(
+        "the DSN's user cannot see table `{table}`, so its rows cannot be read. Remedy: run GRANT SELECT ON {table} \
+         to the DSN's user. A backfill goes on without those rows if you start once with --accept-gap"
+    )]
+    Hidden { table: String },
+    #[error(
+        "table `{table}` was renamed or dropped before all its rows were read. Remedy: give it that name again. A \
+         backfill goes on without its remaining rows if you start once with --accept-gap"
+    )]
+    Gone { table: String },
+    #[error(
+        "the backfill's place in its table is encrypted with the key of the first `hash` rule, and that key has \
+         changed. Remedy: restore the key, or start once with --from-slot to begin the backfill anew"
+    )]
+    Sealed,
+    #[error(
+        "the server writes no GTIDs, so a snapshot cannot be placed in its binlog. Remedy: set gtid_mode = ON and \
+         enforce_gtid_consistency = ON"
+    )]
+    NoGtids,
+    #[error("the server accepts no writes, so no rows can be deleted. Remedy: point the DSN at the primary")]
+    ReadOnly,
+    #[error(
+        "the server replicates from another server, whose later changes of a deleted row can stop that replication. \
+         Remedy: point the DSN at the primary, or remove a replication channel that is no longer used. If the \
+         application writes the outbox on this server, set `cleanup.on_replica: true`"
+    )]
+    Replica,
+    #[error(
+        "no row of `{table}` is deleted, because the foreign key {key} may then delete or change other rows. Remedy: \
+         drop that key, or set `cleanup.cascade: true` if that is wanted"
+    )]
+    Cascades { table: String, key: String },
+    #[error(
+        "a DELETE leaves the rows of `{table}` in place. Remedy: remove the trigger or rule that keeps them, or \
+         remove `cleanup`"
+    )]
+    Undeletable { table: String },
+    #[error(
+        "`{table}` has delivered rows, but the DSN's user cannot see that table: unless it was dropped, run GRANT SELECT, \
+         DELETE ON {table} to the DSN's user"
+    )]
+    Unseen { table: String },
+    #[error("cannot use the notes of delivered rows")]
+    Notes(#[source] DeliveryError),
+    #[error("cannot confirm the schema ids of delivered rows, in subject `{subject}`")]
+    SchemaIds {
+        subject: String,
+        source: Box<RegistryError>,
+    },
+    #[error("the partitions of `{table}` cannot be dropped: {reason}")]
+    Partitions { table: String, reason: String },
+    #[error(
+        "`{table}` loses single rows instead of partitions, because its partition key is an integer that may be no \
+         time. Remedy: if it counts from 1970, name its unit in `cleanup.unit`"
+    )]
+    NoUnit { table: String },
+    #[error("row-level security hides rows of `{table}` from the DSN's role. Remedy: run ALTER ROLE ... BYPASSRLS")]
+    RowSecurity { table: String },
+    #[error(
+        "the DSN's user cannot read all columns of `{table}`, so its rows would differ from their events in the log. \
+         Remedy: run GRANT SELECT ON {table} to the DSN's user"
+    )]
+    HiddenColumns { table: String },
+    #[error("the server's answer for table `{table}` is not valid: expected {expected}")]
+    Answer { table: String, expected: &'static str },
+    #[error(
+        "cannot write the temporary file with the keys of rows. Remedy: free some disk space, or set SQLITE_TMPDIR to \
+         a folder that tailpost may write to"
+    )]
+    TemporaryFile(#[from] rusqlite::Error),
+    #[error("table `{table}` was rewritten or replaced during the backfill, which continues in a new snapshot")]
+    Rewritten { table: String },
+    #[error("the backfill gave up its snapshot, because a migration needs a table's lock; it continues in a new one")]
+    GaveWay,
+    #[error("the snapshot was lost, and the backfill continues in a new one")]
+    Interrupted(#[source] Box<SourceError>),
+    #[error("the snapshot is from another server or timeline than the log that is read")]
+    OtherLog,
+    #[error("the backfill gave up its snapshot, because the sink took nothing for {} s", stalled.as_secs())]
+    Stalled { stalled: Duration },
+}
+
+impl TableError {
+    pub fn recovery_action(&self) -> RecoveryAction {
+        match self {
+            Self::Rewritten { .. } | Self::GaveWay | Self::Interrupted(_) | Self::OtherLog => RecoveryAction::Retry,
+            Self::Stalled { .. } => RecoveryAction::RetryWhenThereIsRoom,
+            _ => RecoveryAction::Halt,
+        }
+    }
+}

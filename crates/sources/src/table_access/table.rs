@@ -1,0 +1,170 @@
+//! The description of a table whose rows are read by queries.
+
+use std::sync::Arc;
+
+use tailpost_base::config::pipeline::find_column;
+use tailpost_base::model::event::SelectedAs;
+use tailpost_base::model::row::{CellValue, ColumnKind, NameCase, Table};
+use tailpost_base::model::time::time_format::TimeFormat;
+
+use super::{SqlDialect, TableError};
+
+/// A selected table, with the columns that the log has too.
+#[derive(Debug, Clone)]
+pub(crate) struct TableDescription {
+    pub(crate) dialect: SqlDialect,
+    /// The name as `schema.table`.
+    pub(crate) name: Arc<str>,
+    /// The name, quoted for SQL.
+    pub(crate) quoted: String,
+    /// The names of the table's partitions, under which the log may have its rows.
+    pub(crate) partitions: Vec<String>,
+    pub(crate) selection: SelectedAs,
+    pub(crate) table: Arc<Table>,
+    /// One entry for each of the columns in `table`.
+    pub(crate) columns: Vec<CatalogColumn>,
+    /// The indexes of the primary key's columns, in the key's order.
+    pub(crate) key: Vec<usize>,
+    /// The index that a DELETE must be told to use; `None` if the server chooses well.
+    pub(crate) key_index: Option<&'static str>,
+    /// The SQL condition without which the log leaves a row out.
+    pub(crate) published: Option<String>,
+    /// Whether row-level security applies to the DSN's role.
+    pub(crate) hides_rows: bool,
+    /// Whether the table may have more columns than the DSN's user can read.
+    pub(crate) hides_columns: bool,
+    /// Why the rows cannot be read in a consistent order; `None` if they can.
+    pub(crate) obstacle: Option<String>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct CatalogColumn {
+    /// The name, quoted for SQL.
+    pub(crate) quoted: String,
+    /// The SQL expression that gives the same text as the log.
+    pub(crate) selected: String,
+    pub(crate) usable_as: ColumnUse,
+    /// Whether the query returns MySQL's FLOAT as a DOUBLE.
+    pub(crate) is_widened: bool,
+    /// Whether MySQL's `ON UPDATE` sets the column.
+    pub(crate) follows_updates: bool,
+}
+
+/// The comparisons that a column's type allows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ColumnUse {
+    Time,
+    /// A time without a zone.
+    LocalTime,
+    Date,
+    /// An integer that the server counts up for each new row. Numbers that are given out in blocks tell no order.
+    Counter {
+        is_in_blocks: bool,
+    },
+    /// The column's text, used as a literal, compares as the column sorts.
+    Order,
+    Nothing,
+}
+
+/// The column with a row's time.
+#[derive(Debug, Clone)]
+pub(crate) struct TimeColumn {
+    pub(crate) at: usize,
+    pub(crate) form: TimeFormat,
+}
+
+impl TimeColumn {
+    /// A row's time in microseconds since 1970; `None` if it has none.
+    pub(crate) fn row_time_us(&self, row: &[CellValue]) -> Option<i64> {
+        self.form.parse_epoch_micros(row.get(self.at)?.bytes()?)
+    }
+}
+
+impl TableDescription {
+    /// Whether the log has rows of this table under `name`, which is `schema.table`.
+    pub(crate) fn matches_name_in_log(&self, name: &str) -> bool {
+        match self.table.name_case {
+            NameCase::Sensitive => *self.name == *name || self.partitions.iter().any(|partition| partition == name),
+            NameCase::Insensitive => self.name.to_lowercase() == name.to_lowercase(),
+        }
+    }
+
+    /// Whether the column's times have no zone, and the pipeline file names none.
+    pub(crate) fn lacks_time_zone(&self, time: &TimeColumn) -> bool {
+        matches!(self.columns[time.at].usable_as, ColumnUse::LocalTime | ColumnUse::Date) && time.form.zone.is_none()
+    }
+
+    /// Fails if the rows cannot be told apart and read in order.
+    pub(crate) fn require_readable_in_order(&self) -> Result<(), TableError> {
+        let table = self.name.to_string();
+        match &self.obstacle {
+            Some(reason) => Err(TableError::Unfit {
+                table,
+                reason: reason.clone(),
+            }),
+            None if self.hides_rows => Err(TableError::RowSecurity { table }),
+            None if self.hides_columns => Err(TableError::HiddenColumns { table }),
+            None if self.key.is_empty() => Err(TableError::NoKey { table }),
+            None => self.require_sortable_columns(&self.key),
+        }
+    }
+
+    pub(crate) fn require_sortable_columns(&self, order: &[usize]) -> Result<(), TableError> {
+        let unordered = order
+            .iter()
+            .find(|at| self.columns[**at].usable_as == ColumnUse::Nothing);
+        unordered.map_or(Ok(()), |at| {
+            Err(TableError::Unordered {
+                table: self.name.to_string(),
+                column: self.table.columns[*at].name.clone(),
+            })
+        })
+    }
+
+    /// The index of the column with this name. `remedy` goes into the error.
+    pub(crate) fn column_index(&self, name: &str, remedy: &'static str) -> Result<usize, TableError> {
+        find_column(&self.table, name).ok_or_else(|| TableError::NoColumn {
+            table: self.name.to_string(),
+            column: name.to_owned(),
+            remedy,
+        })
+    }
+
+    /// Like [`Self::column_index`], for a column that must hold a time.
+    pub(crate) fn time_column(
+        &self,
+        name: &str,
+        form: TimeFormat,
+        remedy: &'static str,
+    ) -> Result<TimeColumn, TableError> {
+        let at = self.column_index(name, remedy)?;
+        match (self.columns[at].usable_as, self.column_kind(at)) {
+            (ColumnUse::Time, _) => Ok(TimeColumn {
+                at,
+                form: TimeFormat::default(),
+            }),
+            (ColumnUse::LocalTime | ColumnUse::Date, _) | (ColumnUse::Order, ColumnKind::Integer) => {
+                Ok(TimeColumn { at, form })
+            }
+            _ => Err(TableError::NoTime {
+                table: self.name.to_string(),
+                column: name.to_owned(),
+                remedy,
+            }),
+        }
+    }
+
+    pub(crate) fn column_kind(&self, column: usize) -> ColumnKind {
+        self.table.columns[column].kind
+    }
+
+    /// Whether the primary key consists of integers, which usually count the rows as they are written.
+    pub(crate) fn has_integer_key(&self) -> bool {
+        self.key.iter().all(|at| self.column_kind(*at) == ColumnKind::Integer)
+    }
+
+    pub(crate) fn column_names(&self, columns: &[usize]) -> Vec<String> {
+        let names = columns.iter().map(|at| self.table.columns[*at].name.clone());
+        names.collect()
+    }
+}

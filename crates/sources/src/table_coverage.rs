@@ -1,0 +1,187 @@
+//! Reports the difference between the tables that a pipeline selects and the changes that the database's log can carry.
+//!
+//! Each source makes a [`TableCoverageResult`] at its start and while it runs. [`TableCoverageReport`] turns comparisons into readiness, and
+//! logs each finding once. `tailpost check` prints the same comparison.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tailpost_base::config::{ColumnProblem, NamePattern, Severity};
+use tailpost_base::model::report::finding::Finding;
+use tailpost_base::status::SourceStatus;
+
+/// The result of one comparison of the selected tables with the server. Each text names the table and the remedy.
+#[derive(Debug, Clone, Default)]
+pub(super) struct TableCoverageResult {
+    /// The selected tables that exist, as `schema.table`.
+    pub(super) tables: BTreeSet<String>,
+    /// Problems that lose or damage events until an operator acts.
+    pub(super) faults: Vec<String>,
+    /// Mistakes in the pipeline file, for which `tailpost check` fails and a running pipeline only warns.
+    pub(super) mistakes: Vec<String>,
+    /// Limits that may be intended. Events still arrive.
+    pub(super) warnings: Vec<String>,
+    /// Patterns without a table. The events of a table that is created later will arrive.
+    pub(super) unmatched: Vec<(NamePattern, String)>,
+}
+
+impl TableCoverageResult {
+    pub(super) fn add_column_problems(&mut self, problems: Vec<ColumnProblem>) {
+        for ColumnProblem { text, severity } in problems {
+            match severity {
+                Severity::NotReady => self.faults.push(text),
+                Severity::FailsCheck => self.mistakes.push(text),
+                Severity::Warning => self.warnings.push(text),
+            }
+        }
+    }
+
+    /// The lines for `tailpost check`.
+    pub(super) fn into_findings(self, is_first_start: bool) -> Vec<Finding> {
+        let faults = self
+            .faults
+            .into_iter()
+            .chain(self.mistakes)
+            .map(|text| Finding::bad("tables", text));
+        let warnings = self.warnings.into_iter().map(|text| Finding::warning("tables", text));
+        let unmatched = self.unmatched.into_iter().map(|(pattern, text)| {
+            if may_start_without_table(&pattern, is_first_start) {
+                Finding::warning("tables", text)
+            } else {
+                Finding::bad("tables", text)
+            }
+        });
+        faults.chain(unmatched).chain(warnings).collect()
+    }
+}
+
+/// Whether a process that starts may be ready without a table for this pattern. A new pipeline is often deployed before the
+/// migration that creates its table, and a wildcard can stand for future tables.
+fn may_start_without_table(pattern: &NamePattern, is_first_start: bool) -> bool {
+    is_first_start || !pattern.is_literal()
+}
+
+/// Remembers the findings of one pipeline across its connections.
+#[derive(Debug, Clone, Default)]
+pub struct TableCoverageReport(Arc<Mutex<ReportedFaults>>);
+
+#[derive(Debug, Default)]
+struct ReportedFaults {
+    is_first_start: bool,
+    /// The latest comparison of the tables with the server; `None` before the first.
+    last: Option<TableCoverageResult>,
+    /// Patterns that have had no table since the process started, and may wait for one.
+    awaited: BTreeSet<String>,
+    /// Losses that no later comparison can see. They stand until the process ends.
+    losses: BTreeSet<String>,
+    faults: Vec<String>,
+    warnings: Vec<String>,
+}
+
+impl TableCoverageReport {
+    /// Notes that the pipeline has no checkpoint.
+    pub(super) fn note_first_start(&self) {
+        self.lock().is_first_start = true;
+    }
+
+    pub(super) fn has_faults(&self) -> bool {
+        !self.lock().faults.is_empty()
+    }
+
+    pub(super) fn report_coverage_changes(&self, source_status: &SourceStatus, now: TableCoverageResult) {
+        let mut reported = self.lock();
+        let patterns = now.unmatched.iter().map(|(pattern, _)| pattern);
+        let awaited = patterns.filter(|pattern| match reported.last {
+            None => may_start_without_table(pattern, reported.is_first_start),
+            Some(_) => reported.awaited.contains(pattern.as_str()),
+        });
+        reported.awaited = awaited.map(NamePattern::to_string).collect();
+        if let Some(before) = &reported.last {
+            for table in now.tables.difference(&before.tables) {
+                tracing::info!(table, "a new table matches a table pattern in the pipeline file");
+            }
+            for table in before.tables.difference(&now.tables) {
+                tracing::warn!(
+                    table,
+                    "a selected table was dropped or renamed. Remedy: if its changes are still wanted, select its new \
+                     name in the pipeline file"
+                );
+            }
+        }
+        reported.last = Some(now);
+        reported.publish_to_status(source_status);
+    }
+
+    /// Reports rows in an outbox whose new name the pipeline does not select.
+    pub(super) fn report_insert_into_renamed_outbox(
+        &self,
+        source_status: &SourceStatus,
+        RenamedOutbox { before, now }: RenamedOutbox,
+    ) {
+        let text = format!(
+            "rows inserted into `{now}` are skipped: the outbox table `{before}` had been renamed to `{now}`, or had \
+             that name before, and the pipeline does not select it. Remedy: add `{now}` to `outbox.tables` or stop \
+             writing to it, and restart tailpost. If a run has already skipped events, insert them again. If the rows \
+             are not events, start once with --accept-gap"
+        );
+        self.report_missed_events(source_status, text);
+    }
+
+    /// Reports events that were missed. The pipeline stays not ready until an operator restarts it.
+    pub(super) fn report_missed_events(&self, source_status: &SourceStatus, text: String) {
+        let mut reported = self.lock();
+        if reported.losses.insert(text) {
+            reported.publish_to_status(source_status);
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, ReportedFaults> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+pub(super) fn warn_former_outbox_is_not_published(table: &str) {
+    tracing::warn!(
+        table,
+        "a gap was accepted by the operator; the rows of a former outbox are not published"
+    );
+}
+
+/// Both names of a renamed outbox, as `schema.table`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct RenamedOutbox {
+    pub(super) before: String,
+    pub(super) now: String,
+}
+
+impl ReportedFaults {
+    fn publish_to_status(&mut self, source_status: &SourceStatus) {
+        let TableCoverageResult {
+            mut faults,
+            mut warnings,
+            unmatched,
+            mistakes,
+            ..
+        } = self.last.clone().unwrap_or_default();
+        warnings.extend(mistakes);
+        for (pattern, text) in unmatched {
+            if self.awaited.contains(pattern.as_str()) {
+                warnings.push(text);
+            } else {
+                faults.push(text);
+            }
+        }
+        faults.extend(self.losses.iter().cloned());
+        for fault in faults.iter().filter(|fault| !self.faults.contains(fault)) {
+            tracing::error!("not captured: {fault}");
+        }
+        for warning in warnings.iter().filter(|warning| !self.warnings.contains(warning)) {
+            tracing::warn!("{warning}");
+        }
+        if faults.is_empty() && !self.faults.is_empty() {
+            tracing::info!("all selected tables are captured again");
+        }
+        source_status.set_uncaptured_tables(faults.clone());
+        (self.faults, self.warnings) = (faults, warnings);
+    }
+}
