@@ -1,9 +1,9 @@
 //! Tests of the source tree.
 
 mod commands;
-mod error_index;
 mod layers;
 mod links;
 mod remedies;
 mod surface;
 mod tree;
+mod troubleshooting;
