@@ -33,7 +33,7 @@ use super::{ProcessError, ProcessEvent, ProcessOutcome, StepOutcome};
 #[derive(Debug)]
 pub(super) struct FilterProcessor {
     pub(super) id: Arc<str>,
-    /// The number of events that were dropped since the last `take_count`.
+    /// The number of events that were dropped since the count was last taken.
     taken: u64,
     source_id: String,
     tables: Vec<OutboxPattern>,

@@ -42,7 +42,7 @@ use super::{ProcessError, ProcessEvent, StepOutcome};
 #[derive(Debug)]
 pub(super) struct MaskProcessor {
     pub(super) id: Arc<str>,
-    /// The number of events that were changed since the last `take_count`.
+    /// The number of events that were changed since the count was last taken.
     changed: u64,
     has_changed_last_event: bool,
     tables: Vec<OutboxPattern>,

@@ -63,7 +63,7 @@ use super::{ProcessEvent, ProcessOutcome, SinkRecordSettings, SinkTarget, StepOu
 #[derive(Debug)]
 pub(crate) struct OutboxProcessor {
     pub(super) id: Arc<str>,
-    /// The number of events that this processor took since the last `take_count`.
+    /// The number of events that this processor took since the count was last taken.
     taken: u64,
     tables: Vec<OutboxPattern>,
     on_update: OnUpdate,

@@ -40,7 +40,7 @@ use super::{ProcessError, ProcessEvent, StepOutcome};
 #[derive(Debug)]
 pub(super) struct ValidateProcessor {
     pub(super) id: Arc<str>,
-    /// The number of events that were rejected since the last `take_count`.
+    /// The number of events that were rejected since the count was last taken.
     refused: u64,
     tables: Vec<OutboxPattern>,
     names: FieldRegistry,
