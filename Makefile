@@ -72,7 +72,7 @@ FETCH_SERVERS := { for server in mysql mariadb kafka registry redis nats pg17 pg
 	tools/servers.sh bin $$server; done; tools/confluent-python.sh; } >/dev/null 2>&1
 
 # `with` always stops the servers that it started, and starts no server whose address is given: see tools/servers.sh.
-test: ## run check, then test each behaviour once on real servers, then run the demo
+test: ## run check, then test each guarantee and main path on real servers, then run the demo
 	@tools/setup.sh
 	@$(FETCH_SERVERS) & $(MAKE) --no-print-directory check
 	tools/servers.sh with pg mysql mariadb kafka registry -- $(MAKE) --no-print-directory servers-test
@@ -84,7 +84,7 @@ TEST_THREADS ?= 9
 # more features, in this crate (failpoints) and in others.
 servers-test:
 	@tools/setup.sh chromium conda nextest
-	$(TIMED) --test-threads $(TEST_THREADS) -E 'not ($(WITHOUT_SERVERS))'
+	$(TIMED) --profile main-paths --test-threads $(TEST_THREADS) -E 'not ($(WITHOUT_SERVERS))'
 	@set -e; target=$$(cargo metadata --format-version 1 --no-deps $(LOCKED) | sed 's/.*"target_directory":"\([^"]*\)".*/\1/'); \
 	for db in postgres mysql; do $(MAKE) --no-print-directory demo DB=$$db TAILPOST="$$target/debug/tailpost"; done
 
@@ -96,8 +96,10 @@ test-nats: ## run the tests with NATS on a current server; builds it with Go
 	  $(TEST) --test main -- --test-threads $(TEST_THREADS) --include-ignored nats --skip of_a_minute
 
 # The four skipped modules download other products, and have their own targets.
-test-all: test docs test-chart test-nats ## run test, then each behaviour on the other databases, and the long tests
+test-all: test docs test-chart test-nats ## run test, then the corner cases, the other databases, and the long tests
 	TAILPOST_SIM_SEEDS=2000 $(TEST) --lib -- simulation::seeds
+	tools/servers.sh with pg mysql mariadb kafka registry -- \
+	  $(TIMED) --profile main-paths --test-threads $(TEST_THREADS) --ignore-default-filter -E 'not default()'
 	tools/servers.sh with pg mysql mariadb kafka registry -- \
 	  $(TIMED) --test-threads 4 -- --ignored --skip migration:: --skip solr:: --skip rdf4j:: --skip java_libraries::
 
@@ -107,7 +109,7 @@ FROM ?= 0
 simulate: ## simulate a pipeline with every kind of fault: SEEDS runs, starting at seed FROM
 	@tools/setup.sh rust build
 	TAILPOST_SIM_SEEDS=$(SEEDS) TAILPOST_SIM_FROM=$(FROM) TAILPOST_SIM_THREADS=$$(nproc) \
-	  cargo test --workspace $(LOCKED) --profile simulate --lib -- simulation::seeds --nocapture
+	  cargo test --package tailpost-engine $(LOCKED) --profile simulate --lib -- simulation::seeds --nocapture
 
 # The tests that depend most on the server version: the example, authentication, lost slots, shutdowns and crashes, positions
 # inside transactions, publications, and the text form of every type. Not part of `test`.

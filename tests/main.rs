@@ -1,7 +1,8 @@
 //! Tests against real servers. All are in one test binary, with a folder for each subject and a module for each behaviour.
 //!
-//! `make test` starts the servers and tests each behaviour once. `make test-all` adds the tests that are marked as
-//! ignored: the other databases, and the long tests. To run tests by hand, with servers that stay up:
+//! `make test` starts the servers and tests each guarantee and main path. `make test-all` adds the corner cases that
+//! `.config/nextest.toml` lists, and the tests that are marked as ignored: the other databases, and the long tests.
+//! To run tests by hand, with servers that stay up:
 //!
 //! ```sh
 //! make up && eval "$(tools/servers.sh env)" && cargo test --test main
