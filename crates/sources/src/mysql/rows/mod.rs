@@ -42,9 +42,8 @@ mod walk;
 pub(crate) use charset::Charset;
 pub(crate) use described::{DescribedColumn, DescribedTable};
 pub(crate) use float::{write_double, write_float};
-pub(crate) use jsonb::JsonbError;
 #[cfg(feature = "bench")]
-pub(super) use jsonb::write_as_json_text as render_json;
+pub(super) use jsonb::{JsonbError, write_as_json_text as render_json};
 pub(crate) use plan::PlanError;
 pub(crate) use plan::TableDecodePlan;
 pub(crate) use table_map::TableMapError;
