@@ -3,7 +3,7 @@
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use crate::support::kafka::broker_proxy::BrokerProxy;
+use crate::support::kafka::broker_proxy::{BrokerProxy, DESCRIBE_CONFIGS};
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, Event, eventually};
@@ -133,6 +133,33 @@ fn after_an_outage_a_large_event_is_dead_lettered_only_if_the_request_limit_was_
         });
         relay.wait_ready();
     }
+}
+
+#[test]
+fn a_request_limit_that_is_learnt_late_restarts_no_sink_whose_records_fit() {
+    let proxy = BrokerProxy::new();
+    let broker = OwnServer::kafka(&format!("advertised.listeners=PLAINTEXT://{}", proxy.address()));
+    proxy.forward_to(&broker.brokers());
+    let bed = Bed::with(Db::Postgres, None, Some(&broker));
+    bed.kafka.create_topic(&bed.events(), 1, &[]);
+    proxy.answer_only_settings_of(Some(bed.events()));
+    let mut relay = bed.relay(&pipeline("socket.timeout.ms: 2000, client.id: late-learner"));
+    relay.start_ready();
+    bed.app().emit(&small(1));
+    relay.wait_published(1);
+
+    proxy.answer_only_settings_of(None);
+    proxy.record_requests();
+    proxy.withhold_batches();
+    bed.app().emit(&small(2));
+    eventually(
+        DEADLINE,
+        "the stalled sink has asked for the limit again and again",
+        || proxy.count_requests(DESCRIBE_CONFIGS, "late-learner") >= 3,
+    );
+    proxy.withhold_next_batches(0);
+    relay.wait_published(2);
+    assert_eq!(relay.count_log("accept requests of at most"), 0, "{}", relay.log());
 }
 
 #[test]

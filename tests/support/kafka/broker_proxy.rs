@@ -7,7 +7,7 @@
 //! - A partition ends early, as on a new leader until its followers have fetched.
 //! - A batch is refused and the next one is accepted, as by a leader that opens the partition between the two.
 //!
-//! The proxy can also refuse connections or close them on large requests, withhold batches, and record requests.
+//! The proxy can also refuse connections or close them on large requests, withhold requests, and record requests.
 //!
 //! The frame layout is from the Kafka documentation, "Protocol". Each frame begins with its length. A request continues
 //! with the API key, the API version and the correlation id. A response continues with the correlation id and, from the
@@ -65,6 +65,8 @@ struct Shared {
     request_limit: Mutex<Option<usize>>,
     /// Number of batches that are still to be withheld.
     withheld_batches: AtomicUsize,
+    /// If set, only the requests for this topic's settings get an answer.
+    only_settings_of: Mutex<Option<String>>,
     refuses_connections: AtomicBool,
     /// The API key and the bytes of each request; `None` until they are recorded.
     requests: Mutex<Option<Vec<RecordedRequest>>>,
@@ -154,6 +156,11 @@ impl BrokerProxy {
         self.shared.withheld_batches.store(count, Ordering::SeqCst);
     }
 
+    /// Withholds each request for settings that does not name this topic. `None` lets all pass again.
+    pub fn answer_only_settings_of(&self, topic: Option<String>) {
+        *lock(&self.shared.only_settings_of) = topic;
+    }
+
     /// Sets whether each new connection is closed at once, as by a broker at its limit of connections.
     pub fn refuse_connections(&self, refuses: bool) {
         self.shared.refuses_connections.store(refuses, Ordering::SeqCst);
@@ -218,6 +225,11 @@ impl Shared {
 
     /// Whether this request is withheld from the broker.
     fn withholds(&self, api: i16, correlation: [u8; 4], frame: &[u8]) -> bool {
+        if api == DESCRIBE_CONFIGS {
+            return lock(&self.only_settings_of)
+                .as_ref()
+                .is_some_and(|topic| !names(frame, topic));
+        }
         let topic = match api {
             PRODUCE => lock(&self.refuses_first).take_if(|topic| names(frame, topic)),
             _ => None,

@@ -19,6 +19,7 @@ use tailpost_io::clients::kafka::replicas;
 use tailpost_io::clients::kafka::wait_reason::SinkWaitReason;
 use tokio::time::sleep;
 
+use super::client::{DEFAULT_BATCH_SIZE, wanted_batch_size};
 use super::producer::Producer;
 use super::request_limit;
 
@@ -40,13 +41,25 @@ struct Stall {
     destinations: Destinations,
     /// Size in bytes of a large record that has waited a long time and may cause the stall.
     suspect: Option<u64>,
+    /// No batch in flight has more bytes than this.
+    largest_batch: u64,
+}
+
+impl Stall {
+    /// Whether a request in flight can be over the brokers' `limit`. The limit is lower than assumed if a broker was
+    /// restarted with a lower limit, or did not tell its limit before.
+    fn may_exceed(&self, limit: u64, kafka: &config::KafkaConfig) -> bool {
+        let room = |topic| request_limit::max_batch_bytes_in_request(limit, kafka, topic);
+        let mut topics = self.destinations.topics.iter();
+        limit < self.destinations.request_limit && topics.any(|topic| room(topic) < self.largest_batch)
+    }
 }
 
 enum ClusterFinding {
     NoAnswer,
     /// The brokers answer. Holds the cause of the stall and its remedy, or `None` if no cause was found.
     Answers(Option<String>),
-    /// The brokers' request limit, in bytes, is lower than the sink assumed.
+    /// The brokers' request limit, in bytes, is too low for the records in flight.
     LowerLimit(u64),
 }
 
@@ -84,6 +97,10 @@ pub(super) async fn watch_for_stalls(
                 destinations: context.lock_destinations().clone(),
                 suspect: Some(context.activity.max_record_bytes_in_old_generation())
                     .filter(|bytes| *bytes > 0 && looks >= SUSPECT_AFTER),
+                // Only the records above the default batch size are noted.
+                largest_batch: (context.activity.max_record_bytes())
+                    .max(DEFAULT_BATCH_SIZE)
+                    .max(wanted_batch_size(&config)),
             })
         };
         let config = Arc::clone(&config);
@@ -125,7 +142,7 @@ fn diagnose_wait_cause(kafka: &config::KafkaConfig, admin: &LazyKafkaAdmin, stal
         Err(reachability::UnreachableReason::NoAnswer(_)) => return ClusterFinding::NoAnswer,
         Err(reachability::UnreachableReason::Advertised(fault)) => return ClusterFinding::Answers(Some(fault)),
     };
-    let (Some(Stall { destinations, suspect }), Some(broker)) = (stall, metadata.brokers().first()) else {
+    let (Some(stall), Some(broker)) = (stall, metadata.brokers().first()) else {
         return ClusterFinding::Answers(None);
     };
     // The admin client can only query brokers that it knows from its own metadata request.
@@ -137,13 +154,13 @@ fn diagnose_wait_cause(kafka: &config::KafkaConfig, admin: &LazyKafkaAdmin, stal
         return ClusterFinding::NoAnswer;
     };
     let limit = request_limit::fetch_request_size_limit(&admin, kafka, broker.id());
-    let shortage = replicas::find_replica_shortage(&admin, &metadata, |name| destinations.topics.contains(name));
-    // The limit is lower than assumed if a broker was restarted with a lower limit, or did not tell its limit before.
-    match (limit.filter(|limit| *limit < destinations.request_limit), shortage) {
+    let shortage = replicas::find_replica_shortage(&admin, &metadata, |name| stall.destinations.topics.contains(name));
+    match (limit.filter(|limit| stall.may_exceed(*limit, kafka)), shortage) {
         (Some(limit), _) => ClusterFinding::LowerLimit(limit),
         (None, Some(shortage)) => ClusterFinding::Answers(Some(shortage.text)),
         (None, None) => {
-            ClusterFinding::Answers(suspect.map(|bytes| request_limit_hint(&kafka.brokers, bytes, admin.provider())))
+            let hint = |bytes| request_limit_hint(&kafka.brokers, bytes, admin.provider());
+            ClusterFinding::Answers(stall.suspect.map(hint))
         }
     }
 }

@@ -88,6 +88,12 @@ impl ProducerActivity {
         self.old_generation_counters().largest.load(Ordering::Relaxed)
     }
 
+    /// Bytes of the largest noted record in either generation; 0 if there is none.
+    pub(crate) fn max_record_bytes(&self) -> u64 {
+        let [first, second] = &self.generations;
+        (first.largest.load(Ordering::Relaxed)).max(second.largest.load(Ordering::Relaxed))
+    }
+
     fn old_generation_counters(&self) -> &OutstandingRecords {
         &self.generations[usize::from(!self.is_second_young.load(Ordering::Relaxed))]
     }
