@@ -8,10 +8,11 @@ use tailpost_base::model::acks::{Acks, Seq};
 use tailpost_base::model::dead_letter::DeadLetter;
 use tailpost_base::model::record::outgoing::OutgoingRecord;
 use tailpost_base::status::PipelineStatus;
+use tailpost_io::stores::dead_letters::DeadLetterLocation;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::dead_letter_store::DeadLetterStoreSettings;
+use super::dead_letter_store::DeadLetterWriter;
 use super::engine::EngineSink;
 use super::kafka::{KafkaSink, KafkaSinkParts, UnknownTopicPolicy};
 use super::lines::{FileLineWriter, StdoutLineWriter};
@@ -23,7 +24,8 @@ use crate::kafka::parts::build_kafka_sink_parts;
 /// The settings from which a pipeline's sink is created for each session.
 pub struct SinkFactory {
     target: TargetParts,
-    letters: Option<DeadLetterStoreSettings>,
+    /// The place of the dead letters, and the name of their pipeline.
+    letters: Option<(DeadLetterLocation, String)>,
 }
 
 enum TargetParts {
@@ -54,7 +56,8 @@ impl SinkFactory {
             config::SinkConfig::File(file) => TargetParts::File(file.path.clone()),
             config::SinkConfig::Stdout(_) => TargetParts::Stdout,
         };
-        let letters = DeadLetterStoreSettings::new(pipeline, state_dir);
+        let letters =
+            DeadLetterLocation::from_pipeline(pipeline, state_dir).map(|place| (place, pipeline.name.clone()));
         Self { target, letters }
     }
 
@@ -92,7 +95,10 @@ impl SinkFactory {
         status.set_sink_problem(None);
         let of_target = acks.clone();
         let shown = Arc::clone(status);
-        let mut store = self.letters.as_ref().map(DeadLetterStoreSettings::open).transpose()?;
+        let mut store = match &self.letters {
+            Some((location, pipeline)) => DeadLetterWriter::open(location, pipeline)?,
+            None => None,
+        };
         let target =
             match &self.target {
                 TargetParts::Kafka(parts) => {

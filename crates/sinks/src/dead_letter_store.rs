@@ -1,60 +1,21 @@
 //! Writes dead letters to an SQLite file or a shared store.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tailpost_base::config::{DeadLetterFile, DeadLetterStorage, Pipeline, SharedStorage};
+use tailpost_base::config::SharedStorage;
 use tailpost_base::model::dead_letter::DeadLetter;
 use tailpost_base::model::delivery::DeliveryError;
 use tailpost_base::model::report::error_text::error_chain;
-use tailpost_io::stores::dead_letters::{DeadLetterStore, DeadLetterStoreError, SharedDeadLetters, StoredDeadLetter};
+use tailpost_io::stores::dead_letters::{
+    DeadLetterLocation, DeadLetterStore, DeadLetterStoreError, SharedDeadLetters, StoredDeadLetter,
+};
 use tailpost_io::stores::shared::DedicatedRuntime;
 
 use super::writer_thread::BlockingWriter;
 
 /// An older connection is replaced, because a firewall may have dropped it in silence.
 const LONGEST_IDLE: Duration = Duration::from_secs(30);
-
-/// The settings of a store for dead letters that is not the sink's own target.
-#[derive(Debug, Clone)]
-pub(super) enum DeadLetterStoreSettings {
-    File {
-        file: DeadLetterFile,
-        pipeline: String,
-    },
-    Shared {
-        place: Arc<SharedStorage>,
-        pipeline: String,
-    },
-}
-
-impl DeadLetterStoreSettings {
-    pub(super) fn new(pipeline: &Pipeline, state_dir: &Path) -> Option<Self> {
-        match &pipeline.dead_letter.as_ref()?.place {
-            DeadLetterStorage::File(file) => Some(Self::File {
-                file: file.resolve_against_folder(state_dir),
-                pipeline: pipeline.name.clone(),
-            }),
-            DeadLetterStorage::Shared(place) => Some(Self::Shared {
-                place: Arc::clone(place),
-                pipeline: pipeline.name.clone(),
-            }),
-            DeadLetterStorage::Topic(_) => None,
-        }
-    }
-
-    pub(super) fn open(&self) -> Result<DeadLetterWriter, DeadLetterStoreError> {
-        Ok(match self.clone() {
-            Self::File { file, pipeline } => DeadLetterWriter::File(Box::new(DeadLetterStore::open(&file, &pipeline)?)),
-            Self::Shared { place, pipeline } => DeadLetterWriter::Shared {
-                place,
-                pipeline,
-                connection: None,
-            },
-        })
-    }
-}
 
 pub(super) enum DeadLetterWriter {
     File(Box<DeadLetterStore>),
@@ -64,6 +25,21 @@ pub(super) enum DeadLetterWriter {
         /// `None` unless the last write has succeeded.
         connection: Option<Box<StoreConnection>>,
     },
+}
+
+impl DeadLetterWriter {
+    /// `None` for a topic, which the Kafka sink writes itself.
+    pub(super) fn open(location: &DeadLetterLocation, pipeline: &str) -> Result<Option<Self>, DeadLetterStoreError> {
+        Ok(match location {
+            DeadLetterLocation::File(file) => Some(Self::File(Box::new(DeadLetterStore::open(file, pipeline)?))),
+            DeadLetterLocation::Shared(place) => Some(Self::Shared {
+                place: Arc::clone(place),
+                pipeline: pipeline.to_owned(),
+                connection: None,
+            }),
+            DeadLetterLocation::Topic { .. } => None,
+        })
+    }
 }
 
 pub(super) struct StoreConnection {

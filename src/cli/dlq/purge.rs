@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead as _, IsTerminal, Read as _, Write};
+use std::sync::Arc;
 
 use clap::Args;
 use serde_json::json;
@@ -51,8 +52,10 @@ pub(super) async fn run(stored: &mut OpenedDeadLetters<'_>, arguments: &PurgeArg
     {
         return Err(DlqError::NothingChosen);
     }
-    if let OpenedDeadLetterStore::Topic { cluster, name, .. } = stored.store {
-        return purge_topic(stored, cluster, name, arguments).await;
+    if let OpenedDeadLetterStore::Topic { cluster, name, .. } = &stored.store {
+        let cluster = Arc::clone(cluster);
+        let name = name.clone();
+        return purge_topic(stored, &cluster, &name, arguments).await;
     }
     if arguments.all_pipelines {
         return Err(DlqError::NoTopic);

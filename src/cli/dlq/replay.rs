@@ -560,7 +560,7 @@ async fn store_replay_outcome(
     };
     let unmarked = |why: String| DlqError::Mark {
         id,
-        topic: (*name).to_owned(),
+        topic: name.clone(),
         why,
     };
     match sender

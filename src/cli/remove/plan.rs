@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use tailpost_base::config::environment::OptionalSecrets;
 use tailpost_base::config::pipeline_names::list_files_with_pipeline_names;
 use tailpost_base::config::{
-    self, CheckpointConfig, DeadLetterStorage, ExistingRows, LoadedPipeline, Pipeline, ProcessEnvironment, SinkConfig,
+    self, CheckpointConfig, ExistingRows, LoadedPipeline, Pipeline, ProcessEnvironment, SinkConfig,
 };
 use tailpost_base::model::delivery::DeliveryError;
 use tailpost_base::model::position::{Position, ReaderIdentity};
@@ -459,11 +459,7 @@ impl<'a> RemovalPlan<'a> {
                 replay,
             });
         }
-        let place = match &config.place {
-            DeadLetterStorage::File(file) => format!("file `{}`", chosen.state_dir().join(&file.path).display()),
-            DeadLetterStorage::Shared(place) => place.to_string(),
-            DeadLetterStorage::Topic(name) => format!("Kafka topic `{name}`"),
-        };
+        let place = counter.location();
         let purge = format!(
             "{}{store_option} --all",
             self.format_command_for_after_removal("dlq purge")

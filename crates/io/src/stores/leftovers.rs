@@ -1,14 +1,14 @@
 //! Finds and removes a pipeline's checkpoint, notes and state files. Tables, buckets and topics are shared, so they stay.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::{fs, io};
 
-use tailpost_base::config::{CheckpointConfig, Pipeline};
+use tailpost_base::config::Pipeline;
 use tailpost_base::model::delivery::DeliveryError;
 use tailpost_base::model::report::leftover::{Leftover, LeftoverKind, ReasonToKeep};
 
 use super::checkpoints::kafka::{KafkaStore, WrittenBy};
+use super::checkpoints::location::{CheckpointLocation, kafka_store};
 use super::checkpoints::{CheckpointError, CheckpointOwner, Document};
 use super::delivered::storage::NoteStorage;
 use super::marks::folder::try_read_checkpoint;
@@ -83,18 +83,15 @@ pub async fn find_delivered_row_stores(
 
 /// `None` if the pipeline keeps its checkpoint in a file.
 pub fn plan_remote_checkpoint_removal(pipeline: &Pipeline) -> Option<Leftover<StoreRemoval>> {
-    let (place, step) = match &pipeline.checkpoint {
-        CheckpointConfig::File => return None,
-        CheckpointConfig::Shared(place) => (
+    let (place, step) = match CheckpointLocation::from_pipeline(pipeline) {
+        CheckpointLocation::File => return None,
+        CheckpointLocation::Shared(place) => (
             place.to_string(),
             StoreRemoval::SharedCheckpoint(SharedStoreClient::new(place, &pipeline.name)),
         ),
-        CheckpointConfig::Kafka(topic) => {
-            let (cluster, owner) = (
-                Arc::new(pipeline.sink.as_kafka()?.clone()),
-                CheckpointOwner::from_pipeline(pipeline),
-            );
-            let store = KafkaStore::new(cluster, topic.clone(), owner, WrittenBy::Operator);
+        CheckpointLocation::Topic(cluster, topic) => {
+            let owner = CheckpointOwner::from_pipeline(pipeline);
+            let store = kafka_store(cluster, &topic, owner, WrittenBy::Operator);
             (
                 format!("Kafka topic `{}`", topic.name),
                 StoreRemoval::KafkaCheckpoint(Box::new(store)),

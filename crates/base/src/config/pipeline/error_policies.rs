@@ -1,6 +1,6 @@
 //! The settings of `spec.errors` and `spec.dead_letter`.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -119,16 +119,6 @@ keys! {
         path: PathBuf = file_path().with_missing_key_hint("the path of the SQLite file for dead letters").required(),
         /// Older dead letters are deleted once an hour, while the pipeline stores new ones.
         retention: Option<Duration> = duration(HOUR..=3650 * DAY).optional().with_documented_default("until you purge them"),
-    }
-}
-
-impl DeadLetterFile {
-    /// Returns a copy in which a relative path is resolved against `folder`.
-    pub fn resolve_against_folder(&self, folder: &Path) -> Self {
-        Self {
-            path: folder.join(&self.path),
-            retention: self.retention,
-        }
     }
 }
 

@@ -64,7 +64,7 @@ impl<'p> CheckpointLocation<'p> {
     }
 }
 
-fn kafka_store(
+pub(crate) fn kafka_store(
     cluster: &KafkaConfig,
     topic: &CheckpointTopic,
     owner: CheckpointOwner,

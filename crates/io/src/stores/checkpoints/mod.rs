@@ -6,7 +6,7 @@ mod checkpoint_owner;
 mod document;
 pub mod file;
 pub mod kafka;
-mod location;
+pub(super) mod location;
 pub mod shared;
 
 use std::future::Future;

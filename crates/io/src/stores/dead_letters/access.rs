@@ -1,14 +1,15 @@
 //! Opens the store of a pipeline's dead letters for a command, and reads, marks or deletes them.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::SystemTime;
 
-use tailpost_base::config::{DeadLetterStorage, KafkaConfig, Pipeline};
+use tailpost_base::config::{KafkaConfig, Pipeline};
 use tailpost_base::model::delivery::DeliveryError;
 
 use super::{
-    DeadLetterId, DeadLetterStore, DeadLetterStoreError, DeadLetterTopicError, EventHeaderNames, ListedDeadLetter,
-    SharedDeadLetters, StoredDeadLetter, TopicContents, read_topic,
+    DeadLetterId, DeadLetterLocation, DeadLetterStore, DeadLetterStoreError, DeadLetterTopicError, EventHeaderNames,
+    ListedDeadLetter, SharedDeadLetters, StoredDeadLetter, TopicContents, read_topic,
 };
 
 #[derive(Debug, thiserror::Error)]
@@ -39,8 +40,8 @@ pub enum OpenedDeadLetterStore<'p> {
     },
     Shared(SharedDeadLetters),
     Topic {
-        cluster: &'p KafkaConfig,
-        name: &'p str,
+        cluster: Arc<KafkaConfig>,
+        name: String,
         pipeline: &'p Pipeline,
     },
 }
@@ -48,22 +49,18 @@ pub enum OpenedDeadLetterStore<'p> {
 impl<'p> OpenedDeadLetterStore<'p> {
     /// A shared store keeps pipelines apart by itself, and is opened for `owner` only.
     pub fn open(pipeline: &'p Pipeline, owner: &str, state_dir: &Path) -> Result<Self, DeadLetterAccessError> {
-        let place = pipeline.dead_letter.as_ref().map(|dead_letter| &dead_letter.place);
-        match (place, pipeline.sink.as_kafka()) {
-            (Some(DeadLetterStorage::File(file)), _) => {
-                let path = file.resolve_against_folder(state_dir).path;
-                Ok(Self::File {
-                    store: DeadLetterStore::open_existing(&path)?,
-                    path: path.display().to_string(),
-                })
-            }
-            (Some(DeadLetterStorage::Shared(place)), _) => Ok(Self::Shared(SharedDeadLetters::new(place, owner))),
-            (Some(DeadLetterStorage::Topic(name)), Some(cluster)) => Ok(Self::Topic {
+        match DeadLetterLocation::from_pipeline(pipeline, state_dir) {
+            Some(DeadLetterLocation::File(file)) => Ok(Self::File {
+                store: DeadLetterStore::open_existing(&file.path)?,
+                path: file.path.display().to_string(),
+            }),
+            Some(DeadLetterLocation::Shared(place)) => Ok(Self::Shared(SharedDeadLetters::new(&place, owner))),
+            Some(DeadLetterLocation::Topic { cluster, name }) => Ok(Self::Topic {
                 cluster,
                 name,
                 pipeline,
             }),
-            (Some(DeadLetterStorage::Topic(_)), None) | (None, _) => Err(DeadLetterAccessError::NoDeadLetterStore {
+            None => Err(DeadLetterAccessError::NoDeadLetterStore {
                 pipeline: pipeline.name.clone(),
             }),
         }
@@ -102,7 +99,8 @@ impl<'p> OpenedDeadLetterStore<'p> {
                 name,
                 pipeline,
             } => {
-                let (cluster, name) = (cluster.clone(), (*name).to_owned());
+                let cluster = Arc::clone(cluster);
+                let name = name.clone();
                 let fields = EventHeaderNames::from_pipeline(pipeline);
                 let read = tokio::task::spawn_blocking(move || read_topic(&cluster, &name, &fields, wanted));
                 match read.await {
@@ -153,11 +151,11 @@ pub async fn read_unreplayed_from_store(
     sink: &str,
     state_dir: &Path,
 ) -> Result<Vec<ListedDeadLetter>, DeadLetterAccessError> {
-    match pipeline.dead_letter.as_ref().map(|dead_letter| &dead_letter.place) {
+    match DeadLetterLocation::from_pipeline(pipeline, state_dir) {
         None => return Ok(Vec::new()),
-        Some(DeadLetterStorage::File(file)) if !file.resolve_against_folder(state_dir).path.exists() => {
+        Some(DeadLetterLocation::File(file)) if !file.path.exists() => {
             return Err(DeadLetterAccessError::FileElsewhere {
-                path: file.resolve_against_folder(state_dir).path.display().to_string(),
+                path: file.path.display().to_string(),
             });
         }
         Some(_) => {}

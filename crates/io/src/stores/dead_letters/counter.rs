@@ -1,16 +1,16 @@
 //! Counts a pipeline's stored dead letters, for the metrics.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::Path;
 
-use tailpost_base::config::{self, DeadLetterStorage, Pipeline, SharedStorage};
+use tailpost_base::config::{DeadLetterFile, KafkaConfig, Pipeline};
 use tailpost_base::model::delivery::DeliveryError;
 use tailpost_base::status::DeadLetterCounts;
 
 use super::topic::{self, TopicRecordKind};
 use super::{
-    DeadLetterId, DeadLetterStore, DeadLetterStoreError, DeadLetterTopicError, EventHeaderNames, SharedDeadLetters,
+    DeadLetterId, DeadLetterLocation, DeadLetterStore, DeadLetterStoreError, DeadLetterTopicError, EventHeaderNames,
+    SharedDeadLetters,
 };
 use crate::stores::shared;
 use crate::stores::state_files::StateFileKind;
@@ -33,20 +33,12 @@ pub enum DeadLetterCountError {
 #[derive(Debug)]
 pub struct DeadLetterCounter {
     pipeline: String,
-    place: CountedStore,
+    location: DeadLetterLocation,
+    topic: DeadLetterTopicCounter,
 }
 
-#[derive(Debug)]
-enum CountedStore {
-    File(PathBuf),
-    Topic(Box<DeadLetterTopicCounter>),
-    Shared(Arc<SharedStorage>),
-}
-
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct DeadLetterTopicCounter {
-    kafka: config::KafkaConfig,
-    name: String,
     /// The next offset to read in each partition.
     next: BTreeMap<i32, i64>,
     /// For each dead letter, whether it was replayed with success.
@@ -57,46 +49,52 @@ impl DeadLetterCounter {
     /// Returns `None` if the pipeline has no file of given-up events.
     pub fn for_given_up_events_file(pipeline: &str, state_dir: &Path) -> Option<Self> {
         let path = StateFileKind::GivenUpEvents.path(state_dir, pipeline);
-        path.exists().then(|| Self {
-            pipeline: pipeline.to_owned(),
-            place: CountedStore::File(path),
-        })
+        let location = path
+            .exists()
+            .then_some(DeadLetterLocation::File(DeadLetterFile { path, retention: None }))?;
+        Some(Self::at(location, pipeline))
     }
 
     /// Returns `None` if the pipeline has no store for dead letters.
     pub fn new(pipeline: &Pipeline, state_dir: &Path) -> Option<Self> {
-        let place = match &pipeline.dead_letter.as_ref()?.place {
-            DeadLetterStorage::File(file) => CountedStore::File(file.resolve_against_folder(state_dir).path),
-            DeadLetterStorage::Shared(place) => CountedStore::Shared(Arc::clone(place)),
-            DeadLetterStorage::Topic(name) => CountedStore::Topic(Box::new(DeadLetterTopicCounter {
-                kafka: pipeline.sink.as_kafka()?.clone(),
-                name: name.clone(),
-                next: BTreeMap::new(),
-                letters: BTreeMap::new(),
-            })),
-        };
-        let pipeline = pipeline.name.clone();
-        Some(Self { pipeline, place })
+        DeadLetterLocation::from_pipeline(pipeline, state_dir).map(|location| Self::at(location, &pipeline.name))
+    }
+
+    fn at(location: DeadLetterLocation, pipeline: &str) -> Self {
+        Self {
+            pipeline: pipeline.to_owned(),
+            location,
+            topic: DeadLetterTopicCounter::default(),
+        }
+    }
+
+    pub fn location(&self) -> &DeadLetterLocation {
+        &self.location
     }
 
     /// Whether the dead letters are on a server, so that each count opens connections.
     pub fn is_remote(&self) -> bool {
-        !matches!(self.place, CountedStore::File(_))
+        !matches!(self.location, DeadLetterLocation::File(_))
     }
 
     /// Counts the stored dead letters, with blocking I/O. A file or topic that does not exist yet counts as empty.
     pub fn count(&mut self) -> Result<DeadLetterCounts, DeadLetterCountError> {
-        match &mut self.place {
-            CountedStore::File(path) => Ok(DeadLetterStore::count(path, &self.pipeline)?),
-            CountedStore::Shared(place) => Ok(shared::DedicatedRuntime::default()
+        match &self.location {
+            DeadLetterLocation::File(file) => Ok(DeadLetterStore::count(&file.path, &self.pipeline)?),
+            DeadLetterLocation::Shared(place) => Ok(shared::DedicatedRuntime::default()
                 .block_on(async { SharedDeadLetters::new(place, &self.pipeline).count().await })?),
-            CountedStore::Topic(topic) => Ok(topic.count(&self.pipeline)?),
+            DeadLetterLocation::Topic { cluster, name } => Ok(self.topic.count(cluster, name, &self.pipeline)?),
         }
     }
 }
 
 impl DeadLetterTopicCounter {
-    fn count(&mut self, pipeline: &str) -> Result<DeadLetterCounts, DeadLetterTopicError> {
+    fn count(
+        &mut self,
+        cluster: &KafkaConfig,
+        name: &str,
+        pipeline: &str,
+    ) -> Result<DeadLetterCounts, DeadLetterTopicError> {
         let letters = &mut self.letters;
         let take = |id, meaning| match meaning {
             TopicRecordKind::DeadLetter(letter) if letter.pipeline == pipeline && letters.len() < MOST_IN_TOPIC => {
@@ -109,7 +107,7 @@ impl DeadLetterTopicCounter {
             }
             TopicRecordKind::DeadLetter(_) | TopicRecordKind::Foreign => {}
         };
-        let kept = match topic::scan_records(&self.kafka, &self.name, &EventHeaderNames::default(), &self.next, take) {
+        let kept = match topic::scan_records(cluster, name, &EventHeaderNames::default(), &self.next, take) {
             Err(DeadLetterTopicError::Missing { .. }) => BTreeMap::new(),
             kept => kept?,
         };

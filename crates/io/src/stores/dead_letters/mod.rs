@@ -3,6 +3,7 @@
 pub mod access;
 mod counter;
 pub mod given_up;
+mod location;
 pub mod notifier;
 mod shared;
 mod store;
@@ -15,9 +16,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 pub use counter::DeadLetterCounter;
+pub use location::DeadLetterLocation;
 pub use shared::SharedDeadLetters;
 pub use store::{DeadLetterRow, DeadLetterStore, DeadLetterStoreError};
-use tailpost_base::config::{DeadLetterStorage, Pipeline};
+use tailpost_base::config::Pipeline;
 use tailpost_base::model::dead_letter::{DeadLetter, StoredEvent, dead_letter_headers as names};
 use tailpost_base::model::record::{EventMetadata, HeaderList, OrderingKey, Record};
 use tailpost_base::model::report::finding::Finding;
@@ -30,11 +32,13 @@ use crate::stores::disk::RequiredWritablePath;
 /// Checks that the pipeline's dead-letter file can be written, without creating it. Returns `None` if the pipeline has
 /// no such file.
 pub fn check_dead_letter_store(pipeline: &Pipeline, state_dir: &Path) -> Option<Finding> {
-    let DeadLetterStorage::File(file) = &pipeline.dead_letter.as_ref()?.place else {
+    let DeadLetterLocation::File(file) = DeadLetterLocation::from_pipeline(pipeline, state_dir)? else {
         return None;
     };
-    let path = file.resolve_against_folder(state_dir).path;
-    Some(RequiredWritablePath::for_sqlite("dead letters", path, "`path` of spec.dead_letter").check_access_and_space())
+    Some(
+        RequiredWritablePath::for_sqlite("dead letters", file.path, "`path` of spec.dead_letter")
+            .check_access_and_space(),
+    )
 }
 
 /// The replay outcome of a dead letter that its target has acknowledged.

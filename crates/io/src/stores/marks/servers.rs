@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use super::{EarlierRunMark, FoundMarks, MarkOrigin};
 use crate::stores::checkpoints::{Document, kafka};
-use crate::stores::dead_letters::DeadLetterCounter;
+use crate::stores::dead_letters::{DeadLetterCounter, DeadLetterLocation};
 use crate::stores::shared::SharedStoreClient;
 
 /// How long a start waits for a store that it may never have used.
@@ -97,10 +97,8 @@ impl SearchedStore {
         MarkOrigin::Server(match self {
             Self::Topic(_, topic) => format!("Kafka topic `{topic}`"),
             Self::Shared(place) | Self::SourceTable(place) | Self::Own(place) => place.to_string(),
-            Self::DeadLetters => match pipeline.dead_letter.as_ref().map(|config| &config.place) {
-                Some(DeadLetterStorage::File(file)) => {
-                    return MarkOrigin::File(file.resolve_against_folder(state_dir).path);
-                }
+            Self::DeadLetters => match DeadLetterLocation::from_pipeline(pipeline, state_dir) {
+                Some(DeadLetterLocation::File(file)) => return MarkOrigin::File(file.path),
                 _ => "the store of dead letters".to_owned(),
             },
         })
