@@ -10,6 +10,7 @@ use tailpost_base::model::position::{
 };
 use tailpost_io::clients::mysql::MysqlClientError;
 
+use super::binlog_comparison::{BinlogComparison, plan_comparison};
 use crate::mysql::binlog::BinlogEvent;
 use crate::mysql::connection::dump_error::CANNOT_STREAM;
 use crate::mysql::connection::endpoint::MysqlEndpoint;
@@ -71,48 +72,11 @@ pub(crate) async fn find_binlog_mismatch(
     server: &MysqlServerInfo,
     saved: &MysqlPosition,
 ) -> Result<Option<BinlogMismatch>, MysqlError> {
-    let is_same_server = saved.server.is_same(&server.identity);
-    if let Some(node) = server.variables.galera_node()
-        && (!is_same_server || saved.mark.galera_node.as_deref().is_some_and(|saved| saved != node))
-    {
-        return Ok(mismatch_with_evidence(format!(
-            "the position was saved on another server than the Galera node `{node}`, and nodes can number their \
-             transactions differently"
-        )));
-    }
-    // Leave a MySQL position on a MariaDB server, or the reverse, to `setup`, which has a clearer message.
-    let is_other_product =
-        matches!(saved.base, MysqlBase::Mariadb(_)) != matches!(server.gtids, LogGtids::Mariadb { .. });
-    if (is_other_product && !matches!(saved.base, MysqlBase::File(_))) || binlog_starts_right_after(server, &saved.base)
-    {
-        return Ok(None);
-    }
-    let place = match &saved.mark.last_file {
-        Some(file) if file.name != saved.place.file => BinlogCoordinates {
-            file: file.name.clone(),
-            pos: BinlogCoordinates::FILE_START,
-        },
-        _ => saved.place.clone(),
-    };
-    let file_end = server
-        .files
-        .iter()
-        .find(|file| file.file == place.file)
-        .filter(|_| is_same_server);
-    let Some(file_end) = file_end else {
-        if is_same_server && place.file_number() >= server.binlog_start().file_number() {
-            return Ok(mismatch_with_evidence(format!(
-                "the server has no binlog file {}",
-                place.file
-            )));
-        }
-        if is_same_server && saved.mark.last_file.is_some() && has_unpurged_gtids(server, &saved.base) {
-            return Ok(mismatch_with_evidence(format!(
-                "the server has purged the binlog file {}, but not all transactions that tailpost had read by then",
-                place.file
-            )));
-        }
-        return find_mismatch_by_gtid(endpoint, server, saved).await;
+    let (place, file_end) = match plan_comparison(server, saved) {
+        BinlogComparison::Needless => return Ok(None),
+        BinlogComparison::Mismatch { evidence } => return Ok(mismatch_with_evidence(evidence)),
+        BinlogComparison::ByGtid => return find_mismatch_by_gtid(endpoint, server, saved).await,
+        BinlogComparison::InFile { place, file_end } => (place, file_end),
     };
     let is_short = file_end.pos < place.pos;
     let found = match &saved.mark.last_file {
@@ -151,30 +115,6 @@ pub(crate) async fn find_binlog_mismatch(
             })
         }
         found => found,
-    }
-}
-
-/// Whether the binlog starts exactly after the saved transactions, as after a restore. Then no transaction in it can be
-/// mistaken for a processed one.
-fn binlog_starts_right_after(server: &MysqlServerInfo, base: &MysqlBase) -> bool {
-    match (base, &server.gtids) {
-        (MysqlBase::Gtids(done), LogGtids::Mysql { purged, .. }) => !done.is_empty() && done == purged,
-        (MysqlBase::Mariadb(done), LogGtids::Mariadb { oldest, .. }) => !done.is_empty() && done == oldest,
-        _ => false,
-    }
-}
-
-/// Whether one of these GTIDs comes after the start of the server's binlog.
-fn has_unpurged_gtids(server: &MysqlServerInfo, base: &MysqlBase) -> bool {
-    match (base, &server.gtids) {
-        (MysqlBase::Gtids(done), LogGtids::Mysql { purged, .. }) => !done.difference(purged).is_empty(),
-        (MysqlBase::Mariadb(done), LogGtids::Mariadb { oldest, newest, .. }) => {
-            done.iter().any(|gtid| match oldest.get(gtid.domain) {
-                Some(purged) => purged.server == gtid.server && purged.sequence < gtid.sequence,
-                None => newest.get(gtid.domain).is_some(),
-            })
-        }
-        _ => false,
     }
 }
 

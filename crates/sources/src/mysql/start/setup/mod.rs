@@ -465,4 +465,4 @@ fn flavor_and_gtid_mode_text(gtids: &LogGtids) -> &'static str {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

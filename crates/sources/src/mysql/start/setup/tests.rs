@@ -9,7 +9,7 @@ use crate::mysql::connection::server::{Flavor, ServerVariables};
 const A: &str = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
 const B: &str = "4e11fa47-71ca-11e1-9e33-c80aa9429562";
 
-fn place(file: &str, pos: u64) -> BinlogCoordinates {
+pub(crate) fn place(file: &str, pos: u64) -> BinlogCoordinates {
     BinlogCoordinates { file: file.into(), pos }
 }
 
@@ -27,14 +27,14 @@ fn server(gtids: LogGtids) -> MysqlServerInfo {
     }
 }
 
-fn with_gtids(executed: &str, purged: &str) -> MysqlServerInfo {
+pub(crate) fn with_gtids(executed: &str, purged: &str) -> MysqlServerInfo {
     server(LogGtids::Mysql {
         executed: set(executed),
         purged: set(purged),
     })
 }
 
-fn mariadb(oldest: &str, newest: &str) -> MysqlServerInfo {
+pub(crate) fn mariadb(oldest: &str, newest: &str) -> MysqlServerInfo {
     let newest: MariadbGtids = newest.parse().unwrap();
     server(LogGtids::Mariadb {
         oldest: oldest.parse().unwrap(),
@@ -44,11 +44,11 @@ fn mariadb(oldest: &str, newest: &str) -> MysqlServerInfo {
     })
 }
 
-fn set(text: &str) -> GtidSet {
+pub(crate) fn set(text: &str) -> GtidSet {
     text.replace('A', A).replace('B', B).parse().unwrap()
 }
 
-fn saved(server: &MysqlServerInfo, base: MysqlBase, place: BinlogCoordinates) -> MysqlPosition {
+pub(crate) fn saved(server: &MysqlServerInfo, base: MysqlBase, place: BinlogCoordinates) -> MysqlPosition {
     new_position(server, base, place)
 }
 
