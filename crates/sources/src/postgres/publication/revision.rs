@@ -7,7 +7,7 @@ use tailpost_base::model::position::PublicationRevision;
 use tailpost_base::model::row::NameCase;
 use tailpost_base::model::scope::Scope;
 
-use super::catalog::PARTS_OF_TABLES;
+use super::catalog::{PARTS_OF_TABLES, TableFacts};
 use super::coverage::PublicationCoverage;
 use super::statements::quoted_table_names;
 use crate::postgres::connection::control::{ControlConnection, column_value};
@@ -72,6 +72,31 @@ impl PublicationCatalogRows {
         let set_by = column_value(first, 1, ACTION)?;
         Ok(Some(Self { id, set_by, entries }))
     }
+
+    /// Describes a change since `before` by which rows of `tables` may be missing. `adoptions` are the transactions in which
+    /// tailpost has added tables itself.
+    fn describe_change(
+        &self,
+        before: PublicationRevision,
+        adoptions: &[u32],
+        mut tables: Vec<&TableFacts>,
+    ) -> Option<String> {
+        let new = self.entries.iter().filter(|entry| entry.id > before.newest_entry);
+        let (adopted, by_hand): (Vec<_>, Vec<_>) = new.partition(|entry| adoptions.contains(&entry.added_by));
+        tables.retain(|table| {
+            let mut late = by_hand.iter().filter(|entry| !entry.is_from_creation);
+            late.any(|entry| entry.member == table.oid || entry.schema.as_ref() == Some(&table.name.schema))
+        });
+        // tailpost sets an option itself after it has added a table.
+        let is_altered = before.set_by.is_some_and(|set_by| set_by != self.set_by) && adopted.is_empty();
+        if self.id != before.id {
+            Some("has replaced the publication that was read before".to_owned())
+        } else if !tables.is_empty() {
+            Some(format!("has been given {} anew", quoted_table_names(&tables)))
+        } else {
+            is_altered.then(|| "has been altered".to_owned())
+        }
+    }
 }
 
 impl PublicationCoverage<'_> {
@@ -94,33 +119,91 @@ impl PublicationCoverage<'_> {
     ) -> Option<String> {
         let (before, rows) = before.zip(self.rows.as_ref())?;
         let adoptions = &self.publication.as_ref()?.journal.transactions;
-        let new = rows.entries.iter().filter(|entry| entry.id > before.newest_entry);
-        let (adopted, by_hand): (Vec<_>, Vec<_>) = new.partition(|entry| adoptions.contains(&entry.added_by));
-        let mut returned = self.tables_to_publish();
-        returned.retain(|table| {
-            let mut late = by_hand.iter().filter(|entry| !entry.is_from_creation);
+        let mut tables = self.tables_to_publish();
+        tables.retain(|table| {
             let RelationName { schema, name } = table
                 .selected_own_or_ancestor_name(self.selector)
                 .unwrap_or(&table.name);
-            late.any(|entry| entry.member == table.oid || entry.schema.as_ref() == Some(&table.name.schema))
-                && selected.is_none_or(|selected| selected.selects_table(NameCase::Sensitive, schema, name))
+            selected.is_none_or(|selected| selected.selects_table(NameCase::Sensitive, schema, name))
         });
-        // tailpost sets an option itself after it has added a table.
-        let has_added = !adopted.is_empty();
-        let change = if rows.id != before.id {
-            "has replaced the publication that was read before".to_owned()
-        } else if !returned.is_empty() {
-            format!("has been given {} anew", quoted_table_names(&returned))
-        } else if before.set_by.is_some_and(|set_by| set_by != rows.set_by) && !has_added {
-            "has been altered".to_owned()
-        } else {
-            return None;
-        };
+        let change = rows.describe_change(before, adoptions, tables)?;
         Some(format!(
             "publication `{}` {change}, so events may be missing: the server sends no row that was written while the \
              publication lacked its table or its operation. If there was such a time, send its rows with `tailpost \
              replay --from rows --since TIME`",
             self.config.publication
         ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BEFORE: PublicationRevision = PublicationRevision {
+        id: 1,
+        set_by: Some(1),
+        newest_entry: 10,
+    };
+    const OUTBOX: u32 = 50;
+    const ADOPTION: u32 = 7;
+
+    fn outbox() -> TableFacts {
+        TableFacts {
+            oid: OUTBOX,
+            name: RelationName {
+                schema: "public".into(),
+                name: "outbox".into(),
+            },
+            partitioned: false,
+            is_partition: false,
+            has_children: false,
+            ancestors: Vec::new(),
+            identified: true,
+            owned: true,
+            unlogged: None,
+            columns: Vec::new(),
+            generated: Vec::new(),
+            large_objects: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn a_changed_publication_causes_doubt_unless_it_cannot_have_missed_a_row() {
+        type Change = fn(&mut PublicationCatalogRows);
+        let add_by_hand: Change = |rows| rows.entries[0].id = 11;
+        let alter: Change = |rows| rows.set_by = 2;
+        let adopt: Change = |rows| rows.entries[0].added_by = ADOPTION;
+        let with_creation: Change = |rows| rows.entries[0].is_from_creation = true;
+        let other_table: Change = |rows| rows.entries[0].member = OUTBOX + 1;
+        let own_schema: Change = |rows| rows.entries[0].schema = Some("public".to_owned());
+        let cases: &[(&[Change], Option<&str>)] = &[
+            (&[], None),
+            (&[|rows| rows.id = 2], Some("has replaced")),
+            (&[alter], Some("has been altered")),
+            (&[add_by_hand], Some("has been given")),
+            (&[add_by_hand, with_creation], None),
+            (&[add_by_hand, other_table], None),
+            (&[add_by_hand, other_table, own_schema], Some("has been given")),
+            (&[add_by_hand, adopt, alter], None),
+        ];
+        for (number, (changes, expected)) in cases.iter().enumerate() {
+            let entry = PublicationEntry {
+                id: 10,
+                member: OUTBOX,
+                schema: None,
+                added_by: 1,
+                is_from_creation: false,
+            };
+            let mut rows = PublicationCatalogRows {
+                id: 1,
+                set_by: 1,
+                entries: vec![entry],
+            };
+            changes.iter().for_each(|change| change(&mut rows));
+            let found = rows.describe_change(BEFORE, &[ADOPTION], vec![&outbox()]);
+            let beginning = found.as_deref().map(|text| &text[..expected.map_or(0, str::len)]);
+            assert_eq!(beginning, *expected, "case {number}: {found:?}");
+        }
     }
 }
