@@ -146,6 +146,23 @@ fn a_renamed_pipeline_halts_until_the_from_slot_flag_lets_it_reuse_its_slot() {
 }
 
 #[test]
+fn a_new_pipeline_that_shares_only_a_fallback_topic_with_a_stopped_one_is_no_rename() {
+    let bed = Bed::new(Db::Postgres);
+    let with_fallback = |prefixes| selecting(&bed, prefixes).replace("topic: '<topic>'", "default_topic: '<topic>'");
+    let mut relay = bed.relay(&with_fallback(&["outbox", "payments"]));
+    relay.run_once();
+    let second = renamed(&with_fallback(&["outbox", "invoices"])).replace(
+        "<source>",
+        "id: src1, dsn: '<dsn>', slot: <slot>2, publication: <publication>2",
+    );
+    relay.rewrite(&bed.fill(&second.replace("<publication>2", "<publication>")));
+    assert_halts(&mut relay, &["has sent the same events"]);
+    relay.rewrite(&bed.fill(&second));
+    relay.checked(0, &[]);
+    relay.run_once();
+}
+
+#[test]
 fn changing_the_slot_name_halts_the_pipeline_and_the_suggested_slot_copy_loses_no_event() {
     let bed = Bed::new(Db::Postgres);
     let old = postgres(&bed).slot.clone();
