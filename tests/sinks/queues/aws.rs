@@ -123,6 +123,21 @@ fn between<'a>(xml: &'a str, tag: &str) -> &'a str {
 
 #[test]
 #[ignore = "make test-all"]
+fn a_missing_sns_topic_gets_its_events_only_after_its_subscription() {
+    let (bed, aws) = (Bed::new(Db::Postgres), Aws::start("sns"));
+    let mut relay = relay(&bed, &aws, "late", QUICK, "");
+    relay.start_ready();
+    bed.app().emit(&event("late", "k", "1"));
+    relay.wait_log("expected that it exists");
+    aws.form("sns", "Action=CreateTopic&Name=late".to_owned());
+    relay.wait_log("has no subscription yet");
+    aws.create_named("late");
+    relay.wait_published(1);
+    assert_eq!(values(&aws.read("late")), ["1"]);
+}
+
+#[test]
+#[ignore = "make test-all"]
 fn sns_gets_the_same_messages_as_sqs_and_refuses_a_wrong_signature() {
     let aws = Aws::start("sns");
     messages_have_the_group_of_their_key_and_any_payload(&aws);

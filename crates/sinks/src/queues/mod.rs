@@ -1,5 +1,6 @@
 //! The sinks for queues. Each is a client behind the [delivery engine](super::engine).
 
+mod awaited_topics;
 mod aws;
 mod message;
 mod nats;

@@ -7,11 +7,14 @@ use tailpost_base::model::report::error_text::one_line_excerpt;
 use tailpost_io::clients::aws::AwsFailure;
 
 use crate::engine::{AttemptFailure, DeliveryVerdict};
+use crate::queues::awaited_topics::not_subscribed_yet;
 
 /// Why a request failed as a whole.
 #[derive(Debug)]
 pub(super) enum CallError {
     Transport(AwsFailure),
+    /// The topic was missing, and now exists without a subscription.
+    NotSubscribedYet,
     Service(AwsError),
 }
 
@@ -35,6 +38,7 @@ impl CallError {
     pub(super) fn cause(&self) -> Option<AwsErrorCause> {
         match self {
             Self::Transport(_) => None,
+            Self::NotSubscribedYet => Some(AwsErrorCause::Missing),
             Self::Service(error) => Some(error.cause()),
         }
     }
@@ -43,6 +47,7 @@ impl CallError {
         match self {
             Self::Transport(AwsFailure::Unsent(error)) => error.clone().into(),
             Self::Transport(AwsFailure::Cut(why)) => DeliveryVerdict::retry_later(AttemptFailure::Cut, why.clone()),
+            Self::NotSubscribedYet => not_subscribed_yet(subject),
             Self::Service(error) => error.to_delivery_verdict(subject),
         }
     }

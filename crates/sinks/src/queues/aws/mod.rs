@@ -17,6 +17,7 @@ use tailpost_base::model::delivery::{DeliveryError, RecordFault};
 use tailpost_base::model::record::Record;
 use tailpost_io::clients::aws::{self, AwsClient};
 
+use super::awaited_topics::AwaitedTopics;
 use super::shared_connection::SharedConnection;
 use crate::engine::{AttemptFailure, AttemptVerdicts, DeliveryJob, DeliveryVerdict, TargetClient};
 
@@ -28,6 +29,7 @@ pub(super) struct AwsSender {
     config: AwsConfig,
     client: SharedConnection<AwsClient>,
     queue_urls: Mutex<HashMap<Arc<str>, String>>,
+    awaited_topics: AwaitedTopics,
 }
 
 /// The ids of the entries in a batch that SQS or SNS accepted, and of those that failed.
@@ -102,6 +104,7 @@ impl AwsSender {
             config: config.clone(),
             client: SharedConnection::default(),
             queue_urls: Mutex::default(),
+            awaited_topics: AwaitedTopics::default(),
         }
     }
 
@@ -142,17 +145,30 @@ impl AwsSender {
     ) -> Result<BatchAnswer, CallError> {
         let url = match (self.config.service, self.config.account.as_deref()) {
             (AwsService::Sns, account) => {
-                return sns::publish_batch(
-                    client,
-                    &sns::topic_arn(client, account.unwrap_or_default(), topic),
-                    entries,
-                )
-                .await;
+                let arn = sns::topic_arn(client, account.unwrap_or_default(), topic);
+                return self.publish_batch(client, &arn, entries).await;
             }
             (AwsService::Sqs, Some(account)) => sqs::queue_url_in_account(client, account, topic),
             (AwsService::Sqs, None) => self.resolve_queue_url(client, topic).await?,
         };
         sqs::send_batch(client, &url, entries).await
+    }
+
+    async fn publish_batch(
+        &self,
+        client: &AwsClient,
+        arn: &str,
+        entries: &[AwsEntry<'_>],
+    ) -> Result<BatchAnswer, CallError> {
+        let drops_messages = async { Box::pin(sns::lists_no_subscription(client, arn)).await };
+        if self.awaited_topics.must_wait(arn, drops_messages).await? {
+            return Err(CallError::NotSubscribedYet);
+        }
+        sns::publish_batch(client, arn, entries).await.inspect_err(|error| {
+            if error.cause() == Some(AwsErrorCause::Missing) {
+                self.awaited_topics.note_missing(arn);
+            }
+        })
     }
 
     async fn resolve_queue_url(&self, client: &AwsClient, queue: &Arc<str>) -> Result<String, CallError> {

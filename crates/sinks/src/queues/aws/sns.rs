@@ -8,7 +8,7 @@ use tailpost_io::clients::http::RESERVED;
 
 use super::BatchAnswer;
 use super::entry::AwsEntry;
-use super::errors::{AwsError, CallError};
+use super::errors::{AwsError, AwsErrorCause, CallError};
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -16,11 +16,18 @@ struct PublishBatchResponse {
     publish_batch_result: SnsResults,
 }
 
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct SubscriptionsResponse {
+    list_subscriptions_by_topic_result: SnsResults,
+}
+
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct SnsResults {
     successful: SnsResultList,
     failed: SnsResultList,
+    subscriptions: SnsResultList,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -35,6 +42,7 @@ struct SnsResult {
     id: String,
     code: String,
     message: String,
+    subscription_arn: String,
 }
 
 #[derive(Debug, Deserialize)]
@@ -95,6 +103,18 @@ pub(super) async fn has_subscribers(client: &AwsClient, arn: &str) -> Result<boo
     Ok(!attributes
         .iter()
         .any(|entry| entry.key == "SubscriptionsConfirmed" && entry.value == "0"))
+}
+
+/// Asks for the subscriptions themselves, because the count in [`has_subscribers`] can be wrong. False if that is forbidden.
+pub(super) async fn lists_no_subscription(client: &AwsClient, arn: &str) -> Result<bool, CallError> {
+    let listed = match call_api::<SubscriptionsResponse>(client, SnsForm::new("ListSubscriptionsByTopic", arn)).await {
+        Err(error) if error.cause() == Some(AwsErrorCause::NoPermission) => return Ok(false),
+        answer => answer?.list_subscriptions_by_topic_result.subscriptions.member,
+    };
+    // A subscription has no ARN until it is confirmed.
+    Ok(!listed
+        .iter()
+        .any(|subscription| subscription.subscription_arn.starts_with("arn:")))
 }
 
 pub(super) async fn publish_batch(
