@@ -2,6 +2,7 @@
 
     pubsub-client.py ADDRESS topic TOPIC                  creates a topic
     pubsub-client.py ADDRESS subscribe TOPIC [unordered]  creates a subscription of the same name
+    pubsub-client.py ADDRESS delete TOPIC                 deletes the topic and that subscription
     pubsub-client.py ADDRESS read TOPIC                   takes all its messages, and prints each as a line of JSON
     pubsub-client.py ADDRESS send TOPIC COUNT KEYS PAD    publishes events like those of the benchmarks, in order
 """
@@ -41,6 +42,9 @@ if action == "topic":
     pubsub_v1.PublisherClient().create_topic(name=topic)
 elif action == "subscribe":
     pubsub_v1.SubscriberClient().create_subscription({"name": subscription, "topic": topic, "enable_message_ordering": not more})
+elif action == "delete":
+    pubsub_v1.SubscriberClient().delete_subscription(subscription=subscription)
+    pubsub_v1.PublisherClient().delete_topic(topic=topic)
 elif action == "read":
     read()
 else:

@@ -54,10 +54,26 @@ fn a_missing_topic_is_waited_for_and_holds_back_only_its_own_keys() {
         .unwrap();
     relay.wait_log("create it with a subscription");
     assert_eq!(values(&emulator.read(&topic)), ["4"]);
-    // A topic drops the messages that come before its subscription.
-    emulator.crash();
     emulator.create("late");
-    emulator.restart();
     relay.wait_published(4);
     assert_eq!(values(&emulator.read("late")), ["1", "2", "3"]);
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn a_topic_that_is_created_again_gets_its_events_only_after_its_subscription() {
+    let (bed, emulator) = (Bed::new(Db::Postgres), PubsubEmulator::start());
+    let topic = emulator.create("orders");
+    let mut relay = relay(&bed, &emulator, &topic, QUICK, "");
+    relay.start_ready();
+    bed.app().emit(&event("orders", "k", "1"));
+    relay.wait_published(1);
+    emulator.client(&["delete", "orders"]);
+    bed.app().emit(&event("orders", "k", "2"));
+    relay.wait_log("create it with a subscription");
+    emulator.client(&["topic", "orders"]);
+    relay.wait_log("has no subscription yet");
+    emulator.client(&["subscribe", "orders"]);
+    relay.wait_published(2);
+    assert_eq!(values(&emulator.read("orders")), ["2"]);
 }

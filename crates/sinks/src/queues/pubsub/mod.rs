@@ -4,29 +4,27 @@ mod api;
 mod errors;
 mod message;
 mod preflight;
-
-use std::collections::HashSet;
-use std::sync::{Mutex, PoisonError};
+mod subscriptions;
 
 use api::PubsubApi;
 use errors::{CallError, PubsubErrorCause};
 pub(super) use preflight::check_pubsub_sink;
+use preflight::{Readers, find_readers};
+use subscriptions::SubscriptionWatch;
 use tailpost_base::config::{OrderingConfig, PubsubConfig};
 use tailpost_base::model::delivery::DeliveryError;
-use tailpost_base::model::report::finding::FindingLevel;
 
+use super::awaited_topics::AwaitedTopics;
 use super::shared_connection::{ConnectionLease, SharedConnection};
 use crate::engine::{AttemptVerdicts, DeliveryJob, DeliveryVerdict, TargetClient};
-
-/// The most topics to remember.
-const MOST_TOPICS: usize = 10_000;
 
 #[derive(Debug)]
 pub(super) struct PubsubSender {
     config: PubsubConfig,
     ordering: OrderingConfig,
     api: SharedConnection<PubsubApi>,
-    checked_topics: Mutex<HashSet<String>>,
+    subscriptions: SubscriptionWatch,
+    awaited_topics: AwaitedTopics,
 }
 
 impl PubsubSender {
@@ -35,7 +33,8 @@ impl PubsubSender {
             config: config.clone(),
             ordering: ordering.clone(),
             api: SharedConnection::default(),
-            checked_topics: Mutex::default(),
+            subscriptions: SubscriptionWatch::default(),
+            awaited_topics: AwaitedTopics::default(),
         }
     }
 
@@ -45,31 +44,24 @@ impl PubsubSender {
             .await
     }
 
-    /// A start cannot know the topics that come from the events.
-    async fn warn_once_of_subscriptions(&self, api: &PubsubApi, topic: &str) {
-        let checked = || self.checked_topics.lock().unwrap_or_else(PoisonError::into_inner);
-        if checked().len() >= MOST_TOPICS || !checked().insert(topic.to_owned()) {
-            return;
-        }
-        match preflight::check_subscriptions(api, topic, &self.ordering, topic).await {
-            Ok(finding) if finding.verdict == FindingLevel::Warning => {
-                tracing::warn!("Pub/Sub topic `{topic}` {}", finding.diagnosis)
-            }
-            Ok(_) => {}
-            // The publish reports what is wrong.
-            Err(_) => drop(checked().remove(topic)),
-        }
-    }
-
     async fn publish(&self, job: &DeliveryJob) -> Result<(), CallError> {
         let body = message::build_publish_request(job.records())?;
         let api = self.lease_api().await?;
-        Box::pin(self.warn_once_of_subscriptions(&api, topic_of(job))).await;
-        let answer = api
-            .call(&api::topic_path(topic_of(job), ":publish"), Some(body.into()))
-            .await;
+        let topic = topic_of(job);
+        let drops_messages = async {
+            let readers = Box::pin(find_readers(&api, topic, &self.ordering)).await?;
+            Ok(matches!(readers, Readers::Nobody))
+        };
+        let answer = match self.awaited_topics.must_wait(topic, drops_messages).await {
+            Ok(false) => {
+                Box::pin(self.subscriptions.warn_if_due(&api, topic, &self.ordering)).await;
+                api.call(&api::topic_path(topic, ":publish"), Some(body.into())).await
+            }
+            Ok(true) => Err(CallError::NotSubscribedYet),
+            Err(error) => Err(error),
+        };
         // A new client reads the certificate files again.
-        if matches!(answer, Ok(_) | Err(CallError::Service(_))) {
+        if matches!(answer, Ok(_) | Err(CallError::Service(_) | CallError::NotSubscribedYet)) {
             api.mark_connection_reusable();
         }
         match answer?["messageIds"].as_array() {
@@ -93,8 +85,11 @@ impl TargetClient for PubsubSender {
         };
         let verdict = error.to_delivery_verdict(&self.target_name(job));
         match error.cause() {
-            // Each event then uses up its own attempts.
-            Some(PubsubErrorCause::MissingTopic) => AttemptVerdicts::Each(vec![verdict; job.items.len()]),
+            Some(PubsubErrorCause::MissingTopic) => {
+                self.awaited_topics.note_missing(topic_of(job));
+                // Each event uses up its own attempts.
+                AttemptVerdicts::Each(vec![verdict; job.items.len()])
+            }
             _ => AttemptVerdicts::All(verdict),
         }
     }

@@ -1,4 +1,4 @@
-//! The checks of `tailpost check` for Pub/Sub. The sink repeats one of them before its first message to each topic.
+//! The checks of `tailpost check` for Pub/Sub. The sink repeats the one about subscriptions while it runs.
 
 use std::collections::BTreeSet;
 
@@ -71,7 +71,7 @@ async fn check_topic(
     ordering: &OrderingConfig,
     about: &str,
 ) -> Result<Finding, CallError> {
-    let finding = check_subscriptions(api, topic, ordering, about).await?;
+    let finding = find_readers(api, topic, ordering).await?.to_finding(about);
     if !api.is_emulator() {
         // This question needs no permission.
         let question = json!({"permissions": [PUBLISH]}).to_string();
@@ -86,17 +86,51 @@ async fn check_topic(
     Ok(finding)
 }
 
-pub(super) async fn check_subscriptions(
+/// Who gets a topic's messages.
+pub(super) enum Readers {
+    /// The account may not read this.
+    Unknown,
+    Nobody,
+    /// A later subscription, because the topic keeps its messages for this time.
+    Later(String),
+    OnlyUnordered,
+    Subscribed,
+}
+
+impl Readers {
+    pub(super) fn to_finding(&self, about: &str) -> Finding {
+        match self {
+            Self::Unknown => Finding::good(
+                about,
+                "takes the account's messages. To check its subscriptions too, add the role `roles/pubsub.viewer`",
+            ),
+            Self::Nobody => Finding::warning(
+                about,
+                "has no subscription and no retention, so it acknowledges and drops each message. Remedy: subscribe, \
+                 and replay the events that were sent before",
+            ),
+            Self::Later(time) => {
+                Finding::good(about, format!("has no subscription, but keeps its messages for {time}"))
+            }
+            Self::OnlyUnordered => Finding::warning(
+                about,
+                "has no subscription with message ordering, so consumers get a key's events in any order. Remedy: \
+                 subscribe with --enable-message-ordering, or set `ordering: none`",
+            ),
+            Self::Subscribed => Finding::good(about, "exists, and has a subscription"),
+        }
+    }
+}
+
+pub(super) async fn find_readers(
     api: &PubsubApi,
     topic: &str,
     ordering: &OrderingConfig,
-    about: &str,
-) -> Result<Finding, CallError> {
+) -> Result<Readers, CallError> {
     let settings = read_if_allowed(api, &topic_path(topic, "")).await?;
     let listed = read_if_allowed(api, &topic_path(topic, "/subscriptions")).await?;
     let (Some(settings), Some(listed)) = (settings, listed) else {
-        let text = "takes the account's messages. To check its subscriptions too, add the role `roles/pubsub.viewer`";
-        return Ok(Finding::good(about, text));
+        return Ok(Readers::Unknown);
     };
     let subscriptions = Vec::from_iter(
         listed["subscriptions"]
@@ -106,20 +140,13 @@ pub(super) async fn check_subscriptions(
             .filter_map(Value::as_str),
     );
     if subscriptions.is_empty() {
-        return Ok(match settings["messageRetentionDuration"].as_str() {
-            Some(time) => Finding::good(about, format!("has no subscription, but keeps its messages for {time}")),
-            None => Finding::warning(
-                about,
-                "has no subscription and no retention, so it acknowledges and drops each message. Remedy: subscribe first",
-            ),
-        });
+        let retention = settings["messageRetentionDuration"].as_str();
+        return Ok(retention.map_or(Readers::Nobody, |time| Readers::Later(time.to_owned())));
     }
     if *ordering != OrderingConfig::Unordered && are_all_unordered(api, &subscriptions).await {
-        let text = "has no subscription with message ordering, so consumers get a key's events in any order. Remedy: subscribe \
-                    with --enable-message-ordering, or set `ordering: none`";
-        return Ok(Finding::warning(about, text));
+        return Ok(Readers::OnlyUnordered);
     }
-    Ok(Finding::good(about, "exists, and has a subscription"))
+    Ok(Readers::Subscribed)
 }
 
 /// False if one of them cannot be read.

@@ -1,0 +1,62 @@
+//! Warns of the subscriptions of the topics in use. A start cannot know the topics that come from the events, and a
+//! subscription can expire or be deleted later.
+
+use std::collections::HashMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use tailpost_base::config::OrderingConfig;
+use tailpost_base::model::report::finding::FindingLevel;
+use tokio::time::Instant;
+
+use super::api::PubsubApi;
+use super::preflight::find_readers;
+
+/// Each look uses the project's quota for administrative calls.
+const LOOK_EVERY: Duration = Duration::from_secs(300);
+/// The most topics to look at in that time.
+const MOST_TOPICS: usize = 10_000;
+
+/// For each topic, the time of the last look.
+#[derive(Debug, Default)]
+pub(super) struct SubscriptionWatch(Mutex<HashMap<String, Instant>>);
+
+impl SubscriptionWatch {
+    pub(super) async fn warn_if_due(&self, api: &PubsubApi, topic: &str, ordering: &OrderingConfig) {
+        // If the look fails, the publish reports what is wrong.
+        if self.take_turn(topic)
+            && let Ok(readers) = find_readers(api, topic, ordering).await
+        {
+            let finding = readers.to_finding(topic);
+            if finding.verdict == FindingLevel::Warning {
+                tracing::warn!("Pub/Sub topic `{topic}` {}", finding.diagnosis);
+            }
+        }
+    }
+
+    /// True for one request to a topic in each interval.
+    fn take_turn(&self, topic: &str) -> bool {
+        let mut looks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_recent = |time: &Instant| time.elapsed() < LOOK_EVERY;
+        if looks.get(topic).is_some_and(is_recent) {
+            return false;
+        }
+        looks.retain(|_, time| is_recent(time));
+        looks.len() < MOST_TOPICS && looks.insert(topic.to_owned(), Instant::now()).is_none()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn each_topic_is_looked_at_once_in_each_interval() {
+        let watch = SubscriptionWatch::default();
+        for _ in 0..2 {
+            let turns = ["orders", "orders", "users"].map(|topic| watch.take_turn(topic));
+            assert_eq!(turns, [true, false, true]);
+            tokio::time::advance(LOOK_EVERY).await;
+        }
+    }
+}
