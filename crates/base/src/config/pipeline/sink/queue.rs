@@ -147,10 +147,10 @@ pub(super) fn queue_sink_section(
 /// Rejects a queue or topic to which no event could be sent.
 fn check_queue_or_topic_name(reader: &mut ConfigReader<'_>, _: &ConfigField<'_>, keys: &mut QueueKeys) {
     let Ok(Some(topic)) = &keys.topic.value else { return };
-    let name = topic.render_with_all_fields_as("abc");
+    // Each field stands for the shortest name that the target takes.
     let (is_name, message) = match &keys.target.value {
         Ok(QueueTarget::Aws(_)) => (
-            AwsConfig::is_valid_queue_or_topic_name(&name),
+            AwsConfig::is_valid_queue_or_topic_name(&topic.render_with_all_fields_as("a")),
             format!(
                 "is not valid in AWS: expected {}. Of a URL or an ARN, write only the last part, and set `region` and \
                  `account`",
@@ -158,7 +158,7 @@ fn check_queue_or_topic_name(reader: &mut ConfigReader<'_>, _: &ConfigField<'_>,
             ),
         ),
         Ok(QueueTarget::Pubsub(_)) => (
-            PubsubConfig::is_valid_topic_name(&name),
+            PubsubConfig::is_valid_topic_name(&topic.render_with_all_fields_as("abc")),
             format!(
                 "is not valid in Pub/Sub: expected {}. Of a full name, write only the last part",
                 PubsubConfig::NAME

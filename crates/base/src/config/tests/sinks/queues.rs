@@ -35,6 +35,13 @@ fn a_queue_url_is_parsed_into_addresses_credentials_and_path() {
 }
 
 #[test]
+fn a_template_is_valid_if_short_values_of_its_fields_give_a_valid_name() {
+    let longest_queue = format!("id: q, queue: '{}${{event_type}}'", "q".repeat(255));
+    loaded(&file(&[("sqs", &longest_queue)], ""));
+    loaded(&file(&[("pubsub", "id: q, project: shop, topic: '${event_type}'")], ""));
+}
+
+#[test]
 fn invalid_queue_sink_settings_are_refused_without_showing_the_password() {
     for (kind, keys, expected) in [
         ("nats", "url: 'http://u:hush@h'", "url: the URL is invalid"),
