@@ -127,9 +127,10 @@ pub(super) async fn find_readers(
     topic: &str,
     ordering: &OrderingConfig,
 ) -> Result<Readers, CallError> {
-    let settings = read_if_allowed(api, &topic_path(topic, "")).await?;
-    let listed = read_if_allowed(api, &topic_path(topic, "/subscriptions")).await?;
-    let (Some(settings), Some(listed)) = (settings, listed) else {
+    let Some(settings) = read_if_allowed(api, &topic_path(topic, "")).await? else {
+        return Ok(Readers::Unknown);
+    };
+    let Some(listed) = read_if_allowed(api, &topic_path(topic, "/subscriptions")).await? else {
         return Ok(Readers::Unknown);
     };
     let subscriptions = Vec::from_iter(
