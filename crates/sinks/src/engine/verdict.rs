@@ -17,6 +17,20 @@ pub(crate) enum AttemptVerdicts {
     Each(Vec<DeliveryVerdict>),
 }
 
+impl AttemptVerdicts {
+    /// For a request of `records` that failed as a whole. If its queue or topic is missing, each record uses up its own
+    /// attempts.
+    pub(crate) fn of_failed_request(verdict: DeliveryVerdict, records: usize) -> Self {
+        match verdict {
+            DeliveryVerdict::Later {
+                how: AttemptFailure::Missing,
+                ..
+            } => Self::Each(vec![verdict; records]),
+            _ => Self::All(verdict),
+        }
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum DeliveryVerdict {
     /// The target has the records.

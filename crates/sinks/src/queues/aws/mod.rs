@@ -79,13 +79,7 @@ impl TargetClient for AwsSender {
         }
         match sent {
             Ok(answer) => AttemptVerdicts::Each((0..count).map(|id| answer.entry_verdict(id, &subject)).collect()),
-            Err(error) => match error.to_delivery_verdict(&subject) {
-                missing @ DeliveryVerdict::Later {
-                    how: AttemptFailure::Missing,
-                    ..
-                } => AttemptVerdicts::Each(vec![missing; count]),
-                verdict => AttemptVerdicts::All(verdict),
-            },
+            Err(error) => AttemptVerdicts::of_failed_request(error.to_delivery_verdict(&subject), count),
         }
     }
 

@@ -83,15 +83,10 @@ impl TargetClient for PubsubSender {
         let Err(error) = self.publish(job).await else {
             return AttemptVerdicts::All(DeliveryVerdict::Accepted);
         };
-        let verdict = error.to_delivery_verdict(&self.target_name(job));
-        match error.cause() {
-            Some(PubsubErrorCause::MissingTopic) => {
-                self.awaited_topics.note_missing(topic_of(job));
-                // Each event uses up its own attempts.
-                AttemptVerdicts::Each(vec![verdict; job.items.len()])
-            }
-            _ => AttemptVerdicts::All(verdict),
+        if error.cause() == Some(PubsubErrorCause::MissingTopic) {
+            self.awaited_topics.note_missing(topic_of(job));
         }
+        AttemptVerdicts::of_failed_request(error.to_delivery_verdict(&self.target_name(job)), job.items.len())
     }
 
     fn target_name(&self, job: &DeliveryJob) -> String {
