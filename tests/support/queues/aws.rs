@@ -1,15 +1,12 @@
 //! A test's own server for SQS (ElasticMQ) or SNS (moto).
-//!
-//! Both keep their messages in memory, unlike the real services. So a relay reaches them through a proxy, and a crash or
-//! a refusal happens there.
 
 use serde_json::{Value, json};
 
+use super::faulty_front::FaultyFront;
 use super::{Queue, record, wait_for};
-use crate::support::faults::proxy::Proxy;
 use crate::support::kafka::Record;
 use crate::support::server::OwnServer;
-use crate::support::target::{Answer, Target};
+use crate::support::target::Answer;
 
 /// moto's account.
 pub const ACCOUNT: &str = "123456789012";
@@ -18,10 +15,7 @@ pub struct Aws {
     /// `sqs` or `sns`.
     service: &'static str,
     server: OwnServer,
-    address: String,
-    proxy: Proxy,
-    throttling: Target,
-    cutting: Target,
+    front: FaultyFront,
 }
 
 impl Aws {
@@ -34,22 +28,13 @@ impl Aws {
         };
         Self {
             service,
-            proxy: Proxy::start(&address),
-            throttling: Target::new(move |_, _| Answer::Full(400, String::new(), throttled.to_owned())),
-            cutting: Target::new(|_, _| Answer::Cut),
+            front: FaultyFront::start(address, move || Answer::Full(400, String::new(), throttled.to_owned())),
             server,
-            address,
         }
     }
 
     pub fn endpoint(&self) -> String {
-        format!("http://{}", self.proxy.address())
-    }
-
-    fn lead_to(&self, address: &str) {
-        self.proxy.forward_to(address);
-        self.proxy.cut();
-        self.proxy.heal();
+        format!("http://{}", self.front.address())
     }
 
     /// Sends a request whose signature only names the service, and returns the answer.
@@ -60,7 +45,7 @@ impl Aws {
         wait_for(async {
             let client = reqwest::Client::builder().no_proxy().build().unwrap();
             let mut request = client
-                .post(format!("http://{}{path}", self.address))
+                .post(format!("http://{}{path}", self.front.emulator))
                 .header("authorization", signature);
             for (name, value) in headers {
                 request = request.header(*name, *value);
@@ -175,20 +160,15 @@ impl Queue for Aws {
     }
 
     fn refuse(&self, _: &str, refuses: bool) -> &'static str {
-        if refuses {
-            self.lead_to(&self.throttling.address().to_string());
-        } else {
-            self.restart();
-        }
-        "limits the rate"
+        self.front.refuse(refuses)
     }
 
     fn crash(&self) {
-        self.lead_to(&self.cutting.address().to_string());
+        self.front.crash();
     }
 
     fn restart(&self) {
-        self.lead_to(&self.address);
+        self.front.restart();
     }
 
     fn drops_repeats(&self) -> bool {

@@ -2,6 +2,7 @@
 
 pub mod aws;
 pub mod aws_mock;
+mod faulty_front;
 pub mod nats;
 pub mod pubsub;
 pub mod pubsub_mock;

@@ -1,26 +1,20 @@
 //! A test's own emulator of Pub/Sub, and Google's Python client for it.
-//!
-//! The emulator keeps its messages in memory. So a relay reaches it through a proxy, and a crash or a refusal happens there.
 
 use std::process::Command;
 
 use serde_json::Value;
 
+use super::faulty_front::FaultyFront;
 use super::pubsub_mock::error_answer;
 use super::{Queue, record};
-use crate::support::faults::proxy::Proxy;
 use crate::support::kafka::Record;
 use crate::support::server::OwnServer;
-use crate::support::target::{Answer, Target};
 
 const TOOLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tools");
 
 pub struct PubsubEmulator {
     server: OwnServer,
-    address: String,
-    proxy: Proxy,
-    throttling: Target,
-    cutting: Target,
+    front: FaultyFront,
 }
 
 fn output_of(command: &mut Command) -> String {
@@ -34,11 +28,8 @@ impl PubsubEmulator {
         let server = OwnServer::start("pubsub", &[]);
         let address = server.variable("TAILPOST_TEST_PUBSUB");
         Self {
-            proxy: Proxy::start(&address),
-            throttling: Target::new(|_, _| error_answer((429, "RESOURCE_EXHAUSTED", "Quota exceeded"))),
-            cutting: Target::new(|_, _| Answer::Cut),
+            front: FaultyFront::start(address, || error_answer((429, "RESOURCE_EXHAUSTED", "Quota exceeded"))),
             server,
-            address,
         }
     }
 
@@ -50,15 +41,9 @@ impl PubsubEmulator {
             python
                 .env_clear()
                 .arg(format!("{TOOLS}/servers/pubsub-client.py"))
-                .arg(&self.address)
+                .arg(&self.front.emulator)
                 .args(arguments),
         )
-    }
-
-    fn lead_to(&self, address: &str) {
-        self.proxy.forward_to(address);
-        self.proxy.cut();
-        self.proxy.heal();
     }
 }
 
@@ -72,7 +57,7 @@ impl Queue for PubsubEmulator {
     }
 
     fn environment(&self) -> Vec<(&'static str, String)> {
-        vec![("PUBSUB_EMULATOR_HOST", self.proxy.address().to_string())]
+        vec![("PUBSUB_EMULATOR_HOST", self.front.address())]
     }
 
     fn create(&self, name: &str) -> String {
@@ -98,20 +83,15 @@ impl Queue for PubsubEmulator {
     }
 
     fn refuse(&self, _: &str, refuses: bool) -> &'static str {
-        if refuses {
-            self.lead_to(&self.throttling.address().to_string());
-        } else {
-            self.restart();
-        }
-        "limits the rate"
+        self.front.refuse(refuses)
     }
 
     fn crash(&self) {
-        self.lead_to(&self.cutting.address().to_string());
+        self.front.crash();
     }
 
     fn restart(&self) {
-        self.lead_to(&self.address);
+        self.front.restart();
     }
 
     fn drops_repeats(&self) -> bool {
