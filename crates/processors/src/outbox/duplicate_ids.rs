@@ -8,6 +8,7 @@ use std::collections::HashSet;
 use std::hash::BuildHasher;
 
 use tailpost_base::model::event::ChangeEvent;
+use tailpost_base::model::position::EventPosition;
 
 use super::OutboxChange;
 use super::noted_outboxes::NotedOutboxes;
@@ -23,8 +24,8 @@ pub(super) struct DuplicateIdDetector {
     sampled: u32,
     /// Hashes of an outbox's name together with an id.
     seen: HashSet<u64>,
-    /// Whether `seen` is from a backfill.
-    is_of_rows: bool,
+    /// The number of the last sampled row in its backfill; `None` if `seen` is from the log.
+    last_row: Option<u64>,
     outboxes: NotedOutboxes,
 }
 
@@ -40,19 +41,27 @@ impl DuplicateIdDetector {
         if self.sampled < SAMPLE_OF_A_BATCH
             && let Some(id) = id
         {
-            self.check_for_duplicate_id(change, id, event.position.is_backfilled());
+            self.check_for_duplicate_id(change, id, &event.position);
         }
     }
 
     #[cold]
-    fn check_for_duplicate_id(&mut self, change: OutboxChange<'_>, id: &str, is_of_rows: bool) {
+    fn check_for_duplicate_id(&mut self, change: OutboxChange<'_>, id: &str, position: &EventPosition) {
         self.sampled += 1;
         let (schema, name) = match change {
             OutboxChange::Message(message) => (None, &*message.prefix),
             OutboxChange::Insert(row) => (Some(&row.table.schema), &*row.table.name),
         };
-        // A refill repeats events of the log.
-        if std::mem::replace(&mut self.is_of_rows, is_of_rows) != is_of_rows || self.seen.len() >= MAX_IDS {
+        let row = match position.whole_change_position() {
+            EventPosition::Backfill(row) => Some(row.number),
+            _ => None,
+        };
+        // A refill repeats events of the log and of an earlier refill. It numbers its rows anew.
+        let may_repeat = match (std::mem::replace(&mut self.last_row, row), row) {
+            (Some(last), Some(row)) => row <= last,
+            (last, row) => last != row,
+        };
+        if may_repeat || self.seen.len() >= MAX_IDS {
             self.seen.clear();
         }
         let hash = self.seen.hasher().hash_one((schema, name, id));
