@@ -46,7 +46,8 @@ pub(in crate::cli) struct EventSelection {
     /// The id of the sink. The default is the pipeline's leading sink.
     #[arg(long, value_name = "ID")]
     pub(in crate::cli) sink: Option<String>,
-    /// Where to find the events. The default is the log, except on PostgreSQL without `replay.keep`.
+    /// Where to find the events. The default is the log, except on PostgreSQL without `replay.keep`, and with an option
+    /// for rows.
     #[arg(long, value_enum, value_name = "PLACE", hide_short_help = true)]
     pub(in crate::cli) from: Option<ReplayFrom>,
     /// With rows: the column with a row's time. The default is the outbox processor's `columns.timestamp`, or created_at.
@@ -179,7 +180,9 @@ impl EventSelection {
         wants_kept_rows: bool,
     ) -> Result<ReplayFrom, String> {
         let has_log = database::keeps_log_before_checkpoint(&pipeline.source);
-        let place = self.from.unwrap_or(if has_log && !wants_kept_rows {
+        let needs_rows =
+            self.time_column.is_some() || !self.order_by.is_empty() || self.no_rows_deleted || wants_kept_rows;
+        let place = self.from.unwrap_or(if has_log && !needs_rows {
             ReplayFrom::Log
         } else {
             ReplayFrom::Rows
@@ -190,12 +193,7 @@ impl EventSelection {
             ReplayFrom::Rows if !pipeline.source.selects_outbox_tables() => {
                 "--from rows needs an outbox table, and the source has none: give --from log"
             }
-            ReplayFrom::Log
-                if self.time_column.is_some()
-                    || !self.order_by.is_empty()
-                    || self.no_rows_deleted
-                    || wants_kept_rows =>
-            {
+            ReplayFrom::Log if needs_rows => {
                 "--time-column, --order-by, --no-rows-deleted and --kept have no effect on the log: give --from rows"
             }
             _ if wants_kept_rows && pipeline.cleanup.is_none() => {
