@@ -306,3 +306,25 @@ fn cleanup_trusts_no_replay_with_another_topic_broker_or_placeholder_value() {
     }
     assert_eq!(kept_rows::count(&mut bed.app(), "events"), 1);
 }
+
+#[test]
+fn a_replayed_dead_letter_of_one_sink_frees_a_row_that_the_other_sink_has_acknowledged() {
+    let bed = kept_rows::bed(Db::Postgres);
+    let target = Target::new(|_, earlier| Answer::Status(if earlier == 0 { 400 } else { 200 }));
+    let sinks = format!(
+        "'<brokers>'}}}}, {{type: http, config: {{id: second, url: '{}'}}}}",
+        target.url()
+    );
+    let pipeline = kept_rows::pipeline(&bed, "", AT_ONCE).replace("'<brokers>'}}", &sinks) + DEAD_LETTERS;
+    let mut relay = bed.relay(&pipeline);
+    relay.start_ready();
+    kept_rows::insert(&mut bed.app(), 0..1);
+    let alert = relay.wait_alert("kept_rows");
+    assert!(
+        alert.contains("--kept --sink k1`") && alert.contains("--kept --sink second`"),
+        "{alert}"
+    );
+    assert_eq!(relay.command(&["dlq", "replay"], &["--all"]).code, 0);
+    kept_rows::wait_rows(&bed, "events", 0);
+    assert_eq!(bed.committed_reader(&["events"]).all().len(), 1);
+}

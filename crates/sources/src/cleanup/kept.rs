@@ -97,7 +97,9 @@ impl OutboxCleaner {
 
     fn report_undeleted_row_counts(&self, counts: &[(Arc<str>, u64)]) {
         let rows = counts.iter().map(|(_, count)| count).sum();
-        let arguments = &self.arguments;
+        let options = self.context.replayed.sink_options().into_iter();
+        let replays = options.map(|sink| format!("`tailpost replay {} --kept{sink}`", self.arguments));
+        let replays = Vec::from_iter(replays).join(" and ");
         let tables = counts
             .iter()
             .take(MOST_NAMED_TABLES)
@@ -105,7 +107,7 @@ impl OutboxCleaner {
         let text = (rows > 0).then(|| {
             format!(
                 "the clean-up keeps {rows} old rows, because nothing shows that they were delivered ({}). Remedy: replay \
-                 any open dead letters. Then run `tailpost replay {arguments} --kept`, which sends the rows that it does \
+                 any open dead letters. Then run {replays}, which sends the rows that it does \
                  not find in the target, even those that a former poller has sent. `cleanup --also-unsent` gives rows up",
                 tables.collect::<Vec<_>>().join(", ")
             )
@@ -120,7 +122,7 @@ impl OutboxCleaner {
     }
 }
 
-async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub(super) async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     match tokio::task::spawn_blocking(work).await {
         Ok(result) => result,
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),

@@ -34,6 +34,7 @@ use tailpost_base::status::RequiredAccess;
 use tailpost_base::status::{PipelineStatus, State};
 use tailpost_io::clients::schema_registry::SchemaIdConfirmer;
 use tailpost_io::stores::delivered::{DeliveryNote, DeliveryNotes, NoteId};
+use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
 use super::SourceError;
@@ -44,6 +45,8 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 /// The bounds of the rate of deletes, unless the pipeline file names one.
 const LEAST_ROWS_PER_SECOND: u32 = 5_000;
 const MOST_ROWS_PER_SECOND: u32 = 20_000;
+/// The most rows of dead letters that wait to be listed for the other sinks.
+const MOST_PARTLY_DELIVERED: usize = 65_536;
 const CHECKPOINT_POLL: Duration = Duration::from_millis(100);
 /// After a scan, the next one waits this many times as long as the scan took, but at most `LONGEST_REST`.
 const REST_FACTOR: u32 = 50;
@@ -73,7 +76,13 @@ impl CleanupContext {
         let source = pipeline.source.clone();
         let cleanup = pipeline.cleanup.clone()?;
         let status = Arc::clone(status);
-        let (notes, keeping) = DeliveryNotes::new(pipeline, &cleanup, state_dir, &status);
+        let (partly_delivered, rows) = mpsc::channel(MOST_PARTLY_DELIVERED);
+        let (notes, keeping) = DeliveryNotes::new(pipeline, &cleanup, state_dir, &status, partly_delivered);
+        let replayed = ReplayedRowsFile::new(state_dir, pipeline);
+        let listing = replayed.clone().list_partly_delivered_rows(rows);
+        let keeping = async {
+            tokio::join!(Box::pin(keeping), listing);
+        };
         Some((
             Self {
                 source,
@@ -81,7 +90,7 @@ impl CleanupContext {
                 cleanup,
                 notes,
                 schema_ids: SchemaIdConfirmer::new(pipeline),
-                replayed: ReplayedRowsFile::new(state_dir, pipeline),
+                replayed,
                 status,
             },
             keeping,

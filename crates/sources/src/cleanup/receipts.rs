@@ -158,6 +158,7 @@ impl RowFingerprinter {
                 committed_us: event.commit_time_us,
             },
             signatures: 0.into(),
+            refused_by: Mutex::default(),
             schema_stamps: Mutex::default(),
         })
     }

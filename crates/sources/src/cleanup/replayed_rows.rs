@@ -1,18 +1,23 @@
 //! The rows without a note that a sink is known to have: a replay has sent them, or has found them in the target.
 //!
-//! Commands write this file. The running pipeline turns its rows into notes, and `tailpost cleanup` deletes them.
+//! Commands write this file. The pipeline adds the rows that only some sinks have refused, for the other sinks. The running pipeline turns its rows into notes, and `tailpost cleanup` deletes them.
 
 use std::fs::{self, OpenOptions};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use rusqlite::{Connection, params};
 use tailpost_base::config::{Pipeline, SinkConfig};
-use tailpost_base::model::receipt::{RowDigest, SchemaStamps};
+use tailpost_base::model::receipt::{DeliveryReceipt, RowDigest, SchemaStamps};
+use tailpost_base::model::report::error_text::error_chain;
+use tailpost_base::model::report::shell::quote_for_shell;
 use tailpost_io::stores::delivered::DeliveryNote;
 use tailpost_io::stores::state_files::StateFileKind;
+use tokio::sync::mpsc;
 
+use super::kept::run_blocking;
 use super::unmarked_rows::{RowsNotMarkedDelivered, UnnotedRow};
 
 #[derive(Debug, thiserror::Error)]
@@ -30,6 +35,8 @@ pub struct ReplayedRowsError {
 pub struct ReplayedSink {
     pub id: String,
     settings_checksum: u32,
+    /// Stands for the sink in the rows that it has acknowledged to the pipeline. Like a note, they outlast an edit of the file.
+    id_checksum: u32,
     /// The schemas with which the replays encoded their records.
     pub(super) schemas: SchemaStamps,
     /// The listed rows count as sent only if the registry still has those schemas.
@@ -42,11 +49,16 @@ impl ReplayedSink {
         (pipeline.cleanup.is_some() && pipeline.sink.confirms_arrival()).then(|| Self::new(pipeline, &pipeline.sink))
     }
 
+    fn checksums(&self) -> [u32; 2] {
+        [self.settings_checksum, self.id_checksum]
+    }
+
     fn new(pipeline: &Pipeline, sink: &SinkConfig) -> Self {
         let settings = format!("{} {}", pipeline.settings_checksum, sink.id());
         Self {
             id: sink.id().to_owned(),
             settings_checksum: crc32fast::hash(settings.as_bytes()),
+            id_checksum: crc32fast::hash(format!("acknowledged by {}", sink.id()).as_bytes()),
             schemas: SchemaStamps::default(),
             are_schemas_confirmed: false,
         }
@@ -67,6 +79,8 @@ pub struct ReplayedRowsFile {
     pub path: PathBuf,
     /// The sinks that must have a row before it is deleted.
     sinks: Vec<ReplayedSink>,
+    /// Optional sinks count here too.
+    has_several_sinks: bool,
 }
 
 impl ReplayedRowsFile {
@@ -75,6 +89,17 @@ impl ReplayedRowsFile {
         Self {
             path: StateFileKind::ReplayedRows.path(state_dir, &pipeline.name),
             sinks: sinks.map(|sink| ReplayedSink::new(pipeline, sink)).collect(),
+            has_several_sinks: !pipeline.further_sinks.is_empty(),
+        }
+    }
+
+    /// The `--sink` options of the replays that send a row to each sink that must have it. One sink needs no option.
+    pub(super) fn sink_options(&self) -> Vec<String> {
+        let option = |sink: &ReplayedSink| format!(" --sink {}", quote_for_shell(&sink.id));
+        if self.has_several_sinks {
+            self.sinks.iter().map(option).collect()
+        } else {
+            vec![String::new()]
         }
     }
 
@@ -85,9 +110,9 @@ impl ReplayedRowsFile {
             return Ok(sinks);
         }
         self.in_transaction(|file| {
-            let mut select = file.prepare("SELECT stamps FROM schemas WHERE sink = ?1")?;
+            let mut select = file.prepare("SELECT stamps FROM schemas WHERE sink IN (?1, ?2)")?;
             for sink in &mut sinks {
-                for stamps in select.query_map([sink.settings_checksum], |row| row.get::<_, Vec<u8>>(0))? {
+                for stamps in select.query_map(sink.checksums(), |row| row.get::<_, Vec<u8>>(0))? {
                     sink.schemas.0.extend(stamps?);
                 }
             }
@@ -98,11 +123,8 @@ impl ReplayedRowsFile {
     pub fn forget_rows_of_sink(&self, sink: &ReplayedSink) -> Result<(), ReplayedRowsError> {
         self.in_transaction(|file| {
             ["schemas", "replayed", "arrived"].into_iter().try_for_each(|table| {
-                file.execute(
-                    &format!("DELETE FROM {table} WHERE sink = ?1"),
-                    [sink.settings_checksum],
-                )
-                .map(drop)
+                file.execute(&format!("DELETE FROM {table} WHERE sink IN (?1, ?2)"), sink.checksums())
+                    .map(drop)
             })
         })
     }
@@ -118,13 +140,33 @@ impl ReplayedRowsFile {
         if rows.peek().is_none() {
             return Ok(());
         }
-        self.in_transaction(|file| {
-            let mut insert = file.prepare("INSERT INTO schemas SELECT ?1, ?2 EXCEPT SELECT * FROM schemas")?;
-            for stamps in stamps {
-                insert.execute(params![sink.settings_checksum, stamps])?;
+        self.in_transaction(|file| insert_rows(file, sink.settings_checksum, rows, stamps))
+    }
+
+    /// Lists each row for the sinks that have not refused it. A replay of its dead letters then completes the evidence.
+    pub(super) async fn list_partly_delivered_rows(self, mut receipts: mpsc::Receiver<Arc<DeliveryReceipt>>) {
+        let mut taken = Vec::new();
+        while receipts.recv_many(&mut taken, usize::MAX).await > 0 {
+            let (file, taken) = (self.clone(), std::mem::take(&mut taken));
+            if let Err(error) = run_blocking(move || file.add_partly_delivered_rows(&taken)).await {
+                tracing::warn!(error = %error_chain(&error), "the rows of some dead letters will stay after their replay");
             }
-            let mut insert = file.prepare("INSERT OR IGNORE INTO arrived VALUES (?1, ?2)")?;
-            rows.try_for_each(|RowDigest(row)| insert.execute(params![sink.settings_checksum, row]).map(drop))
+        }
+    }
+
+    fn add_partly_delivered_rows(&self, receipts: &[Arc<DeliveryReceipt>]) -> Result<(), ReplayedRowsError> {
+        self.in_transaction(|file| {
+            for receipt in receipts {
+                let (refused_by, stamps) = (
+                    receipt.lock_refusing_sinks().clone(),
+                    receipt.lock_schema_stamps().clone(),
+                );
+                for sink in self.sinks.iter().filter(|sink| !refused_by.contains(&sink.id)) {
+                    let row = receipt.print.digest(&receipt.table.name);
+                    insert_rows(file, sink.id_checksum, [row], [stamps.0.as_slice()])?;
+                }
+            }
+            Ok(())
         })
     }
 
@@ -171,7 +213,7 @@ impl ReplayedRowsFile {
         mut keeps: impl FnMut(UnnotedRow<'_>, &[bool]) -> bool,
     ) -> Result<(), ReplayedRowsError> {
         // Earlier versions of tailpost wrote the table `replayed`.
-        const FIND: &str = "SELECT 1 FROM arrived WHERE (sink, digest) = (?1, ?2) UNION ALL \
+        const FIND: &str = "SELECT 1 FROM arrived WHERE sink IN (?1, ?6) AND digest = ?2 UNION ALL \
                             SELECT 1 FROM replayed WHERE (sink, outbox, key, checksum) = (?1, ?3, ?4, ?5)";
         let mut compare = |file: Option<&Connection>| {
             let mut find = file.map(|file| file.prepare(FIND)).transpose()?;
@@ -180,7 +222,14 @@ impl ReplayedRowsFile {
                 let (checksum, key) = row.print.checksum_and_key();
                 let RowDigest(digest) = row.print.digest(table);
                 let lacks_row = |sink: &ReplayedSink| match find.as_mut().filter(|_| sink.are_schemas_confirmed) {
-                    Some(find) => Ok(!find.exists(params![sink.settings_checksum, digest, table, key, checksum])?),
+                    Some(find) => Ok(!find.exists(params![
+                        sink.settings_checksum,
+                        digest,
+                        table,
+                        key,
+                        checksum,
+                        sink.id_checksum
+                    ])?),
                     None => Ok(true),
                 };
                 let lacking = sinks.iter().map(lacks_row).collect::<rusqlite::Result<Vec<_>>>()?;
@@ -228,4 +277,19 @@ impl ReplayedRowsFile {
             .open(&self.path)
             .map(drop)
     }
+}
+
+fn insert_rows<'a>(
+    file: &Connection,
+    sink: u32,
+    rows: impl IntoIterator<Item = RowDigest>,
+    stamps: impl IntoIterator<Item = &'a [u8]>,
+) -> rusqlite::Result<()> {
+    let mut insert = file.prepare_cached("INSERT INTO schemas SELECT ?1, ?2 EXCEPT SELECT * FROM schemas")?;
+    for stamps in stamps {
+        insert.execute(params![sink, stamps])?;
+    }
+    let mut insert = file.prepare_cached("INSERT OR IGNORE INTO arrived VALUES (?1, ?2)")?;
+    let mut rows = rows.into_iter();
+    rows.try_for_each(|RowDigest(row)| insert.execute(params![sink, row]).map(drop))
 }

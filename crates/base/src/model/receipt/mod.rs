@@ -114,12 +114,18 @@ pub struct DeliveryReceipt {
     pub print: RowFingerprint,
     pub times: RowTimes,
     pub signatures: AtomicUsize,
+    /// The ids of the sinks that have made a dead letter of the row's event.
+    pub refused_by: Mutex<Vec<String>>,
     pub schema_stamps: Mutex<SchemaStamps>,
 }
 
 impl DeliveryReceipt {
     pub fn lock_schema_stamps(&self) -> MutexGuard<'_, SchemaStamps> {
         self.schema_stamps.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn lock_refusing_sinks(&self) -> MutexGuard<'_, Vec<String>> {
+        self.refused_by.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the number of signatures, with this one.

@@ -80,7 +80,11 @@ impl Gates {
     /// Keeps the row of a dead letter from the clean-up, and names the row in the dead letter. `replaced` is the record in
     /// flight that the dead letter replaces; `None` for the current event.
     pub(super) fn keep_row_of_dead_letter(&mut self, dead_letter: &mut DeadLetter, replaced: Option<Seq>) {
-        if let Some(row) = self.receipts.as_mut().and_then(|gate| gate.withdraw_receipt(replaced)) {
+        if let Some(row) = self
+            .receipts
+            .as_mut()
+            .and_then(|gate| gate.withdraw_receipt(replaced, &dead_letter.sink))
+        {
             dead_letter.row = Some(row);
         }
     }

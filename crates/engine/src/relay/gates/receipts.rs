@@ -74,12 +74,13 @@ impl ReceiptGate {
     }
 
     /// Leaves the receipt of the record `seq` unsigned, or else that of the current event. Returns the name of its row.
-    pub(super) fn withdraw_receipt(&mut self, seq: Option<Seq>) -> Option<RowDigest> {
+    pub(super) fn withdraw_receipt(&mut self, seq: Option<Seq>, sink: &str) -> Option<RowDigest> {
         let receipt = match seq {
             Some(seq) => self.remove_in_flight_receipt(seq),
             None => self.current.take(),
-        };
-        receipt.map(|receipt| receipt.print.digest(&receipt.table.name))
+        }?;
+        self.notes.refuse_row_for_one_sink(&receipt, sink);
+        Some(receipt.print.digest(&receipt.table.name))
     }
 
     fn remove_in_flight_receipt(&mut self, seq: Seq) -> Option<Arc<DeliveryReceipt>> {

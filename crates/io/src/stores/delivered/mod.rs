@@ -40,6 +40,10 @@ const MOST_UNWRITTEN: usize = (32 << 20) / note::FULL_BYTES;
 pub struct DeliveryNotes {
     /// The number of sinks that must sign a row's receipt.
     signatures: usize,
+    /// The number of sinks that may sign it.
+    counted_sinks: usize,
+    /// Takes the rows of which some sinks have made a dead letter, and which all other sinks have acknowledged.
+    partly_delivered: mpsc::Sender<Arc<DeliveryReceipt>>,
     pub deletes_skipped_rows: bool,
     unwritten: Mutex<UnwrittenNotes>,
     requests: mpsc::Sender<NoteRequest>,
@@ -98,6 +102,7 @@ impl DeliveryNotes {
         cleanup: &CleanupConfig,
         state_dir: &Path,
         status: &Arc<PipelineStatus>,
+        partly_delivered: mpsc::Sender<Arc<DeliveryReceipt>>,
     ) -> (Arc<Self>, impl Future<Output = ()> + use<>) {
         let (requests, received) = mpsc::channel(8);
         let notes = Arc::new(Self {
@@ -105,6 +110,8 @@ impl DeliveryNotes {
                 CommitPolicy::Quorum(size) if !pipeline.does_cleanup_wait_for_every_sink() => size,
                 CommitPolicy::Quorum(_) | CommitPolicy::Required => pipeline.sinks_counted_by_cleanup().count(),
             },
+            counted_sinks: pipeline.sinks_counted_by_cleanup().count(),
+            partly_delivered,
             deletes_skipped_rows: cleanup.delete_skipped,
             unwritten: Mutex::default(),
             requests,
@@ -123,6 +130,8 @@ impl DeliveryNotes {
     pub fn in_memory() -> Self {
         Self {
             signatures: 1,
+            counted_sinks: 1,
+            partly_delivered: mpsc::channel(1).0,
             deletes_skipped_rows: false,
             unwritten: Mutex::default(),
             requests: mpsc::channel(1).0,
@@ -148,8 +157,33 @@ impl DeliveryNotes {
     /// Signs the receipts for one sink, and notes each row that now has all its signatures.
     pub fn confirm_rows_for_one_sink(&self, receipts: impl Iterator<Item = Arc<DeliveryReceipt>>) {
         let mut unwritten = self.lock_unwritten_notes();
-        let complete = receipts.filter(|receipt| receipt.increment_confirmation_count() == self.signatures);
-        complete.for_each(|receipt| unwritten.add(|note| note.add_delivered_row(&receipt)));
+        for receipt in receipts {
+            if self.counted_sinks > 1 {
+                let refused_by = receipt.lock_refusing_sinks();
+                let signatures = receipt.increment_confirmation_count();
+                self.report_if_partly_delivered(&receipt, signatures, refused_by.len());
+                if signatures != self.signatures {
+                    continue;
+                }
+            }
+            unwritten.add(|note| note.add_delivered_row(&receipt));
+        }
+    }
+
+    /// Notes that a sink has made a dead letter of the row's event.
+    pub fn refuse_row_for_one_sink(&self, receipt: &Arc<DeliveryReceipt>, sink: &str) {
+        let mut refused_by = receipt.lock_refusing_sinks();
+        refused_by.push(sink.to_owned());
+        let signatures = receipt.signatures.load(Ordering::Relaxed);
+        self.report_if_partly_delivered(receipt, signatures, refused_by.len());
+    }
+
+    /// The caller holds the lock on the receipt's refusals, so exactly one sink sees the last answer.
+    fn report_if_partly_delivered(&self, receipt: &Arc<DeliveryReceipt>, signatures: usize, refusals: usize) {
+        if (1..self.signatures).contains(&signatures) && signatures + refusals == self.counted_sinks {
+            // If the queue is full, the row stays until a replay has found or sent it.
+            let _ = self.partly_delivered.try_send(Arc::clone(receipt));
+        }
     }
 
     /// All sinks have the same filters, so a row is either filtered for all of them or for none.
