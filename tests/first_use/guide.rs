@@ -53,7 +53,11 @@ fn following_the_outbox_setup_guide_delivers_a_record_to_kafka(db: Db) {
     let [table, role, init, file, sql, run, event, mysql_role, mysql_init] =
         snippets(&with_own_names(YOUR_OUTBOX, &user));
     let mysql_table = table
-        .replace("uuid PRIMARY KEY DEFAULT gen_random_uuid()", "serial")
+        .replace(
+            "uuid PRIMARY KEY DEFAULT gen_random_uuid()",
+            "char(36) DEFAULT (uuid()) PRIMARY KEY",
+        )
+        .replace("bigint GENERATED ALWAYS AS IDENTITY", "serial")
         .replace("jsonb", "json")
         .replace("timestamptz", "timestamp");
     let (table, role, init) = if db == Db::Postgres {
@@ -73,6 +77,12 @@ fn following_the_outbox_setup_guide_delivers_a_record_to_kafka(db: Db) {
             .read("setup.sql")
             .replace(", publish_generated_columns = stored", "");
         assert_eq!(masked(printed.split_once('\n').unwrap().1.trim()), masked(&sql));
+    } else {
+        let sql = user.read("setup.sql");
+        assert!(
+            sql.contains("reveals the statements") && sql.contains("\n-- GRANT PROCESS ON *.* TO "),
+            "{sql}"
+        );
     }
     user.run_printed_sql();
     if user.read("pipeline.yaml").starts_with("# Draft") {

@@ -24,7 +24,7 @@ pub(super) fn print_notes_and_warnings(dialogue: &UserDialogue) {
 
 pub(super) fn print_database_setup_steps(setup: &ServerSetup) {
     if setup.statements.is_empty() {
-        complain!("\nThe database needs no SQL.\n");
+        complain!("\nThe database needs no SQL.\n{}", format_offered_sql(setup));
     } else {
         complain!("\n{}", format_sql_script(setup));
     }
@@ -40,7 +40,15 @@ fn format_sql_script(setup: &ServerSetup) -> String {
         .iter()
         .map(|statement| format!("{statement};\n"))
         .collect();
-    format!("{HEADING}{statements}")
+    format!("{HEADING}{statements}{}", format_offered_sql(setup))
+}
+
+/// The statements are comments, so that an administrator decides about each.
+fn format_offered_sql(setup: &ServerSetup) -> String {
+    let offered = setup.offered.iter();
+    let lines = offered
+        .map(|(reason, statement)| format!("-- Optional: {reason}\n-- {};\n", blank_out_control_chars(statement)));
+    lines.collect()
 }
 
 pub(super) fn save_setup_sql(setup: &ServerSetup, path: Option<&Path>) -> Result<(), InitError> {
@@ -110,6 +118,7 @@ pub(super) fn json_report(
         "pipeline": draft.name,
         "file": file_text,
         "sql": setup.statements,
+        "optional_sql": Vec::from_iter(setup.offered.iter().map(|(reason, sql)| json!({"sql": sql, "reason": reason}))),
         "to_do": steps,
         "draft": needs_second_run(draft, setup),
         "steps": if needs_second_run(draft, setup) { vec![RUN_AGAIN.to_owned()] } else { next_steps(draft) },

@@ -62,6 +62,8 @@ pub struct ServerSetup {
     /// SQL statements, without their last semicolon.
     pub statements: Vec<String>,
     pub other_steps: Vec<String>,
+    /// SQL that the pipeline can do without, as the reason for it and the statement.
+    pub offered: Vec<(&'static str, String)>,
     /// The pipeline's slot, if it exists already.
     pub existing_slot: Option<String>,
     /// Whether the statements let the user read more of the outbox.

@@ -14,6 +14,9 @@ use crate::mysql::start::session::{is_full_row_image, register_as_replica};
 /// The server's error codes for a missing privilege on a database, a table, a column and the whole server.
 const DENIED: [u16; 4] = [1044, 1142, 1143, 1227];
 
+const WHY_PROCESS: &str = "PROCESS lets a refill tell which rows a purged binlog had. It also reveals the statements of all \
+                           sessions, with their values.";
+
 impl MysqlDiscovery {
     pub async fn plan_setup_if_read_access_denied(
         &mut self,
@@ -117,6 +120,14 @@ impl MysqlDiscovery {
         }
         if !missing.is_empty() {
             setup.statements.push(self.grant_statement(&missing.join(", "), "*.*"));
+        }
+        if !self
+            .may_run_statement("SELECT 1 FROM information_schema.INNODB_TRX")
+            .await?
+        {
+            setup
+                .offered
+                .push((WHY_PROCESS, self.grant_statement("PROCESS", "*.*")));
         }
         Ok(setup)
     }
