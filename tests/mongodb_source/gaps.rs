@@ -59,10 +59,16 @@ fn a_rolled_over_oplog_halts_until_the_gap_is_refilled_or_accepted() {
 fn with_the_key_a_rolled_over_oplog_is_refilled_unless_a_ttl_index_may_have_deleted_events() {
     let (_server, bed) = small_oplog();
     let mut relay = bed.relay(&format!("{PIPELINE}  refill: true\n"));
+    relay.checked(0, &["may wait for --refill", "`start.backfill.order_by`"]);
     relay.run_once();
     write(&bed, 1..=500);
     roll_over(&bed);
     write(&bed, 501..=502);
+    assert_halts(
+        &mut relay,
+        &["all 502 documents", "the events of 1 key can come in a wrong order"],
+    );
+    relay.rewrite(&bed.fill(&(with_start("{backfill: {order_by: [payload]}}") + "  refill: true\n")));
     relay.run_once();
     assert_arrived(&bed, 1..=502);
     let index = doc! {"key": {"created_at": 1}, "name": "ttl", "expireAfterSeconds": 60};
@@ -74,7 +80,21 @@ fn with_the_key_a_rolled_over_oplog_is_refilled_unless_a_ttl_index_may_have_dele
     assert_arrived(&bed, 1..=503);
     bed.admin().run(doc! {"convertToCapped": "outbox", "size": 100_000});
     roll_over(&bed);
-    assert_halts(&mut relay, &["the cap of"]);
+    assert_halts(&mut relay, &["or a cap"]);
+}
+
+#[test]
+fn with_the_key_documents_from_before_the_first_start_halt_a_refill() {
+    let (_server, bed) = small_oplog();
+    write(&bed, 1..=5);
+    let start = r#"{backfill: {order_by: [payload], where: '{"payload": 5}'}}"#;
+    let mut relay = bed.relay(&(with_start(start) + "  refill: true\n"));
+    relay.run_once();
+    relay.checked(0, &["may wait for --refill", "may have left out"]);
+    write(&bed, 6..=6);
+    roll_over(&bed);
+    assert_halts(&mut relay, &["may be from before the first start", "--refill"]);
+    assert_arrived(&bed, [5]);
 }
 
 /// The server's reply can name a later time than its search has reached.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tailpost_base::config::OutboxFields;
 use tailpost_base::model::batch::LogBatch;
-use tailpost_base::model::position::Position;
+use tailpost_base::model::position::{HighestKeys, Horizon, Position};
 use tailpost_base::model::skip::SkipReason;
 use tailpost_base::status::PipelineStatus;
 use tokio::sync::mpsc;
@@ -93,9 +93,18 @@ impl BatchSender {
     /// Notes the position at which the next batch begins.
     pub(super) fn set_start_position(&mut self, start: &Position) {
         self.has_left_out = false;
-        self.horizons = self.records_horizons.then(|| HorizonRecorder::new(start));
+        self.horizons = self
+            .records_horizons
+            .then(|| HorizonRecorder::new(start, self.last.as_ref()));
         if let Some(unpacker) = &mut self.unpacker {
             unpacker.set_start_position(start, self.last.as_ref());
+        }
+    }
+
+    /// See [`HorizonRecorder::restart_after_gap`].
+    pub(super) fn restart_horizons_after_gap(&mut self, horizon: Option<Horizon>, keys: HighestKeys) {
+        if let Some(horizons) = &mut self.horizons {
+            horizons.restart_after_gap(horizon, keys);
         }
     }
 
@@ -158,9 +167,9 @@ impl BatchSender {
 
     fn annotate_filter_and_unpack_batch(&mut self, batch: &mut LogBatch) {
         self.share.mark_busy_if_batch_is_large(batch);
-        let oldest_row_us = self.run_history.observe_batch(batch);
+        let rows = self.run_history.observe_batch(batch);
         if let Some(horizons) = &mut self.horizons {
-            horizons.add_to_batch(batch, oldest_row_us);
+            horizons.add_to_batch(batch, &rows);
         }
         self.run_history.add_run_history_to_position(
             batch,

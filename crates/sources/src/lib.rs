@@ -41,7 +41,7 @@ pub use read_ahead::ReadAhead;
 pub(crate) use table_access::TableError;
 pub use table_access::{LogEnd, TimeRange};
 pub use table_coverage::TableCoverageReport;
-use tailpost_base::model::position::{Position, RecoveryFlag};
+use tailpost_base::model::position::{HighestKeys, Position, RecoveryFlag};
 use tailpost_base::status::SourceStatus;
 pub(crate) use tailpost_io::clients::hosting::DatabaseHosting;
 use tailpost_io::clients::mysql::MysqlClientError;
@@ -106,6 +106,10 @@ impl LogChannel {
     /// batches now go to a backfill, which ends the stream itself. `recovery` is the operator's flag, if it has taken effect.
     fn begin_stream_or_divert_to_backfill(&mut self, start: &Position, recovery: RecoveryOverride) -> bool {
         self.batches.set_start_position(start);
+        // A later refill must not take the rows that the operator gives up for rows of its own gap.
+        if matches!(recovery, RecoveryOverride::AcceptGap | RecoveryOverride::FromSlot) {
+            self.batches.restart_horizons_after_gap(None, HighestKeys::default());
+        }
         self.diversion
             .take()
             .is_some_and(|diversion| diversion.redirect_batches_if_backfill_due(self, start, recovery))
@@ -207,10 +211,11 @@ pub enum RecoveryOverride {
     FromSlot,
     /// `--refill`: halt at a gap as without a flag. [`SourceFactory`](database::SourceFactory) then decides about a refill.
     RefillFlag,
-    /// A refill was decided: resume with the log that the server still has, after the rows that may be missing.
+    /// A refill was decided: resume with the log, after the rows that may be missing.
     Refill {
-        /// False if the pipeline's key `refill` has allowed it.
-        by_flag: bool,
+        /// Whether the log that the server still has may hold events without rows. If not, the stream begins at the log's
+        /// end, because a busy server drops its oldest log while the rows are sent.
+        reads_rest_of_log: bool,
     },
 }
 
@@ -218,6 +223,10 @@ impl RecoveryOverride {
     /// Whether the start goes on with the log that the server has, although a part may be missing.
     fn passes_gap(self) -> bool {
         self == Self::AcceptGap || self.is_refill()
+    }
+
+    fn refills_up_to_end_of_log(self) -> bool {
+        matches!(self, Self::Refill { reads_rest_of_log } if !reads_rest_of_log)
     }
 
     fn is_refill(self) -> bool {
@@ -264,8 +273,7 @@ pub enum SourceError {
     #[error(transparent)]
     Ownership(#[from] Box<OwnershipError>),
     #[error(
-        "{reason}. This start has {flag}, but an earlier start has used that flag. Remedy: give {flag}={number} to \
-         use it once more"
+        "{reason}. This start has {flag}, but that flag has been used. Remedy: give {flag}={number} to use it once more"
     )]
     FlagUsed {
         reason: String,

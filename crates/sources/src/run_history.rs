@@ -9,7 +9,9 @@ use tailpost_base::model::batch::LogBatch;
 use tailpost_base::model::event::{ChangeEvent, SelectedAs};
 use tailpost_base::model::position::{EventPosition, FirstRun, ReaderIdentity};
 use tailpost_base::model::row::{ColumnKind, Row, Table};
-use tailpost_base::model::time::time_format::EarliestTime;
+use tailpost_base::model::time::time_format::{EarliestTime, TimeFormat};
+
+use crate::horizons::ObservedRows;
 
 /// The end of an outbox's rows moves in steps of this size, because each change of the facts writes the checkpoint's copy.
 const STEP_US: i64 = 10_000_000;
@@ -30,7 +32,8 @@ pub(super) struct RunHistoryRecorder {
 struct WatchedTable {
     /// Keeps another table from getting this address.
     _description: Arc<Table>,
-    name: String,
+    name: Arc<str>,
+    time_form: TimeFormat,
     time_column: Option<usize>,
     earliest: EarliestTime,
     integer_key: Option<usize>,
@@ -61,10 +64,13 @@ impl RunHistoryRecorder {
         }
     }
 
-    /// Returns the earliest value that the batch's outbox rows have in their time columns.
-    pub(super) fn observe_batch(&mut self, batch: &LogBatch) -> Option<i64> {
+    /// Returns the times and keys of the batch's outbox rows.
+    pub(super) fn observe_batch(&mut self, batch: &LogBatch) -> ObservedRows {
+        let mut observed = ObservedRows::default();
         let known = || batch.end.reader_identity()?.history.first_run.clone();
-        let mut first_run = self.first_run.take().or_else(known)?;
+        let Some(mut first_run) = self.first_run.take().or_else(known) else {
+            return observed;
+        };
         // The rows of a refill stand in for the log.
         let is_refill = batch.end.backfill_position().is_some_and(|rows| rows.refill.is_some());
         // A batch comes either from a backfill or from the log.
@@ -86,15 +92,14 @@ impl RunHistoryRecorder {
         }
         let table_of = |event| outbox_row(event).map(|(table, _)| Arc::as_ptr(table));
         let mut rest = &batch.events[..];
-        let mut oldest_row_us = None;
         while let Some(table) = rest.first().map(table_of) {
             let rows;
             (rows, rest) = rest.split_at(rest.iter().take_while(|event| table_of(event) == table).count());
-            self.update_table_history_from_rows(rows, is_refill, &mut first_run, &mut oldest_row_us);
+            self.update_table_history_from_rows(rows, is_refill, &mut first_run, &mut observed);
         }
-        keep_minimum(&mut first_run.oldest_row_us, oldest_row_us);
+        keep_minimum(&mut first_run.oldest_row_us, observed.oldest_us);
         self.first_run = Some(first_run);
-        oldest_row_us
+        observed
     }
 
     /// The events belong to one table. Returns `None` if that table has no history.
@@ -103,7 +108,7 @@ impl RunHistoryRecorder {
         events: &[ChangeEvent],
         is_refill: bool,
         first_run: &mut FirstRun,
-        oldest_row_us: &mut Option<i64>,
+        observed: &mut ObservedRows,
     ) -> Option<()> {
         let (first, last) = events.first().zip(events.last())?;
         let watched = self.watched_table_mut(outbox_row(first)?.0);
@@ -114,12 +119,21 @@ impl RunHistoryRecorder {
         };
         watched.earliest.reset();
         cells(watched.time_column).for_each(|text| watched.earliest.update_if_earlier(text));
-        keep_minimum(oldest_row_us, watched.earliest.epoch_micros());
+        keep_minimum(&mut observed.oldest_us, watched.earliest.epoch_micros());
+        let last_time = cells(watched.time_column).next_back();
+        let last_row_us = last_time.and_then(|text| watched.time_form.parse_epoch_micros(text));
+        observed.last_us = last_row_us.or(observed.last_us);
+        let mut keys = cells(watched.integer_key).filter_map(|text| str::from_utf8(text).ok()?.parse::<i64>().ok());
+        let keys = keys
+            .next()
+            .map(|first| keys.fold((first, first), |(low, high), key| (low.min(key), high.max(key))));
+        observed
+            .keys
+            .extend(keys.map(|(low, high)| (Arc::clone(&watched.name), low..=high)));
 
         let history = first_run.find_or_add_outbox_history(&watched.name, last.commit_time_us)?;
         keep_minimum(&mut history.oldest_row_us, watched.earliest.epoch_micros());
-        let keys = cells(watched.integer_key).filter_map(|text| str::from_utf8(text).ok()?.parse().ok());
-        keep_minimum(&mut history.lowest_key, keys.min());
+        keep_minimum(&mut history.lowest_key, keys.map(|(low, _)| low));
         if history.until_us <= last.commit_time_us {
             history.until_us = (last.commit_time_us / STEP_US * STEP_US).saturating_add(STEP_US);
         }
@@ -132,7 +146,11 @@ impl RunHistoryRecorder {
                     .filter(|(from, to)| (*from..=to + 1).contains(&first.number));
                 history.backfilled = Some((continued.map_or(first.number, |(from, _)| from), last.number));
             }
-            _ => keep_minimum(&mut history.first_us, Some(first.commit_time_us)),
+            _ => {
+                keep_minimum(&mut history.first_us, Some(first.commit_time_us));
+                let lag_us = last_row_us.map(|row_us| last.commit_time_us.saturating_sub(row_us));
+                history.lag_us = history.lag_us.or(lag_us);
+            }
         }
         Some(())
     }
@@ -145,7 +163,8 @@ impl RunHistoryRecorder {
             let fields = self.fields.fields_for_table(table);
             WatchedTable {
                 _description: Arc::clone(table),
-                name: format!("{}.{}", table.schema, table.name),
+                name: format!("{}.{}", table.schema, table.name).into(),
+                time_form: fields.time_form.clone(),
                 time_column: find_column(table, fields.time_column),
                 earliest: EarliestTime::new(fields.time_form),
                 integer_key: integer_key_column(table),

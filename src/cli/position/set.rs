@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use clap::Args;
 use tailpost_base::config::{GtidStart, MysqlStart};
-use tailpost_base::model::position::{BackfillPosition, ClusterTime, Lsn, Position};
+use tailpost_base::model::position::{BackfillPosition, ClusterTime, Horizons, Lsn, Position};
 use tailpost_sources::database::{self, GivenPosition};
 
 use super::checkpoint_store::{CheckpointChange, PipelineCheckpoint, SavedCheckpoint};
@@ -117,6 +117,11 @@ fn carry_over_backfill_and_metadata(position: Position, saved: &SavedCheckpoint)
         read_by.history.is_set_by_hand = true;
         read_by.history.was_ever_set_by_hand = true;
         read_by.set_publication_revision(None);
+    }
+    if let Some(earlier) = saved.horizons() {
+        let mut horizons = Horizons::default();
+        horizons.inherit_from(earlier);
+        position.set_horizons(Arc::new(horizons));
     }
     match saved.backfill_position() {
         Some(backfill) => Position::Backfill(Box::new(BackfillPosition {

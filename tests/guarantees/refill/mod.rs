@@ -1,6 +1,8 @@
 //! After a gap in the log, a refill sends the outbox rows that may be missing.
 
+mod doubts;
 mod operator;
+mod outlook;
 mod unattended;
 
 use tailpost_base::model::position::Position;
@@ -22,6 +24,20 @@ fn own_bed(db: Db) -> (Bed, OwnServer) {
     (bed, server)
 }
 
+fn run_once_with(relay: &mut Relay, flag: &str) {
+    relay.start_with(&["--once", flag]);
+    assert_eq!(relay.wait_exit(DEADLINE), 0, "{}", relay.log());
+}
+
+/// Inserts 100 rows that a former poller has sent.
+fn insert_old_rows(bed: &Bed) {
+    let rows = (0..100).map(|n| format!(r#"('old{n}', '{}', '{{"c": 1, "n": {n}}}', '2020-01-01')"#, n % 10));
+    let rows = Vec::from_iter(rows).join(", ");
+    bed.app().run(&format!(
+        "INSERT INTO events (id, aggregate_id, payload, created_at) VALUES {rows}"
+    ));
+}
+
 /// Waits until the checkpoint shows that all rows so far were read.
 fn wait_for_horizon(bed: &Bed, relay: &Relay) {
     let newest = match bed.db() {
@@ -32,9 +48,12 @@ fn wait_for_horizon(bed: &Bed, relay: &Relay) {
         .app()
         .text(&format!("SELECT concat(floor({newest} * 1000000), '') FROM events"));
     let newest_us: i64 = newest.parse().unwrap();
-    let reached = |saved: Position| Some(saved.horizons()?.last_reached_at(saved.log_coordinates())?.time_us);
+    let covers_rows = |saved: Position| {
+        let (horizon, all) = (saved.reached_horizon()?, saved.horizons()?);
+        Some(horizon.time_us > newest_us && horizon.keys == all.keys)
+    };
     eventually(DEADLINE, "a horizon after the rows", || {
-        relay.position().and_then(reached) > Some(newest_us)
+        relay.position().and_then(covers_rows) == Some(true)
     });
 }
 

@@ -1,15 +1,12 @@
 //! `--refill` is the first remedy of a halt, and holds for one start.
 
-use super::{REFILL, assert_all_arrive, deliver_first_rows, own_bed};
+use rustix::process::Signal;
+
+use super::{REFILL, assert_all_arrive, deliver_first_rows, own_bed, run_once_with, wait_for_horizon};
 use crate::support::beds::kept_rows;
 use crate::support::faults::remedy;
 use crate::support::relay::Relay;
-use crate::support::{Bed, DEADLINE, Db, over_each};
-
-fn run_once_with(relay: &mut Relay, flag: &str) {
-    relay.start_with(&["--once", flag]);
-    assert_eq!(relay.wait_exit(DEADLINE), 0, "{}", relay.log());
-}
+use crate::support::{Bed, Db, over_each};
 
 /// Returns the first flag in the remedy of the halt.
 fn halt_with_flag(relay: &mut Relay, flags: &[&str]) -> String {
@@ -49,7 +46,7 @@ fn a_refill_that_could_do_harm_waits_for_the_operator() {
         ("no id column", |_, pipeline| {
             pipeline.replace("raw_payload: true", "raw_payload: true, columns: {event_id: null}")
         }),
-        ("may not be the order", |bed, pipeline| {
+        ("can come in a wrong order", |bed, pipeline| {
             bed.app()
                 .run("ALTER TABLE events DROP seq, DROP created_at, ADD PRIMARY KEY (id)");
             pipeline.to_owned()
@@ -87,8 +84,59 @@ fn accept_gap_ends_a_refill_that_has_begun() {
 }
 
 #[test]
-fn check_says_what_makes_a_refill_on_mysql_send_all_rows() {
-    let bed = kept_rows::bed(Db::Mysql);
-    bed.app().run("ALTER TABLE events MODIFY created_at timestamp NULL");
-    kept_rows::relay(&bed, "", REFILL).checked(0, &["GRANT PROCESS ON *.* TO", "does not fill its time column"]);
+fn a_second_gap_in_one_run_names_the_value_with_which_the_flag_works_again() {
+    let bed = kept_rows::bed(Db::Postgres);
+    let mut relay = kept_rows::relay(&bed, "", "");
+    relay.run_once();
+    kept_rows::insert(&mut bed.app(), 0..5);
+    bed.drop_log();
+    relay.start_with(&["--refill"]);
+    relay.wait_log("refill complete");
+    wait_for_horizon(&bed, &relay);
+    relay.freeze();
+    bed.drop_log();
+    kept_rows::insert(&mut bed.app(), 5..7);
+    relay.signal(Signal::CONT);
+    relay.wait_halted(&["start once with --refill=2 "]);
+    run_once_with(&mut relay, "--refill=2");
+    assert_all_arrive(&bed, 7);
+}
+
+#[test]
+fn the_commands_beside_a_pipeline_in_a_gap_point_to_check_and_verify_finds_an_accepted_gap() {
+    let (bed, _server) = own_bed(Db::Mariadb);
+    let mut relay = kept_rows::relay(&bed, "", REFILL);
+    deliver_first_rows(&bed, &mut relay, 10);
+    relay.stop();
+    kept_rows::insert(&mut bed.app(), 10..20);
+    bed.drop_log();
+    for (command, options) in [
+        ("verify", &["--since", "1h", "--from", "rows"][..]),
+        ("replay", &["--since", "1h", "--from", "rows", "--dry-run"]),
+        ("tail", &["--pending"]),
+    ] {
+        let ended = relay.command(&[command], options);
+        let is_harmless = ended.stderr.contains("`tailpost check`") && !ended.stderr.contains("--accept-gap");
+        assert!(ended.code != 0 && is_harmless, "{ended:?}");
+    }
+    run_once_with(&mut relay, "--accept-gap");
+    let verified = relay.command(&["verify"], &["--since", "1h", "--no-rows-deleted"]);
+    assert!(
+        verified.code == 1 && verified.stdout.contains("10 missing"),
+        "{verified:?}"
+    );
+}
+
+/// The application deletes each row at once, so the rest of the binlog has the only copy of an event.
+#[test]
+fn a_refill_of_an_empty_table_reads_the_rest_of_the_binlog() {
+    let (bed, _server) = own_bed(Db::Mariadb);
+    let mut relay = kept_rows::relay(&bed, "", "");
+    relay.run_once();
+    bed.app().write_elsewhere(1);
+    bed.drop_log();
+    kept_rows::insert(&mut bed.app(), 0..3);
+    bed.app().run("DELETE FROM events");
+    run_once_with(&mut relay, "--refill");
+    assert_all_arrive(&bed, 3);
 }

@@ -1,13 +1,17 @@
 //! With `refill: true`, lost log needs no operator. Any doubt about the database still halts the pipeline.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use rustix::process::Signal;
 
-use super::{REFILL, assert_all_arrive, deliver_first_rows, own_bed, wait_for_horizon};
+use super::{REFILL, assert_all_arrive, deliver_first_rows, insert_old_rows, own_bed, wait_for_horizon};
 use crate::support::beds::app::Door;
 use crate::support::beds::kept_rows::{self, IN_A_TOPIC, Writer};
 use crate::support::faults::disk_copy::DiskCopy;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
+use crate::support::target::{Answer, Target};
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event, eventually, heavy, over_each, reaches};
 
 fn wait_for_more_rows(writer: &Writer, rows: u64) {
@@ -20,7 +24,7 @@ fn lost_log_is_refilled_under_load_in_spite_of_kills_and_a_long_transaction(db: 
     kept_rows::allow_deletes(&bed);
     let with_cleanup = |after| kept_rows::pipeline(&bed, "", &format!("{REFILL}\n  cleanup: {{after: {after}}}"));
     let mut relay = bed.relay(&with_cleanup("7d"));
-    relay.checked(0, &["lost log is refilled from the rows"]);
+    relay.checked(0, &["heals by itself"]);
     deliver_first_rows(&bed, &mut relay, 2000);
     let mut long = bed.app();
     long.begin();
@@ -139,14 +143,132 @@ fn a_promotion_on_postgres_16_is_refilled() {
 fn after_a_restart_of_the_server_the_last_row_shows_that_it_was_not_restored() {
     let (bed, server) = own_bed(Db::Postgres);
     let mut relay = kept_rows::relay(&bed, "", REFILL);
-    deliver_first_rows(&bed, &mut relay, 100);
-    relay.stop();
-    server.down();
-    server.up();
-    bed.drop_log();
-    kept_rows::insert(&mut bed.app(), 100..110);
     relay.run_once();
-    assert_all_arrive(&bed, 110).assert_exact();
+    let refill_after_restart = |relay: &mut Relay, first: u64| {
+        server.down();
+        server.up();
+        bed.drop_log();
+        kept_rows::insert(&mut bed.app(), first..first + 10);
+        relay.run_once();
+    };
+    // The pipeline has had no event, and then its last event has come by a refill.
+    refill_after_restart(&mut relay, 0);
+    refill_after_restart(&mut relay, 10);
+    relay.start_ready();
+    let mut app = bed.app();
+    app.begin();
+    app.run("SAVEPOINT nested");
+    kept_rows::insert(&mut app, 20..30);
+    app.commit();
+    wait_for_horizon(&bed, &relay);
+    relay.stop();
+    bed.app()
+        .run("ALTER TABLE events ALTER created_at DROP DEFAULT, ALTER created_at DROP NOT NULL");
+    refill_after_restart(&mut relay, 30);
+    assert_all_arrive(&bed, 40);
+}
+
+// The application fills the time, as Rails does.
+over_each!(a_counter_shows_the_rows_of_the_gap_among_rows_that_the_file_leaves_out: mariadb + mysql);
+fn a_counter_shows_the_rows_of_the_gap_among_rows_that_the_file_leaves_out(db: Db) {
+    let (bed, _server) = own_bed(db);
+    bed.app()
+        .run("ALTER TABLE events MODIFY created_at datetime(6) DEFAULT (utc_timestamp(6) + 0)");
+    insert_old_rows(&bed);
+    let mut relay = kept_rows::relay(&bed, "latest", REFILL);
+    deliver_first_rows(&bed, &mut relay, 10);
+    relay.checked(0, &["heals by itself"]);
+    relay.stop();
+    kept_rows::insert(&mut bed.app(), 10..12);
+    bed.drop_log();
+    relay.run_once();
+    assert_all_arrive(&bed, 12).assert_exact();
+    assert_eq!(bed.committed_reader(&["events"]).all().len(), 12);
+}
+
+over_each!(a_refill_ends_although_the_binlog_expires_meanwhile: mariadb + mysql);
+fn a_refill_ends_although_the_binlog_expires_meanwhile(db: Db) {
+    let (bed, _server) = own_bed(db);
+    let (target, is_open) = target_that_waits();
+    let more = format!("{REFILL}\n  delivery: {{max_in_flight_events: 10}}");
+    let mut relay = kept_rows::relay_to(&bed, &target, "", &more);
+    relay.run_once();
+    kept_rows::insert(&mut bed.app(), 0..500);
+    bed.drop_log();
+    kept_rows::insert(&mut bed.app(), 500..510);
+    // A refill repeats the rows of the last two seconds before a horizon.
+    eventually(DEADLINE, "the rows are older than that", || {
+        kept_rows::count(&mut bed.app(), "events WHERE created_at > now() - INTERVAL 3 SECOND") == 0
+    });
+    relay.start();
+    relay.wait_log("refill started");
+    kept_rows::insert(&mut bed.app(), 510..515);
+    bed.drop_log();
+    is_open.store(true, Ordering::Relaxed);
+    let second = relay.wait_log("refill sends 5 rows");
+    relay.wait_published(515);
+    assert_eq!(
+        (relay.count_log("refill started"), relay.published()),
+        (2, 515),
+        "{second}"
+    );
+}
+
+/// A target that answers 503 until the flag is set.
+fn target_that_waits() -> (Target, Arc<AtomicBool>) {
+    let is_open = Arc::new(AtomicBool::new(false));
+    let seen = Arc::clone(&is_open);
+    let target = Target::new(move |_, _| Answer::Status(if seen.load(Ordering::Relaxed) { 200 } else { 503 }));
+    (target, is_open)
+}
+
+#[test]
+fn a_second_gap_during_a_refill_gives_no_warning_of_equal_ids() {
+    let bed = kept_rows::bed(Db::Postgres);
+    let (target, is_open) = target_that_waits();
+    let mut relay = kept_rows::relay_to(&bed, &target, "", REFILL);
+    relay.run_once();
+    kept_rows::insert(&mut bed.app(), 0..20);
+    bed.drop_log();
+    relay.start();
+    eventually(DEADLINE, "the refill's rows are on their way", || {
+        relay
+            .metrics()
+            .is_some_and(|metrics| metrics.sum("tailpost_events_received_total", &[]) == 20.0)
+    });
+    relay.freeze();
+    bed.drop_log();
+    relay.signal(Signal::CONT);
+    reaches(2, "refills", || relay.count_log("refill started") as u64);
+    is_open.store(true, Ordering::Relaxed);
+    relay.wait_published(40);
+    assert_eq!(relay.count_log("the same id"), 0);
+}
+
+/// The event's row gets the time at which its statement began to wait.
+#[test]
+fn no_horizon_passes_the_waiting_statement_of_a_scheduled_event() {
+    let (bed, _server) = own_bed(Db::Mysql);
+    let mut admin = bed.admin();
+    admin.run("SET GLOBAL event_scheduler = ON; CREATE TABLE due (n int)");
+    let mut relay = kept_rows::relay(&bed, "", REFILL);
+    let mut migration = bed.admin();
+    migration.run("LOCK TABLES due WRITE");
+    admin.run("CREATE EVENT reminders ON SCHEDULE AT CURRENT_TIMESTAMP DO INSERT INTO events (id) SELECT n FROM due");
+    let waiting = "FROM information_schema.PROCESSLIST WHERE INFO LIKE 'INSERT%due'";
+    eventually(DEADLINE, "the event has waited for a while", || {
+        admin.text(&format!("SELECT concat(count(*), '') {waiting} AND TIME > 3")) == "1"
+    });
+    let began: i64 = admin
+        .text(&format!("SELECT concat(unix_timestamp() - TIME + 1, '') {waiting}"))
+        .parse()
+        .unwrap();
+    relay.run_once();
+    let horizons = relay.position().unwrap().horizons().unwrap().list.clone();
+    assert!(
+        horizons.iter().all(|horizon| horizon.time_us <= began * 1_000_000),
+        "{horizons:?}"
+    );
 }
 
 #[test]
@@ -205,11 +327,17 @@ fn rows_that_the_application_dates_in_the_past_are_refilled_too(db: Db) {
     };
     insert_old(10);
     relay.wait_published(11);
-    relay.stop();
-    insert_old(11);
-    bed.drop_log();
-    relay.run_once();
-    assert_all_arrive(&bed, 12);
+    // The doubt outlasts a refill.
+    for first in [11, 14] {
+        relay.stop();
+        insert_old(first);
+        kept_rows::insert(&mut bed.app(), first + 1..first + 3);
+        bed.drop_log();
+        relay.start_ready();
+        wait_for_horizon(&bed, &relay);
+        assert!(relay.position().unwrap().horizons().unwrap().distrusts_times);
+    }
+    assert_all_arrive(&bed, 17);
 }
 
 #[test]
@@ -227,6 +355,20 @@ fn a_database_from_a_dump_on_the_same_server_halts() {
     admin.run(&bed.fill("ALTER DATABASE copy RENAME TO <name>"));
     relay.start();
     relay.wait_halted(&["may have been restored", "--refill"]);
+}
+
+/// InnoDB gives a fresh list of transactions only to the first of several readers within a tenth of a second.
+#[test]
+fn pipelines_that_start_together_on_one_server_all_get_horizons() {
+    let (first, server) = own_bed(Db::Mariadb);
+    let beds = [first, kept_rows::with_table(Bed::on(Db::Mariadb, &server))];
+    let mut relays = beds.each_ref().map(|bed| kept_rows::relay(bed, "", REFILL));
+    relays.iter_mut().for_each(Relay::start);
+    for (bed, relay) in beds.iter().zip(&mut relays) {
+        relay.wait_ready();
+        kept_rows::insert(&mut bed.app(), 0..1);
+        wait_for_horizon(bed, relay);
+    }
 }
 
 #[test]
@@ -255,7 +397,10 @@ fn a_replica_records_no_horizon(db: Db) {
         _ => "CHANGE REPLICATION SOURCE TO source_host = '127.0.0.1'",
     });
     let mut relay = kept_rows::relay(&bed, "", REFILL);
-    relay.checked(0, &["all rows, because the server can get rows from another server"]);
+    relay.checked(
+        0,
+        &["may wait for --refill, because the server can get rows from another server"],
+    );
     relay.run_once();
     assert_eq!(relay.position().unwrap().horizons().unwrap().list, []);
 }

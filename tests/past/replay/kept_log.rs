@@ -40,14 +40,16 @@ fn in_a_local_time(offset: &str, zone: &str, complaint: &str) {
     app.run(&format!(
         "ALTER TABLE events MODIFY created_at datetime(6) DEFAULT now(6); SET time_zone = '{offset}'"
     ));
-    let mut relay = kept_rows::relay(&bed, "", "");
+    // The backfill's row is older than any zone could make it.
+    app.run("INSERT INTO events (id, payload, created_at) VALUES ('old', '1', '2020-01-01')");
+    let mut relay = kept_rows::relay(&bed, "{backfill: true}", "");
     relay.start_ready();
     kept_rows::insert(&mut app, 0..5);
-    relay.wait_published(5);
+    relay.wait_published(6);
     let options = ["--since", "1h", "--from", "rows", "--dry-run"];
     incomplete(&relay, &options, complaint);
-    let zoned =
-        kept_rows::pipeline(&bed, "", "").replace("type: outbox,", &format!("type: outbox, time_zone: {zone},"));
+    let zoned = kept_rows::pipeline(&bed, "{backfill: true}", "")
+        .replace("type: outbox,", &format!("type: outbox, time_zone: {zone},"));
     relay.rewrite(&bed.fill(&zoned));
     assert_eq!(count(&replay(&relay, &options)), 5);
 }

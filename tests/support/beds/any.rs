@@ -147,7 +147,8 @@ impl Bed {
     pub fn drop_log(&self) {
         match self {
             Self::Postgres(bed) => eventually(DEADLINE, "the slots are dropped", || {
-                let all = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE database = $1";
+                let all = "SELECT pg_terminate_backend(active_pid, 5000), pg_drop_replication_slot(slot_name) \
+                           FROM pg_replication_slots WHERE database = $1";
                 bed.admin().execute(all, &[&bed.name]).is_ok()
             }),
             Self::Mysql(bed) => crate::support::mysql::binlog::purge_all(bed),

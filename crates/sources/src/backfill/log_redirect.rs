@@ -4,12 +4,12 @@ use std::mem;
 use std::sync::Arc;
 
 use tailpost_base::model::batch::LogBatch;
-use tailpost_base::model::position::{BackfillPosition, BackfillScope, Position, RowsBeforeGap};
+use tailpost_base::model::position::{BackfillPosition, BackfillScope, Position};
 use tailpost_base::model::scope::Scope;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::{BackfillPlan, ExistingRowsDecision};
+use super::{BackfillPlan, DecidedRefill, ExistingRowsDecision};
 use crate::{BatchSender, LogChannel, RecoveryOverride, StartPositionSource};
 
 /// The request to divert a connection's batches, if a backfill is due.
@@ -17,7 +17,7 @@ use crate::{BatchSender, LogChannel, RecoveryOverride, StartPositionSource};
 pub struct BackfillRedirectRequest {
     pub plan: Arc<BackfillPlan>,
     /// Set if the connection begins a refill.
-    refill: Option<RowsBeforeGap>,
+    refill: Option<Box<DecidedRefill>>,
     to: oneshot::Sender<Box<BackfillChannels>>,
 }
 
@@ -33,6 +33,8 @@ pub(super) struct BackfillChannels {
     /// The tables that were added to the pipeline file during this backfill. They get the next one.
     pub(super) next: Option<Arc<BackfillScope>>,
     pub(super) recovery: RecoveryOverride,
+    /// Set if this connection begins a refill.
+    pub(super) new_refill: Option<Box<DecidedRefill>>,
 }
 
 /// The batches of the source's connection.
@@ -46,7 +48,7 @@ pub(super) struct RedirectedLogStream {
 impl BackfillRedirectRequest {
     pub(super) fn new(
         plan: Arc<BackfillPlan>,
-        refill: Option<RowsBeforeGap>,
+        refill: Option<Box<DecidedRefill>>,
     ) -> (Self, oneshot::Receiver<Box<BackfillChannels>>) {
         let (to, diverted) = oneshot::channel();
         (Self { plan, refill, to }, diverted)
@@ -72,9 +74,8 @@ impl BackfillRedirectRequest {
             // The refill includes the rows of a backfill that has begun or is due.
             _ if self.refill.is_some() => {
                 next = None;
-                log.source_status.record_refill_start();
                 BackfillPosition {
-                    refill: self.refill,
+                    refill: self.refill.as_ref().map(|decided| decided.before.clone()),
                     scope: Some(Arc::new(BackfillScope {
                         selected: self.plan.source.selection_patterns(),
                         earlier: Scope::default(),
@@ -118,6 +119,7 @@ impl BackfillRedirectRequest {
             position,
             next,
             recovery,
+            new_refill: self.refill,
         };
         if let Err(unwanted) = self.to.send(Box::new(diverted)) {
             *log = unwanted.log;

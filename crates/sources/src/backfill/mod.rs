@@ -37,11 +37,11 @@ pub use plan::BackfillPurpose;
 pub use preflight::check_new_tables;
 pub(crate) use refill::preflight::check_halt;
 pub use refill::preflight::check_refill;
-pub(crate) use refill::{GapResponse, respond_to_halt};
+pub(crate) use refill::{DecidedRefill, GapResponse, respond_to_halt};
 pub use replay::RowReplay;
 pub(super) use start_decision::ExistingRowsDecision;
 use tailpost_base::model::batch::LogBatch;
-use tailpost_base::model::position::{BackfillPosition, Position, RowsBeforeGap};
+use tailpost_base::model::position::{BackfillPosition, Position};
 use tailpost_base::model::skip::SkipCounts;
 use tokio::sync::oneshot;
 pub(super) use unsent::warn_of_unsent_rows;
@@ -69,7 +69,7 @@ impl Backfill {
     pub(crate) fn attach_to_log_channel(
         plan: &Arc<BackfillPlan>,
         options: SourceOptions,
-        refill: Option<RowsBeforeGap>,
+        refill: Option<Box<DecidedRefill>>,
         log: &mut LogChannel,
     ) -> Self {
         let (diversion, diverted) = BackfillRedirectRequest::new(Arc::clone(plan), refill);
@@ -130,7 +130,14 @@ async fn send_rows_then_log_position(
     diverted: &mut BackfillChannels,
     stall_timeout: Duration,
 ) -> Result<bool, SourceError> {
-    let refill = diverted.position.refill.and_then(|before| plan.to_refill_plan(before));
+    if let (Some(decided), BackfillPurpose::Pipeline(pipeline)) = (diverted.new_refill.take(), &plan.purpose) {
+        decided.confirm_after_stream_start(pipeline).await?;
+        diverted.log.source_status.record_refill_start();
+        let (horizon, keys) = decided.next;
+        diverted.log.batches.restart_horizons_after_gap(horizon, keys);
+    }
+    let refill = diverted.position.refill.clone();
+    let refill = refill.and_then(|before| plan.to_refill_plan(before));
     let plan = refill.as_ref().unwrap_or(plan);
     let is_abandoned = match refill {
         Some(_) => diverted.recovery == RecoveryOverride::AcceptGap,

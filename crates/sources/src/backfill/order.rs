@@ -25,7 +25,7 @@ pub(super) struct RowOrder {
 impl RowOrder {
     /// The order of these columns, and then of the primary key.
     pub(super) fn from_columns(table: &TableDescription, mut columns: Vec<usize>) -> Result<Self, TableError> {
-        let has_counter = columns.iter().any(|at| is_counter_column(table, *at));
+        let has_counter = columns.iter().any(|at| table.is_counter(*at));
         let telling = columns.len();
         let rest = table
             .key
@@ -50,7 +50,7 @@ impl RowOrder {
         time: Option<usize>,
         wanted: &str,
     ) -> Result<Self, SourceError> {
-        let counter = (0..table.columns.len()).find(|at| is_counter_column(table, *at));
+        let counter = (0..table.columns.len()).find(|at| table.is_counter(*at));
         let mut best = counter.or(time).filter(|_| table.selection == SelectedAs::Outbox);
         if let Some(at) = best.filter(|at| !table.key.contains(at) && (counter.is_some() || table.has_integer_key())) {
             let with_null = format!("{wanted} AND {} IS NULL", table.columns[at].quoted);
@@ -124,8 +124,4 @@ impl RowOrder {
             )
         }))
     }
-}
-
-fn is_counter_column(table: &TableDescription, column: usize) -> bool {
-    table.columns[column].usable_as == ColumnUse::Counter { is_in_blocks: false }
 }

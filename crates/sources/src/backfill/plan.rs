@@ -39,6 +39,8 @@ pub(super) struct TableToBackfill {
     pub(super) wanted: String,
     /// Whether this is a refill that can tell which rows were read before the gap.
     pub(super) knows_read_rows: bool,
+    /// Whether the pipeline file or the command names the columns of the order.
+    pub(super) is_order_named: bool,
     /// The column that gives a replayed event its time.
     pub(super) time: Option<TimeColumn>,
     /// Whether a mask hides a column of the order.
@@ -109,6 +111,13 @@ pub(super) fn checksum_of_row_selection(backfill: &BackfillConfig) -> u32 {
 
 pub(super) fn pattern_matches_table(pattern: &NamePattern, stored: &TableDescription) -> bool {
     pattern.matches_with_case(stored.table.name_case, &stored.table.schema, &stored.table.name)
+}
+
+/// The columns that the pipeline file names for the order of a table. `matches` compares a pattern with that table.
+pub(super) fn named_order(pipeline: &Pipeline, matches: impl Fn(&NamePattern) -> bool) -> &[String] {
+    let applies = |backfill: &&BackfillConfig| backfill.tables.is_empty() || backfill.tables.iter().any(&matches);
+    let backfill = pipeline.backfill.as_ref().filter(applies);
+    backfill.map_or(&[], |backfill| &backfill.order_by)
 }
 
 impl BackfillPlan {
@@ -215,13 +224,9 @@ impl BackfillPlan {
             (None, None) => match &self.purpose {
                 BackfillPurpose::Refill(pipeline, before) => {
                     let time = time.ok();
-                    let doubtful = doubtful_rows_condition(connection, &table, time.as_ref(), *before).await?;
-                    let of_all_tables = pipeline.backfill.as_ref().filter(|backfill| backfill.tables.is_empty());
-                    (
-                        time,
-                        doubtful,
-                        of_all_tables.map_or(&[][..], |backfill| &backfill.order_by),
-                    )
+                    let doubtful = doubtful_rows_condition(connection, &table, time.as_ref(), before).await?;
+                    let order_by = named_order(pipeline, |pattern| pattern_matches_table(pattern, &table));
+                    (time, doubtful, order_by)
                 }
                 _ => (None, None, &[][..]),
             },
@@ -250,6 +255,7 @@ impl BackfillPlan {
             tied: None,
             wanted,
             knows_read_rows,
+            is_order_named: !order_by.is_empty(),
             order,
             table,
         };

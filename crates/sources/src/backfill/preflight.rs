@@ -17,7 +17,7 @@ use crate::{RecoveryOverride, SourceError};
 pub(super) const BACKFILL: &str = "backfill";
 pub(super) const EXISTING: &str = "existing rows";
 /// A count stops here, so that a check stays quick.
-pub(super) const MOST_COUNTED: u64 = 10_000_000;
+const MOST_COUNTED: u64 = 10_000_000;
 
 /// Says what the next start does with the old rows of each table that is new to the pipeline.
 pub async fn check_new_tables(pipeline: &Pipeline, checkpoint: Option<&Position>) -> Vec<Finding> {
@@ -167,6 +167,6 @@ pub(super) fn describe_unsent_rows(name: &str, rows: &str, is_undecided: bool) -
     Finding::warning(EXISTING, text)
 }
 
-pub(super) fn row_count_text(rows: u64) -> String {
+fn row_count_text(rows: u64) -> String {
     format!("{}{rows} rows", if rows == MOST_COUNTED { "at least " } else { "" })
 }

@@ -39,15 +39,17 @@ pub struct RowReplay {
     pub tally: SharedReplayFindings,
 }
 
-/// Whether the oldest row is whole half hours older than the first commit, give or take a minute.
+/// Whether a row's time lay whole half hours before its commit, give or take a minute.
 fn lag_suggests_time_zone_offset(history: &OutboxHistory) -> bool {
-    let times = history
-        .first_us
-        .zip(history.oldest_row_us)
-        .filter(|_| history.backfilled.is_none());
-    let minutes = times.map_or(0, |(commit_us, row_us)| {
-        commit_us.saturating_sub(row_us) / 60_000_000 + 1
-    });
+    // An earlier version of tailpost has not saved the lag.
+    let first_times = history.first_us.zip(history.oldest_row_us);
+    let first_lag_us = first_times
+        .filter(|_| history.backfilled.is_none())
+        .map(|(commit_us, row_us)| commit_us.saturating_sub(row_us));
+    let minutes = history
+        .lag_us
+        .or(first_lag_us)
+        .map_or(0, |lag_us| lag_us / 60_000_000 + 1);
     (60..=721).contains(&minutes) && minutes % 30 <= 1
 }
 
@@ -237,12 +239,11 @@ impl RowReplay {
             form: TimeFormat::default(),
             ..time
         };
-        let older = format!(
-            "{} OR {}",
+        let published = format!(
+            "({}) AND ({unpublished}) IS NOT TRUE OR {}",
             table.time_condition(&time, range),
             table.time_condition(&as_utc, up_to(oldest))
         );
-        let published = format!("({older}) AND ({unpublished}) IS NOT TRUE");
         Ok(connection.count_rows_up_to(table, &published, 1).await? == 0)
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tailpost_base::config::ExistingRows;
 use tailpost_base::model::position::{BackfillPosition, BackfillScope, Position};
-use tailpost_base::model::row::NameCase;
+use tailpost_base::model::row::{NameCase, Table};
 use tailpost_base::model::scope::Scope;
 
 use super::plan::{BackfillPlan, BackfillPurpose};
@@ -55,6 +55,22 @@ impl ExistingRowsDecision {
     /// The tables of the backfill that begins now, or after the resumed one.
     pub(super) fn next_backfill_scope(&self) -> Option<&BackfillScope> {
         self.new_tables.as_ref().filter(|_| self.is_backfill_due)
+    }
+
+    fn unfinished_backfill(&self) -> Option<&BackfillPosition> {
+        self.resumed.as_ref().filter(|rows| rows.refill.is_none())
+    }
+
+    /// Whether a backfill has begun or is due.
+    pub(super) fn owes_any_rows(&self) -> bool {
+        self.next_backfill_scope().is_some() || self.unfinished_backfill().is_some()
+    }
+
+    pub(super) fn owes_rows_of(&self, table: &Table) -> bool {
+        let includes = |scope: &BackfillScope| scope.includes_table(table.name_case, &table.schema, &table.name);
+        let unfinished = self.unfinished_backfill();
+        self.next_backfill_scope().is_some_and(includes)
+            || unfinished.is_some_and(|rows| rows.scope.as_deref().is_none_or(includes))
     }
 
     /// Whether the pipeline has new tables and an outbox table, and its file says nothing about their rows.

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use tailpost_base::config::{self, SourceConfig};
-use tailpost_base::model::position::RowsBeforeGap;
 use tailpost_io::stores::checkpoints::lock::CheckpointLock;
 
-use crate::backfill::{Backfill, BackfillPlan, BackfillPurpose, GapResponse, respond_to_halt};
+use crate::backfill::{Backfill, BackfillPlan, BackfillPurpose, DecidedRefill, GapResponse, respond_to_halt};
 use crate::mongodb::MongodbSource;
 use crate::mysql::{AcceptedGapEnd, MysqlSource};
 use crate::postgres::{PostgresError, PostgresSource};
@@ -73,18 +72,19 @@ impl SourceFactory {
         let (mut refused, mut refill) = (None, None);
         loop {
             let streams = log.source_status.stream_start_count();
-            let Err(error) = Box::pin(self.backfill_then_stream(options, refused.as_ref(), refill, lock, log)).await
-            else {
+            let mut has_tried_to_pass = refused.is_some() || refill.is_some();
+            let connecting = self.backfill_then_stream(options, refused.as_ref(), refill.take(), lock, log);
+            let Err(error) = Box::pin(connecting).await else {
                 return Ok(());
             };
             if log.source_status.stream_start_count() > streams {
                 (options.recovery, options.again) = (RecoveryOverride::Nothing, true);
-                (refused, refill, may_be_stale) = (None, None, log.may_have_stale_checkpoint());
+                (refused, has_tried_to_pass, may_be_stale) = (None, false, log.may_have_stale_checkpoint());
+                self.identity.note_use_of_flag(log.batches.last_sent_position());
             }
-            let has_tried_to_pass = refused.is_some() || refill.is_some();
             let is_overtaken = may_be_stale && error.may_be_caused_by_other_instance();
             if has_tried_to_pass || is_overtaken || log.batches.is_closed() {
-                return Err(self.identity.explain_ways_out(error, false));
+                return Err(self.identity.explain_ways_out(error));
             }
             // Another log shows only in the stream, so the next connection must be told.
             if let SourceError::Postgres(error @ PostgresError::OtherLog { .. }) = &error {
@@ -102,8 +102,9 @@ impl SourceFactory {
                 () = log.stop.cancelled() => return Ok(()),
             };
             match response {
-                GapResponse::Refill(before) => {
-                    (options.recovery, refill) = (RecoveryOverride::Refill { by_flag: has_flag }, Some(before))
+                GapResponse::Refill(decided) => {
+                    let reads_rest_of_log = decided.reads_rest_of_log;
+                    (options.recovery, refill) = (RecoveryOverride::Refill { reads_rest_of_log }, Some(decided));
                 }
                 GapResponse::Fail(error) => return Err(error),
             }
@@ -116,7 +117,7 @@ impl SourceFactory {
         &self,
         mut options: SourceOptions,
         refused: Option<&String>,
-        mut refill: Option<RowsBeforeGap>,
+        mut refill: Option<Box<DecidedRefill>>,
         lock: &mut Option<CheckpointLock>,
         log: &mut LogChannel,
     ) -> Result<(), SourceError> {

@@ -179,7 +179,7 @@ impl OplogStart<'_> {
         recovery: RecoveryOverride,
         saved: Option<MongodbPosition>,
     ) -> Result<MongodbPosition, MongodbError> {
-        if recovery == (RecoveryOverride::Refill { by_flag: false }) {
+        if recovery.refills_up_to_end_of_log() {
             return Ok(MongodbPosition::before(self.facts.topology.end));
         }
         let Some(saved) = saved else {

@@ -133,7 +133,10 @@ impl StartFacts<'_> {
                 .selections
                 .with_current_patterns(&self.own.file.selected, self.now_us),
             kept_log: keep.map(|keep| window(earlier.kept_log, keep)),
-            uncleaned: cleanup.map(|cleanup| window(earlier.uncleaned, cleanup.after)),
+            uncleaned: match cleanup {
+                Some(cleanup) => Some(window(earlier.uncleaned, cleanup.after)),
+                None => earlier.uncleaned.map(|earlier| earlier.ended_at(self.now_us)),
+            },
             created_slots: match (&continued.file.slot, &self.own.file.slot) {
                 (Some(saved), Some(own)) if saved.is_same(own) => earlier.created_slots,
                 _ => CreatedSlots::default(),

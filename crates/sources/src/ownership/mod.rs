@@ -32,6 +32,7 @@ use tailpost_base::model::report::shell::pipeline_arguments;
 use tailpost_base::model::scope::Scope;
 use tailpost_io::stores::marks::{EarlierRunSearch, FoundMarks, StateFileKind};
 use tokio::time::timeout;
+pub(crate) use ways_out::{ways_out, without_recovery_flags};
 
 use super::backfill::warn_of_unsent_rows;
 use super::cleanup::DeleteUnpublishedTrigger;
@@ -51,7 +52,7 @@ pub struct PipelineIdentity {
     glanced: OnceLock<bool>,
     /// Set by the first connection that may read.
     bare_ids: Arc<OnceLock<UnprefixedIdOutbox>>,
-    /// The number with which the command line's flag would take effect; `None` unless the flag was ignored.
+    /// The number with which the command line's flag would take effect; `None` until it is ignored or used up.
     next_use: Mutex<Option<u32>>,
     /// Whether the log has said that the last checkpoint had other destinations.
     has_told_destination: AtomicBool,

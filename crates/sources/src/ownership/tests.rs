@@ -216,7 +216,7 @@ fn a_halt_mentions_an_ignored_flag_only_if_that_flag_is_a_way_out() {
         let checkpoint = Starter::new(&[], flag).checkpoint();
         let starter = Starter::new(&[SLOT], flag);
         let halt = starter.start(Some(&checkpoint), &EarlierRuns::default()).unwrap_err();
-        let halt = starter.identity.explain_ways_out(halt.into(), false);
+        let halt = starter.identity.explain_ways_out(halt.into());
         assert_eq!(matches!(halt, SourceError::FlagUsed { number: 2, .. }), is_mentioned);
     }
 }

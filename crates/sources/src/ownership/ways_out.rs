@@ -2,9 +2,11 @@
 
 use std::sync::PoisonError;
 
-use tailpost_base::model::position::RecoveryFlag;
+use tailpost_base::model::position::{Position, RecoveryFlag};
+use tailpost_base::model::report::diagnosis::Diagnosis;
 use tailpost_base::model::report::error_text::error_chain;
 
+use super::recovery_flag::RecoveryFlagHistory;
 use super::{OwnershipError, PipelineIdentity, StartContext};
 use crate::{MysqlError, PostgresError, RecoveryAction, SourceError, TableError};
 
@@ -15,14 +17,15 @@ pub(super) const FROM_SLOT: WaysOut = &[RecoveryFlag::FromSlot];
 pub(super) const BOTH_FLAGS: WaysOut = &[RecoveryFlag::AcceptGap, RecoveryFlag::FromSlot];
 
 impl PipelineIdentity {
-    /// Adds advice about the flags in the error's remedy. If this start has ignored such a flag, the error says why.
-    pub(crate) fn explain_ways_out(&self, error: SourceError, offers_refill: bool) -> SourceError {
-        let Some(context) = self.role.context() else {
-            return error;
-        };
+    /// Adds advice about the flags in the error's remedy. If this start has used up or ignored such a flag, the error names
+    /// the value that will work.
+    pub(crate) fn explain_ways_out(&self, error: SourceError) -> SourceError {
         let offered = ways_out(&error);
-        let error = add_backfill_and_replay_hints(context, error, offered, offers_refill);
-        match self.ignored_flag() {
+        let Some(context) = self.role.context() else {
+            return point_to_check(error, offered);
+        };
+        let error = add_backfill_and_replay_hints(context, error, offered);
+        match self.used_flag() {
             Some((flag, number)) if offered.contains(&flag) => {
                 let reason = error_chain(&error);
                 SourceError::FlagUsed { reason, flag, number }
@@ -31,20 +34,70 @@ impl PipelineIdentity {
         }
     }
 
-    /// The flag that this start has ignored, and the number with which it would take effect.
-    pub(crate) fn ignored_flag(&self) -> Option<(RecoveryFlag, u32)> {
+    /// The command line's flag if it has no effect any more, and the number with which it would take effect.
+    pub(crate) fn used_flag(&self) -> Option<(RecoveryFlag, u32)> {
         let next_use = *self.next_use.lock().unwrap_or_else(PoisonError::into_inner);
         Some((self.role.context()?.flag?.flag, next_use?))
+    }
+
+    /// The flag as the next start must have it, such as `--refill=2`.
+    pub(crate) fn flag_for_next_start(&self, flag: RecoveryFlag) -> String {
+        match self.used_flag() {
+            Some((used, number)) if used == flag => format!("{flag}={number}"),
+            _ => flag.to_string(),
+        }
+    }
+
+    /// Notes that the command line's flag is used up, if the position that was handed over records its use.
+    pub(crate) fn note_use_of_flag(&self, handed_over: Option<&Position>) {
+        let (Some(context), Some(read_by)) = (self.role.context(), handed_over.and_then(Position::reader_identity))
+        else {
+            return;
+        };
+        let history = RecoveryFlagHistory {
+            in_checkpoint: read_by.history.flags,
+            ..context.flags
+        };
+        if context.flag.is_some() && !history.evaluate_recovery_flag(context.flag).0 {
+            *self.next_use.lock().unwrap_or_else(PoisonError::into_inner) = Some(history.use_count().saturating_add(1));
+        }
+    }
+}
+
+/// Leaves out each sentence of the remedy that names a flag which gives events up.
+pub(crate) fn without_recovery_flags(text: Diagnosis) -> Diagnosis {
+    let has_no_flag = |sentence: &&str| BOTH_FLAGS.iter().all(|flag| !sentence.contains(&flag.to_string()));
+    let sentences = text.remedy.iter().flat_map(|remedy| remedy.split(". "));
+    let rest = Vec::from_iter(sentences.filter(has_no_flag)).join(". ");
+    let mut letters = rest.chars();
+    Diagnosis {
+        remedy: letters
+            .next()
+            .map(|first| first.to_lowercase().chain(letters).collect()),
+        cause: text.cause,
+    }
+}
+
+/// A command beside the pipeline does not know which way out loses nothing.
+fn point_to_check(error: SourceError, offered: WaysOut) -> SourceError {
+    if offered.is_empty() || error.recovery_action() != RecoveryAction::Halt {
+        return error;
+    }
+    let mut text = without_recovery_flags(Diagnosis::from_message(error_chain(&error)));
+    let check = "run `tailpost check` with the pipeline's file. It says how the pipeline goes on, and whether a refill can \
+                 send the missing events";
+    text.remedy = Some(match text.remedy {
+        Some(rest) => format!("{check}. Further advice: {rest}"),
+        None => check.to_owned(),
+    });
+    SourceError::Explained {
+        text: text.to_string(),
+        may_be_overtaken: error.may_be_caused_by_other_instance(),
     }
 }
 
 /// Tells the operator how the `offered` flags of a halt affect the pipeline's rows.
-fn add_backfill_and_replay_hints(
-    context: &StartContext,
-    error: SourceError,
-    offered: WaysOut,
-    offers_refill: bool,
-) -> SourceError {
+fn add_backfill_and_replay_hints(context: &StartContext, error: SourceError, offered: WaysOut) -> SourceError {
     if error.recovery_action() != RecoveryAction::Halt || matches!(error, SourceError::Table(_)) {
         return error;
     }
@@ -54,8 +107,7 @@ fn add_backfill_and_replay_hints(
         hints +=
             ". --from-slot also repeats the backfill, unless you remove `start.backfill` and `existing_rows` first";
     }
-    let has_better_way =
-        offers_refill || matches!(error, SourceError::Postgres(PostgresError::RowInFormerOutbox { .. }));
+    let has_better_way = matches!(error, SourceError::Postgres(PostgresError::RowInFormerOutbox { .. }));
     if offered.contains(&RecoveryFlag::AcceptGap) && !has_better_way && pipeline.source.selects_outbox_tables() {
         let (rows, option) = match pipeline.cleanup {
             Some(_) => ("the clean-up keeps them", "--kept"),
@@ -75,7 +127,7 @@ fn add_backfill_and_replay_hints(
     }
 }
 
-pub(super) fn ways_out(error: &SourceError) -> WaysOut {
+pub(crate) fn ways_out(error: &SourceError) -> WaysOut {
     match error {
         SourceError::Postgres(error) => postgres_ways_out(error),
         SourceError::Mysql(error) => mysql_ways_out(error),

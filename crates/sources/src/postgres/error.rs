@@ -213,8 +213,8 @@ pub enum PostgresError {
     #[error(
         "the checkpoint is from a different server: this server has system identifier {found}, and the checkpoint has \
          {saved}. Remedy: point the DSN at the right server, or give this pipeline another `metadata.name` if it is a \
-         second pipeline. After pg_upgrade or a restore, start once with --from-slot; the events that the old server \
-         still held, and those from before the new slot, are lost"
+         second pipeline. If the pipeline has moved to this server for good, start once with --from-slot; the events that \
+         the old server still held, and those from before the new slot, are lost"
     )]
     OtherServer { found: u64, saved: u64 },
     #[error(
@@ -238,7 +238,7 @@ pub enum PostgresError {
     #[error(
         "events up to {relayed} on timeline {timeline} were published, but the server was promoted to timeline \
          {found} at {switch_point}, before it had received them all: some published events are not in its database. \
-         Remedy: review these events, then start once with --accept-gap to continue from {resume}; to prevent this \
+         Remedy: review these events, then start once with --accept-gap to continue from {resume}. To prevent this \
          in future, set synchronized_standby_slots on the primary"
     )]
     PastSwitchPoint {

@@ -91,6 +91,8 @@ pub enum TableError {
     NoSql,
     #[error("no row can bring back {events}")]
     NoRows { events: String },
+    #[error("rows were written while the refill began, so the gap is examined again")]
+    RefillOutdated,
     #[error("the server accepts no writes, so no rows can be deleted. Remedy: point the DSN at the primary")]
     ReadOnly,
     #[error(
@@ -157,7 +159,9 @@ pub enum TableError {
 impl TableError {
     pub fn recovery_action(&self) -> RecoveryAction {
         match self {
-            Self::Rewritten { .. } | Self::GaveWay | Self::Interrupted(_) | Self::OtherLog => RecoveryAction::Retry,
+            Self::Rewritten { .. } | Self::GaveWay | Self::Interrupted(_) | Self::OtherLog | Self::RefillOutdated => {
+                RecoveryAction::Retry
+            }
             Self::Stalled { .. } => RecoveryAction::RetryWhenThereIsRoom,
             _ => RecoveryAction::Halt,
         }

@@ -17,7 +17,9 @@ pub use sql::TimeRange;
 pub(super) use sql::{SqlDialect, join_with_and};
 pub(super) use table::{CatalogColumn, ColumnUse, TableDescription, TimeColumn};
 use tailpost_base::config::SourceConfig;
-use tailpost_base::model::position::{ClusterTime, LogCoordinates, Lsn, Position, ServerIdentity};
+use tailpost_base::model::position::{
+    ClusterTime, HighestKeys, Horizon, LogCoordinates, Lsn, Position, ServerIdentity,
+};
 use tailpost_base::status::SourceStatus;
 use tokio::time::timeout;
 
@@ -159,6 +161,15 @@ impl TableConnection {
         match self {
             Self::Postgres(_) => Ok(None),
             Self::Mysql(connection) => Ok(connection.find_obstacle_to_horizons().await?),
+        }
+    }
+
+    /// A horizon for the position at which a refill goes on with the log. Only a binlog needs one, because it can expire
+    /// while the rows are sent. The next refill then need not send them all again.
+    pub(super) async fn wait_for_horizon(&mut self, keys: HighestKeys) -> Result<Option<Horizon>, SourceError> {
+        match self {
+            Self::Postgres(_) => Ok(None),
+            Self::Mysql(connection) => Ok(connection.wait_for_horizon(keys).await?),
         }
     }
 

@@ -9,6 +9,7 @@ use tailpost_base::model::row::{CellValue, ColumnKind, NameCase, Table};
 use tailpost_base::model::time::time_format::TimeFormat;
 
 use super::{SqlDialect, TableError};
+use crate::run_history::integer_key_column;
 
 /// A selected table, with the columns that the log has too.
 #[derive(Debug, Clone)]
@@ -175,6 +176,15 @@ impl TableDescription {
     /// Whether the primary key consists of integers, which usually count the rows as they are written.
     pub(crate) fn has_integer_key(&self) -> bool {
         self.key.iter().all(|at| self.column_kind(*at) == ColumnKind::Integer)
+    }
+
+    /// The first column of the key, if the server counts it up by one for each row.
+    pub(crate) fn counter_key(&self) -> Option<usize> {
+        integer_key_column(&self.table).filter(|at| self.is_counter(*at))
+    }
+
+    pub(crate) fn is_counter(&self, column: usize) -> bool {
+        self.columns[column].usable_as == ColumnUse::Counter { is_in_blocks: false }
     }
 
     pub(crate) fn column_names(&self, columns: &[usize]) -> Vec<String> {

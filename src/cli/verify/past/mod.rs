@@ -190,8 +190,8 @@ async fn select_events_to_verify(
     report_skipped_renamed_outboxes(&checkpoint, times, &mut gaps);
     for table in database::leftovers::list_former_outboxes_not_in_publication(source, &checkpoint).await? {
         gaps.add_failure(format!(
-            "the former outbox `{table}` has left the publication, so its rows were not verified: select it again, or \
-             give it up by one start with --accept-gap"
+            "the former outbox `{table}` has left the publication, so its rows were not verified: select it again. \
+             `tailpost check` names the other ways"
         ));
     }
     if let Some(left_out) = checkpoint

@@ -6,12 +6,14 @@
 //!
 //! A second play, [`tables`], has a backfill and a clean-up, and people work on the outbox tables. It adds the second rule:
 //! each row that tailpost deleted is in the target, or was skipped by the file's filter. In a third play,
-//! [`split_table`], the filter's rows belong to another pipeline.
+//! [`split_table`], the filter's rows belong to another pipeline. The fourth, [`refills`], has `refill: true`, a clean-up and a
+//! backfill's condition together.
 //!
 //! `make test` plays two seeds of each. `make chaos RUN=people SEED=n SEEDS=200` plays 200 seeds from `n` on each database.
 
 mod deeds;
 mod ledger;
+mod refills;
 mod remedies;
 mod split_table;
 mod stage;
@@ -65,6 +67,11 @@ fn after_random_operator_actions_each_deleted_row_was_delivered(db: Db) {
 over_each!(two_filtered_pipelines_delete_only_rows_that_one_of_them_has_delivered: postgres, mariadb, mysql);
 fn two_filtered_pipelines_delete_only_rows_that_one_of_them_has_delivered(db: Db) {
     play_seeds(db, split_table::play);
+}
+
+over_each!(an_unattended_refill_sends_only_events_of_the_gap_and_repeats_in_their_order: postgres, mariadb, mysql);
+fn an_unattended_refill_sends_only_events_of_the_gap_and_repeats_in_their_order(db: Db) {
+    play_seeds(db, refills::play);
 }
 
 fn play_seeds(db: Db, play: fn(&Servers, u64)) {

@@ -87,7 +87,7 @@ pub(super) fn first_flag(line: &str) -> String {
 
 /// The flag with its number, if the line gives one.
 fn flag_named(line: &str, flag: &str) -> String {
-    match remedy::between(line, &format!("give {flag}="), " ") {
+    match remedy::between(line, &format!(" {flag}="), " ") {
         Some(number) => format!("{flag}={number}"),
         None => flag.to_owned(),
     }

@@ -29,6 +29,7 @@ struct ProcessorFields {
     fields: Vec<ReferencedField>,
     /// The fields of the topic rule, of the sinks and of the audit log.
     delivery_fields: Vec<ReferencedField>,
+    ordering_key: Option<String>,
     layout: Option<TableLayout>,
     layout_options: LayoutOptions,
     id: EventIdField,
@@ -67,6 +68,8 @@ pub struct TableFields<'a> {
     pub time_form: TimeFormat,
     /// The column that names an event's aggregate; `None` if that is inside a library's message.
     pub aggregate: Option<&'a str>,
+    /// Rows that differ in this column need no order among each other; `None` if no single column says that.
+    pub ordering_key: Option<&'a str>,
 }
 
 impl OutboxFields {
@@ -83,6 +86,7 @@ impl OutboxFields {
             tables: outbox.tables.clone(),
             fields: referenced::fields_needed_for_record(outbox, &sinks),
             delivery_fields: referenced::fields_needed_for_delivery(outbox, source, &sinks, audit),
+            ordering_key: referenced::field_that_separates_orders(outbox, &sinks),
             layout: outbox.layout,
             layout_options: LayoutOptions {
                 keep_envelope: outbox.keep_envelope,
@@ -157,6 +161,7 @@ impl OutboxFields {
             id: self.event_id_field(table.name_case, &table.schema, &table.name),
             time_column,
             time_form,
+            ordering_key: processor.and_then(|processor| processor.ordering_key.as_deref()),
             aggregate: plain_fields
                 .find(|field| field.setting == "columns.aggregate_id")
                 .map(|field| field.name.as_str()),

@@ -105,6 +105,17 @@ fn is_ordered_by_key(sink: &SinkConfig) -> bool {
     sink.ordering().is_none_or(|ordering| *ordering == OrderingConfig::Key)
 }
 
+/// The field that is the record's key, if all sinks keep their order by that key.
+pub(super) fn field_that_separates_orders(outbox: &OutboxConfig, sinks: &[&SinkConfig]) -> Option<String> {
+    let uses_record_key = |sink: &&SinkConfig| is_ordered_by_key(sink) && sink.key().is_none();
+    match &outbox.key {
+        _ if outbox.layout.is_some() || !sinks.iter().all(uses_record_key) => None,
+        None => Some(outbox.columns.aggregate_id.clone()),
+        Some(KeyRule::Field(field)) => Some(field.name.clone()),
+        Some(KeyRule::Template(_)) => None,
+    }
+}
+
 /// The fields for a record's key, value and headers.
 pub(super) fn fields_needed_for_record(outbox: &OutboxConfig, sinks: &[&SinkConfig]) -> Vec<ReferencedField> {
     use FieldPurpose::{Key, Optional, Required};

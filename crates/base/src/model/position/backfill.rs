@@ -210,6 +210,7 @@ impl BackfillPosition {
             after: row.cursor.clone(),
             rows: row.number,
             scope: self.scope.clone(),
+            refill: self.refill.clone(),
             ..*self
         }
     }

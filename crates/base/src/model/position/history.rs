@@ -38,6 +38,9 @@ pub struct OutboxHistory {
     /// The commit time of the first row from the log.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_us: Option<i64>,
+    /// How far the time column of such a row lay before its commit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lag_us: Option<i64>,
     /// No row was committed or backfilled after this time.
     pub until_us: i64,
     /// The earliest value of the time column.
@@ -108,6 +111,14 @@ impl RetentionWindow {
             }
         });
         Self { since_us, keep_seconds }
+    }
+
+    /// The span after the deleting has ended.
+    pub fn ended_at(self, now_us: i64) -> Self {
+        Self {
+            since_us: self.retention_start_us(now_us),
+            keep_seconds: u32::MAX.into(),
+        }
     }
 
     /// The time from which all events are kept.

@@ -3,14 +3,48 @@
 //! A transaction can write a row long before its commit, so neither a row's time nor its number shows whether the row was
 //! read. The source therefore notes the server's open transactions from time to time, and waits until they have ended.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::LogCoordinates;
 
+/// The highest integer key of each outbox, by the name that the log has for the table.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HighestKeys(BTreeMap<Arc<str>, i64>);
+
+impl HighestKeys {
+    /// A checkpoint must stay small.
+    const MOST: usize = 8;
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The highest key of the tables whose names `matches` accepts. The partitions of one table share a counter.
+    pub fn of(&self, matches: impl Fn(&str) -> bool) -> Option<i64> {
+        let wanted = self.0.iter().filter(|(name, _)| matches(name));
+        wanted.map(|(_, key)| *key).max()
+    }
+
+    /// If there are too many tables, the one with the lowest key goes. Among partitions, that is the oldest.
+    pub fn raise(&mut self, table: &Arc<str>, key: i64) {
+        let highest = self.0.entry(Arc::clone(table)).or_insert(key);
+        *highest = key.max(*highest);
+        if self.0.len() > Self::MOST {
+            let lowest = self.0.values().min().copied();
+            self.0.extract_if(.., |_, key| Some(*key) == lowest).next();
+        }
+    }
+
+    pub fn remove(&mut self, matches: impl Fn(&str) -> bool) {
+        self.0.retain(|name, _| !matches(name));
+    }
+}
+
 /// A moment at which all transactions that had begun are known to end before a place in the log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Horizon {
     pub log_end: LogCoordinates,
     /// The moment by the server's clock, in microseconds since 1970.
@@ -18,6 +52,9 @@ pub struct Horizon {
     /// PostgreSQL's oldest transaction id that was still open at that moment.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub xid: Option<u64>,
+    /// Keys that rows had got before that moment. A counter gave out all lower keys even earlier.
+    #[serde(default, skip_serializing_if = "HighestKeys::is_empty")]
+    pub keys: HighestKeys,
 }
 
 /// The horizons around a position, the oldest first. A position may use only those that it has reached.
@@ -28,6 +65,16 @@ pub struct Horizons {
     /// Whether the log has had a row that was dated before a horizon. The times of rows then prove nothing.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub distrusts_times: bool,
+    /// Whether the log has had a row with a key from before a horizon. The keys of rows then prove nothing.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub distrusts_keys: bool,
+    /// No row that was read has a higher key.
+    #[serde(skip_serializing_if = "HighestKeys::is_empty")]
+    pub keys: HighestKeys,
+    /// The value that the last row had in its time column, in microseconds since 1970. A server that still has this row
+    /// was not restored to an earlier state.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_row_us: Option<i64>,
     /// When the PostgreSQL server was started, in microseconds since 1970. A restore needs another start.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub server_started_us: Option<i64>,
@@ -37,8 +84,15 @@ impl Horizons {
     /// A checkpoint must stay small.
     const MOST: usize = 6;
 
-    pub fn last_reached_at(&self, place: LogCoordinates) -> Option<Horizon> {
-        self.list.iter().rfind(|horizon| horizon.log_end <= place).copied()
+    pub fn last_reached_at(&self, place: LogCoordinates) -> Option<&Horizon> {
+        self.list.iter().rfind(|horizon| horizon.log_end <= place)
+    }
+
+    /// Takes over the facts that outlast a gap.
+    pub fn inherit_from(&mut self, earlier: &Self) {
+        self.distrusts_times |= earlier.distrusts_times;
+        self.distrusts_keys |= earlier.distrusts_keys;
+        self.last_row_us = self.last_row_us.or(earlier.last_row_us);
     }
 
     /// Adds the newest horizon while the reader is at `place`. Two reached horizons stay, because a promotion can move
@@ -54,17 +108,17 @@ impl Horizons {
     pub fn moved_to_other_log(&self, place: LogCoordinates) -> Arc<Self> {
         let reached = self.last_reached_at(place).map(|horizon| Horizon {
             log_end: LogCoordinates::default(),
-            ..horizon
+            ..horizon.clone()
         });
         Arc::new(Self {
             list: Vec::from_iter(reached),
-            ..*self
+            ..self.clone()
         })
     }
 }
 
 /// The rows that a refill may leave out, because they were read before the gap. The default leaves out none.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RowsBeforeGap {
     /// The rows that the server's clock has dated before this time, in microseconds since 1970.
@@ -73,6 +127,9 @@ pub struct RowsBeforeGap {
     /// The rows of PostgreSQL's transactions with a lower id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub xid: Option<u64>,
+    /// The rows with these keys or lower ones, if a counter gives out the keys.
+    #[serde(skip_serializing_if = "HighestKeys::is_empty")]
+    pub keys: HighestKeys,
 }
 
 #[cfg(test)]
@@ -88,6 +145,7 @@ mod tests {
             log_end: at(offset),
             time_us: offset.cast_signed(),
             xid: None,
+            keys: HighestKeys::default(),
         }
     }
 
@@ -96,7 +154,7 @@ mod tests {
         let mut horizons = Horizons::default();
         (1..=100).for_each(|offset| horizons.add(horizon(offset), at(offset.min(50))));
         assert_eq!(horizons.list.len(), Horizons::MOST);
-        let reached = [48, 49, 50, 100].map(|offset| horizons.last_reached_at(at(offset)));
+        let reached = [48, 49, 50, 100].map(|offset| horizons.last_reached_at(at(offset)).cloned());
         assert_eq!(
             reached,
             [None, Some(horizon(49)), Some(horizon(50)), Some(horizon(100))]

@@ -23,7 +23,7 @@ use std::sync::Arc;
 pub use backfill::{BackfillPosition, BackfillScope, BackfilledRow, DatabaseKind, RowIdentity, TableCursor, TiedRows};
 pub use columns::{CheckpointTables, DescribedColumn, KeptTable, TableId};
 pub use history::{FirstRun, OutboxHistory, RetentionWindow};
-pub use horizon::{Horizon, Horizons, RowsBeforeGap};
+pub use horizon::{HighestKeys, Horizon, Horizons, RowsBeforeGap};
 pub use landmark::Landmark;
 pub use mongodb::{
     ClusterTime, MongodbEventPosition, MongodbIdentity, MongodbPosition, OplogLandmark, ParseClusterTimeError,
@@ -171,6 +171,10 @@ impl Position {
             LogPosition::Mysql(position) => position.horizons.as_ref(),
             LogPosition::Mongodb(_) => None,
         }
+    }
+
+    pub fn reached_horizon(&self) -> Option<&Horizon> {
+        self.horizons()?.last_reached_at(self.log_coordinates())
     }
 
     pub fn set_horizons(&mut self, horizons: Arc<Horizons>) {

@@ -67,7 +67,7 @@ pub struct ReaderHistory {
     pub selections: SelectionHistory,
     /// `None` without `replay.keep`.
     pub kept_log: Option<RetentionWindow>,
-    /// The rows that the clean-up has left; `None` without `cleanup`.
+    /// The rows that the clean-up has left; `None` if the pipeline has never had one.
     pub uncleaned: Option<RetentionWindow>,
     pub created_slots: CreatedSlots,
     /// When the pipeline last noticed that somebody else had changed its publication, in microseconds since 1970.
@@ -171,6 +171,12 @@ impl ReaderIdentity {
         self.history
             .replaced
             .get_or_insert(std::mem::replace(&mut self.file.selected, scope));
+    }
+
+    /// Whether the pipeline is known to have had no event since its first start.
+    pub fn has_read_nothing(&self) -> bool {
+        let is_unused = |run: &FirstRun| run.started_us > 0 && run.first_event.is_none() && run.outboxes.is_empty();
+        self.history.first_run.as_ref().is_some_and(is_unused)
     }
 
     pub fn has_operator_accepted_a_gap(&self) -> bool {

@@ -6,6 +6,7 @@
 mod order;
 mod plan;
 pub(super) mod preflight;
+pub(super) mod refill;
 mod replay;
 
 use std::sync::Arc;

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use bson::{Document, doc};
-use tailpost_base::config::MongodbSourceConfig;
+use tailpost_base::config::{MongodbSourceConfig, Pipeline};
 use tailpost_base::model::position::{BackfillScope, TableCursor};
 use tailpost_base::model::row::{NameCase, Table};
 
 use super::order::{DocumentOrder, value_at_path};
 use crate::SourceError;
+use crate::backfill::plan::named_order;
 use crate::backfill::{BackfillPlan, BackfillPurpose};
 use crate::mongodb::{Collection, DocumentDecoder, MongodbError, MongodbServer, parse_extended_json};
 use crate::table_access::TableError;
@@ -32,6 +33,12 @@ impl CollectionToRead {
         self.order
             .find_doubt(server, &self.collection, self.wanted.clone(), aggregate)
             .await
+    }
+}
+
+impl Collection {
+    pub(super) fn named_order<'p>(&self, pipeline: &'p Pipeline) -> &'p [String] {
+        named_order(pipeline, |pattern| pattern.matches(&self.database, &self.name))
     }
 }
 
@@ -84,7 +91,8 @@ impl BackfillPlan {
     ) -> Result<CollectionToRead, SourceError> {
         let table = DocumentDecoder::table_without_fields(&collection.database, &collection.name);
         let (processors, named) = match &self.purpose {
-            BackfillPurpose::Pipeline(pipeline) | BackfillPurpose::Refill(pipeline, _) => {
+            BackfillPurpose::Refill(pipeline, _) => (&pipeline.processors[..], collection.named_order(pipeline)),
+            BackfillPurpose::Pipeline(pipeline) => {
                 let named = pipeline
                     .backfill
                     .as_ref()

@@ -1,10 +1,9 @@
-//! Looks at the documents that the outboxes already have: for `tailpost check`, for a first start, and before a refill.
+//! Looks at the documents that the outboxes already have: for `tailpost check` and for a first start.
 
 use jiff::Timestamp;
-use tailpost_base::config::{MongodbSourceConfig, Pipeline};
+use tailpost_base::config::MongodbSourceConfig;
 use tailpost_base::model::event::{Operation, SelectedAs};
-use tailpost_base::model::position::{BackfillScope, RowsBeforeGap, TableCursor};
-use tailpost_base::model::report::diagnosis::Diagnosis;
+use tailpost_base::model::position::{BackfillScope, TableCursor};
 use tailpost_base::model::report::finding::Finding;
 use tailpost_base::model::row::NameCase;
 
@@ -12,9 +11,8 @@ use super::document_to_event;
 use crate::SourceError;
 use crate::backfill::preflight::{BACKFILL, EXISTING, describe_unsent_rows};
 use crate::backfill::sample::{RowChoice, SAMPLED_ROWS, SampledRows, TableSample, UnreadRows};
-use crate::backfill::{BackfillPlan, BackfillPurpose, ExistingRowsDecision};
+use crate::backfill::{BackfillPlan, ExistingRowsDecision};
 use crate::mongodb::{Collection, DocumentDecoder, MongodbServer};
-use crate::table_access::TableError;
 
 /// Says what the next start does with the documents of each new outbox.
 pub(in crate::backfill) async fn check_existing_documents(
@@ -60,62 +58,6 @@ pub(in crate::backfill) async fn check_existing_documents(
         );
     }
     Ok(())
-}
-
-/// The facts about a refill of all documents. No field of a document proves that it was read.
-pub(in crate::backfill) struct DocumentRefill {
-    /// The reasons why only an operator may decide on this refill.
-    pub(in crate::backfill) objections: Vec<String>,
-    /// One sentence for each collection.
-    pub(in crate::backfill) counts: Vec<String>,
-}
-
-/// # Errors
-/// No refill is possible, or the server cannot be asked.
-pub(in crate::backfill) async fn survey_refill(
-    pipeline: &Pipeline,
-    config: &MongodbSourceConfig,
-) -> Result<DocumentRefill, SourceError> {
-    let server = MongodbServer::connect(&config.dsn).await?;
-    let plan = BackfillPlan {
-        source: pipeline.source.clone(),
-        purpose: BackfillPurpose::Refill(Box::new(pipeline.clone()), RowsBeforeGap::default()),
-    };
-    let (mut objections, mut counts, mut total) = (Vec::new(), Vec::new(), 0);
-    for planned in plan.plan_collections(&server, config, None, None).await? {
-        let (name, order) = (planned.collection.full_name(), planned.order.paths.join(", "));
-        let count = server.count(&planned.collection, Vec::new(), None).await?;
-        total += count;
-        counts.push(format!(
-            "would send all {count} documents of `{name}`, in the order of {order}"
-        ));
-        if planned.collection.is_capped || server.has_ttl_index(&planned.collection).await? {
-            objections.push(format!(
-                "the TTL index or the cap of `{name}` can delete undelivered documents"
-            ));
-        }
-        if config
-            .outbox_fields
-            .fields_for_table(&planned.table)
-            .id
-            .is_some_and(|id| id.name().is_none())
-        {
-            objections.push(format!(
-                "the events of `{name}` have no id of their own, so repeats get new ids"
-            ));
-        }
-        objections.extend(
-            planned
-                .find_doubt(&server, config)
-                .await?
-                .map(|doubt| Diagnosis::from_message(doubt).cause),
-        );
-    }
-    if total == 0 {
-        let events = "the events, because no outbox has a document".to_owned();
-        return Err(TableError::NoRows { events }.into());
-    }
-    Ok(DocumentRefill { objections, counts })
 }
 
 pub(in crate::backfill) async fn sample_collection(

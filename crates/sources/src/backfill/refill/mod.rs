@@ -1,24 +1,31 @@
 //! Fills a gap in the log from the outbox's rows.
 //!
-//! A connection first halts at the gap as without a refill. If a refill is decided, a second connection continues with the
-//! log that the server still has, and a backfill first sends the rows that may be missing.
+//! A connection first halts at the gap as without a refill. If a refill is decided, a second connection goes on with the
+//! log, and a backfill first sends the rows that may be missing.
 //!
 //! Nothing is saved before that second connection. If the process dies after it has made a new slot, that slot is ahead of
 //! the checkpoint, which is a gap again.
 
+pub(super) mod bounds;
+pub(super) mod doubts;
 pub(super) mod preflight;
 pub(super) mod rows;
-mod survey;
+pub(super) mod survey;
+mod tables;
 
-use survey::RefillVerdict;
+use survey::{PipelinePast, RefillSurvey};
 use tailpost_base::config::Pipeline;
-use tailpost_base::model::position::{Position, RecoveryFlag, RowsBeforeGap};
+use tailpost_base::model::position::{HighestKeys, Horizon, Position, RecoveryFlag, RowsBeforeGap};
 use tailpost_base::model::report::diagnosis::Diagnosis;
 use tailpost_base::model::report::error_text::error_chain;
 
+use crate::ownership::{ways_out, without_recovery_flags};
 use crate::{
     MongodbError, MysqlError, OwnershipError, PipelineIdentity, PostgresError, RecoveryAction, SourceError, TableError,
 };
+
+/// A halt names no more doubts than this.
+const MOST_NAMED_DOUBTS: usize = 5;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum GapKind {
@@ -66,8 +73,35 @@ impl GapKind {
 
 /// What follows when a connection has ended with an error.
 pub(crate) enum GapResponse {
-    Refill(RowsBeforeGap),
+    Refill(Box<DecidedRefill>),
     Fail(SourceError),
+}
+
+/// A refill that the next connection begins.
+#[derive(Debug)]
+pub(crate) struct DecidedRefill {
+    pub(super) before: RowsBeforeGap,
+    /// The horizon and the keys with which the log goes on.
+    pub(super) next: (Option<Horizon>, HighestKeys),
+    /// See [`RecoveryOverride::Refill`](crate::RecoveryOverride::Refill).
+    pub(crate) reads_rest_of_log: bool,
+    /// The checkpoint, if the decision holds only as long as no key has two rows.
+    checkpoint_for_second_look: Option<Position>,
+}
+
+impl DecidedRefill {
+    /// The application has gone on writing between the decision and the log's new position.
+    pub(super) async fn confirm_after_stream_start(&self, pipeline: &Pipeline) -> Result<(), SourceError> {
+        let past = PipelinePast {
+            pipeline,
+            saved: self.checkpoint_for_second_look.as_ref(),
+            gap_kind: Some(GapKind::LostLog),
+        };
+        if past.saved.is_some() && !past.survey_gap().await?.doubts(past).is_empty() {
+            return Err(TableError::RefillOutdated.into());
+        }
+        Ok(())
+    }
 }
 
 /// Decides whether a refill follows `error`. `has_flag` says whether this start was given `--refill`.
@@ -77,69 +111,83 @@ pub(crate) async fn respond_to_halt(
     checkpoint: Option<&Position>,
     has_flag: bool,
 ) -> GapResponse {
-    let (Some(kind), Some(pipeline)) = (GapKind::from_error(&error), identity.pipeline()) else {
-        return GapResponse::Fail(identity.explain_ways_out(error, false));
+    let (gap_kind @ Some(_), Some(pipeline)) = (GapKind::from_error(&error), identity.pipeline()) else {
+        return GapResponse::Fail(identity.explain_ways_out(error));
     };
     // A checkpoint on a server is not claimed if it is from another database server.
     let peeked = match checkpoint {
         None => identity.peek_checkpoint().await,
         Some(_) => None,
     };
-    let surveying = RefillVerdict::find(pipeline, checkpoint.or(peeked.as_ref()), kind, false);
-    let survey = match Box::pin(surveying).await {
+    let past = PipelinePast {
+        pipeline,
+        saved: checkpoint.or(peeked.as_ref()),
+        gap_kind,
+    };
+    let survey = match past.survey_gap().await {
         Ok(survey) => survey,
         Err(passing) if passing.recovery_action() != RecoveryAction::Halt => return GapResponse::Fail(passing),
         Err(obstacle) => {
-            return GapResponse::Fail(explain_obstacle(
-                identity,
-                error,
-                &obstacle,
-                has_flag || pipeline.refill,
-            ));
+            let is_wanted = has_flag || pipeline.refill;
+            return GapResponse::Fail(explain_obstacle(identity, error, &obstacle, is_wanted));
         }
     };
-    let has_flag = has_flag && identity.ignored_flag().is_none();
-    if !has_flag && !is_unattended(pipeline, &survey.objections) {
-        return GapResponse::Fail(offer_refill(identity, error, &survey.objections));
+    let doubts = survey.doubts(past);
+    let has_flag = has_flag && identity.used_flag().is_none();
+    if !(has_flag || pipeline.refill && doubts.is_empty()) {
+        return GapResponse::Fail(offer_refill(identity, error, &survey, &doubts));
     }
     tracing::warn!(
         gap = Diagnosis::from_message(error_chain(&error)).cause,
-        "the log has a gap, so a refill sends the rows that may be missing. Some events will arrive again. tailpost cannot \
-         know whether somebody has deleted or changed rows of the gap"
+        "the log has a gap, so a refill sends {}. Some events will arrive again. tailpost cannot know whether somebody has \
+         deleted or changed rows of the gap",
+        survey.describe_count()
     );
-    for objection in survey.objections {
-        tracing::warn!("the operator has asked for this refill, although {objection}");
+    for doubt in doubts {
+        tracing::warn!("the operator has asked for this refill, although {doubt}");
     }
-    GapResponse::Refill(survey.before)
+    let has_known_order = survey.outboxes.iter().all(|rows| rows.traits.has_known_order);
+    // MongoDB's applications often delete each document in the transaction that inserts it.
+    let reads_rest_of_log = survey.may_have_events_without_rows || has_flag && pipeline.source.as_mongodb().is_some();
+    let (horizon, keys) = survey.next;
+    GapResponse::Refill(Box::new(DecidedRefill {
+        before: survey.before,
+        next: (horizon.filter(|_| !reads_rest_of_log), keys),
+        reads_rest_of_log,
+        checkpoint_for_second_look: past.saved.filter(|_| !has_flag && !has_known_order).cloned(),
+    }))
 }
 
-fn is_unattended(pipeline: &Pipeline, objections: &[String]) -> bool {
-    pipeline.refill && objections.is_empty()
-}
-
-/// Makes the refill the first remedy of the halt.
-fn offer_refill(identity: &PipelineIdentity, error: SourceError, objections: &[String]) -> SourceError {
-    let flag = match identity.ignored_flag() {
-        Some((flag @ RecoveryFlag::Refill, number)) => format!("{flag}={number}"),
-        _ => RecoveryFlag::Refill.to_string(),
-    };
-    rewrite_halt(identity, error, true, |Diagnosis { mut cause, remedy }| {
-        if !objections.is_empty() {
-            cause += &format!(
-                ". Only an operator may begin a refill, because {}",
-                objections.join(", and ")
-            );
+/// Makes the refill the first remedy of the halt. A flag that gives the events up is named only for an outbox without them.
+fn offer_refill(
+    identity: &PipelineIdentity,
+    error: SourceError,
+    survey: &RefillSurvey,
+    doubts: &[String],
+) -> SourceError {
+    let halt = without_recovery_flags(Diagnosis::from_message(error_chain(&error)));
+    let mut cause = format!("{}. A refill would send {}", halt.cause, survey.describe_count());
+    if !doubts.is_empty() {
+        let named = &doubts[..doubts.len().min(MOST_NAMED_DOUBTS)];
+        cause += &format!(". Only an operator may begin it, because {}", named.join(", and "));
+        if let more @ 1.. = doubts.len() - named.len() {
+            cause += &format!(", and for {more} more reasons");
         }
-        let remedy = format!(
-            "if this is the right server and its outbox keeps the rows, start once with {flag} to send those that may be \
-             missing. Other ways: {}",
-            remedy.unwrap_or_default()
-        );
-        Diagnosis {
-            cause,
-            remedy: Some(remedy),
-        }
-    })
+    }
+    let mut remedy = format!(
+        "if this is the right server and its outbox keeps the rows, start once with {} to send them",
+        identity.flag_for_next_start(RecoveryFlag::Refill)
+    );
+    remedy.extend(halt.remedy.map(|rest| format!(". Other ways: {rest}")));
+    if let Some(flag) = ways_out(&error).first() {
+        let flag = identity.flag_for_next_start(*flag);
+        remedy += &format!(". Only if no row has the missing events, start once with {flag} to go on without them");
+    }
+    let remedy = Some(remedy);
+    SourceError::Explained {
+        text: Diagnosis { cause, remedy }.to_string(),
+        may_be_overtaken: error.may_be_caused_by_other_instance(),
+    }
 }
 
 /// Says why no refill is possible, unless nobody has asked for one and nothing could make it possible.
@@ -150,32 +198,21 @@ fn explain_obstacle(
     is_wanted: bool,
 ) -> SourceError {
     if !is_wanted && matches!(obstacle, SourceError::Table(TableError::NoRows { .. })) {
-        return identity.explain_ways_out(error, false);
+        return identity.explain_ways_out(error);
     }
-    let obstacle = Diagnosis::from_message(error_chain(obstacle));
-    rewrite_halt(identity, error, false, |halt| {
-        let remedy = match obstacle.remedy {
-            Some(first) => Some(format!(
-                "for a refill, {first}. Other ways: {}",
-                halt.remedy.unwrap_or_default()
-            )),
-            None => halt.remedy,
-        };
-        let cause = format!("{}. No refill is possible: {}", halt.cause, obstacle.cause);
-        Diagnosis { cause, remedy }
-    })
-}
-
-fn rewrite_halt(
-    identity: &PipelineIdentity,
-    error: SourceError,
-    offers_refill: bool,
-    rewrite: impl FnOnce(Diagnosis) -> Diagnosis,
-) -> SourceError {
+    let obstacle = without_recovery_flags(Diagnosis::from_message(error_chain(obstacle)));
     let may_be_overtaken = error.may_be_caused_by_other_instance();
-    let halt = error_chain(&identity.explain_ways_out(error, offers_refill));
+    let halt = Diagnosis::from_message(error_chain(&identity.explain_ways_out(error)));
+    let remedy = match obstacle.remedy {
+        Some(first) => Some(format!(
+            "for a refill, {first}. If that is not possible: {}",
+            halt.remedy.unwrap_or_default()
+        )),
+        None => halt.remedy,
+    };
+    let cause = format!("{}. No refill is possible: {}", halt.cause, obstacle.cause);
     SourceError::Explained {
-        text: rewrite(Diagnosis::from_message(halt)).to_string(),
+        text: Diagnosis { cause, remedy }.to_string(),
         may_be_overtaken,
     }
 }

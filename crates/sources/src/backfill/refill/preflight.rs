@@ -1,17 +1,18 @@
 //! The lines of `tailpost check` about a refill.
 
-use tailpost_base::config::{Pipeline, SourceConfig};
+use tailpost_base::config::Pipeline;
 use tailpost_base::model::position::Position;
 use tailpost_base::model::report::diagnosis::Diagnosis;
 use tailpost_base::model::report::error_text::error_chain;
 use tailpost_base::model::report::finding::Finding;
 
-use super::survey::{RefillSurvey, RefillVerdict};
-use super::{GapKind, explain_obstacle, is_unattended, offer_refill};
-use crate::backfill::preflight::{MOST_COUNTED, row_count_text};
-use crate::{PipelineIdentity, PositionOrMarks, SourceError};
+use super::doubts::{RowsToRefill, doubts_about_pipeline};
+use super::survey::{PipelinePast, RefillOutlook};
+use super::{GapKind, explain_obstacle, offer_refill};
+use crate::ownership::without_recovery_flags;
+use crate::{PipelineIdentity, PositionOrMarks, RecoveryAction, SourceError};
 
-pub(super) const REFILL: &str = "refill";
+const REFILL: &str = "refill";
 
 /// The findings for an error with which a start would halt, unless it refills.
 pub(crate) async fn check_halt(
@@ -21,117 +22,122 @@ pub(crate) async fn check_halt(
     beginning: Option<&PositionOrMarks>,
 ) -> Vec<Finding> {
     let failure = |error: SourceError| Finding::bad(subject, error_chain(&error));
-    let (Some(kind), Some(pipeline), Some(beginning)) = (GapKind::from_error(&error), identity.pipeline(), beginning)
+    let (gap_kind @ Some(_), Some(pipeline), Some(beginning)) =
+        (GapKind::from_error(&error), identity.pipeline(), beginning)
     else {
         return vec![failure(error)];
     };
-    let counting = RefillVerdict::find(pipeline, beginning.from.as_ref(), kind, true);
-    let (objections, mut findings) = match Box::pin(counting).await {
-        Ok(verdict) => (verdict.objections, verdict.counts),
+    let past = PipelinePast {
+        pipeline,
+        saved: beginning.from.as_ref(),
+        gap_kind,
+    };
+    let survey = match past.survey_gap().await {
+        Ok(survey) => survey,
         Err(obstacle) => return vec![failure(explain_obstacle(identity, error, &obstacle, pipeline.refill))],
     };
-    let halt = if is_unattended(pipeline, &objections) {
+    let doubts = survey.doubts(past);
+    let halt = if pipeline.refill && doubts.is_empty() {
         let gap = Diagnosis::from_message(error_chain(&error)).cause;
         Finding::warning(subject, format!("{gap}. The next start refills this gap by itself"))
     } else {
-        failure(offer_refill(identity, error, &objections))
+        failure(offer_refill(identity, error, &survey, &doubts))
     };
-    findings.insert(0, halt);
-    findings
+    Vec::from_iter([halt].into_iter().chain(survey.outboxes.iter().map(describe_rows)))
 }
 
-pub(super) async fn count_rows(survey: &mut RefillSurvey) -> Result<Vec<Finding>, SourceError> {
-    let mut findings = Vec::new();
-    for planned in &survey.tables {
-        let table = &planned.table;
-        let rows = survey
-            .connection
-            .count_rows_up_to(table, &planned.wanted, MOST_COUNTED)
-            .await?;
-        let order = planned.order.names.join(", ");
-        let text = format!(
-            "would send {} of `{}`, in the order of {order}",
-            row_count_text(rows),
-            table.name
-        );
-        findings.push(if planned.knows_read_rows || rows == 0 {
-            Finding::good(REFILL, text)
-        } else {
-            Finding::warning(
-                REFILL,
-                format!("{text}. These are all its rows, because nothing shows which were read"),
-            )
-        });
+fn describe_rows(rows: &RowsToRefill) -> Finding {
+    let text = format!("would send {}, in the order of {}", rows.describe_count(), rows.order);
+    if rows.are_all && rows.count > 0 {
+        Finding::warning(REFILL, format!("{text}. Nothing shows which of them were read"))
+    } else {
+        Finding::good(REFILL, text)
     }
-    Ok(findings)
 }
 
-/// Says how a pipeline with `refill` would meet a later gap. `earlier` has the findings about the database.
-pub async fn check_refill(pipeline: &Pipeline, checkpoint: Option<&Position>, earlier: &[Finding]) -> Vec<Finding> {
-    // The file's own warning covers events without rows.
-    let is_told =
-        pipeline.source.events_without_rows().is_some() || earlier.iter().any(|found| found.subject == REFILL);
-    if !pipeline.refill || is_told {
+/// Says for each outbox what a later gap will bring. `earlier` has the findings about the database.
+pub async fn check_refill(pipeline: &Pipeline, saved: Option<&Position>, earlier: &[Finding]) -> Vec<Finding> {
+    if earlier.iter().any(|found| found.subject == REFILL) {
         return Vec::new();
     }
-    let warnings = match Box::pin(predict_refill(pipeline, checkpoint)).await {
-        Ok(warnings) if warnings.is_empty() => {
-            return vec![Finding::good(REFILL, "lost log is refilled from the rows")];
-        }
-        Ok(warnings) => warnings,
-        Err(obstacle) => vec![format!("a gap would halt the pipeline: {}", error_chain(&obstacle))],
+    let past = PipelinePast {
+        pipeline,
+        saved,
+        gap_kind: None,
     };
-    warnings
+    // A team that has not asked for a refill gets no warning. The file's own warning covers events without rows.
+    let is_expected = pipeline.refill && pipeline.source.events_without_rows().is_none();
+    let doubtful = |text: Diagnosis| {
+        let level = if is_expected { Finding::warning } else { Finding::good };
+        level(REFILL, text.to_string())
+    };
+    let outlook = match past.look_ahead().await {
+        Ok(outlook) => outlook,
+        Err(SourceError::Table(obstacle)) if obstacle.recovery_action() == RecoveryAction::Halt => {
+            let text = Diagnosis::from_message(format!("a gap cannot be filled: {}", error_chain(&obstacle)));
+            return vec![doubtful(without_recovery_flags(text))];
+        }
+        Err(error) if is_expected => {
+            let text = format!("cannot tell what a gap will bring: {}", error_chain(&error));
+            return vec![Finding::warning(REFILL, text)];
+        }
+        Err(_) => return Vec::new(),
+    };
+    let lines = group_outboxes_by_doubts(past, &outlook)
         .into_iter()
-        .map(|text| Finding::warning(REFILL, text))
-        .collect()
+        .map(|(outboxes, doubts)| {
+            if doubts.is_empty() {
+                return Finding::good(REFILL, format!("a gap in {outboxes} heals by itself"));
+            }
+            let causes = Vec::from_iter(doubts.iter().map(|doubt| doubt.cause.as_str())).join(", and ");
+            let remedies = Vec::from_iter(doubts.iter().filter_map(|doubt| doubt.remedy.as_deref())).join("; ");
+            doubtful(Diagnosis {
+                cause: format!("a gap in {outboxes} may wait for --refill, because {causes}"),
+                remedy: (!remedies.is_empty()).then_some(remedies),
+            })
+        });
+    lines.collect()
 }
 
-async fn predict_refill(pipeline: &Pipeline, checkpoint: Option<&Position>) -> Result<Vec<String>, SourceError> {
-    let explain = |objections: &[String]| {
-        Vec::from_iter(
-            objections
-                .iter()
-                .map(|text| format!("only an operator may begin a refill, because {text}")),
-        )
-    };
-    if pipeline.source.as_mongodb().is_some() {
-        return Ok(explain(
-            &RefillVerdict::find(pipeline, checkpoint, GapKind::LostLog, false)
-                .await?
-                .objections,
-        ));
-    }
-    let mut survey = RefillSurvey::take(pipeline, checkpoint, None).await?;
-    let mut warnings = explain(&survey.objections);
-    if let Some(reason) = survey.connection.find_obstacle_to_horizons().await? {
-        warnings.push(format!("a refill would send all rows, because {reason}"));
-    }
-    for planned in survey.tables.iter().filter(|planned| planned.order.telling.is_some()) {
-        warnings.push(format!(
-            "`{}` has no counter, so a refill can halt for an operator if two events of one key have the same time. Remedy: \
-             add a column that the server counts up",
-            planned.table.name
-        ));
-    }
-    // PostgreSQL's rows have transaction ids, so they need no times.
-    if !matches!(pipeline.source, SourceConfig::Postgres(_)) {
-        if checkpoint
-            .and_then(Position::horizons)
-            .is_some_and(|horizons| horizons.distrusts_times)
-        {
-            warnings
-                .push("a refill would send all rows, because the log has had rows with times in the past. An application can \
-                 write those, and so does a server west of UTC in a column without a zone".to_owned());
-        }
-        for planned in survey.tables.iter().filter(|planned| !planned.knows_read_rows) {
-            warnings.push(format!(
-                "a refill would send all rows of `{}`, because the server does not fill its time column. Remedy: give \
-                 that table the column created_at TIMESTAMP(6) DEFAULT CURRENT_TIMESTAMP(6)",
-                planned.table.name
-            ));
+/// Outboxes with equal doubts share a line, such as "`a.outbox` and 99 more".
+fn group_outboxes_by_doubts(past: PipelinePast<'_>, outlook: &RefillOutlook) -> Vec<(String, Vec<Diagnosis>)> {
+    const MOST_NAMED: usize = 5;
+    let pipeline = past.pipeline;
+    let of_file = [
+        (!pipeline.refill).then(|| {
+            "the file does not allow a refill without an operator. Remedy: if nothing deletes undelivered rows, set `refill: \
+             true` in `spec`"
+                .to_owned()
+        }),
+        doubts_about_pipeline(pipeline),
+        past.owes_limited_backfill().then(|| {
+            "the backfill, which leaves some rows out, has not ended yet. Remedy: run `tailpost check` again after it".to_owned()
+        }),
+    ];
+    let mut common = Vec::from_iter(of_file.into_iter().flatten().map(Diagnosis::from_message));
+    common.extend(outlook.doubts.iter().cloned());
+    let cleanup_age = pipeline.cleanup.as_ref().map(|cleanup| cleanup.after);
+    let mut groups: Vec<(Vec<String>, Vec<Diagnosis>)> = Vec::new();
+    for outbox in &outlook.outboxes {
+        let name = format!("`{}`", outbox.traits.name);
+        let doubts = [outbox.all_doubts(cleanup_age), common.clone()].concat();
+        match groups.iter_mut().find(|(_, others)| *others == doubts) {
+            Some((names, _)) => names.push(name),
+            None => groups.push((vec![name], doubts)),
         }
     }
-    survey.connection.close().await;
-    Ok(warnings)
+    let has_several = groups.len() > 1;
+    let lines = groups.into_iter().map(|(mut names, mut doubts)| {
+        if has_several && doubts.is_empty() {
+            doubts.push(Diagnosis::from_message("another outbox can halt the pipeline"));
+        }
+        let more = names.split_off(names.len().min(MOST_NAMED)).len();
+        let more = if more > 0 {
+            format!(" and {more} more")
+        } else {
+            String::new()
+        };
+        (names.join(", ") + &more, doubts)
+    });
+    lines.collect()
 }

@@ -1,53 +1,101 @@
 //! Chooses the rows of a refill: the first row that may be missing, and every row after it.
 //!
-//! The later rows come again even if they were delivered. So no event overtakes a missing one, and each key ends with its
-//! newest event.
+//! The later rows come again even if they were delivered. So no event overtakes a missing one.
 
 use jiff::{SignedDuration, Timestamp};
 use tailpost_base::model::position::RowsBeforeGap;
 use tailpost_base::model::row::CellValue;
 
+use super::bounds::RowBound;
 use crate::SourceError;
 use crate::backfill::plan::TableToBackfill;
-use crate::table_access::{ColumnUse, TableConnection, TableDescription, TimeColumn, join_with_and};
+use crate::table_access::{ColumnUse, TableConnection, TableDescription, TimeColumn, TimeRange, join_with_and};
 
-/// No zone is further behind UTC.
-const WESTMOST: SignedDuration = SignedDuration::from_hours(14);
+/// No zone is further from UTC.
+const FURTHEST_ZONE: SignedDuration = SignedDuration::from_hours(14);
+/// The application's clock may be this far ahead of ours.
+const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(10);
 
 /// The SQL condition for the rows that may be missing; `None` if any row may be missing.
 pub(in crate::backfill) async fn doubtful_rows_condition(
     connection: &mut TableConnection,
     table: &TableDescription,
     time: Option<&TimeColumn>,
-    before: RowsBeforeGap,
+    before: &RowsBeforeGap,
 ) -> Result<Option<String>, SourceError> {
     if let Some(xid) = before.xid {
         // A row has only the lower 32 bits of its transaction id.
         return Ok(Some(format!("age(xmin) BETWEEN 0 AND age('{}'::xid)", xid as u32)));
     }
+    let by_key = higher_keys_condition(table, before.keys.of(|name| table.matches_name_in_log(name)));
     let since = before
         .time_us
         .and_then(|micros| Timestamp::from_microsecond(micros).ok());
-    let (Some(since), Some(time)) = (since, time) else {
-        return Ok(None);
+    let Some((since, time)) = since.zip(time) else {
+        return Ok(by_key);
     };
     let column = &table.columns[time.at];
     let since = match column.usable_as {
         ColumnUse::Time => since,
-        ColumnUse::LocalTime => since.saturating_sub(WESTMOST).unwrap_or(Timestamp::UNIX_EPOCH),
-        _ => return Ok(None),
+        ColumnUse::LocalTime if by_key.is_none() => since.saturating_sub(FURTHEST_ZONE).unwrap_or_default(),
+        _ => return Ok(by_key),
     };
+    if !is_dated_by_server(connection, table, time).await? {
+        return Ok(by_key);
+    }
+    // The application can set the key or the time itself, so a row is in doubt unless both show that it was read.
+    Ok(Some(format!(
+        "{0} >= TIMESTAMP '{1}' OR {0} IS NULL OR {2}",
+        column.quoted,
+        since.strftime("%Y-%m-%d %H:%M:%S"),
+        by_key.as_deref().unwrap_or("FALSE")
+    )))
+}
+
+/// `None` unless a counter gives the table's keys.
+fn higher_keys_condition(table: &TableDescription, key: Option<i64>) -> Option<String> {
+    Some(format!("{} > {}", table.columns[table.counter_key()?].quoted, key?))
+}
+
+/// The SQL condition for the rows that may lie before the bound.
+pub(super) fn before_bound_condition(
+    table: &TableDescription,
+    time: Option<&TimeColumn>,
+    bound: Option<RowBound>,
+) -> String {
+    let Some(bound) = bound else {
+        return "FALSE".to_owned();
+    };
+    let by_time = time.and_then(|time| {
+        let zone = if table.lacks_time_zone(time) {
+            FURTHEST_ZONE
+        } else {
+            SignedDuration::ZERO
+        };
+        let since = Timestamp::from_microsecond(bound.time_us?).ok()?;
+        let range = TimeRange {
+            since: Some(since.checked_add(zone).ok()?),
+            until: Timestamp::now() + zone + CLOCK_SKEW,
+        };
+        Some(table.time_condition(time, range))
+    });
+    let [by_time, by_key] =
+        [by_time, higher_keys_condition(table, bound.key)].map(|condition| condition.unwrap_or("FALSE".to_owned()));
+    format!("({by_time} OR {by_key}) IS NOT TRUE")
+}
+
+pub(super) async fn is_dated_by_server(
+    connection: &mut TableConnection,
+    table: &TableDescription,
+    time: &TimeColumn,
+) -> Result<bool, SourceError> {
     let mut default = None;
     connection
         .for_each_row(&table.column_default_sql(time.at), &mut |mut cells| {
             default = cells.pop().flatten();
         })
         .await?;
-    let is_dated_by_server = default.is_some_and(|default| is_present_time(&String::from_utf8_lossy(&default)));
-    Ok(is_dated_by_server.then(|| {
-        let since = since.strftime("%Y-%m-%d %H:%M:%S");
-        format!("{0} >= TIMESTAMP '{since}' OR {0} IS NULL", column.quoted)
-    }))
+    Ok(default.is_some_and(|default| is_present_time(&String::from_utf8_lossy(&default))))
 }
 
 /// Whether a column's default is a time within the transaction that inserts the row.

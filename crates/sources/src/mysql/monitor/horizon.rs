@@ -13,9 +13,11 @@ use crate::mysql::error::MysqlError;
 const ACTION: &str = "list the open transactions";
 const PRIVILEGE_MISSING: u16 = 1227;
 
-/// A row gets the time at which its statement began. That statement may still wait, and have no transaction yet.
+/// A row gets the time at which its statement began. That statement may still wait, and have no transaction yet. The
+/// thread of a scheduled event has the command `Connect`, so every thread with a statement counts.
 const BEFORE_OLDEST_STATEMENT: &str = "SELECT UNIX_TIMESTAMP() - CAST(COALESCE(MAX(TIME), 0) AS SIGNED) - 1 FROM \
-                                       information_schema.PROCESSLIST WHERE COMMAND IN ('Query', 'Execute', 'Bulk_execute')";
+                                       information_schema.PROCESSLIST WHERE INFO IS NOT NULL \
+                                       OR COMMAND IN ('Query', 'Execute', 'Bulk_execute')";
 
 pub(in crate::mysql) enum TransactionList {
     Current(OpenTransactions),
@@ -35,8 +37,8 @@ pub(in crate::mysql) async fn query_open_transactions(client: &mut MysqlClient) 
     match listed {
         Err(MysqlError::Client(MysqlClientError::Server { source, .. })) => Ok(match source.code {
             PRIVILEGE_MISSING => TransactionList::Useless(
-                "tailpost cannot see the open transactions. Remedy: run GRANT PROCESS ON *.* to the DSN's user, and restart \
-                 tailpost",
+                "tailpost cannot see the open transactions. Remedy: run GRANT PROCESS ON *.* to the DSN's user (this shows it \
+                 the statements of all sessions), and restart tailpost",
             ),
             _ => TransactionList::Unknown,
         }),

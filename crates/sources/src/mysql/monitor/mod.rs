@@ -7,6 +7,8 @@ pub(super) mod horizon;
 pub(super) mod lock;
 pub(super) mod outbox_size;
 
+use std::time::Duration;
+
 use horizon::TransactionList;
 use lock::{HeldLock, LockVerifiedAt};
 use tailpost_base::model::batch::LogBatch;
@@ -16,7 +18,7 @@ use tailpost_base::status::{RetainedLog, SourceStatus};
 use tailpost_io::clients::mysql::MysqlClientError;
 use tailpost_io::clients::mysql::client::MysqlClient;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::assemble::GtidSwitch;
@@ -133,10 +135,18 @@ impl MysqlMonitor {
 
     /// `None` if no report is wanted, or if the server gives none.
     async fn query_wanted_report(&mut self) -> Result<Option<OpenTransactions>, MysqlError> {
-        if self.horizons.as_ref().is_some_and(HorizonWatch::wants_report) {
+        const ATTEMPTS: u32 = 3;
+        for attempt in 1..=ATTEMPTS {
+            if !self.horizons.as_ref().is_some_and(HorizonWatch::wants_report) {
+                break;
+            }
             match horizon::query_open_transactions(&mut self.held.client).await? {
                 TransactionList::Current(open) => return Ok(Some(open)),
                 TransactionList::Useless(_) => self.horizons = None,
+                // Another pipeline with the same pace would otherwise read the list just before us every time.
+                TransactionList::Unknown if attempt < ATTEMPTS => {
+                    sleep(Duration::from_millis(rand::random_range(120..800))).await;
+                }
                 TransactionList::Unknown => {}
             }
         }

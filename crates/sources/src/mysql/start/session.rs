@@ -124,7 +124,7 @@ pub(crate) async fn open_binlog_stream(
         }),
         _ => None,
     };
-    let mismatch = match from.filter(|_| !fresh) {
+    let mismatch = match from.filter(|_| !fresh && !options.recovery.refills_up_to_end_of_log()) {
         Some(saved) => {
             held.keep_alive_during(binlog_mismatch::find_binlog_mismatch(&endpoint, &facts, saved))
                 .await??

@@ -13,7 +13,10 @@ use tailpost_base::config;
 use tailpost_base::config::NamePattern;
 use tailpost_base::model::event::SelectedAs;
 use tailpost_base::model::position::gtid::MariadbGtids;
-use tailpost_base::model::position::{BinlogCoordinates, DatabaseKind, DescribedColumn, MysqlBase, Position};
+use tailpost_base::model::position::{
+    BinlogCoordinates, DatabaseKind, DescribedColumn, HighestKeys, Horizon, Horizons, LogCoordinates, MysqlBase,
+    Position,
+};
 use tailpost_base::model::row::{Column, ColumnKind, Table};
 use tailpost_io::clients::mysql::MysqlClientError;
 use tailpost_io::clients::mysql::client::MysqlClient;
@@ -29,6 +32,7 @@ use super::history::schema::{SchemaConnection, TablePresence, quoted_table_name}
 use super::monitor::coverage::{self, ListedTable};
 use super::monitor::horizon::{self, TransactionList};
 use crate::SourceError;
+use crate::horizons::HorizonWatch;
 use crate::mysql::connection::role::{ReplicationRole, query_replication_role};
 use crate::select::ChangeSelector;
 use crate::table_access::{CatalogColumn, ColumnUse, LogEnd, QueryRow, SqlDialect, TableDescription, TableError};
@@ -142,6 +146,30 @@ impl MysqlTableConnection {
             TransactionList::Useless(reason) => Some(reason),
             TransactionList::Current(_) | TransactionList::Unknown => None,
         })
+    }
+
+    /// Finds a horizon that every later end of the binlog has reached. `None` if a transaction stays open for long, or if
+    /// the server does not list them. The `keys` must exist already.
+    pub(crate) async fn wait_for_horizon(&mut self, keys: HighestKeys) -> Result<Option<Horizon>, MysqlError> {
+        // InnoDB renews its list only after a tenth of a second without a reader.
+        const PAUSE: Duration = Duration::from_millis(200);
+        const LOOKS: usize = 15;
+        let watch = HorizonWatch::new(Arc::new(Horizons {
+            keys,
+            ..Horizons::default()
+        }));
+        for _ in 0..LOOKS {
+            sleep(PAUSE).await;
+            match horizon::query_open_transactions(&mut self.client).await? {
+                TransactionList::Current(open) => watch.report(open, LogCoordinates::default()),
+                TransactionList::Unknown => {}
+                TransactionList::Useless(_) => break,
+            }
+            if let Some(horizon) = watch.take_horizon() {
+                return Ok(Some(horizon));
+            }
+        }
+        Ok(None)
     }
 
     async fn describe_table(

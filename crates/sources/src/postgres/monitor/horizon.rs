@@ -36,7 +36,7 @@ pub(in crate::postgres) async fn report_open_transactions(
         return Ok(());
     };
     let rows = match control.query_rows(ACTION, OPEN, &[]).await {
-        // An administrator may have closed these views. A refill then sends all rows.
+        // An administrator may have closed these views. A refill then cannot tell which rows were read.
         Err(error) if error.as_server_error().is_some_and(|answer| answer.code == "42501") => return Ok(()),
         rows => rows?,
     };
@@ -65,6 +65,8 @@ pub(in crate::postgres) async fn note_server_in_position(
 ) -> Result<(), PostgresError> {
     let horizons = Arc::make_mut(position.horizons.get_or_insert_default());
     horizons.server_started_us = Some(query_server_start_us(control).await?);
-    horizons.distrusts_times |= first_cell::<bool>(&control.query_rows(ACTION, HAS_FOREIGN_ROWS, &[]).await?, ACTION)?;
+    let has_foreign_rows: bool = first_cell(&control.query_rows(ACTION, HAS_FOREIGN_ROWS, &[]).await?, ACTION)?;
+    horizons.distrusts_times |= has_foreign_rows;
+    horizons.distrusts_keys |= has_foreign_rows;
     Ok(())
 }

@@ -3,14 +3,15 @@
 //! Without the slot, the log cannot be compared. A restored copy has the same system identifier and timeline, and gives
 //! old transaction ids to new rows.
 
-use tailpost_base::model::position::{Landmark, Lsn, PostgresPosition};
+use jiff::{SignedDuration, Timestamp};
+use tailpost_base::model::position::{Landmark, Lsn, PostgresPosition, ReaderIdentity};
 
 use super::PostgresTableConnection;
 use crate::postgres::connection::control::first_cell;
 use crate::postgres::error::PostgresError;
 use crate::postgres::monitor::horizon::query_server_start_us;
 use crate::postgres::start::timeline::convert_to_server_timeline;
-use crate::table_access::TableDescription;
+use crate::table_access::{TableDescription, TimeColumn, TimeRange};
 
 /// How much of the pipeline's history a server provably has.
 #[derive(Debug, Clone, Copy)]
@@ -23,10 +24,12 @@ pub(crate) struct SharedLog {
 enum HistoryProof {
     /// The server has run without a break.
     SameStart,
-    /// The server has a row of this transaction. A restore may have taken back all later ones.
+    /// The server has the last row that was read, and this transaction. A restore may have taken back all later ones.
     RowOf { xid: u32 },
     /// A restore before the promotion would not show in the timeline's history.
     Timeline,
+    /// A restore cannot have taken back a published event.
+    NothingPublished,
 }
 
 impl SharedLog {
@@ -38,18 +41,17 @@ impl SharedLog {
                 let ahead = xid.wrapping_add(1).wrapping_sub(horizon as u32) as i32;
                 horizon.checked_add_signed(ahead.min(0).into())
             }
-            HistoryProof::Timeline => None,
+            HistoryProof::Timeline | HistoryProof::NothingPublished => None,
         }
     }
 }
 
 impl PostgresTableConnection {
-    /// `None` without proof that the server has the log before `saved`. `dated` has tables with the index of a time column
-    /// that has a zone.
+    /// `None` without proof that the server has the log before `saved`. `dated` has the tables with a time column.
     pub(crate) async fn find_shared_log(
         &self,
         saved: &PostgresPosition,
-        dated: &[(&TableDescription, usize)],
+        dated: &[(&TableDescription, TimeColumn)],
     ) -> Result<Option<SharedLog>, PostgresError> {
         let server = &self.starter.server;
         // A database that was loaded from a dump has a new OID.
@@ -68,8 +70,10 @@ impl PostgresTableConnection {
         let proof = if started_us == Some(query_server_start_us(&self.control).await?) {
             Some(HistoryProof::SameStart)
         } else {
-            let by_row = self.find_row_of_last_transaction(saved, dated).await?;
-            by_row.or(is_promoted.then_some(HistoryProof::Timeline))
+            let is_unused = saved.read_by.as_deref().is_some_and(ReaderIdentity::has_read_nothing);
+            (self.find_last_row(saved, dated).await?)
+                .or(is_promoted.then_some(HistoryProof::Timeline))
+                .or(is_unused.then_some(HistoryProof::NothingPublished))
         };
         Ok(proof.map(|proof| SharedLog { end, proof }))
     }
@@ -80,26 +84,37 @@ impl PostgresTableConnection {
         first_cell(&self.control.query_rows(ACTION, sql, &[]).await?, ACTION)
     }
 
-    /// A restored server can use the id of that transaction again, but only for a later row.
-    async fn find_row_of_last_transaction(
+    /// A restored server can use that row's key and transaction id again, but not its time.
+    async fn find_last_row(
         &self,
         saved: &PostgresPosition,
-        dated: &[(&TableDescription, usize)],
+        dated: &[(&TableDescription, TimeColumn)],
     ) -> Result<Option<HistoryProof>, PostgresError> {
-        let Some(Landmark::Transaction { xid, time_us, .. }) = saved.landmark else {
+        let last_row_us = saved.horizons.as_ref().and_then(|horizons| horizons.last_row_us);
+        let Some(time) = last_row_us.and_then(|micros| Timestamp::from_microsecond(micros).ok()) else {
             return Ok(None);
         };
-        let mut is_found = false;
-        for (table, at) in dated {
-            let statement = format!(
-                "SELECT 1 FROM {} WHERE xmin = '{xid}' AND {} <= 'epoch'::timestamptz + {time_us} * interval '1 us' LIMIT 1",
-                table.quoted, table.columns[*at].quoted
-            );
-            if !is_found {
-                self.for_each_row(&statement, &mut |_| is_found = true).await?;
-            }
+        let moment = TimeRange {
+            since: Some(time),
+            until: time.saturating_add(SignedDuration::from_micros(1)).unwrap_or(time),
+        };
+        for (table, column) in dated {
+            let condition = table.time_condition(column, moment);
+            let statement = format!("SELECT xmin FROM {} WHERE {condition} LIMIT 1", table.quoted);
+            let mut found = None;
+            self.for_each_row(&statement, &mut |mut cells| found = cells.pop().flatten())
+                .await?;
+            let Ok(of_row) = table.parse_number::<u32>(found) else {
+                continue;
+            };
+            let xid = match saved.landmark {
+                // An UPDATE after a restore gives the row a later id.
+                Some(Landmark::Transaction { xid, .. }) if (xid.wrapping_sub(of_row) as i32) < 0 => xid,
+                _ => of_row,
+            };
+            return Ok(Some(HistoryProof::RowOf { xid }));
         }
-        Ok(is_found.then_some(HistoryProof::RowOf { xid }))
+        Ok(None)
     }
 
     /// Whether the 32 bits of a row's `xmin` still tell if it is from this transaction or a later one.

@@ -42,6 +42,12 @@ pub(crate) fn plan_start(
     recovery: RecoveryOverride,
     refused: Option<&MysqlError>,
 ) -> Result<MysqlStartPlan, MysqlError> {
+    if recovery.refills_up_to_end_of_log() {
+        return Ok(MysqlStartPlan {
+            position: first_start_position(server, &MysqlStart::Latest, None)?,
+            gap: Some("the refill replaces a part of the binlog".to_owned()),
+        });
+    }
     if let Some(refused) = refused {
         return Ok(MysqlStartPlan {
             position: new_position(server, earliest_start_point(server), server.binlog_start()),

@@ -1,0 +1,172 @@
+//! With `refill: true`, a refill that cannot be shown to be harmless halts the pipeline, and sends nothing.
+
+use super::{REFILL, assert_all_arrive, deliver_first_rows, insert_old_rows, own_bed, run_once_with, wait_for_horizon};
+use crate::support::beds::kept_rows;
+use crate::support::relay::Relay;
+use crate::support::server::OwnServer;
+use crate::support::{Bed, DEADLINE, Db, eventually, over_each};
+
+const LEFT_OUT: &str = "may be from before the first start";
+
+/// Checks that `check` and a start both name the doubt, and that the topic still has this many records.
+#[track_caller]
+fn assert_waits_for_operator(bed: &Bed, relay: &mut Relay, doubt: &str, records: usize) {
+    let texts = [
+        "A refill would send",
+        "Only an operator",
+        doubt,
+        "start once with --refill",
+    ];
+    relay.checked(1, &texts);
+    relay.start();
+    relay.wait_halted(&texts);
+    assert_eq!(bed.committed_reader(&["events"]).all().len(), records);
+}
+
+// Without the privilege PROCESS, nothing shows which rows were read.
+over_each!(all_rows_are_sent_only_if_the_pipeline_has_left_none_out: mariadb + mysql);
+fn all_rows_are_sent_only_if_the_pipeline_has_left_none_out(db: Db) {
+    let server = OwnServer::of(db, "");
+    for start in ["latest", "{backfill: {where: 'seq = 7'}}", "{backfill: true}"] {
+        let bed = kept_rows::with_table(Bed::on(db, &server));
+        insert_old_rows(&bed);
+        let mut relay = kept_rows::relay(&bed, start, REFILL);
+        relay.run_once();
+        kept_rows::insert(&mut bed.app(), 0..5);
+        relay.run_once();
+        relay.checked(0, &["may wait for --refill", "GRANT PROCESS ON *.* TO"]);
+        kept_rows::insert(&mut bed.app(), 5..6);
+        bed.drop_log();
+        match start {
+            "latest" => assert_waits_for_operator(
+                &bed,
+                &mut relay,
+                &format!("100 rows of `{}.events` {LEFT_OUT}", bed.name),
+                5,
+            ),
+            "{backfill: true}" => {
+                relay.run_once();
+                assert_all_arrive(&bed, 6);
+            }
+            _ => assert_waits_for_operator(&bed, &mut relay, LEFT_OUT, 6),
+        }
+    }
+}
+
+/// The UPDATE gives the old row a new transaction id.
+#[test]
+fn an_update_of_a_row_that_the_file_leaves_out_halts() {
+    let bed = kept_rows::bed(Db::Postgres);
+    insert_old_rows(&bed);
+    let mut relay = kept_rows::relay(&bed, "", &format!("{REFILL}\n  existing_rows: skip"));
+    deliver_first_rows(&bed, &mut relay, 10);
+    relay.stop();
+    bed.app().run("UPDATE events SET payload = payload WHERE seq = 91");
+    bed.drop_log();
+    assert_waits_for_operator(&bed, &mut relay, LEFT_OUT, 10);
+}
+
+#[test]
+fn the_rows_of_an_accepted_gap_are_not_sent_in_the_next_gap() {
+    let server = OwnServer::of(Db::Mariadb, "");
+    let bed = kept_rows::with_table(Bed::on(Db::Mariadb, &server));
+    let mut relay = kept_rows::relay(&bed, "", REFILL);
+    kept_rows::insert(&mut bed.app(), 0..5);
+    relay.run_once();
+    kept_rows::insert(&mut bed.app(), 5..10);
+    bed.drop_log();
+    run_once_with(&mut relay, "--accept-gap");
+    kept_rows::insert(&mut bed.app(), 10..11);
+    bed.drop_log();
+    assert_waits_for_operator(&bed, &mut relay, "an accepted gap", 5);
+}
+
+over_each!(rows_whose_later_events_the_clean_up_has_deleted_halt: postgres + mariadb);
+fn rows_whose_later_events_the_clean_up_has_deleted_halt(db: Db) {
+    let server = OwnServer::of(db, "");
+    let bed = kept_rows::with_table(Bed::on(db, &server));
+    kept_rows::allow_deletes(&bed);
+    let mut relay = kept_rows::relay(&bed, "", REFILL);
+    relay.run_once();
+    kept_rows::insert(&mut bed.app(), 0..10);
+    relay.run_once();
+    let with_cleanup = kept_rows::pipeline(&bed, "", &format!("{REFILL}\n  cleanup: {{after: 0s}}"));
+    relay.rewrite(&bed.fill(&with_cleanup));
+    relay.checked(0, &["may wait for --refill", "set `cleanup.after` to 10m"]);
+    relay.start_ready();
+    kept_rows::insert(&mut bed.app(), 1000..1010);
+    relay.wait_published(10);
+    kept_rows::wait_rows(&bed, "events", 10);
+    relay.stop();
+    bed.app().run("UPDATE events SET payload = payload");
+    kept_rows::insert(&mut bed.app(), 20..21);
+    bed.drop_log();
+    assert_waits_for_operator(&bed, &mut relay, "can end on an old event", 20);
+}
+
+#[test]
+fn a_clean_up_that_has_left_the_file_still_counts() {
+    let server = OwnServer::of(Db::Mariadb, "");
+    let bed = kept_rows::with_table(Bed::on(Db::Mariadb, &server));
+    kept_rows::allow_deletes(&bed);
+    kept_rows::insert(&mut bed.app(), 0..10);
+    let mut relay = kept_rows::relay(&bed, "{backfill: true}", REFILL);
+    for more in ["", "cleanup: {after: 0s}", ""] {
+        relay.rewrite(&bed.fill(&kept_rows::pipeline(
+            &bed,
+            "{backfill: true}",
+            &format!("{REFILL}\n  {more}"),
+        )));
+        relay.run_once();
+    }
+    kept_rows::insert(&mut bed.app(), 10..11);
+    bed.drop_log();
+    assert_waits_for_operator(&bed, &mut relay, "can end on an old event", 10);
+}
+
+/// `now()` is the start of a transaction, and the transaction that began first can commit last.
+#[test]
+fn a_time_does_not_show_the_order_of_two_events_of_one_key_unless_the_file_names_it() {
+    let (bed, _server) = own_bed(Db::Postgres);
+    bed.app().run("ALTER TABLE events DROP seq, ADD PRIMARY KEY (id)");
+    let mut relay = kept_rows::relay(&bed, "", REFILL);
+    relay.checked(0, &["may wait for --refill", "GENERATED ALWAYS AS IDENTITY"]);
+    deliver_first_rows(&bed, &mut relay, 10);
+    relay.stop();
+    kept_rows::insert(&mut bed.app(), 10..1010);
+    bed.drop_log();
+    relay.start_ready();
+    wait_for_horizon(&bed, &relay);
+    relay.stop();
+    kept_rows::insert(&mut bed.app(), 1010..2011);
+    bed.drop_log();
+    assert_waits_for_operator(&bed, &mut relay, "the events of 1 key can come in a wrong order", 1010);
+    relay.rewrite(&bed.fill(&kept_rows::pipeline(
+        &bed,
+        "{backfill: {order_by: [created_at, payload]}}",
+        REFILL,
+    )));
+    relay.run_once();
+    assert_all_arrive(&bed, 2011);
+}
+
+/// A new slot waits for the open transactions, and their rows belong to the refill.
+#[test]
+fn a_key_that_gets_its_second_row_after_the_decision_halts() {
+    let (bed, _server) = own_bed(Db::Postgres);
+    bed.app().run("ALTER TABLE events DROP seq, ADD PRIMARY KEY (id)");
+    let mut relay = kept_rows::relay(&bed, "", REFILL);
+    relay.run_once();
+    bed.drop_log();
+    kept_rows::insert(&mut bed.app(), 0..1);
+    let mut open = bed.app();
+    open.begin();
+    kept_rows::insert(&mut open, 1000..1001);
+    relay.start();
+    eventually(DEADLINE, "the new slot waits", || {
+        bed.admin().text("SELECT count(*)::text FROM pg_replication_slots") == "1"
+    });
+    open.commit();
+    relay.wait_halted(&["can come in a wrong order"]);
+    assert_eq!(bed.committed_reader(&["events"]).all().len(), 0);
+}
