@@ -14,7 +14,7 @@ const NONCE_BYTES: usize = 12;
 const TAG_BYTES: usize = 16;
 
 /// A key for AES-256-GCM, derived from the key of the pipeline's first `hash` rule.
-pub(super) struct CursorCipher([u8; 32]);
+pub(crate) struct CursorCipher([u8; 32]);
 
 fn configs_of_mask_processors(processors: &[ProcessorConfig]) -> impl Iterator<Item = &MaskConfig> {
     processors.iter().filter_map(|processor| match processor {
@@ -24,7 +24,7 @@ fn configs_of_mask_processors(processors: &[ProcessorConfig]) -> impl Iterator<I
 }
 
 /// Whether a mask changes one of these columns.
-pub(super) fn is_any_column_masked(processors: &[ProcessorConfig], table: &Table, columns: &[String]) -> bool {
+pub(crate) fn is_any_column_masked(processors: &[ProcessorConfig], table: &Table, columns: &[String]) -> bool {
     let applies = |mask: &&MaskConfig| {
         let mut patterns = mask.tables.iter();
         mask.tables.is_empty()
@@ -38,7 +38,7 @@ pub(super) fn is_any_column_masked(processors: &[ProcessorConfig], table: &Table
 
 impl CursorCipher {
     /// `None` if no mask has a key.
-    pub(super) fn new(processors: &[ProcessorConfig]) -> Option<Self> {
+    pub(crate) fn new(processors: &[ProcessorConfig]) -> Option<Self> {
         configs_of_mask_processors(processors)
             .flat_map(|mask| &mask.rules)
             .find_map(|rule| match &rule.action {
@@ -53,7 +53,7 @@ impl CursorCipher {
     }
 
     /// The same values give the same text, so positions can be compared.
-    pub(super) fn encrypt(&self, values: &[String]) -> Option<String> {
+    pub(crate) fn encrypt(&self, values: &[String]) -> Option<String> {
         let plain = serde_json::to_vec(values).ok()?;
         let mut tag = [0; TAG_BYTES];
         let nonce = &Sha256::new_with_prefix(self.0).chain_update(&plain).finalize()[..NONCE_BYTES];
@@ -62,7 +62,7 @@ impl CursorCipher {
     }
 
     /// `None` if the text was made with another key.
-    pub(super) fn decrypt(&self, text: &str) -> Option<Vec<String>> {
+    pub(crate) fn decrypt(&self, text: &str) -> Option<Vec<String>> {
         let bytes = STANDARD.decode(text).ok()?;
         let (nonce, rest) = bytes.split_at_checked(NONCE_BYTES)?;
         let (tag, hidden) = rest.split_at_checked(TAG_BYTES)?;

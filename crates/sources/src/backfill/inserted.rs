@@ -8,16 +8,16 @@ use tailpost_base::model::event::Change;
 use tailpost_base::model::position::RowIdentity;
 use tailpost_base::model::row::CellValue;
 
-use crate::table_access::{TableDescription, TableError, open_temporary_database};
+use crate::sql::{TableDescription, TableError, open_temporary_database};
 
 #[derive(Debug)]
-pub(super) struct InsertedRows {
+pub(crate) struct InsertedRows {
     database: Connection,
-    pub(super) count: u64,
+    pub(crate) count: u64,
 }
 
 impl InsertedRows {
-    pub(super) fn new() -> Result<Self, TableError> {
+    pub(crate) fn new() -> Result<Self, TableError> {
         Ok(Self {
             database: open_temporary_database("(identity BLOB PRIMARY KEY)")?,
             count: 0,
@@ -25,7 +25,7 @@ impl InsertedRows {
     }
 
     /// Notes the rows that a batch inserts into these tables.
-    pub(super) fn add_from_batch(&mut self, batch: &LogBatch, tables: &[&TableDescription]) -> Result<(), TableError> {
+    pub(crate) fn add_from_batch(&mut self, batch: &LogBatch, tables: &[&TableDescription]) -> Result<(), TableError> {
         let mut identities = batch
             .events
             .iter()
@@ -33,14 +33,14 @@ impl InsertedRows {
         identities.try_for_each(|identity| self.add(identity))
     }
 
-    pub(super) fn add(&mut self, identity: RowIdentity) -> Result<(), TableError> {
+    pub(crate) fn add(&mut self, identity: RowIdentity) -> Result<(), TableError> {
         let mut insert = self.database.prepare_cached("INSERT OR IGNORE INTO rows VALUES (?1)")?;
         insert.execute([identity.0.to_be_bytes()])?;
         self.count += 1;
         Ok(())
     }
 
-    pub(super) fn contains(&self, identity: RowIdentity) -> Result<bool, TableError> {
+    pub(crate) fn contains(&self, identity: RowIdentity) -> Result<bool, TableError> {
         if self.count == 0 {
             return Ok(false);
         }
@@ -62,12 +62,12 @@ fn inserted_row_identity(change: &Change, tables: &[&TableDescription]) -> Optio
 }
 
 /// The identity of the row with this primary key. Event ids are derived from it, so it must never change.
-pub(super) fn row_identity<'a>(table: &TableDescription, key: impl IntoIterator<Item = &'a CellValue>) -> RowIdentity {
+pub(crate) fn row_identity<'a>(table: &TableDescription, key: impl IntoIterator<Item = &'a CellValue>) -> RowIdentity {
     identity_of_key(&table.name, key)
 }
 
 /// `table` is `schema.table`.
-pub(super) fn identity_of_key<'a>(table: &str, key: impl IntoIterator<Item = &'a CellValue>) -> RowIdentity {
+pub(crate) fn identity_of_key<'a>(table: &str, key: impl IntoIterator<Item = &'a CellValue>) -> RowIdentity {
     let mut hash = Sha256::new_with_prefix(table.as_bytes());
     for value in key {
         if let CellValue::Text(bytes) | CellValue::Bytes(bytes) = value {

@@ -23,30 +23,30 @@ pub struct BackfillRedirectRequest {
 
 /// The channels on both sides of a backfill.
 #[derive(Debug)]
-pub(super) struct BackfillChannels {
+pub(crate) struct BackfillChannels {
     /// The pipeline's own channel.
-    pub(super) log: LogChannel,
-    pub(super) stream: RedirectedLogStream,
+    pub(crate) log: LogChannel,
+    pub(crate) stream: RedirectedLogStream,
     /// Ends the source's connection.
-    pub(super) stop: CancellationToken,
-    pub(super) position: BackfillPosition,
+    pub(crate) stop: CancellationToken,
+    pub(crate) position: BackfillPosition,
     /// The tables that were added to the pipeline file during this backfill. They get the next one.
-    pub(super) next: Option<Arc<BackfillScope>>,
-    pub(super) recovery: RecoveryOverride,
+    pub(crate) next: Option<Arc<BackfillScope>>,
+    pub(crate) recovery: RecoveryOverride,
     /// Set if this connection begins a refill.
-    pub(super) new_refill: Option<Box<DecidedRefill>>,
+    pub(crate) new_refill: Option<Box<DecidedRefill>>,
 }
 
 /// The batches of the source's connection.
 #[derive(Debug)]
-pub(super) struct RedirectedLogStream {
+pub(crate) struct RedirectedLogStream {
     batches: mpsc::Receiver<LogBatch>,
     /// A stopping source waits until this is dropped. It never sends a position, so nothing is confirmed.
     _confirmed: watch::Sender<Option<Position>>,
 }
 
 impl BackfillRedirectRequest {
-    pub(super) fn new(
+    pub(crate) fn new(
         plan: Arc<BackfillPlan>,
         refill: Option<Box<DecidedRefill>>,
     ) -> (Self, oneshot::Receiver<Box<BackfillChannels>>) {
@@ -141,18 +141,18 @@ impl LogChannel {
 
 impl RedirectedLogStream {
     /// The next batch; `None` if the source's connection has ended. Cancel safe.
-    pub(super) async fn next_batch(&mut self) -> Option<LogBatch> {
+    pub(crate) async fn next_batch(&mut self) -> Option<LogBatch> {
         self.batches.recv().await
     }
 
     /// Whether the source's connection has ended, and the pipeline's lock with it.
-    pub(super) fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.batches.is_closed()
     }
 
     /// Awaits `work`, and discards the stream's batches meanwhile. Returns `None` if the source's connection ends first,
     /// because the pipeline's lock is then lost.
-    pub(super) async fn await_while_discarding_batches<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
+    pub(crate) async fn await_while_discarding_batches<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         let discard = async { while self.batches.recv().await.is_some() {} };
         tokio::select! {
             biased; // nothing is handed over without the lock

@@ -8,24 +8,17 @@
 //!
 //! A [refill](refill) is such a backfill after a gap in the log.
 
-mod chunks;
-mod cursor_cipher;
-mod documents;
-mod inserted;
-mod key_file;
-mod key_query;
-mod keys;
-mod log_redirect;
-mod order;
-mod plan;
-mod preflight;
-mod refill;
-mod replay;
-mod row_sender;
+pub(crate) mod cursor_cipher;
+pub(crate) mod inserted;
+pub(crate) mod log_redirect;
+pub(crate) mod plan;
+pub(crate) mod preflight;
+pub(crate) mod refill;
+pub(crate) mod replay;
+pub(crate) mod row_sender;
 pub mod sample;
-mod snapshot;
-mod start_decision;
-mod unsent;
+pub(crate) mod start_decision;
+pub(crate) mod unsent;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,15 +32,15 @@ pub(crate) use refill::preflight::check_halt;
 pub use refill::preflight::check_refill;
 pub(crate) use refill::{DecidedRefill, GapResponse, respond_to_halt};
 pub use replay::RowReplay;
-pub(super) use start_decision::ExistingRowsDecision;
+pub(crate) use start_decision::ExistingRowsDecision;
 use tailpost_base::model::batch::LogBatch;
 use tailpost_base::model::position::{BackfillPosition, Position};
 use tailpost_base::model::skip::SkipCounts;
 use tokio::sync::oneshot;
-pub(super) use unsent::warn_of_unsent_rows;
+pub(crate) use unsent::warn_of_unsent_rows;
 
-use super::table_access::TableError;
 use super::{LogChannel, RecoveryOverride, SourceError, SourceOptions};
+use crate::sql::TableError;
 
 /// A backfill that waits for one connection of the source to start streaming.
 pub(crate) struct Backfill {
@@ -187,7 +180,7 @@ async fn send_rows_then_log_position(
 
 impl BackfillChannels {
     /// Returns the error, unless the operator has accepted that rows are missing.
-    fn fail_unless_gap_accepted(&self, gap: TableError) -> Result<(), TableError> {
+    pub(crate) fn fail_unless_gap_accepted(&self, gap: TableError) -> Result<(), TableError> {
         if self.recovery != RecoveryOverride::AcceptGap {
             return Err(gap);
         }
@@ -206,7 +199,7 @@ impl BackfillChannels {
     }
 }
 
-fn empty_batch(end: Position) -> LogBatch {
+pub(crate) fn empty_batch(end: Position) -> LogBatch {
     LogBatch {
         events: Vec::new(),
         skipped: SkipCounts::default(),
@@ -215,6 +208,6 @@ fn empty_batch(end: Position) -> LogBatch {
     }
 }
 
-fn position_from_backfill(backfill: &BackfillPosition) -> Position {
+pub(crate) fn position_from_backfill(backfill: &BackfillPosition) -> Position {
     Position::Backfill(Box::new(backfill.clone()))
 }

@@ -5,11 +5,11 @@ use tailpost_base::model::event::SelectedAs;
 use tailpost_base::model::position::{BackfillScope, RowsBeforeGap, TableCursor, TiedRows};
 
 use super::cursor_cipher::{self, CursorCipher};
-use super::order::RowOrder;
-use super::refill::rows::doubtful_rows_condition;
 use super::replay::RowReplay;
 use crate::SourceError;
-use crate::table_access::{TableConnection, TableDescription, TableError, TimeColumn, join_with_and};
+use crate::sql::backfill::order::RowOrder;
+use crate::sql::refill::rows::doubtful_rows_condition;
+use crate::sql::{TableConnection, TableDescription, TableError, TimeColumn, join_with_and};
 
 const NAME_THE_TIME: &str = "name the column with the event's time in `columns.timestamp` of the outbox processor, or \
                              with --time-column";
@@ -32,33 +32,33 @@ pub enum BackfillPurpose {
 }
 
 /// One table of a backfill.
-pub(super) struct TableToBackfill {
-    pub(super) table: TableDescription,
-    pub(super) order: RowOrder,
+pub(crate) struct TableToBackfill {
+    pub(crate) table: TableDescription,
+    pub(crate) order: RowOrder,
     /// The SQL condition for the table's wanted rows.
-    pub(super) wanted: String,
+    pub(crate) wanted: String,
     /// Whether this is a refill that can tell which rows were read before the gap.
-    pub(super) knows_read_rows: bool,
+    pub(crate) knows_read_rows: bool,
     /// Whether the pipeline file or the command names the columns of the order.
-    pub(super) is_order_named: bool,
+    pub(crate) is_order_named: bool,
     /// The column that gives a replayed event its time.
-    pub(super) time: Option<TimeColumn>,
+    pub(crate) time: Option<TimeColumn>,
     /// Whether a mask hides a column of the order.
-    pub(super) is_masked: bool,
-    pub(super) seal: Option<CursorCipher>,
+    pub(crate) is_masked: bool,
+    pub(crate) seal: Option<CursorCipher>,
     /// The values of the last row that an earlier snapshot has done; empty at the start of the table.
-    pub(super) after: Vec<String>,
-    pub(super) tied: Option<TiedRows>,
+    pub(crate) after: Vec<String>,
+    pub(crate) tied: Option<TiedRows>,
 }
 
 impl TableToBackfill {
     /// The SQL condition for the wanted rows after the row with these values.
-    pub(super) fn remaining_rows_sql_filter(&self, after: &[String]) -> String {
+    pub(crate) fn remaining_rows_sql_filter(&self, after: &[String]) -> String {
         let after = (!after.is_empty()).then(|| self.table.after_key_condition(&self.order.columns, after));
         join_with_and([Some(self.wanted.clone()), after])
     }
 
-    pub(super) fn build_cursor(&self, values: &[String], tied: Option<TiedRows>) -> Result<TableCursor, TableError> {
+    pub(crate) fn build_cursor(&self, values: &[String], tied: Option<TiedRows>) -> Result<TableCursor, TableError> {
         let seal = self.seal.as_ref().filter(|_| self.is_masked);
         Ok(TableCursor {
             table: self.table.name.clone(),
@@ -100,7 +100,7 @@ impl TableToBackfill {
     }
 }
 
-pub(super) fn checksum_of_row_selection(backfill: &BackfillConfig) -> u32 {
+pub(crate) fn checksum_of_row_selection(backfill: &BackfillConfig) -> u32 {
     let texts = backfill
         .tables
         .iter()
@@ -109,12 +109,12 @@ pub(super) fn checksum_of_row_selection(backfill: &BackfillConfig) -> u32 {
     crc32fast::hash(Vec::from_iter(texts).join("\n").as_bytes())
 }
 
-pub(super) fn pattern_matches_table(pattern: &NamePattern, stored: &TableDescription) -> bool {
+pub(crate) fn pattern_matches_table(pattern: &NamePattern, stored: &TableDescription) -> bool {
     pattern.matches_with_case(stored.table.name_case, &stored.table.schema, &stored.table.name)
 }
 
 /// The columns that the pipeline file names for the order of a table. `matches` compares a pattern with that table.
-pub(super) fn named_order(pipeline: &Pipeline, matches: impl Fn(&NamePattern) -> bool) -> &[String] {
+pub(crate) fn named_order(pipeline: &Pipeline, matches: impl Fn(&NamePattern) -> bool) -> &[String] {
     let applies = |backfill: &&BackfillConfig| backfill.tables.is_empty() || backfill.tables.iter().any(&matches);
     let backfill = pipeline.backfill.as_ref().filter(applies);
     backfill.map_or(&[], |backfill| &backfill.order_by)
@@ -122,7 +122,7 @@ pub(super) fn named_order(pipeline: &Pipeline, matches: impl Fn(&NamePattern) ->
 
 impl BackfillPlan {
     /// The pipeline file's settings; `None` if it asks for no backfill.
-    pub(super) fn backfill_settings(&self) -> Option<&BackfillConfig> {
+    pub(crate) fn backfill_settings(&self) -> Option<&BackfillConfig> {
         match &self.purpose {
             BackfillPurpose::Pipeline(pipeline) => pipeline.backfill.as_ref(),
             BackfillPurpose::None | BackfillPurpose::Refill(..) | BackfillPurpose::Replay(_) => None,
@@ -130,7 +130,7 @@ impl BackfillPlan {
     }
 
     /// `None` for a reader beside the pipeline.
-    pub(super) fn to_refill_plan(&self, before: RowsBeforeGap) -> Option<Self> {
+    pub(crate) fn to_refill_plan(&self, before: RowsBeforeGap) -> Option<Self> {
         let BackfillPurpose::Pipeline(pipeline) = &self.purpose else {
             return None;
         };
@@ -141,7 +141,7 @@ impl BackfillPlan {
     }
 
     /// A checksum of the settings that choose the rows.
-    pub(super) fn row_selection_settings_checksum(&self) -> Option<u32> {
+    pub(crate) fn row_selection_settings_checksum(&self) -> Option<u32> {
         self.backfill_settings().map(checksum_of_row_selection)
     }
 
@@ -153,7 +153,7 @@ impl BackfillPlan {
     }
 
     /// The patterns that limit a backfill of this scope; empty if there is no limit.
-    pub(super) fn table_patterns(&self, scope: Option<&BackfillScope>) -> &[NamePattern] {
+    pub(crate) fn table_patterns(&self, scope: Option<&BackfillScope>) -> &[NamePattern] {
         let is_first = scope.is_none_or(|scope| scope.earlier.is_empty());
         self.backfill_settings()
             .filter(|_| is_first)
@@ -161,7 +161,7 @@ impl BackfillPlan {
     }
 
     /// Chooses among the selected tables, and leaves out what is before the cursor.
-    pub(super) async fn plan_tables(
+    pub(crate) async fn plan_tables(
         &self,
         connection: &mut TableConnection,
         mut tables: Vec<TableDescription>,
@@ -266,7 +266,7 @@ impl BackfillPlan {
     }
 
     /// Says for how many of the table's aggregates the order of writing cannot be known; `None` if there are none.
-    pub(super) async fn check_order_ambiguity(
+    pub(crate) async fn check_order_ambiguity(
         &self,
         connection: &mut TableConnection,
         planned: &TableToBackfill,

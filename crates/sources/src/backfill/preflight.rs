@@ -9,13 +9,13 @@ use tailpost_base::model::report::error_text::error_chain;
 use tailpost_base::model::report::finding::Finding;
 
 use super::ExistingRowsDecision;
-use super::documents::preflight::check_existing_documents;
 use super::plan::{BackfillPlan, BackfillPurpose, TableToBackfill};
-use crate::table_access::{TableConnection, TableDescription};
+use crate::mongodb::backfill::preflight::check_existing_documents;
+use crate::sql::{TableConnection, TableDescription};
 use crate::{RecoveryOverride, SourceError};
 
-pub(super) const BACKFILL: &str = "backfill";
-pub(super) const EXISTING: &str = "existing rows";
+pub(crate) const BACKFILL: &str = "backfill";
+pub(crate) const EXISTING: &str = "existing rows";
 /// A count stops here, so that a check stays quick.
 const MOST_COUNTED: u64 = 10_000_000;
 
@@ -152,7 +152,7 @@ async fn check_existing_rows_of_new_table(
 }
 
 /// `is_undecided` says whether the pipeline file says nothing about these rows of an outbox.
-pub(super) fn describe_unsent_rows(name: &str, rows: &str, is_undecided: bool) -> Finding {
+pub(crate) fn describe_unsent_rows(name: &str, rows: &str, is_undecided: bool) -> Finding {
     let old = format!("`{name}` has {rows}; those from before the start position");
     if !is_undecided {
         return Finding::good(

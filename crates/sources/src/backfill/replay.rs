@@ -9,7 +9,7 @@ use tailpost_base::model::time::time_format::TimeFormat;
 use super::plan::{checksum_of_row_selection, pattern_matches_table};
 use crate::replay::{PublishHistory, ReplayedTable, SharedReplayFindings, truncate_to_second};
 use crate::run_history::integer_key_column;
-use crate::table_access::{TableConnection, TableDescription, TimeColumn, TimeRange, join_with_and};
+use crate::sql::{TableConnection, TableDescription, TimeColumn, TimeRange, join_with_and};
 use crate::{SourceError, layouts};
 
 /// Clocks may differ by this much. No zone is this near to UTC.
@@ -61,7 +61,7 @@ fn rows_before_time_sql(table: &TableDescription, time: &TimeColumn, micros: i64
 
 impl RowReplay {
     /// Notes the outboxes that had wanted rows, and no longer exist.
-    pub(super) fn note_missing_tables(&self, exists: impl Fn(&str) -> bool) {
+    pub(crate) fn note_missing_tables(&self, exists: impl Fn(&str) -> bool) {
         let wanted = self
             .past
             .run
@@ -73,7 +73,7 @@ impl RowReplay {
     }
 
     /// Counts a row that the pipeline has still to publish. Returns whether it is wanted all the same.
-    pub(super) fn note_unpublished_row(&self, identity: RowIdentity) -> bool {
+    pub(crate) fn note_unpublished_row(&self, identity: RowIdentity) -> bool {
         let mut findings = self.tally.lock_findings();
         if self.past.wants_unpublished {
             findings.unpublished_rows.insert(identity);
@@ -84,7 +84,7 @@ impl RowReplay {
     }
 
     /// Whether the range overlaps the time of an outbox's rows. False for all kept rows, which have no range.
-    pub(super) fn overlaps_outbox_time_range(&self, history: &OutboxHistory) -> bool {
+    pub(crate) fn overlaps_outbox_time_range(&self, history: &OutboxHistory) -> bool {
         self.times
             .since
             .is_some_and(|since| since.as_microsecond() < history.until_us)
@@ -105,7 +105,7 @@ impl RowReplay {
     }
 
     /// The SQL condition for the table's wanted rows. Counts the rows that it leaves out.
-    pub(super) async fn build_wanted_rows_condition(
+    pub(crate) async fn build_wanted_rows_condition(
         &self,
         connection: &mut TableConnection,
         table: &TableDescription,

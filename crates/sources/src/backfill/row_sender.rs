@@ -10,15 +10,15 @@ use tailpost_base::model::event::ChangeEvent;
 use tailpost_base::model::position::{BackfillPosition, BackfilledRow, EventPosition, Position};
 use tokio::time::{Instant, timeout};
 
-use super::chunks::{ChunkReader, SnapshotRow};
-use super::documents::send_remaining_documents;
 use super::inserted::InsertedRows;
-use super::keys::KeyPageReader;
 use super::log_redirect::BackfillChannels;
 use super::plan::{BackfillPlan, TableToBackfill};
-use super::snapshot::BackfillSnapshot;
 use super::{empty_batch, position_from_backfill};
-use crate::table_access::{TableConnection, TableError};
+use crate::mongodb::backfill::send_remaining_documents;
+use crate::sql::backfill::chunks::{ChunkReader, SnapshotRow};
+use crate::sql::backfill::keys::KeyPageReader;
+use crate::sql::backfill::snapshot::BackfillSnapshot;
+use crate::sql::{TableConnection, TableError};
 use crate::{BatchSender, RecoveryAction, SourceError};
 
 const BATCH_EVENTS: usize = 1024;
@@ -26,7 +26,7 @@ const BATCH_EVENTS: usize = 1024;
 const REPORT: Duration = Duration::from_secs(30);
 
 /// Hands over the rows after the diverted position. Returns false if the source's stream ended first.
-pub(super) async fn send_remaining_rows(
+pub(crate) async fn send_remaining_rows(
     plan: &BackfillPlan,
     diverted: &mut BackfillChannels,
     stall_timeout: Duration,

@@ -11,16 +11,16 @@ use tailpost_base::model::report::error_text::error_chain;
 use tailpost_base::model::row::{CellValue, ColumnKind, Row, Table};
 use tailpost_base::model::time::future::{SampledTimes, TimeColumnType, columns_with_future_times};
 
-use super::chunks::row_to_change;
-use super::documents::preflight::sample_collection;
 use super::inserted::row_identity;
 use crate::SourceError;
 use crate::layouts::LayoutUnpacker;
+use crate::mongodb::backfill::preflight::sample_collection;
 use crate::mongodb::{Collection, MongodbServer};
-pub use crate::table_access::RowChoice;
-use crate::table_access::{ColumnUse, TableConnection, TableDescription};
+pub use crate::sql::RowChoice;
+use crate::sql::backfill::chunks::row_to_change;
+use crate::sql::{ColumnUse, TableConnection, TableDescription};
 
-pub(super) const SAMPLED_ROWS: usize = 10;
+pub(crate) const SAMPLED_ROWS: usize = 10;
 
 /// Reads the selected tables one by one, the outboxes first.
 pub struct TableRowSampler<'a>(AnySampler<'a>);

@@ -15,7 +15,7 @@ use crate::RecoveryOverride;
 pub(crate) struct ExistingRowsDecision {
     plan: Arc<BackfillPlan>,
     /// The backfill that the checkpoint is in.
-    pub(super) resumed: Option<BackfillPosition>,
+    pub(crate) resumed: Option<BackfillPosition>,
     /// The tables that the pipeline has not selected before; `None` if there are none, or that is not known.
     new_tables: Option<BackfillScope>,
     is_backfill_due: bool,
@@ -53,7 +53,7 @@ impl ExistingRowsDecision {
     }
 
     /// The tables of the backfill that begins now, or after the resumed one.
-    pub(super) fn next_backfill_scope(&self) -> Option<&BackfillScope> {
+    pub(crate) fn next_backfill_scope(&self) -> Option<&BackfillScope> {
         self.new_tables.as_ref().filter(|_| self.is_backfill_due)
     }
 
@@ -62,11 +62,11 @@ impl ExistingRowsDecision {
     }
 
     /// Whether a backfill has begun or is due.
-    pub(super) fn owes_any_rows(&self) -> bool {
+    pub(crate) fn owes_any_rows(&self) -> bool {
         self.next_backfill_scope().is_some() || self.unfinished_backfill().is_some()
     }
 
-    pub(super) fn owes_rows_of(&self, table: &Table) -> bool {
+    pub(crate) fn owes_rows_of(&self, table: &Table) -> bool {
         let includes = |scope: &BackfillScope| scope.includes_table(table.name_case, &table.schema, &table.name);
         let unfinished = self.unfinished_backfill();
         self.next_backfill_scope().is_some_and(includes)
@@ -74,7 +74,7 @@ impl ExistingRowsDecision {
     }
 
     /// Whether the pipeline has new tables and an outbox table, and its file says nothing about their rows.
-    pub(super) fn lacks_existing_rows_setting(&self) -> bool {
+    pub(crate) fn lacks_existing_rows_setting(&self) -> bool {
         let BackfillPurpose::Pipeline(pipeline) = &self.plan.purpose else {
             return false;
         };
@@ -82,7 +82,7 @@ impl ExistingRowsDecision {
         !is_decided && self.new_tables.is_some() && pipeline.source.selects_outbox_tables()
     }
 
-    pub(super) fn is_new_table(&self, case: NameCase, schema: &str, name: &str) -> bool {
+    pub(crate) fn is_new_table(&self, case: NameCase, schema: &str, name: &str) -> bool {
         self.new_tables
             .as_ref()
             .is_some_and(|new| new.includes_table(case, schema, name))

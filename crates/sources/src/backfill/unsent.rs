@@ -6,7 +6,7 @@ use tailpost_base::config::{Pipeline, SourceConfig};
 use tailpost_base::model::event::SelectedAs;
 use tokio::time::timeout;
 
-use crate::table_access::TableConnection;
+use crate::sql::TableConnection;
 use crate::{SourceError, mongodb};
 
 /// The start waits for the count.

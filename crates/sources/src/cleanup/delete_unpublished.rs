@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::CleanupContext;
 use super::table::{ScanPosition, TableToClean};
-use crate::table_access::TableConnection;
+use crate::sql::TableConnection;
 use crate::{RecoveryOverride, SourceError};
 
 /// How long the start waits for the notes. Larger tables are read beside the stream.

@@ -16,7 +16,7 @@ use super::table::TableToClean;
 use super::unmarked_rows::RowsNotMarkedDelivered;
 use super::{CleanupContext, OutboxCleaner, table_index, timestamp_ago};
 use crate::SourceError;
-use crate::table_access::{TableConnection, TableDescription};
+use crate::sql::{TableConnection, TableDescription};
 
 /// The most old rows of a table that are compared with the notes one by one.
 const MOST_COMPARED: u64 = 100_000;

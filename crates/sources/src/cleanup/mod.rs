@@ -38,7 +38,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
 use super::SourceError;
-use super::table_access::{TableConnection, TableError};
+use crate::sql::{TableConnection, TableError};
 
 const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);

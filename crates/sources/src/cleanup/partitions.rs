@@ -9,7 +9,7 @@ use super::unmarked_rows::RowsNotMarkedDelivered;
 use super::{OutboxCleaner, timestamp_ago};
 use crate::SourceError;
 use crate::postgres::{OldPartition, PartitionAttachment};
-use crate::table_access::{TableConnection, TableError};
+use crate::sql::{TableConnection, TableError};
 
 impl OutboxCleaner {
     /// Also decides whether the table's rows wait for the drop of their partitions.

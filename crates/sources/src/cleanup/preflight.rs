@@ -6,7 +6,7 @@ use tailpost_base::model::report::finding::Finding;
 
 use super::table::TableToClean;
 use super::timestamp_ago;
-use crate::table_access::{TableConnection, TableError};
+use crate::sql::{TableConnection, TableError};
 use crate::{SourceError, layouts};
 
 const SUBJECT: &str = "clean-up";

@@ -13,7 +13,7 @@ use super::receipts::FingerprintColumns;
 use super::table::{DeletedBatch, FoundRow, TableToClean};
 use super::{OutboxCleaner, table_index, timestamp_ago};
 use crate::SourceError;
-use crate::table_access::{TableConnection, TableError};
+use crate::sql::{TableConnection, TableError};
 
 /// A round has the rows for about this many seconds of deleting, because each round waits for a checkpoint.
 const ROUND_SECONDS: usize = 10;

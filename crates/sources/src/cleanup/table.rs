@@ -10,7 +10,7 @@ use tailpost_base::model::row::CellValue;
 use tokio::time::{Instant, sleep_until};
 
 use super::receipts::FingerprintColumns;
-use crate::table_access::{
+use crate::sql::{
     DeleteOutcome, QueryRow, TableConnection, TableDescription, TableError, TimeColumn, TimeRange, join_with_and,
 };
 use crate::{SourceError, layouts};

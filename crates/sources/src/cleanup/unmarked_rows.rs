@@ -9,7 +9,7 @@ use tailpost_base::model::receipt::RowFingerprint;
 use super::table::{FoundRow, ScanPosition, TableToClean};
 use super::{CleanupContext, table_index};
 use crate::SourceError;
-use crate::table_access::{TableConnection, TableError, open_temporary_database};
+use crate::sql::{TableConnection, TableError, open_temporary_database};
 
 #[derive(Debug)]
 pub(super) struct RowsNotMarkedDelivered {

@@ -17,7 +17,7 @@ use tailpost_base::model::position::{EventPosition, InRowPosition, Position, Row
 use tailpost_base::model::row::{CellValue, Table};
 use tailpost_base::model::skip::SkipReason;
 
-use super::table_access::{TableDescription, TableError};
+use crate::sql::{TableDescription, TableError};
 
 /// A table's layout, and the tables of its unpacked events.
 #[derive(Debug)]

@@ -4,6 +4,7 @@
 //! and the lock is in the checkpoint's store.
 
 mod assemble;
+pub(crate) mod backfill;
 mod change_stream;
 mod collections;
 pub(super) mod discovery;
@@ -14,6 +15,7 @@ mod rows;
 mod server;
 mod start;
 mod stream;
+pub(crate) mod test_events;
 
 use std::sync::Arc;
 

@@ -29,7 +29,6 @@ use monitor::MysqlMonitor;
 pub use monitor::outbox_size::fetch_outbox_sizes;
 pub use preflight::FirstStart;
 pub(crate) use preflight::check_mysql_setup;
-pub(super) use rows::{write_double, write_float};
 pub(crate) use start::given_position::{find_binlog_file_at_time, resolve_start_position};
 use start::ownership::{ApprovedBinlogStart, BinlogOwnershipCheck};
 use start::session::MysqlConnection;

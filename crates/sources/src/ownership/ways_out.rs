@@ -216,7 +216,7 @@ mod tests {
             ("OwnershipError", include_str!("error.rs")),
             ("PostgresError", include_str!("../postgres/error.rs")),
             ("MysqlError", include_str!("../mysql/error.rs")),
-            ("TableError", include_str!("../table_access/error.rs")),
+            ("TableError", include_str!("../error/table.rs")),
         ] {
             for variant in variants.captures_iter(code) {
                 let named = match (variant[1].contains("--accept-gap"), variant[1].contains("--from-slot")) {

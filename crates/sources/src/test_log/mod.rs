@@ -3,7 +3,6 @@
 //! The selection and the layouts are the code of the real sources. Only the server is imitated, and the tests compare that
 //! imitation with real servers.
 
-mod documents;
 mod json;
 mod numbers;
 mod positions;
@@ -189,7 +188,7 @@ impl<'f> TestLog<'f> {
             .split_once('.')
             .or(suite.database.as_deref().map(|database| (database, &*row.table)))
             .ok_or("the collection has no database: write `DATABASE.COLLECTION`, or set the key `database`")?;
-        let change = documents::build_change(config, (database, name), &table.value, row)?;
+        let change = crate::mongodb::test_events::build_change(config, (database, name), &table.value, row)?;
         Ok((change, database.to_owned(), name.to_owned()))
     }
 }

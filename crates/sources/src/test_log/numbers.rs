@@ -2,7 +2,7 @@
 
 use tailpost_base::model::position::DatabaseKind;
 
-use crate::mysql::{write_double, write_float};
+use crate::float_text::{write_double, write_float};
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum FloatWidth {

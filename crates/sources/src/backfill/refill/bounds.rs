@@ -11,20 +11,20 @@ use crate::replay::PublishHistory;
 /// A row is taken to be committed at most this long after its time.
 const COMMIT_DELAY_US: i64 = 60_000_000;
 /// With a shorter `cleanup.after`, the clean-up can delete among the rows that follow the last horizon.
-pub(super) const SHORTEST_SAFE_AGE: Duration = Duration::from_secs(600);
+pub(crate) const SHORTEST_SAFE_AGE: Duration = Duration::from_secs(600);
 
 /// A place in an outbox. A row lies after it if the row has this time or a later one, or if its counter is higher than `key`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(in crate::backfill) struct RowBound {
-    pub(in crate::backfill) time_us: Option<i64>,
-    pub(in crate::backfill) key: Option<i64>,
+pub(crate) struct RowBound {
+    pub(crate) time_us: Option<i64>,
+    pub(crate) key: Option<i64>,
 }
 
 /// What the checkpoint says about one outbox. Times are microseconds since 1970.
 #[derive(Debug, Clone, Default)]
-pub(in crate::backfill) struct OutboxPast {
+pub(crate) struct OutboxPast {
     /// `None` if the pipeline has read no row, or has not recorded that.
-    pub(in crate::backfill) history: Option<OutboxHistory>,
+    pub(crate) history: Option<OutboxHistory>,
     /// Whether a missing `history` means that no row was read.
     is_history_complete: bool,
     /// When the pipeline began to select the table; `None` if that is not known.
@@ -34,20 +34,20 @@ pub(in crate::backfill) struct OutboxPast {
     /// Whether `where` or `tables` has limited a backfill.
     has_limited_backfill: bool,
     /// Whether a backfill of all its rows has begun or is due.
-    pub(in crate::backfill) owes_all_rows: bool,
+    pub(crate) owes_all_rows: bool,
     /// Whether the keys that were read have followed the order of writing.
     trusts_keys: bool,
     highest_key: Option<i64>,
     horizon_us: Option<i64>,
     horizon_key: Option<i64>,
     /// The clean-up has deleted no row from this time on; `None` if the pipeline has never had one.
-    pub(in crate::backfill) cleaned_until_us: Option<i64>,
+    pub(crate) cleaned_until_us: Option<i64>,
     cleanup_age: Option<Duration>,
 }
 
 impl OutboxPast {
     /// `matches` compares the table with a name in the log.
-    pub(in crate::backfill) fn from_checkpoint(
+    pub(crate) fn from_checkpoint(
         pipeline: &Pipeline,
         (saved, before): (&Position, &RowsBeforeGap),
         table: &Table,
@@ -79,7 +79,7 @@ impl OutboxPast {
     }
 
     /// Each row after this bound was published, or is in the gap. `None` if that holds for all rows.
-    pub(in crate::backfill) fn start_of_unbroken_delivery(&self) -> Option<RowBound> {
+    pub(crate) fn start_of_unbroken_delivery(&self) -> Option<RowBound> {
         let history = self.history.unwrap_or_default();
         let is_unbroken = self.gap_ended_us.is_none() && !self.has_limited_backfill;
         if self.owes_all_rows || is_unbroken && history.backfilled.is_some() {
@@ -105,7 +105,7 @@ impl OutboxPast {
     }
 
     /// The clean-up has deleted no later event of a row after this bound. `None` if it has deleted nothing.
-    pub(in crate::backfill) fn end_of_deleted_rows(&self) -> Option<RowBound> {
+    pub(crate) fn end_of_deleted_rows(&self) -> Option<RowBound> {
         let cleaned_until_us = self.cleaned_until_us?;
         let Some(history) = self.history else {
             return (!self.is_history_complete).then_some(RowBound {

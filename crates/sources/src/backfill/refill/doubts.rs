@@ -13,42 +13,42 @@ use super::bounds::SHORTEST_SAFE_AGE;
 
 /// The facts about an outbox that hold in every gap.
 #[derive(Debug, Clone)]
-pub(in crate::backfill) struct OutboxTraits {
-    pub(in crate::backfill) name: String,
-    pub(in crate::backfill) words: &'static OutboxWords,
-    pub(in crate::backfill) has_event_ids: bool,
+pub(crate) struct OutboxTraits {
+    pub(crate) name: String,
+    pub(crate) words: &'static OutboxWords,
+    pub(crate) has_event_ids: bool,
     /// Whether a counter, or columns that the file names, give the order of its rows.
-    pub(in crate::backfill) has_known_order: bool,
+    pub(crate) has_known_order: bool,
     /// Why even that order may be wrong.
-    pub(in crate::backfill) order_flaw: Option<Diagnosis>,
+    pub(crate) order_flaw: Option<Diagnosis>,
     /// Whether the server itself deletes its old rows.
-    pub(in crate::backfill) expires: bool,
+    pub(crate) expires: bool,
 }
 
 /// The words and remedies that differ between the databases.
 #[derive(Debug)]
-pub(in crate::backfill) struct OutboxWords {
-    pub(in crate::backfill) rows: &'static str,
-    pub(in crate::backfill) how_to_order: &'static str,
+pub(crate) struct OutboxWords {
+    pub(crate) rows: &'static str,
+    pub(crate) how_to_order: &'static str,
 }
 
 /// The rows that the refill of one gap would send from one outbox.
 #[derive(Debug, Clone)]
-pub(in crate::backfill) struct RowsToRefill {
-    pub(in crate::backfill) traits: OutboxTraits,
+pub(crate) struct RowsToRefill {
+    pub(crate) traits: OutboxTraits,
     /// The columns of their order.
-    pub(in crate::backfill) order: String,
-    pub(in crate::backfill) count: u64,
+    pub(crate) order: String,
+    pub(crate) count: u64,
     /// Whether these are all rows, because nothing shows which were read.
-    pub(in crate::backfill) are_all: bool,
+    pub(crate) are_all: bool,
     /// The rows that may be older than the pipeline's unbroken delivery.
-    pub(in crate::backfill) maybe_left_out: u64,
+    pub(crate) maybe_left_out: u64,
     /// The rows whose later events the clean-up may have deleted.
-    pub(in crate::backfill) maybe_outdated: u64,
+    pub(crate) maybe_outdated: u64,
     /// The rows that their library has marked as sent.
-    pub(in crate::backfill) marked_sent: u64,
+    pub(crate) marked_sent: u64,
     /// The keys that have several of these rows. They are counted only if the order is not known.
-    pub(in crate::backfill) keys_with_several: u64,
+    pub(crate) keys_with_several: u64,
 }
 
 /// For example "1 row" or "2 rows".
@@ -62,7 +62,7 @@ fn count_of(count: u64, plural: &str) -> String {
 }
 
 /// The reasons that hold for every outbox and every gap.
-pub(super) fn doubts_about_pipeline(pipeline: &Pipeline) -> Option<String> {
+pub(crate) fn doubts_about_pipeline(pipeline: &Pipeline) -> Option<String> {
     if pipeline.sink.is_exactly_once() {
         Some("a refill can repeat events, in spite of `exactly_once`".to_owned())
     } else if pipeline.has_stateful_validation_rules() {
@@ -89,7 +89,7 @@ impl OutboxTraits {
 
 impl RowsToRefill {
     /// Says what can go wrong if these rows are sent.
-    pub(super) fn doubts(&self) -> Vec<String> {
+    pub(crate) fn doubts(&self) -> Vec<String> {
         let OutboxTraits { name, words, .. } = &self.traits;
         let rows = |count| count_of(count, words.rows);
         let mut doubts = Vec::from_iter(
@@ -128,7 +128,7 @@ impl RowsToRefill {
     }
 
     /// For example "17 rows of `shop.outbox`".
-    pub(super) fn describe_count(&self) -> String {
+    pub(crate) fn describe_count(&self) -> String {
         let all = if self.are_all && self.count > 1 { "all " } else { "" };
         format!(
             "{all}{} of `{}`",
@@ -140,15 +140,15 @@ impl RowsToRefill {
 
 /// The facts that show what a later gap will bring for one outbox.
 #[derive(Debug, Clone)]
-pub(in crate::backfill) struct OutboxOutlook {
-    pub(in crate::backfill) traits: OutboxTraits,
+pub(crate) struct OutboxOutlook {
+    pub(crate) traits: OutboxTraits,
     /// The further doubts that only its database knows. Each completes the sentence "the outbox ...".
-    pub(in crate::backfill) doubts: Vec<Diagnosis>,
+    pub(crate) doubts: Vec<Diagnosis>,
 }
 
 impl OutboxOutlook {
     /// Each doubt is a sentence about "it", so that equal tables can share a line.
-    pub(super) fn all_doubts(&self, cleanup_age: Option<Duration>) -> Vec<Diagnosis> {
+    pub(crate) fn all_doubts(&self, cleanup_age: Option<Duration>) -> Vec<Diagnosis> {
         let unordered = (!self.traits.has_known_order).then(|| Diagnosis {
             cause: format!("has no counter that shows the order of its {}", self.traits.words.rows),
             remedy: Some(self.traits.words.how_to_order.to_owned()),
@@ -172,23 +172,23 @@ impl OutboxOutlook {
 
 /// The facts about the evidence that an SQL table has in the worst ordinary gap: after a promotion or a restart.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct TableEvidence<'a> {
-    pub(super) time_column: &'a str,
+pub(crate) struct TableEvidence<'a> {
+    pub(crate) time_column: &'a str,
     /// The SQL type and default of a column that serves.
-    pub(super) good_time_type: &'a str,
-    pub(super) has_time: bool,
+    pub(crate) good_time_type: &'a str,
+    pub(crate) has_time: bool,
     /// Whether the server fills the time column, and that column has a zone.
-    pub(super) has_server_time: bool,
-    pub(super) has_had_past_times: bool,
-    pub(super) has_counter_key: bool,
-    pub(super) has_read_key: bool,
+    pub(crate) has_server_time: bool,
+    pub(crate) has_had_past_times: bool,
+    pub(crate) has_counter_key: bool,
+    pub(crate) has_read_key: bool,
     /// Whether only the last row that was read can show that the server was not restored.
-    pub(super) needs_last_row: bool,
-    pub(super) may_lack_last_row: bool,
+    pub(crate) needs_last_row: bool,
+    pub(crate) may_lack_last_row: bool,
 }
 
 impl TableEvidence<'_> {
-    pub(super) fn doubt(&self) -> Option<Diagnosis> {
+    pub(crate) fn doubt(&self) -> Option<Diagnosis> {
         let knows_read_rows =
             self.has_server_time && !self.has_had_past_times || self.has_counter_key && self.has_read_key;
         let column = self.time_column;

@@ -6,12 +6,10 @@
 //! Nothing is saved before that second connection. If the process dies after it has made a new slot, that slot is ahead of
 //! the checkpoint, which is a gap again.
 
-pub(super) mod bounds;
-pub(super) mod doubts;
-pub(super) mod preflight;
-pub(super) mod rows;
-pub(super) mod survey;
-mod tables;
+pub(crate) mod bounds;
+pub(crate) mod doubts;
+pub(crate) mod preflight;
+pub(crate) mod survey;
 
 use survey::{PipelinePast, RefillSurvey};
 use tailpost_base::config::Pipeline;
@@ -28,7 +26,7 @@ use crate::{
 const MOST_NAMED_DOUBTS: usize = 5;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum GapKind {
+pub(crate) enum GapKind {
     /// The server has dropped a part of the log that the pipeline was reading.
     LostLog,
     /// The log may be another one, or the pipeline does not know how far it had read.
@@ -80,9 +78,9 @@ pub(crate) enum GapResponse {
 /// A refill that the next connection begins.
 #[derive(Debug)]
 pub(crate) struct DecidedRefill {
-    pub(super) before: RowsBeforeGap,
+    pub(crate) before: RowsBeforeGap,
     /// The horizon and the keys with which the log goes on.
-    pub(super) next: (Option<Horizon>, HighestKeys),
+    pub(crate) next: (Option<Horizon>, HighestKeys),
     /// See [`RecoveryOverride::Refill`](crate::RecoveryOverride::Refill).
     pub(crate) reads_rest_of_log: bool,
     /// The checkpoint, if the decision holds only as long as no key has two rows.
@@ -91,7 +89,7 @@ pub(crate) struct DecidedRefill {
 
 impl DecidedRefill {
     /// The application has gone on writing between the decision and the log's new position.
-    pub(super) async fn confirm_after_stream_start(&self, pipeline: &Pipeline) -> Result<(), SourceError> {
+    pub(crate) async fn confirm_after_stream_start(&self, pipeline: &Pipeline) -> Result<(), SourceError> {
         let past = PipelinePast {
             pipeline,
             saved: self.checkpoint_for_second_look.as_ref(),

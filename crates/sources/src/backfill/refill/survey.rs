@@ -7,45 +7,47 @@ use tailpost_base::model::position::{HighestKeys, Horizon, Position, RowsBeforeG
 use tailpost_base::model::report::diagnosis::Diagnosis;
 use tailpost_base::model::row::Table;
 
+use super::GapKind;
 use super::bounds::OutboxPast;
 use super::doubts::{OutboxOutlook, RowsToRefill, doubts_about_pipeline};
-use super::{GapKind, tables};
+use crate::backfill::ExistingRowsDecision;
 use crate::backfill::plan::{BackfillPlan, BackfillPurpose};
-use crate::backfill::{ExistingRowsDecision, documents};
+use crate::mongodb::backfill as documents;
+use crate::sql::refill as tables;
 use crate::{RecoveryOverride, SourceError, TableError};
 
 /// What the refill of one gap would do.
 #[derive(Debug, Default)]
-pub(in crate::backfill) struct RefillSurvey {
-    pub(in crate::backfill) before: RowsBeforeGap,
-    pub(in crate::backfill) outboxes: Vec<RowsToRefill>,
+pub(crate) struct RefillSurvey {
+    pub(crate) before: RowsBeforeGap,
+    pub(crate) outboxes: Vec<RowsToRefill>,
     /// Whether the server provably has the history that was read.
-    pub(in crate::backfill) is_same_history: bool,
+    pub(crate) is_same_history: bool,
     /// Whether `outbox.tables` can match tables that the DSN's user cannot see.
-    pub(in crate::backfill) may_miss_tables: bool,
+    pub(crate) may_miss_tables: bool,
     /// The horizon and the keys with which the log goes on.
-    pub(in crate::backfill) next: (Option<Horizon>, HighestKeys),
+    pub(crate) next: (Option<Horizon>, HighestKeys),
     /// Whether the application seems to delete the rows of an outbox at once, so that only the log has its events.
-    pub(in crate::backfill) may_have_events_without_rows: bool,
+    pub(crate) may_have_events_without_rows: bool,
 }
 
 /// What a later gap will bring.
 #[derive(Debug, Default)]
-pub(in crate::backfill) struct RefillOutlook {
-    pub(in crate::backfill) outboxes: Vec<OutboxOutlook>,
+pub(crate) struct RefillOutlook {
+    pub(crate) outboxes: Vec<OutboxOutlook>,
     /// The doubts about the server and the DSN's user.
-    pub(in crate::backfill) doubts: Vec<Diagnosis>,
+    pub(crate) doubts: Vec<Diagnosis>,
 }
 
-pub(super) const MAY_MISS_TABLES: &str = "`outbox.tables` can match tables that the DSN's user may not read";
+pub(crate) const MAY_MISS_TABLES: &str = "`outbox.tables` can match tables that the DSN's user may not read";
 
 /// A pipeline with its checkpoint.
 #[derive(Clone, Copy)]
-pub(in crate::backfill) struct PipelinePast<'a> {
-    pub(in crate::backfill) pipeline: &'a Pipeline,
-    pub(in crate::backfill) saved: Option<&'a Position>,
+pub(crate) struct PipelinePast<'a> {
+    pub(crate) pipeline: &'a Pipeline,
+    pub(crate) saved: Option<&'a Position>,
     /// `None` while there is no gap.
-    pub(super) gap_kind: Option<GapKind>,
+    pub(crate) gap_kind: Option<GapKind>,
 }
 
 impl PipelinePast<'_> {
@@ -56,7 +58,7 @@ impl PipelinePast<'_> {
 
     /// # Errors
     /// No refill is possible, or the server cannot be asked.
-    pub(super) async fn survey_gap(self) -> Result<RefillSurvey, SourceError> {
+    pub(crate) async fn survey_gap(self) -> Result<RefillSurvey, SourceError> {
         self.require_events_in_rows()?;
         match self.pipeline.source.as_mongodb() {
             Some(config) => Box::pin(documents::refill::survey_gap(self, config)).await,
@@ -66,7 +68,7 @@ impl PipelinePast<'_> {
 
     /// # Errors
     /// No refill would be possible, or the server cannot be asked.
-    pub(super) async fn look_ahead(self) -> Result<RefillOutlook, SourceError> {
+    pub(crate) async fn look_ahead(self) -> Result<RefillOutlook, SourceError> {
         self.require_events_in_rows()?;
         match self.pipeline.source.as_mongodb() {
             Some(config) => Box::pin(documents::refill::look_ahead(self, config)).await,
@@ -74,7 +76,7 @@ impl PipelinePast<'_> {
         }
     }
 
-    pub(in crate::backfill) fn refill_plan(self, before: RowsBeforeGap) -> BackfillPlan {
+    pub(crate) fn refill_plan(self, before: RowsBeforeGap) -> BackfillPlan {
         BackfillPlan {
             source: self.pipeline.source.clone(),
             purpose: BackfillPurpose::Refill(Box::new(self.pipeline.clone()), before),
@@ -82,7 +84,7 @@ impl PipelinePast<'_> {
     }
 
     /// The backfills that have begun or are due. Their rows are older than any horizon, and must come first.
-    pub(super) fn owed_backfills(self) -> ExistingRowsDecision {
+    pub(crate) fn owed_backfills(self) -> ExistingRowsDecision {
         let plan = Arc::new(BackfillPlan {
             source: self.pipeline.source.clone(),
             purpose: BackfillPurpose::Pipeline(Box::new(self.pipeline.clone())),
@@ -91,19 +93,14 @@ impl PipelinePast<'_> {
     }
 
     /// Whether a backfill that leaves rows out has begun or is due.
-    pub(super) fn owes_limited_backfill(self) -> bool {
+    pub(crate) fn owes_limited_backfill(self) -> bool {
         let backfill = self.pipeline.backfill.as_ref();
         backfill.is_some_and(|backfill| backfill.condition.is_some() || !backfill.tables.is_empty())
             && self.owed_backfills().owes_any_rows()
     }
 
     /// `matches` compares the table with a name in the log.
-    pub(in crate::backfill) fn of_outbox(
-        self,
-        before: &RowsBeforeGap,
-        table: &Table,
-        matches: impl Fn(&str) -> bool,
-    ) -> OutboxPast {
+    pub(crate) fn of_outbox(self, before: &RowsBeforeGap, table: &Table, matches: impl Fn(&str) -> bool) -> OutboxPast {
         let now_us = jiff::Timestamp::now().as_microsecond();
         let mut past = self.saved.map_or_else(OutboxPast::default, |saved| {
             OutboxPast::from_checkpoint(self.pipeline, (saved, before), table, matches, now_us)
@@ -115,7 +112,7 @@ impl PipelinePast<'_> {
 
 impl RefillSurvey {
     /// The reasons why only an operator may begin this refill.
-    pub(super) fn doubts(&self, past: PipelinePast<'_>) -> Vec<String> {
+    pub(crate) fn doubts(&self, past: PipelinePast<'_>) -> Vec<String> {
         let mut doubts = Vec::from_iter(doubts_about_pipeline(past.pipeline));
         if past.gap_kind == Some(GapKind::OtherLog) || !self.is_same_history {
             doubts.push("the database may have been restored, rewound or replaced".to_owned());
@@ -126,7 +123,7 @@ impl RefillSurvey {
     }
 
     /// For example "17 rows of `shop.outbox`".
-    pub(super) fn describe_count(&self) -> String {
+    pub(crate) fn describe_count(&self) -> String {
         match &self.outboxes[..] {
             [only] => only.describe_count(),
             outboxes => {

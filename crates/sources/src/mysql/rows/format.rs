@@ -3,7 +3,8 @@
 use bytes::Bytes;
 
 use super::cell::CellError;
-use super::{decimal, float, jsonb, old_temporal, temporal, uuid_and_inet};
+use super::{decimal, jsonb, old_temporal, temporal, uuid_and_inet};
+use crate::float_text;
 use crate::mysql::byte_reader::uint_le;
 
 /// How to convert a cell's bytes to the text that the server would print.
@@ -54,8 +55,8 @@ impl TextFormat {
             Self::Signed => write_integer(decode_signed_le(raw), out),
             Self::EitherSign if decode_signed_le(raw) < 0 => return Err(CellError::UnknownType),
             Self::Unsigned | Self::EitherSign => write_integer(uint_le(raw), out),
-            Self::Float => float::write_float(f32::from_le_bytes(to_byte_array(raw)), out),
-            Self::Double => float::write_double(f64::from_le_bytes(to_byte_array(raw)), out),
+            Self::Float => float_text::write_float(f32::from_le_bytes(to_byte_array(raw)), out),
+            Self::Double => float_text::write_double(f64::from_le_bytes(to_byte_array(raw)), out),
             Self::Decimal { precision, scale } => decimal::write_decimal(raw, precision, scale, out)?,
             Self::Year => match uint_le(raw) {
                 0 => out.extend_from_slice(b"0000"),

@@ -16,7 +16,7 @@
 //! | `plan` | both put together, once for many events |
 //! | `walk` | the rows of an event |
 //! | `cell`, `format` | a cell's bytes as a value |
-//! | `charset`, `compressed`, `decimal`, `float`, `jsonb`, `network`, `temporal`, `old_temporal` | single types |
+//! | `charset`, `compressed`, `decimal`, `jsonb`, `network`, `temporal`, `old_temporal` | single types |
 //! | `reader` | walking bytes |
 
 mod cell;
@@ -26,7 +26,6 @@ mod compressed;
 mod decimal;
 mod declared_type;
 mod described;
-mod float;
 mod format;
 mod jsonb;
 mod old_temporal;
@@ -41,7 +40,6 @@ mod walk;
 
 pub(crate) use charset::Charset;
 pub(crate) use described::{DescribedColumn, DescribedTable};
-pub(crate) use float::{write_double, write_float};
 #[cfg(feature = "bench")]
 pub(super) use jsonb::{JsonbError, write_as_json_text as render_json};
 pub(crate) use plan::PlanError;

@@ -6,7 +6,7 @@ use super::MysqlTableConnection;
 use super::lock_watch::ER_LOCK_WAIT_TIMEOUT;
 use crate::mysql::connection::server::{Flavor, parse_first_row_cell, quote_literal};
 use crate::mysql::error::MysqlError;
-use crate::table_access::{DeleteOutcome, TableDescription};
+use crate::sql::{DeleteOutcome, TableDescription};
 
 const ER_LOCK_DEADLOCK: u16 = 1213;
 const ER_LOCK_NOWAIT: u16 = 3572;

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use crate::mysql::connection::endpoint::MysqlEndpoint;
 use crate::mysql::error::MysqlError;
-use crate::table_access::{TableDescription, TableError};
+use crate::sql::{TableDescription, TableError};
 
 pub(crate) const ER_LOCK_WAIT_TIMEOUT: u16 = 1205;
 const ACTION: &str = "look for a migration that waits for the snapshot";

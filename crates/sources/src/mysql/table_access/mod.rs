@@ -35,7 +35,7 @@ use crate::SourceError;
 use crate::horizons::HorizonWatch;
 use crate::mysql::connection::role::{ReplicationRole, query_replication_role};
 use crate::select::ChangeSelector;
-use crate::table_access::{CatalogColumn, ColumnUse, LogEnd, QueryRow, SqlDialect, TableDescription, TableError};
+use crate::sql::{CatalogColumn, ColumnUse, LogEnd, QueryRow, SqlDialect, TableDescription, TableError};
 use crate::type_name::parse_declared_type;
 
 const READ: &str = "read a table's rows";

@@ -10,7 +10,7 @@ use tailpost_io::clients::mysql::client::MysqlClient;
 use tailpost_io::clients::mysql::quote_string_literal;
 
 use crate::mysql::error::MysqlError;
-use crate::table_access::TableDescription;
+use crate::sql::TableDescription;
 
 const ACTION: &str = "look whether a table was replaced";
 /// A table that falls out of the server's cache looks changed too. That cache holds at least 400 tables.

@@ -12,7 +12,7 @@ use crate::postgres::pgoutput::types::{column_kind, declared_type};
 use crate::postgres::publication::adoption::copy;
 use crate::postgres::publication::catalog::{MatchedRelations, PublishedTable, PublishedTables, TableFacts};
 use crate::select::ChangeSelector;
-use crate::table_access::{CatalogColumn, ColumnUse, SqlDialect, TableDescription};
+use crate::sql::{CatalogColumn, ColumnUse, SqlDialect, TableDescription};
 
 /// The ids of the types for a time.
 const DATE: u32 = 1082;

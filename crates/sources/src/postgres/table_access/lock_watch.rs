@@ -8,7 +8,7 @@ use super::PostgresTableConnection;
 use crate::postgres::connection::control::{ControlConnection, first_cell};
 use crate::postgres::error::PostgresError;
 use crate::postgres::stream::starter::ReplicationStarter;
-use crate::table_access::TableError;
+use crate::sql::TableError;
 
 const ACTION: &str = "look for a migration that waits for the snapshot";
 const PAUSE: Duration = Duration::from_millis(100);

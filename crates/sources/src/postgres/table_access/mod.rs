@@ -25,7 +25,7 @@ use super::publication::PublicationCoverage;
 use super::stream::starter::ReplicationStarter;
 use crate::SourceError;
 use crate::select::ChangeSelector;
-use crate::table_access::{DeleteOutcome, LogEnd, QueryRow, TableDescription, TableError};
+use crate::sql::{DeleteOutcome, LogEnd, QueryRow, TableDescription, TableError};
 
 const READ: &str = "read a table's rows";
 const COMMIT_POLL: Duration = Duration::from_millis(50);

@@ -10,7 +10,7 @@ use crate::postgres::connection::pooler;
 use crate::postgres::error::PostgresError;
 use crate::postgres::pgoutput::relation::RelationName;
 use crate::select::ChangeSelector;
-use crate::table_access::{TableDescription, TableError, TimeColumn, TimeRange};
+use crate::sql::{TableDescription, TableError, TimeColumn, TimeRange};
 
 const ACTION: &str = "list the partitions of an outbox table";
 

@@ -11,7 +11,7 @@ use crate::postgres::connection::control::first_cell;
 use crate::postgres::error::PostgresError;
 use crate::postgres::monitor::horizon::query_server_start_us;
 use crate::postgres::start::timeline::convert_to_server_timeline;
-use crate::table_access::{TableDescription, TimeColumn, TimeRange};
+use crate::sql::{TableDescription, TimeColumn, TimeRange};
 
 /// How much of the pipeline's history a server provably has.
 #[derive(Debug, Clone, Copy)]

@@ -17,7 +17,7 @@ mod tests;
 pub(crate) use opaque::JsonbOpaqueValueError;
 use tailpost_base::json::unescaped_prefix_len;
 
-use super::float;
+use crate::float_text;
 
 /// The maximum nesting depth of a JSON document that MySQL accepts (`JSON_DOCUMENT_MAX_DEPTH`).
 const MAX_DEPTH: usize = 100;
@@ -419,7 +419,7 @@ impl JsonbRenderer<'_> {
             return Err(JsonbError::NotFinite { at: span.at });
         }
         let start = self.out.len();
-        float::write_double(value, self.out);
+        float_text::write_double(value, self.out);
         // Append `.0` to a whole number, as the server does, so that a reader can tell a double from an integer.
         if !self.out.iter().skip(start).any(|byte| matches!(byte, b'.' | b'e')) {
             self.out.extend_from_slice(b".0");

@@ -243,7 +243,7 @@ impl TableDescription {
             }
             (cell, ..) if self.columns[column].is_widened => {
                 let mut text = Vec::new();
-                mysql::write_float(self.parse_number(cell)?, &mut text);
+                crate::float_text::write_float(self.parse_number(cell)?, &mut text);
                 Ok(CellValue::Text(text.into()))
             }
             // No UTF-8 text has this byte. It marks a text that is not valid in its column's character set.

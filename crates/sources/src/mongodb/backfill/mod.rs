@@ -5,8 +5,8 @@
 
 mod order;
 mod plan;
-pub(super) mod preflight;
-pub(super) mod refill;
+pub(crate) mod preflight;
+pub(crate) mod refill;
 mod replay;
 
 use std::sync::Arc;
@@ -25,11 +25,11 @@ use tailpost_base::model::position::{
 use tailpost_base::model::row::CellValue;
 use tokio::time::timeout;
 
-use super::inserted::{InsertedRows, identity_of_key};
-use super::log_redirect::BackfillChannels;
-use super::{BackfillPlan, empty_batch, position_from_backfill};
+use crate::backfill::inserted::{InsertedRows, identity_of_key};
+use crate::backfill::log_redirect::BackfillChannels;
+use crate::backfill::{BackfillPlan, empty_batch, position_from_backfill};
 use crate::mongodb::{DocumentDecoder, MongodbServer, documents_of};
-use crate::table_access::TableError;
+use crate::sql::TableError;
 use crate::{BatchSender, SourceError};
 
 /// `None` unless the change is an insert. The number 1 and the text `1` are different keys.
@@ -60,7 +60,7 @@ fn document_to_event(change: Change, number: u64, cursor: Option<TableCursor>, t
 }
 
 /// Hands over the documents after the diverted position. Returns false if the source's stream ended first.
-pub(super) async fn send_remaining_documents(
+pub(crate) async fn send_remaining_documents(
     plan: &BackfillPlan,
     config: &MongodbSourceConfig,
     diverted: &mut BackfillChannels,

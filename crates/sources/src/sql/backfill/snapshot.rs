@@ -3,23 +3,23 @@
 use tailpost_base::model::position::{BackfillPosition, BackfillScope, LogHistory};
 use tailpost_base::model::row::NameCase;
 
-use super::inserted::InsertedRows;
-use super::log_redirect::{BackfillChannels, RedirectedLogStream};
-use super::plan::{BackfillPlan, TableToBackfill};
 use crate::SourceError;
-use crate::table_access::{LogEnd, TableConnection, TableDescription, TableError};
+use crate::backfill::inserted::InsertedRows;
+use crate::backfill::log_redirect::{BackfillChannels, RedirectedLogStream};
+use crate::backfill::plan::{BackfillPlan, TableToBackfill};
+use crate::sql::{LogEnd, TableConnection, TableDescription, TableError};
 
 /// An open snapshot, with the tables that remain to be read.
-pub(super) struct BackfillSnapshot {
-    pub(super) connection: TableConnection,
-    pub(super) tables: Vec<TableToBackfill>,
+pub(crate) struct BackfillSnapshot {
+    pub(crate) connection: TableConnection,
+    pub(crate) tables: Vec<TableToBackfill>,
     /// Every transaction in the snapshot is before this place.
     end: LogEnd,
 }
 
 impl BackfillPlan {
     /// The error for a table that the backfill should read, and that the DSN's user cannot see.
-    pub(super) async fn find_inaccessible_table_error(
+    pub(crate) async fn find_inaccessible_table_error(
         &self,
         connection: &mut TableConnection,
         seen: &[TableDescription],
@@ -41,7 +41,7 @@ impl BackfillPlan {
 }
 
 impl BackfillSnapshot {
-    pub(super) async fn take(plan: &BackfillPlan, diverted: &BackfillChannels) -> Result<Self, SourceError> {
+    pub(crate) async fn take(plan: &BackfillPlan, diverted: &BackfillChannels) -> Result<Self, SourceError> {
         let position = &diverted.position;
         let scope = position.scope.as_deref();
         let cursor = position.after.as_ref();
@@ -102,7 +102,7 @@ impl BackfillSnapshot {
     }
 
     /// Reads the log from the backfill's position to the snapshot's end. Returns `None` if the stream ended first.
-    pub(super) async fn collect_inserts_from_log(
+    pub(crate) async fn collect_inserts_from_log(
         &mut self,
         stream: &mut RedirectedLogStream,
         position: &BackfillPosition,
@@ -121,7 +121,7 @@ impl BackfillSnapshot {
     }
 
     /// Counts the remaining rows of each table. Fails if a row has no place in the order, because a later chunk would miss it.
-    pub(super) async fn count_remaining_rows(&mut self) -> Result<Vec<u64>, SourceError> {
+    pub(crate) async fn count_remaining_rows(&mut self) -> Result<Vec<u64>, SourceError> {
         let mut counts = Vec::new();
         for planned in &self.tables {
             let TableToBackfill { table, order, .. } = planned;

@@ -8,23 +8,23 @@ use tailpost_base::model::event::SelectedAs;
 
 use super::key_query::PAGE_ROWS;
 use crate::SourceError;
-use crate::table_access::{ColumnUse, SqlDialect, TableConnection, TableDescription, TableError};
+use crate::sql::{ColumnUse, SqlDialect, TableConnection, TableDescription, TableError};
 
 /// The most rows that are searched for a doubtful order.
 const MOST_SEARCHED: u64 = 1_000_000;
 
 #[derive(Debug)]
-pub(super) struct RowOrder {
+pub(crate) struct RowOrder {
     /// The indexes of the columns that the queries sort by. They end with the primary key.
-    pub(super) columns: Vec<usize>,
-    pub(super) names: Arc<[String]>,
+    pub(crate) columns: Vec<usize>,
+    pub(crate) names: Arc<[String]>,
     /// The number of leading columns that say something about the order of writing. `None` if they say all about it.
-    pub(super) telling: Option<usize>,
+    pub(crate) telling: Option<usize>,
 }
 
 impl RowOrder {
     /// The order of these columns, and then of the primary key.
-    pub(super) fn from_columns(table: &TableDescription, mut columns: Vec<usize>) -> Result<Self, TableError> {
+    pub(crate) fn from_columns(table: &TableDescription, mut columns: Vec<usize>) -> Result<Self, TableError> {
         let has_counter = columns.iter().any(|at| table.is_counter(*at));
         let telling = columns.len();
         let rest = table
@@ -44,7 +44,7 @@ impl RowOrder {
     }
 
     /// Takes a counter of the server, or else the time. An application's own numbers may come in blocks, as Hibernate's do.
-    pub(super) async fn choose_counter_or_time_order(
+    pub(crate) async fn choose_counter_or_time_order(
         connection: &mut TableConnection,
         table: &TableDescription,
         time: Option<usize>,
@@ -62,7 +62,7 @@ impl RowOrder {
     }
 
     /// Says for how many aggregates the order of writing cannot be known; `None` if there are none.
-    pub(super) async fn check_order_ambiguity(
+    pub(crate) async fn check_order_ambiguity(
         &self,
         connection: &mut TableConnection,
         table: &TableDescription,

@@ -1,18 +1,20 @@
 //! Gathers the facts about a refill from the tables of an SQL database.
 
+pub(crate) mod rows;
+
 use tailpost_base::config::pipeline::find_column;
 use tailpost_base::model::position::{
     HighestKeys, Horizon, LogCoordinates, LogPosition, Position, RowsBeforeGap, ServerIdentity,
 };
 use tailpost_base::model::report::diagnosis::Diagnosis;
 
-use super::GapKind;
-use super::doubts::{OutboxOutlook, OutboxTraits, OutboxWords, RowsToRefill, TableEvidence};
-use super::rows::{before_bound_condition, is_dated_by_server};
-use super::survey::{MAY_MISS_TABLES, PipelinePast, RefillOutlook, RefillSurvey};
 use crate::backfill::plan::{TableToBackfill, named_order, pattern_matches_table};
-use crate::table_access::{ColumnUse, SqlDialect, TableConnection, TableDescription, TableError, TimeColumn};
+use crate::backfill::refill::GapKind;
+use crate::backfill::refill::doubts::{OutboxOutlook, OutboxTraits, OutboxWords, RowsToRefill, TableEvidence};
+use crate::backfill::refill::survey::{MAY_MISS_TABLES, PipelinePast, RefillOutlook, RefillSurvey};
+use crate::sql::{ColumnUse, SqlDialect, TableConnection, TableDescription, TableError, TimeColumn};
 use crate::{SourceError, layouts};
+use rows::{before_bound_condition, is_dated_by_server};
 
 const POSTGRES: OutboxWords = OutboxWords {
     rows: "rows",
@@ -76,7 +78,7 @@ fn describe_outbox(past: PipelinePast<'_>, table: &TableDescription, has_known_o
     }
 }
 
-pub(super) async fn survey_gap(past: PipelinePast<'_>) -> Result<RefillSurvey, SourceError> {
+pub(crate) async fn survey_gap(past: PipelinePast<'_>) -> Result<RefillSurvey, SourceError> {
     let (mut connection, tables) = connect_and_list_outboxes(past).await?;
     let mut survey = RefillSurvey {
         may_miss_tables: !connection.warnings_of_unseen_matches().await?.is_empty(),
@@ -263,7 +265,7 @@ async fn is_same_mysql_server(connection: &mut TableConnection, saved: &ServerId
 }
 
 /// Reads only the catalog, unless the file names an order for the refill.
-pub(super) async fn look_ahead(past: PipelinePast<'_>) -> Result<RefillOutlook, SourceError> {
+pub(crate) async fn look_ahead(past: PipelinePast<'_>) -> Result<RefillOutlook, SourceError> {
     let (mut connection, tables) = connect_and_list_outboxes(past).await?;
     let mut outlook = RefillOutlook::default();
     if !connection.warnings_of_unseen_matches().await?.is_empty() {

@@ -10,7 +10,7 @@ use crate::mongodb::{DocumentDecoder, parse_extended_json};
 
 const TYPES: &str = "string, int, long, double, decimal, bool, date, objectId, uuid, binData, object or array";
 
-pub(super) fn build_change(
+pub(crate) fn build_change(
     config: &MongodbSourceConfig,
     (database, name): (&str, &str),
     table: &TestTable,

@@ -14,10 +14,10 @@ use crate::backfill::RowReplay;
 use crate::backfill::inserted::InsertedRows;
 use crate::mongodb::{DocumentDecoder, MongodbServer, documents_of};
 use crate::replay::{ReplayedTable, truncate_to_second};
-use crate::table_access::TableError;
+use crate::sql::TableError;
 
 /// The replay of one collection.
-pub(super) struct ReplayedDocuments<'a> {
+pub(crate) struct ReplayedDocuments<'a> {
     replay: &'a RowReplay,
     name: String,
     time_path: &'a str,
@@ -32,7 +32,7 @@ pub(super) struct ReplayedDocuments<'a> {
 }
 
 impl<'a> ReplayedDocuments<'a> {
-    pub(super) async fn new(
+    pub(crate) async fn new(
         replay: &'a RowReplay,
         server: &MongodbServer,
         config: &'a MongodbSourceConfig,
@@ -108,7 +108,7 @@ impl<'a> ReplayedDocuments<'a> {
     }
 
     /// `is_unpublished` says whether the document was inserted after the checkpoint.
-    pub(super) fn time_if_wanted(
+    pub(crate) fn time_if_wanted(
         &mut self,
         document: &RawDocument,
         identity: RowIdentity,
@@ -142,7 +142,7 @@ impl<'a> ReplayedDocuments<'a> {
     }
 
     /// A TTL index deletes the oldest documents first.
-    pub(super) fn report_findings(mut self) {
+    pub(crate) fn report_findings(mut self) {
         let published_us = self.history.oldest_row_us.or(self.history.first_us);
         let since_us = self.replay.times.since.map(Timestamp::as_microsecond);
         self.found.is_purged = published_us.is_some()

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use tailpost_base::model::event::{Change, ChangeOrigin, Operation, OversizedChange, RowChange, UnreadableReason};
 use tailpost_base::model::row::{CellValue, ColumnKind, Row};
 
-use super::inserted::row_identity;
 use super::keys::RowKey;
-use super::plan::TableToBackfill;
 use crate::SourceError;
-use crate::table_access::{QueryRow, TableConnection, TableDescription};
+use crate::backfill::inserted::row_identity;
+use crate::backfill::plan::TableToBackfill;
+use crate::sql::{QueryRow, TableConnection, TableDescription};
 
 /// The size that a chunk aims at.
 const CHUNK_BYTES: usize = 4 << 20;
@@ -21,15 +21,15 @@ const FIRST_ROWS: usize = 64;
 const MOST_ROWS: usize = 2048;
 
 /// One row of a snapshot.
-pub(super) struct SnapshotRow {
-    pub(super) key: RowKey,
+pub(crate) struct SnapshotRow {
+    pub(crate) key: RowKey,
     /// The row's own time, if its event must have it.
-    pub(super) time_us: Option<i64>,
-    pub(super) change: Change,
+    pub(crate) time_us: Option<i64>,
+    pub(crate) change: Change,
 }
 
 /// The reader of one table.
-pub(super) struct ChunkReader<'a> {
+pub(crate) struct ChunkReader<'a> {
     planned: &'a TableToBackfill,
     max_row_bytes: u64,
     /// The number of rows to ask for. It adapts to the size of the rows.
@@ -37,7 +37,7 @@ pub(super) struct ChunkReader<'a> {
 }
 
 impl<'a> ChunkReader<'a> {
-    pub(super) fn new(planned: &'a TableToBackfill, max_row_bytes: u64) -> Self {
+    pub(crate) fn new(planned: &'a TableToBackfill, max_row_bytes: u64) -> Self {
         Self {
             planned,
             max_row_bytes,
@@ -46,7 +46,7 @@ impl<'a> ChunkReader<'a> {
     }
 
     /// Takes at least one of the keys, from the front, and returns their rows in that order.
-    pub(super) async fn fetch_next_chunk(
+    pub(crate) async fn fetch_next_chunk(
         &mut self,
         connection: &mut TableConnection,
         keys: &mut VecDeque<RowKey>,
@@ -113,7 +113,7 @@ impl<'a> ChunkReader<'a> {
 }
 
 /// The INSERT that the log would have for a stored row.
-pub(super) fn row_to_change(table: &TableDescription, mut row: Row, max_row_bytes: u64) -> Change {
+pub(crate) fn row_to_change(table: &TableDescription, mut row: Row, max_row_bytes: u64) -> Change {
     let bytes = row.byte_len() as u64;
     if bytes > max_row_bytes {
         return Change::Oversized(OversizedChange {

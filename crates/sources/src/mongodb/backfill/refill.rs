@@ -12,7 +12,7 @@ use crate::backfill::refill::bounds::{OutboxPast, RowBound};
 use crate::backfill::refill::doubts::{OutboxOutlook, OutboxTraits, OutboxWords, RowsToRefill};
 use crate::backfill::refill::survey::{PipelinePast, RefillOutlook, RefillSurvey};
 use crate::mongodb::MongodbServer;
-use crate::table_access::TableError;
+use crate::sql::TableError;
 
 const WORDS: OutboxWords = OutboxWords {
     rows: "documents",
@@ -49,7 +49,7 @@ fn no_documents() -> SourceError {
     TableError::NoRows { events }.into()
 }
 
-pub(in crate::backfill) async fn survey_gap(
+pub(crate) async fn survey_gap(
     past: PipelinePast<'_>,
     config: &MongodbSourceConfig,
 ) -> Result<RefillSurvey, SourceError> {
@@ -82,7 +82,7 @@ pub(in crate::backfill) async fn survey_gap(
     })
 }
 
-pub(in crate::backfill) async fn look_ahead(
+pub(crate) async fn look_ahead(
     past: PipelinePast<'_>,
     config: &MongodbSourceConfig,
 ) -> Result<RefillOutlook, SourceError> {

@@ -1,20 +1,21 @@
 //! Reads and deletes the rows that the selected tables store. The backfill, the replay and the clean-up use this module.
 
+pub(crate) mod backfill;
 mod cheap_queries;
-mod error;
 mod explain;
 mod lock_watch;
-mod sql;
+pub(crate) mod refill;
+mod statements;
 mod table;
 
 use std::time::Duration;
 
+pub(crate) use crate::TableError;
 use bytes::Bytes;
 pub use cheap_queries::RowChoice;
-pub(crate) use error::TableError;
 pub(super) use explain::PlannedSort;
-pub use sql::TimeRange;
-pub(super) use sql::{SqlDialect, join_with_and};
+pub use statements::TimeRange;
+pub(super) use statements::{SqlDialect, join_with_and};
 pub(super) use table::{CatalogColumn, ColumnUse, TableDescription, TimeColumn};
 use tailpost_base::config::SourceConfig;
 use tailpost_base::model::position::{

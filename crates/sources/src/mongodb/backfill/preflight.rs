@@ -15,7 +15,7 @@ use crate::backfill::{BackfillPlan, ExistingRowsDecision};
 use crate::mongodb::{Collection, DocumentDecoder, MongodbServer};
 
 /// Says what the next start does with the documents of each new outbox.
-pub(in crate::backfill) async fn check_existing_documents(
+pub(crate) async fn check_existing_documents(
     plan: &BackfillPlan,
     config: &MongodbSourceConfig,
     backfills: &[(Option<&BackfillScope>, Option<&TableCursor>)],
@@ -60,7 +60,7 @@ pub(in crate::backfill) async fn check_existing_documents(
     Ok(())
 }
 
-pub(in crate::backfill) async fn sample_collection(
+pub(crate) async fn sample_collection(
     server: &MongodbServer,
     config: &MongodbSourceConfig,
     collection: &Collection,

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use rusqlite::{Connection, params_from_iter};
 
-use crate::table_access::{QueryRow, TableError};
+use crate::sql::{QueryRow, TableError};
 
-pub(super) struct RowKeySpillFile {
+pub(crate) struct RowKeySpillFile {
     database: Connection,
     insert: String,
     cells_per_row: usize,
@@ -14,7 +14,7 @@ pub(super) struct RowKeySpillFile {
 }
 
 impl RowKeySpillFile {
-    pub(super) fn create(cells_per_row: usize) -> Result<Self, TableError> {
+    pub(crate) fn create(cells_per_row: usize) -> Result<Self, TableError> {
         let database = Connection::open("")?;
         let columns: Vec<_> = (0..cells_per_row).map(|at| format!("cell{at}")).collect();
         // The file is written and read from its start to its end, so a small cache is enough.
@@ -30,20 +30,20 @@ impl RowKeySpillFile {
         })
     }
 
-    pub(super) fn append(&mut self, cells: &QueryRow) -> Result<(), TableError> {
+    pub(crate) fn append(&mut self, cells: &QueryRow) -> Result<(), TableError> {
         let mut insert = self.database.prepare_cached(&self.insert)?;
         insert.execute(params_from_iter(cells.iter().map(Option::as_deref)))?;
         Ok(())
     }
 
     /// Writes the cached rows, so that no later read can fail for a full disk.
-    pub(super) fn flush(self) -> Result<Self, TableError> {
+    pub(crate) fn flush(self) -> Result<Self, TableError> {
         self.database.cache_flush()?;
         Ok(self)
     }
 
     /// Passes on the next rows, `most` at most. They stay the next rows until [`Self::skip_rows`] is called.
-    pub(super) fn peek_rows(&self, most: usize, mut take: impl FnMut(QueryRow)) -> Result<(), TableError> {
+    pub(crate) fn peek_rows(&self, most: usize, mut take: impl FnMut(QueryRow)) -> Result<(), TableError> {
         // SQLite numbers the rows from 1.
         let mut select = self
             .database
@@ -56,7 +56,7 @@ impl RowKeySpillFile {
         Ok(())
     }
 
-    pub(super) fn skip_rows(&mut self, count: usize) {
+    pub(crate) fn skip_rows(&mut self, count: usize) {
         self.skipped += count as i64;
     }
 }

@@ -6,10 +6,10 @@ use jiff::{SignedDuration, Timestamp};
 use tailpost_base::model::position::RowsBeforeGap;
 use tailpost_base::model::row::CellValue;
 
-use super::bounds::RowBound;
 use crate::SourceError;
 use crate::backfill::plan::TableToBackfill;
-use crate::table_access::{ColumnUse, TableConnection, TableDescription, TimeColumn, TimeRange, join_with_and};
+use crate::backfill::refill::bounds::RowBound;
+use crate::sql::{ColumnUse, TableConnection, TableDescription, TimeColumn, TimeRange, join_with_and};
 
 /// No zone is further from UTC.
 const FURTHEST_ZONE: SignedDuration = SignedDuration::from_hours(14);
@@ -17,7 +17,7 @@ const FURTHEST_ZONE: SignedDuration = SignedDuration::from_hours(14);
 const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(10);
 
 /// The SQL condition for the rows that may be missing; `None` if any row may be missing.
-pub(in crate::backfill) async fn doubtful_rows_condition(
+pub(crate) async fn doubtful_rows_condition(
     connection: &mut TableConnection,
     table: &TableDescription,
     time: Option<&TimeColumn>,
@@ -58,7 +58,7 @@ fn higher_keys_condition(table: &TableDescription, key: Option<i64>) -> Option<S
 }
 
 /// The SQL condition for the rows that may lie before the bound.
-pub(super) fn before_bound_condition(
+pub(crate) fn before_bound_condition(
     table: &TableDescription,
     time: Option<&TimeColumn>,
     bound: Option<RowBound>,
@@ -84,7 +84,7 @@ pub(super) fn before_bound_condition(
     format!("({by_time} OR {by_key}) IS NOT TRUE")
 }
 
-pub(super) async fn is_dated_by_server(
+pub(crate) async fn is_dated_by_server(
     connection: &mut TableConnection,
     table: &TableDescription,
     time: &TimeColumn,
@@ -114,7 +114,7 @@ fn is_present_time(default: &str) -> bool {
 
 impl TableToBackfill {
     /// Widens `wanted` from the doubtful rows to all rows from the first of them on.
-    pub(in crate::backfill) async fn want_rows_from_first_doubtful(
+    pub(crate) async fn want_rows_from_first_doubtful(
         &mut self,
         connection: &mut TableConnection,
     ) -> Result<(), SourceError> {

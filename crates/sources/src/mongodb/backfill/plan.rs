@@ -12,19 +12,19 @@ use crate::SourceError;
 use crate::backfill::plan::named_order;
 use crate::backfill::{BackfillPlan, BackfillPurpose};
 use crate::mongodb::{Collection, DocumentDecoder, MongodbError, MongodbServer, parse_extended_json};
-use crate::table_access::TableError;
+use crate::sql::TableError;
 
-pub(super) struct CollectionToRead {
-    pub(super) collection: Collection,
+pub(crate) struct CollectionToRead {
+    pub(crate) collection: Collection,
     /// The collection as a table without columns.
-    pub(super) table: Arc<Table>,
-    pub(super) order: DocumentOrder,
+    pub(crate) table: Arc<Table>,
+    pub(crate) order: DocumentOrder,
     /// The stages that leave the wanted documents after the cursor.
-    pub(super) wanted: Vec<Document>,
+    pub(crate) wanted: Vec<Document>,
 }
 
 impl CollectionToRead {
-    pub(super) async fn find_doubt(
+    pub(crate) async fn find_doubt(
         &self,
         server: &MongodbServer,
         config: &MongodbSourceConfig,
@@ -37,13 +37,13 @@ impl CollectionToRead {
 }
 
 impl Collection {
-    pub(super) fn named_order<'p>(&self, pipeline: &'p Pipeline) -> &'p [String] {
+    pub(crate) fn named_order<'p>(&self, pipeline: &'p Pipeline) -> &'p [String] {
         named_order(pipeline, |pattern| pattern.matches(&self.database, &self.name))
     }
 }
 
 /// The value of `start.backfill.where`.
-pub(super) fn parse_filter(condition: &str) -> Result<Document, MongodbError> {
+pub(crate) fn parse_filter(condition: &str) -> Result<Document, MongodbError> {
     match condition {
         "true" => Ok(Document::new()),
         _ => parse_extended_json(condition).map_err(MongodbError::Filter),
@@ -52,7 +52,7 @@ pub(super) fn parse_filter(condition: &str) -> Result<Document, MongodbError> {
 
 impl BackfillPlan {
     /// Chooses among the selected collections, and leaves out what is before the cursor.
-    pub(super) async fn plan_collections(
+    pub(crate) async fn plan_collections(
         &self,
         server: &MongodbServer,
         config: &MongodbSourceConfig,

@@ -10,11 +10,11 @@ use std::sync::Arc;
 use tailpost_base::model::position::{RowIdentity, TableCursor, TiedRows};
 use tailpost_base::model::row::CellValue;
 
-use super::inserted::row_identity;
 use super::key_query::{KeyQuery, PAGE_ROWS};
-use super::plan::TableToBackfill;
 use crate::SourceError;
-use crate::table_access::{QueryRow, SqlDialect, TableConnection, TableError};
+use crate::backfill::inserted::row_identity;
+use crate::backfill::plan::TableToBackfill;
+use crate::sql::{QueryRow, SqlDialect, TableConnection, TableError};
 
 /// The age of a row's transaction, the number of its statement there, and the row's place in its file.
 const WRITTEN: [&str; 3] = [
@@ -24,12 +24,12 @@ const WRITTEN: [&str; 3] = [
 ];
 
 /// A row that is next to be read.
-pub(super) struct RowKey {
-    pub(super) identity: RowIdentity,
+pub(crate) struct RowKey {
+    pub(crate) identity: RowIdentity,
     /// The texts of its primary key.
-    pub(super) key: Vec<String>,
+    pub(crate) key: Vec<String>,
     /// The place after the row.
-    pub(super) cursor: TableCursor,
+    pub(crate) cursor: TableCursor,
 }
 
 struct SortedRow {
@@ -41,7 +41,7 @@ struct SortedRow {
     written: [i64; 3],
 }
 
-pub(super) struct KeyPageReader<'a> {
+pub(crate) struct KeyPageReader<'a> {
     planned: &'a TableToBackfill,
     query: KeyQuery<'a>,
     /// The number of leading columns in which the rows of a group are equal; `None` if no group is sorted again.
@@ -51,12 +51,12 @@ pub(super) struct KeyPageReader<'a> {
     /// The rows after that place that an earlier snapshot has done.
     done: HashSet<[u8; 8]>,
     /// The number of rows that were read, with those in `done`.
-    pub(super) count: u64,
+    pub(crate) count: u64,
     is_at_end: bool,
 }
 
 impl<'a> KeyPageReader<'a> {
-    pub(super) fn new(planned: &'a TableToBackfill) -> Self {
+    pub(crate) fn new(planned: &'a TableToBackfill) -> Self {
         let done = planned
             .tied
             .iter()
@@ -79,7 +79,7 @@ impl<'a> KeyPageReader<'a> {
     }
 
     /// `None` at the end of the table.
-    pub(super) async fn fetch_next_page(
+    pub(crate) async fn fetch_next_page(
         &mut self,
         connection: &mut TableConnection,
     ) -> Result<Option<Vec<RowKey>>, SourceError> {

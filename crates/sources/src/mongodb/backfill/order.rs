@@ -10,21 +10,21 @@ use tailpost_base::model::row::Table;
 
 use crate::backfill::cursor_cipher::{CursorCipher, is_any_column_masked};
 use crate::mongodb::{Collection, MongodbError, MongodbServer};
-use crate::table_access::TableError;
+use crate::sql::TableError;
 
 const KEY: &str = MongodbSourceConfig::KEY;
 /// The most documents that are searched for a doubtful order.
 const MOST_SEARCHED: u32 = 1_000_000;
 
-pub(super) struct DocumentOrder {
+pub(crate) struct DocumentOrder {
     collection: Arc<str>,
     /// The paths of the fields. The last is the key.
-    pub(super) paths: Arc<[String]>,
+    pub(crate) paths: Arc<[String]>,
     cipher: Option<CursorCipher>,
     is_masked: bool,
 }
 
-pub(super) fn value_at_path<'d>(document: &'d RawDocument, path: &str) -> Option<RawBsonRef<'d>> {
+pub(crate) fn value_at_path<'d>(document: &'d RawDocument, path: &str) -> Option<RawBsonRef<'d>> {
     let mut steps = path.split('.');
     steps.try_fold(RawBsonRef::Document(document), |value, name| {
         value.as_document()?.get(name).ok()?
@@ -32,7 +32,7 @@ pub(super) fn value_at_path<'d>(document: &'d RawDocument, path: &str) -> Option
 }
 
 impl DocumentOrder {
-    pub(super) fn new(table: &Table, mut paths: Vec<String>, processors: &[ProcessorConfig]) -> Self {
+    pub(crate) fn new(table: &Table, mut paths: Vec<String>, processors: &[ProcessorConfig]) -> Self {
         paths.truncate(paths.iter().position(|path| path == KEY).unwrap_or(paths.len()));
         paths.push(KEY.to_owned());
         let tops = Vec::from_iter(paths.iter().filter_map(|path| Some(path.split('.').next()?.to_owned())));
@@ -44,12 +44,12 @@ impl DocumentOrder {
         }
     }
 
-    pub(super) fn sort_stage(&self) -> Document {
+    pub(crate) fn sort_stage(&self) -> Document {
         doc! {"$sort": Document::from_iter(self.paths.iter().map(|path| (path.clone(), Bson::Int32(1))))}
     }
 
     /// The values are a BSON document in hexadecimal digits, so that they keep their types.
-    pub(super) fn cursor_at(&self, document: &RawDocument) -> Result<TableCursor, TableError> {
+    pub(crate) fn cursor_at(&self, document: &RawDocument) -> Result<TableCursor, TableError> {
         let mut values = bson::RawArrayBuf::new();
         for path in self.paths.iter() {
             values.push(value_at_path(document, path).unwrap_or(RawBsonRef::Null));
@@ -72,7 +72,7 @@ impl DocumentOrder {
 
     /// The stage that leaves the documents after the cursor. An expression compares values of different types as a sort
     /// does, and a plain `$gt` would leave out the other types.
-    pub(super) fn stage_after(&self, cursor: &TableCursor) -> Result<Document, TableError> {
+    pub(crate) fn stage_after(&self, cursor: &TableCursor) -> Result<Document, TableError> {
         let read = || {
             let mut text = cursor.values.first()?.clone();
             if cursor.is_sealed {
@@ -91,7 +91,7 @@ impl DocumentOrder {
 
     /// Says that the order of writing cannot be known; `None` if it can. ObjectIds show it only to the second, unless
     /// one process has made them. Numbers are taken as a counter.
-    pub(super) async fn find_doubt(
+    pub(crate) async fn find_doubt(
         &self,
         server: &MongodbServer,
         collection: &Collection,

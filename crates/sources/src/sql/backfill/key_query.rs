@@ -7,12 +7,12 @@
 use tailpost_base::model::report::error_text::error_chain;
 
 use super::key_file::RowKeySpillFile;
-use super::plan::TableToBackfill;
 use crate::SourceError;
-use crate::table_access::{PlannedSort, QueryRow, TableConnection};
+use crate::backfill::plan::TableToBackfill;
+use crate::sql::{PlannedSort, QueryRow, TableConnection};
 
 /// The number of keys in one page. A larger group of rows with the same time is sorted in parts.
-pub(super) const PAGE_ROWS: usize = 16_384;
+pub(crate) const PAGE_ROWS: usize = 16_384;
 
 enum Paging {
     /// The first page is always a query. So a small table needs no file, and each snapshot makes progress even if
@@ -23,7 +23,7 @@ enum Paging {
     QueriesAfterFailedSort,
 }
 
-pub(super) struct KeyQuery<'a> {
+pub(crate) struct KeyQuery<'a> {
     planned: &'a TableToBackfill,
     /// The expressions that are selected after the columns of the order.
     more: &'static [&'static str],
@@ -33,7 +33,7 @@ pub(super) struct KeyQuery<'a> {
 }
 
 impl<'a> KeyQuery<'a> {
-    pub(super) fn new(planned: &'a TableToBackfill, more: &'static [&'static str]) -> Self {
+    pub(crate) fn new(planned: &'a TableToBackfill, more: &'static [&'static str]) -> Self {
         Self {
             planned,
             more,
@@ -44,7 +44,7 @@ impl<'a> KeyQuery<'a> {
 
     /// Passes on the page that follows the row with the values `after`. That row must be the last one that was given to
     /// [`Self::skip_rows`].
-    pub(super) async fn for_each_row_of_page(
+    pub(crate) async fn for_each_row_of_page(
         &mut self,
         connection: &mut TableConnection,
         after: &[String],
@@ -81,7 +81,7 @@ impl<'a> KeyQuery<'a> {
     }
 
     /// Notes that the next page begins this many rows later.
-    pub(super) fn skip_rows(&mut self, count: usize) {
+    pub(crate) fn skip_rows(&mut self, count: usize) {
         if let Paging::File(file) = &mut self.paging {
             file.skip_rows(count);
         }

@@ -1,0 +1,5 @@
+//! The errors that all sources share.
+
+mod table;
+
+pub(crate) use table::TableError;
