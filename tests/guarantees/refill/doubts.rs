@@ -34,7 +34,8 @@ fn all_rows_are_sent_only_if_the_pipeline_has_left_none_out(db: Db) {
         relay.run_once();
         kept_rows::insert(&mut bed.app(), 0..5);
         relay.run_once();
-        relay.checked(0, &["may wait for --refill", "GRANT PROCESS ON *.* TO"]);
+        let outlook = relay.checked(0, &["may wait for --refill", "GRANT PROCESS ON *.* TO"]);
+        assert!(!outlook.contains("no event yet"), "{outlook}");
         kept_rows::insert(&mut bed.app(), 5..6);
         bed.drop_log();
         match start {
@@ -169,4 +170,42 @@ fn a_key_that_gets_its_second_row_after_the_decision_halts() {
     open.commit();
     relay.wait_halted(&["can come in a wrong order"]);
     assert_eq!(bed.committed_reader(&["events"]).all().len(), 0);
+}
+
+// ALTER TABLE numbers the rows that are there in the order of their storage, which is that of the key on MySQL.
+over_each!(a_counter_that_is_added_in_the_gap_shows_the_order_only_of_later_rows: mariadb + postgres, mysql);
+fn a_counter_that_is_added_in_the_gap_shows_the_order_only_of_later_rows(db: Db) {
+    let (bed, _server) = own_bed(db);
+    bed.app().run("ALTER TABLE events DROP seq, ADD PRIMARY KEY (id)");
+    let mut relay = kept_rows::relay(&bed, "", REFILL);
+    deliver_first_rows(&bed, &mut relay, 10);
+    relay.stop();
+    for n in [10, 1010, 2010] {
+        kept_rows::insert(&mut bed.app(), n..n + 1);
+    }
+    let counter = match db {
+        Db::Postgres => "bigint GENERATED ALWAYS AS IDENTITY",
+        _ => "BIGINT AUTO_INCREMENT UNIQUE",
+    };
+    bed.app().run(&format!("ALTER TABLE events ADD seq {counter}"));
+    bed.drop_log();
+    assert_waits_for_operator(&bed, &mut relay, "can come in a wrong order", 10);
+    relay.checked(1, &["in the order of created_at, seq"]);
+    run_once_with(&mut relay, "--refill");
+
+    relay.start_ready();
+    kept_rows::insert(&mut bed.app(), 11..12);
+    let (second, built) = ("floor(unix_timestamp(now()))", "unix_timestamp(max(create_time))");
+    let is_later = format!(
+        "SELECT concat({second} > {built} + 1) FROM information_schema.tables WHERE table_schema = database() AND table_name = 'events'"
+    );
+    eventually(DEADLINE, "the second of the migration is over", || {
+        db == Db::Postgres || bed.app().text(&is_later) == "1"
+    });
+    kept_rows::insert(&mut bed.app(), 12..13);
+    wait_for_horizon(&bed, &relay);
+    relay.stop();
+    kept_rows::insert(&mut bed.app(), 3000..6000);
+    bed.drop_log();
+    relay.checked(0, &["refills this gap by itself", "in the order of seq"]);
 }

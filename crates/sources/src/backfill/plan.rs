@@ -8,6 +8,7 @@ use super::cursor_cipher::{self, CursorCipher};
 use super::replay::RowReplay;
 use crate::SourceError;
 use crate::sql::backfill::order::RowOrder;
+use crate::sql::refill::added_counter::has_rows_older_than_counter;
 use crate::sql::refill::rows::doubtful_rows_condition;
 use crate::sql::{TableConnection, TableDescription, TableError, TimeColumn, join_with_and};
 
@@ -41,6 +42,8 @@ pub(crate) struct TableToBackfill {
     pub(crate) knows_read_rows: bool,
     /// Whether the pipeline file or the command names the columns of the order.
     pub(crate) is_order_named: bool,
+    /// Whether a counter, or the named columns, give the order in which the wanted rows were written.
+    pub(crate) has_known_order: bool,
     /// The column that gives a replayed event its time.
     pub(crate) time: Option<TimeColumn>,
     /// Whether a mask hides a column of the order.
@@ -236,13 +239,20 @@ impl BackfillPlan {
         let named = order_by
             .iter()
             .map(|name| table.column_index(name, "correct `start.backfill.order_by` or --order-by"));
-        let order = match order_by {
+        let mut order = match order_by {
             [] => {
                 RowOrder::choose_counter_or_time_order(connection, &table, time.as_ref().map(|time| time.at), &wanted)
                     .await?
             }
             _ => RowOrder::from_columns(&table, named.collect::<Result<_, _>>()?)?,
         };
+        let first = order.columns[0];
+        let is_counter_misleading = matches!(self.purpose, BackfillPurpose::Refill(..))
+            && has_rows_older_than_counter(connection, &table, first, time.as_ref(), &wanted).await?;
+        let has_known_order = !is_counter_misleading && (!order_by.is_empty() || table.is_counter(first));
+        if let Some(time) = time.as_ref().filter(|_| is_counter_misleading && order_by.is_empty()) {
+            order = RowOrder::from_columns(&table, vec![time.at, first])?;
+        }
         let processors = match &self.purpose {
             BackfillPurpose::Pipeline(pipeline) | BackfillPurpose::Refill(pipeline, _) => &pipeline.processors[..],
             BackfillPurpose::None | BackfillPurpose::Replay(_) => &[],
@@ -256,6 +266,7 @@ impl BackfillPlan {
             wanted,
             knows_read_rows,
             is_order_named: !order_by.is_empty(),
+            has_known_order,
             order,
             table,
         };

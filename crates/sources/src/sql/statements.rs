@@ -17,6 +17,15 @@ pub(crate) enum SqlDialect {
     Mysql,
 }
 
+impl SqlDialect {
+    pub(crate) fn quote_literal(self, text: &str) -> String {
+        match self {
+            Self::Postgres => postgres::quote_literal(text),
+            Self::Mysql => mysql::quote_string_literal(text),
+        }
+    }
+}
+
 /// The times from `since` up to but not including `until`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TimeRange {
@@ -183,10 +192,7 @@ impl TableDescription {
     /// A query for the expression that fills the column if an INSERT leaves it out.
     pub(crate) fn column_default_sql(&self, column: usize) -> String {
         let names = [&self.table.schema, &self.table.name, &self.table.columns[column].name];
-        let [schema, table, column] = names.map(|name| match self.dialect {
-            SqlDialect::Postgres => postgres::quote_literal(name),
-            SqlDialect::Mysql => mysql::quote_string_literal(name),
-        });
+        let [schema, table, column] = names.map(|name| self.dialect.quote_literal(name));
         format!(
             "SELECT column_default FROM information_schema.columns WHERE table_schema = {schema} AND table_name = {table} \
              AND column_name = {column}"

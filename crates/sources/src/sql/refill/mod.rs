@@ -1,5 +1,6 @@
 //! Gathers the facts about a refill from the tables of an SQL database.
 
+pub(crate) mod added_counter;
 pub(crate) mod rows;
 
 use tailpost_base::config::pipeline::find_column;
@@ -18,11 +19,11 @@ use rows::{before_bound_condition, is_dated_by_server};
 
 const POSTGRES: OutboxWords = OutboxWords {
     rows: "rows",
-    how_to_order: "add the column `seq bigint GENERATED ALWAYS AS IDENTITY`",
+    how_to_order: "add the column `seq bigint GENERATED ALWAYS AS IDENTITY`, which orders all later rows",
 };
 const MYSQL: OutboxWords = OutboxWords {
     rows: "rows",
-    how_to_order: "add the column `seq BIGINT AUTO_INCREMENT UNIQUE`",
+    how_to_order: "add the column `seq BIGINT AUTO_INCREMENT UNIQUE`, which orders all later rows",
 };
 
 /// Fails if the rows cannot fill a gap.
@@ -170,7 +171,7 @@ async fn count_rows_to_refill(
     let conditions = conditions.map(|condition| format!("{wanted} AND {condition}"));
     let [count, maybe_left_out, maybe_outdated, marked_sent] =
         connection.count_per_condition(table, conditions).await?;
-    let has_known_order = planned.is_order_named || table.is_counter(order.columns[0]);
+    let has_known_order = planned.has_known_order;
     let key = fields.ordering_key.and_then(|name| find_column(&table.table, name));
     let keys_with_several = match key.map(|at| &table.columns[at]) {
         _ if has_known_order || count < 2 => 0,
@@ -279,7 +280,7 @@ pub(crate) async fn look_ahead(past: PipelinePast<'_>) -> Result<RefillOutlook, 
         .is_some_and(|saved| saved.reached_horizon().is_none() && saved.backfill_position().is_none())
     {
         let text = "the checkpoint does not show yet which rows were read. Remedy: let the pipeline catch up, and end any \
-                    transaction that has been open since its start";
+                    transaction that has been open since its start. After a GRANT, restart tailpost";
         outlook.doubts.push(Diagnosis::from_message(text));
     }
     let plan = past.refill_plan(RowsBeforeGap::default());
@@ -334,7 +335,8 @@ async fn find_doubts_about_table(
         },
         has_had_past_times: horizons.distrusts_times,
         has_counter_key: table.counter_key().is_some() && !horizons.distrusts_keys,
-        has_read_key: reached.is_some_and(|horizon| horizon.keys.of(matches).is_some()),
+        // Without a horizon, another doubt says what is missing.
+        has_read_key: reached.map_or(known.history.is_some(), |horizon| horizon.keys.of(matches).is_some()),
         needs_last_row: table.dialect == SqlDialect::Postgres,
         may_lack_last_row: has_read_rows && horizons.last_row_us <= known.cleaned_until_us,
     };
