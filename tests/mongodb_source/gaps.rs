@@ -89,6 +89,8 @@ fn with_the_key_documents_from_before_the_first_start_halt_a_refill() {
     write(&bed, 1..=5);
     let start = r#"{backfill: {order_by: [payload], where: '{"payload": 5}'}}"#;
     let mut relay = bed.relay(&(with_start(start) + "  refill: true\n"));
+    let before_backfill = relay.checked(0, &["has not ended yet"]);
+    assert!(!before_backfill.contains("delete"), "{before_backfill}");
     relay.run_once();
     relay.checked(0, &["may wait for --refill", "may have left out"]);
     write(&bed, 6..=6);

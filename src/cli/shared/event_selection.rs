@@ -316,7 +316,7 @@ impl EventSelection {
             cause,
         } = database::find_replayable_log(&pipeline.source, since, published, &past.run).await?;
         let remedy = if pipeline.source.selects_outbox_tables() {
-            ". Give --from rows for the rows that the tables still have"
+            ". Give --from rows for the rows that the tables still have. If the pipeline has halted, that works once it runs again"
         } else {
             ""
         };

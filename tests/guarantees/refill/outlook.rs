@@ -20,7 +20,7 @@ fn the_line_names_what_a_table_lacks() {
         ),
         ("DROP seq, ADD PRIMARY KEY (id)", "has no counter"),
         ("DROP created_at", "has no time column"),
-        ("ALTER created_at DROP DEFAULT", "has had no event yet"),
+        ("ALTER created_at DROP DEFAULT", "or change its column `created_at` to"),
         ("DROP id", "has no id column"),
         (
             "DROP seq",

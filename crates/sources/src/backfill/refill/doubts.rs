@@ -192,7 +192,11 @@ impl TableEvidence<'_> {
         let knows_read_rows =
             self.has_server_time && !self.has_had_past_times || self.has_counter_key && self.has_read_key;
         let column = self.time_column;
-        let remedy = format!("give it the column `{column} {}`", self.good_time_type);
+        let remedy = if self.has_time {
+            format!("change its column `{column}` to `{}`", self.good_time_type)
+        } else {
+            format!("give it the column `{column} {}`", self.good_time_type)
+        };
         let (cause, remedy) = if self.needs_last_row && !self.has_time {
             (
                 "has no time column, which must show after a restart that the server was not restored".to_owned(),

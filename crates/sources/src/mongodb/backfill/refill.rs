@@ -93,11 +93,15 @@ pub(crate) async fn look_ahead(
         has_documents |= outbox.count(vec![doc! {"$limit": 1}]).await? > 0;
         has_had_events |= outbox.known().history.is_some();
         let traits = outbox.describe().await?;
-        let has_old = traits.has_known_order && past.pipeline.refill && outbox.count_maybe_left_out().await? > 0;
+        // A backfill that is still due needs some of the old documents.
+        let has_old = traits.has_known_order
+            && past.pipeline.refill
+            && !past.owes_limited_backfill()
+            && outbox.count_maybe_left_out().await? > 0;
         let old = has_old.then(|| {
             Diagnosis::from_message(
-                "has documents that the pipeline may have left out, and a refill sends all documents. Remedy: delete those \
-                 from before the first start",
+                "has documents that the pipeline may have left out, and a refill sends all documents. Remedy: delete the \
+                 documents from before the first start, if none of them needs to be sent",
             )
         });
         outlook.outboxes.push(OutboxOutlook {
