@@ -35,6 +35,7 @@ pub use self::mongodb::MongodbError;
 pub(crate) use backfill::BackfillRedirectRequest;
 pub use batches::BatchSender;
 pub(crate) use error::TableError;
+pub use error::{DatabaseError, Fault, RecoveryAction, SourceError};
 pub use mysql::MysqlError;
 pub(crate) use ownership::OwnershipError;
 pub use ownership::PositionOrMarks;
@@ -43,10 +44,9 @@ pub use postgres::PostgresError;
 pub use read_ahead::ReadAhead;
 pub use sql::{LogEnd, TimeRange};
 pub use table_coverage::TableCoverageReport;
-use tailpost_base::model::position::{HighestKeys, Position, RecoveryFlag};
+use tailpost_base::model::position::{HighestKeys, Position};
 use tailpost_base::status::SourceStatus;
 pub(crate) use tailpost_io::clients::hosting::DatabaseHosting;
-use tailpost_io::clients::mysql::MysqlClientError;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -251,109 +251,4 @@ fn checkpoint_to_source_position<P: TryFrom<Position, Error = Position>>(
             Err(Box::new(OwnershipError::OtherKind { place }).into())
         }
     }
-}
-
-/// Why a source ended.
-#[derive(Debug, thiserror::Error)]
-pub enum SourceError {
-    #[error(transparent)]
-    Postgres(#[from] PostgresError),
-    #[error(transparent)]
-    Mysql(#[from] MysqlError),
-    #[error(transparent)]
-    Mongodb(#[from] MongodbError),
-    #[error(transparent)]
-    Table(#[from] TableError),
-    /// Another instance may have taken over the source since the shared checkpoint was read.
-    #[error("another instance may have taken over since the checkpoint was read")]
-    TakenOver(#[source] Box<SourceError>),
-    #[error("the lock on the source was lost while tailpost was reading the checkpoint")]
-    LockLost,
-    /// The pipeline ended before the source got its start position.
-    #[error("the pipeline ended before the source got its start position")]
-    Ended,
-    #[error(transparent)]
-    Ownership(#[from] Box<OwnershipError>),
-    #[error(
-        "{reason}. This start has {flag}, but that flag has been used. Remedy: give {flag}={number} to use it once more"
-    )]
-    FlagUsed {
-        reason: String,
-        flag: RecoveryFlag,
-        number: u32,
-    },
-    /// A halt whose text has further advice.
-    #[error("{text}")]
-    Explained { text: String, may_be_overtaken: bool },
-}
-
-/// Ends the remedy for a log that may have been restored.
-const REUSED_IDS: &str = "A restored counter repeats ids, so first give a sink that drops repeats a new `id_prefix`";
-
-impl From<MysqlClientError> for SourceError {
-    fn from(error: MysqlClientError) -> Self {
-        Self::Mysql(error.into())
-    }
-}
-
-impl SourceError {
-    pub fn recovery_action(&self) -> RecoveryAction {
-        match self {
-            Self::Postgres(error) => error.recovery_action(),
-            Self::Mysql(error) => error.recovery_action(),
-            Self::Mongodb(error) => error.recovery_action(),
-            Self::Table(error) => error.recovery_action(),
-            Self::Ownership(_) | Self::FlagUsed { .. } | Self::Explained { .. } => RecoveryAction::Halt,
-            Self::TakenOver(_) | Self::LockLost | Self::Ended => RecoveryAction::Retry,
-        }
-    }
-
-    /// Whether a login, a right or a certificate has failed.
-    pub fn is_access_denied(&self) -> bool {
-        match self {
-            Self::Postgres(PostgresError::Client(error)) => error.is_auth_or_tls_failure(),
-            Self::Mysql(error) => error.is_access_denied(),
-            Self::Mongodb(error) => error.is_access_denied(),
-            _ => false,
-        }
-    }
-
-    /// Whether the cause is a server, a right or a setting, and not the log or the checkpoint.
-    pub fn is_setup_error(&self) -> bool {
-        match self {
-            Self::Postgres(error) => error.is_setup_error(),
-            Self::Mysql(error) => error.is_setup_error(),
-            Self::Mongodb(error) => !error.is_gap() && !matches!(error, MongodbError::TooLarge(_)),
-            Self::Table(error) => !matches!(error, TableError::OtherOrder { .. } | TableError::OtherChoice),
-            Self::Ownership(_) | Self::FlagUsed { .. } | Self::Explained { .. } => false,
-            Self::TakenOver(_) | Self::LockLost | Self::Ended => true,
-        }
-    }
-
-    /// Whether this error may mean that another instance has taken over.
-    pub fn may_be_caused_by_other_instance(&self) -> bool {
-        match self {
-            Self::Postgres(error) => error.may_be_caused_by_other_instance(),
-            Self::Mysql(error) => error.may_be_caused_by_other_instance(),
-            Self::Mongodb(error) => matches!(error, MongodbError::RolledOver(_)),
-            Self::TakenOver(_) | Self::LockLost => true,
-            Self::Explained { may_be_overtaken, .. } => *may_be_overtaken,
-            Self::Table(_) | Self::Ownership(_) | Self::FlagUsed { .. } | Self::Ended => false,
-        }
-    }
-}
-
-/// How the pipeline reacts to an error of its source.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RecoveryAction {
-    /// The error may be temporary: retry with back-off.
-    Retry,
-    /// The source disconnected because the pipeline was full: reconnect as soon as there is room.
-    RetryWhenThereIsRoom,
-    /// Another instance is reading the source: retry at a fixed interval, ready to take over.
-    StandBy,
-    /// A reader that is not known to be this pipeline has the source: retry at a fixed interval.
-    WaitForReader,
-    /// The error is permanent: stop until an operator acts.
-    Halt,
 }

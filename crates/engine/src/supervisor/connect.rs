@@ -40,7 +40,7 @@ impl<P: PartsFactory> SourceConnector<P> {
         ) {
             self.status.record_access_success(RequiredAccess::Source);
         }
-        let waits_for_access = error.is_access_denied()
+        let waits_for_access = error.fault().is_access_denied
             && self
                 .status
                 .record_denial_if_allowed_to_wait(RequiredAccess::Source, &error_chain(error));
@@ -77,13 +77,13 @@ impl<P: PartsFactory> SourceConnector<P> {
                 // End the session: another instance may be sending the events in flight, and this session's position is
                 // outdated.
                 Err(error @ SourceError::TakenOver(_)) if !ending => return (Err(error), self.recovery),
-                Err(error) if claimed && error.may_be_caused_by_other_instance() && !ending => {
+                Err(error) if claimed && error.fault().may_be_overtaken && !ending => {
                     return (Err(SourceError::TakenOver(Box::new(error))), self.recovery);
                 }
                 Err(error) if may_pass && !ending => error,
                 // An apparent gap may only mean that another instance has advanced. The next session reads that
                 // instance's checkpoint.
-                Err(error) if may_pass || (claimed && error.may_be_caused_by_other_instance()) => {
+                Err(error) if may_pass || (claimed && error.fault().may_be_overtaken) => {
                     tracing::debug!(error = %error_chain(&error), "the source failed while the pipeline was stopping");
                     return (Ok(()), self.recovery);
                 }

@@ -75,7 +75,7 @@ impl PipelineError {
     /// checkpoint and a fence, about which a person must decide.
     pub fn allows_automatic_restart(&self) -> bool {
         match self {
-            Self::Source(error) => error.is_setup_error(),
+            Self::Source(error) => error.fault().is_setup,
             Self::Sink(error) => error.is_setup_error(),
             Self::Checkpoint(error) => error.is_setup_error(),
             Self::Halted(error) => error.is_setup_error(),

@@ -82,7 +82,7 @@ pub async fn check_new_tables(pipeline: &Pipeline, checkpoint: Option<&Position>
     // Without a backfill, the pipeline needs no access to the rows.
     if let (Err(error), false) = (Box::pin(checked).await, backfills.is_empty()) {
         let mut finding = Finding::bad(BACKFILL, error_chain(&error));
-        if error.is_table_access_denied() && !grants.is_empty() {
+        if error.fault().is_table_denied && !grants.is_empty() {
             finding.diagnosis.remedy = Some(format!("run {}", grants.join("; ")));
         }
         findings.push(finding);

@@ -118,7 +118,7 @@ impl<'a> SqlRowSampler<'a> {
             Err(denied)
         } else {
             self.read_rows(&table).await.map_err(|error| {
-                if error.is_table_access_denied() {
+                if error.fault().is_table_denied {
                     denied
                 } else {
                     UnreadRows::Failed(Box::new(error))

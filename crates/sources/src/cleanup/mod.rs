@@ -342,7 +342,10 @@ impl OutboxCleaner {
 
     /// Remembers a failure. The round goes on with the other tables.
     fn remember_failure(&mut self, error: &(dyn std::error::Error + 'static)) {
-        if error.downcast_ref().is_some_and(SourceError::is_access_denied) {
+        if error
+            .downcast_ref()
+            .is_some_and(|error: &SourceError| error.fault().is_access_denied)
+        {
             self.denial = Some(format!("the clean-up fails: {}", error_chain(error)));
         }
         self.failure.get_or_insert_with(|| error_chain(error));

@@ -8,7 +8,7 @@ use tailpost_io::stores::checkpoints::lock::CheckpointLock;
 use crate::backfill::{Backfill, BackfillPlan, BackfillPurpose, DecidedRefill, GapResponse, respond_to_halt};
 use crate::mongodb::MongodbSource;
 use crate::mysql::{AcceptedGapEnd, MysqlSource};
-use crate::postgres::{PostgresError, PostgresSource};
+use crate::postgres::PostgresSource;
 use crate::{LogChannel, PipelineIdentity, RecoveryOverride, Source, SourceError, SourceOptions, TableCoverageReport};
 
 /// A source's configuration, and the state that it keeps across connections.
@@ -82,12 +82,11 @@ impl SourceFactory {
                 (refused, has_tried_to_pass, may_be_stale) = (None, false, log.may_have_stale_checkpoint());
                 self.identity.note_use_of_flag(log.batches.last_sent_position());
             }
-            let is_overtaken = may_be_stale && error.may_be_caused_by_other_instance();
+            let is_overtaken = may_be_stale && error.fault().may_be_overtaken;
             if has_tried_to_pass || is_overtaken || log.batches.is_closed() {
                 return Err(self.identity.explain_ways_out(error));
             }
-            // Another log shows only in the stream, so the next connection must be told.
-            if let SourceError::Postgres(error @ PostgresError::OtherLog { .. }) = &error {
+            if error.fault().shows_only_in_stream {
                 refused = Some(error.to_string());
                 if options.recovery == RecoveryOverride::AcceptGap {
                     continue;

@@ -1,5 +1,105 @@
-//! The errors that all sources share.
+//! Why a source ended, whatever its database.
 
+mod fault;
 mod table;
 
+use std::any::Any;
+use std::error::Error;
+
+pub(crate) use fault::{ACCEPT_GAP, BOTH_FLAGS, FROM_SLOT, GapKind, WaysOut};
+pub use fault::{Fault, RecoveryAction};
 pub(crate) use table::TableError;
+use tailpost_base::model::position::RecoveryFlag;
+
+use crate::OwnershipError;
+
+/// Ends the remedy for a log that may have been restored.
+pub(crate) const REUSED_IDS: &str =
+    "A restored counter repeats ids, so first give a sink that drops repeats a new `id_prefix`";
+
+/// The error type of one source.
+pub trait DatabaseError: Error + Any + Send + Sync {
+    fn fault(&self) -> Fault;
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum SourceError {
+    #[error(transparent)]
+    Database(Box<dyn DatabaseError>),
+    #[error(transparent)]
+    Table(#[from] TableError),
+    /// Another instance may have taken over the source since the shared checkpoint was read.
+    #[error("another instance may have taken over since the checkpoint was read")]
+    TakenOver(#[source] Box<SourceError>),
+    #[error("the lock on the source was lost while tailpost was reading the checkpoint")]
+    LockLost,
+    #[error("the pipeline ended before the source got its start position")]
+    Ended,
+    #[error(transparent)]
+    Ownership(#[from] Box<OwnershipError>),
+    #[error(
+        "{reason}. This start has {flag}, but that flag has been used. Remedy: give {flag}={number} to use it once more"
+    )]
+    FlagUsed {
+        reason: String,
+        flag: RecoveryFlag,
+        number: u32,
+    },
+    /// A halt whose text has further advice.
+    #[error("{text}")]
+    Explained { text: String, may_be_overtaken: bool },
+}
+
+impl Error for Box<dyn DatabaseError> {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        (**self).source()
+    }
+}
+
+impl<E: DatabaseError> From<E> for SourceError {
+    fn from(error: E) -> Self {
+        Self::Database(Box::new(error))
+    }
+}
+
+impl SourceError {
+    #[deny(clippy::wildcard_enum_match_arm)]
+    pub fn fault(&self) -> Fault {
+        match self {
+            Self::Database(error) => error.fault(),
+            Self::Table(error) => error.fault(),
+            Self::Ownership(error) => error.fault(),
+            Self::TakenOver(cause) => Fault::RETRY
+                .of_setup()
+                .maybe_overtaken()
+                .offering(cause.fault().ways_out),
+            Self::LockLost => Fault::RETRY.of_setup().maybe_overtaken(),
+            Self::Ended => Fault::RETRY.of_setup(),
+            Self::FlagUsed { .. } => Fault::HALT,
+            &Self::Explained { may_be_overtaken, .. } => Fault {
+                may_be_overtaken,
+                ..Fault::HALT
+            },
+        }
+    }
+
+    pub fn recovery_action(&self) -> RecoveryAction {
+        self.fault().action
+    }
+
+    /// Lets a source look at its own error.
+    pub(crate) fn own<E: DatabaseError>(&self) -> Option<&E> {
+        let Self::Database(error) = self else { return None };
+        (&**error as &dyn Any).downcast_ref()
+    }
+
+    /// Gives a source its own error back, and returns any other error as it is.
+    pub(crate) fn into_own<E: DatabaseError>(self) -> Result<E, Self> {
+        match self {
+            Self::Database(error) if (&*error as &dyn Any).is::<E>() => {
+                Ok(*(error as Box<dyn Any>).downcast().expect("the type was checked"))
+            }
+            other => Err(other),
+        }
+    }
+}

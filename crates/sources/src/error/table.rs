@@ -5,7 +5,7 @@ use std::time::Duration;
 use tailpost_base::model::delivery::DeliveryError;
 use tailpost_io::clients::schema_registry::RegistryError;
 
-use crate::{RecoveryAction, SourceError};
+use super::{ACCEPT_GAP, BOTH_FLAGS, FROM_SLOT, Fault, RecoveryAction, SourceError};
 
 #[derive(Debug, thiserror::Error)]
 pub enum TableError {
@@ -157,13 +157,45 @@ pub enum TableError {
 }
 
 impl TableError {
-    pub fn recovery_action(&self) -> RecoveryAction {
-        match self {
-            Self::Rewritten { .. } | Self::GaveWay | Self::Interrupted(_) | Self::OtherLog | Self::RefillOutdated => {
-                RecoveryAction::Retry
-            }
-            Self::Stalled { .. } => RecoveryAction::RetryWhenThereIsRoom,
-            _ => RecoveryAction::Halt,
+    #[deny(clippy::wildcard_enum_match_arm)]
+    pub(crate) fn fault(&self) -> Fault {
+        let fault = match self {
+            Self::Rewritten { .. } | Self::GaveWay | Self::OtherLog | Self::RefillOutdated => Fault::RETRY.of_setup(),
+            Self::Interrupted(cause) => Fault::RETRY.of_setup().offering(cause.fault().ways_out),
+            Self::Stalled { .. } => Fault::new(RecoveryAction::RetryWhenThereIsRoom).of_setup(),
+            Self::OtherOrder { .. } => Fault::HALT.offering(FROM_SLOT),
+            Self::OtherChoice => Fault::HALT.offering(BOTH_FLAGS),
+            Self::Sealed => Fault::HALT.of_setup().offering(FROM_SLOT),
+            Self::Unread { .. } => Fault::HALT.of_setup().offering(BOTH_FLAGS),
+            Self::Abandoned | Self::Hidden { .. } | Self::Gone { .. } => Fault::HALT.of_setup().offering(ACCEPT_GAP),
+            Self::NoKey { .. }
+            | Self::Unfit { .. }
+            | Self::NoColumn { .. }
+            | Self::DerivedIds { .. }
+            | Self::NoTime { .. }
+            | Self::Unordered { .. }
+            | Self::NullInOrder { .. }
+            | Self::NoTable { .. }
+            | Self::NoGtids
+            | Self::NoSql
+            | Self::NoRows { .. }
+            | Self::ReadOnly
+            | Self::Replica
+            | Self::Cascades { .. }
+            | Self::Undeletable { .. }
+            | Self::Unseen { .. }
+            | Self::Notes(_)
+            | Self::SchemaIds { .. }
+            | Self::Partitions { .. }
+            | Self::NoUnit { .. }
+            | Self::RowSecurity { .. }
+            | Self::HiddenColumns { .. }
+            | Self::Answer { .. }
+            | Self::TemporaryFile(_) => Fault::HALT.of_setup(),
+        };
+        Fault {
+            has_whole_remedy: true,
+            ..fault
         }
     }
 }

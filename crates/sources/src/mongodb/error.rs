@@ -6,7 +6,7 @@ use tailpost_base::model::position::ClusterTime;
 use tailpost_base::model::report::error_text::one_line_excerpt;
 use tailpost_io::clients::password::PasswordError;
 
-use crate::RecoveryAction;
+use crate::error::{ACCEPT_GAP, DatabaseError, Fault, GapKind, RecoveryAction};
 
 /// The server's error codes.
 pub(super) const TIME_LIMIT: i32 = 50;
@@ -123,32 +123,33 @@ impl MongodbError {
         matches!(self, Self::Server { code, .. } if *code == wanted)
     }
 
-    pub fn recovery_action(&self) -> RecoveryAction {
+    pub(super) fn is_gap(&self) -> bool {
+        self.fault().gap.is_some()
+    }
+}
+
+impl DatabaseError for MongodbError {
+    #[deny(clippy::wildcard_enum_match_arm)]
+    fn fault(&self) -> Fault {
         match self {
-            Self::Stalled(_) => RecoveryAction::RetryWhenThereIsRoom,
-            Self::Server { code, .. } if BAD_REQUEST.contains(code) => RecoveryAction::Halt,
-            Self::Lock(error) if error.kind == DeliveryErrorKind::Unavailable => RecoveryAction::Retry,
-            Self::Password(_)
-            | Self::Login { may_renew: true, .. }
-            | Self::Server { .. }
-            | Self::Unavailable { .. }
-            | Self::StreamEnded
-            | Self::LockTaken => RecoveryAction::Retry,
-            _ => RecoveryAction::Halt,
+            Self::Password(_) | Self::Unavailable { .. } | Self::StreamEnded | Self::LockTaken => {
+                Fault::RETRY.of_setup()
+            }
+            Self::Stalled(_) => Fault::new(RecoveryAction::RetryWhenThereIsRoom).of_setup(),
+            Self::Server { code, .. } => Fault::retry_if(!BAD_REQUEST.contains(code)).of_setup(),
+            Self::Login { may_renew, .. } => Fault::retry_if(*may_renew).of_setup().denied_if(!may_renew),
+            Self::Lock(error) => {
+                let is_temporary = error.kind == DeliveryErrorKind::Unavailable;
+                Fault::retry_if(is_temporary).of_setup().denied_if(!is_temporary)
+            }
+            Self::Denied { .. } => Fault::HALT.of_setup().denied_if(true),
+            Self::RolledOver(_) => Fault::gap(GapKind::LostLog).offering(ACCEPT_GAP).maybe_overtaken(),
+            Self::OtherHistory { .. } | Self::Replaced(_) => Fault::gap(GapKind::OtherLog).offering(ACCEPT_GAP),
+            Self::TooLarge(_) => Fault::HALT,
+            Self::Dsn(_) | Self::Answer(_) | Self::NoReplicaSet | Self::OutsideOplog { .. } | Self::Filter(_) => {
+                Fault::HALT.of_setup()
+            }
         }
-    }
-
-    pub(crate) fn is_access_denied(&self) -> bool {
-        let is_refused = matches!(self, Self::Lock(error) if error.kind != DeliveryErrorKind::Unavailable);
-        is_refused || matches!(self, Self::Login { may_renew: false, .. } | Self::Denied { .. })
-    }
-
-    /// Whether `--accept-gap` passes this error.
-    pub(crate) fn is_gap(&self) -> bool {
-        matches!(
-            self,
-            Self::RolledOver(_) | Self::OtherHistory { .. } | Self::Replaced(_)
-        )
     }
 }
 

@@ -11,7 +11,8 @@ use super::binlog::xid::XidError;
 use super::connection::endpoint::TriedServer;
 use super::connection::managed;
 use super::rows::{PlanError, RowError, TableMapError};
-use crate::{DatabaseHosting, REUSED_IDS, RecoveryAction};
+use crate::error::{ACCEPT_GAP, BOTH_FLAGS, DatabaseError, Fault, GapKind, REUSED_IDS, RecoveryAction};
+use crate::{DatabaseHosting, SourceError};
 
 /// An error of the binlog source. Each message says what was found and what was expected, and gives the remedy if a
 /// person must act.
@@ -321,63 +322,85 @@ impl MysqlError {
         MysqlClientError::from_server_error(action, source).into()
     }
 
-    /// Returns how to recover from the error. An error that is not known to be temporary halts the pipeline until a
-    /// person acts.
-    pub fn recovery_action(&self) -> RecoveryAction {
+    /// `None` unless the server has answered with an error.
+    pub(crate) fn server_code(&self) -> Option<u16> {
         match self {
-            Self::NoServer { tried }
-                if tried
-                    .iter()
-                    .all(|tried| tried.error.recovery_action() == RecoveryAction::Halt) =>
-            {
-                RecoveryAction::Halt
+            Self::Client(MysqlClientError::Server { source, .. }) => Some(source.code),
+            _ => None,
+        }
+    }
+
+    pub(super) fn recovery_action(&self) -> RecoveryAction {
+        self.fault().action
+    }
+}
+
+impl From<MysqlClientError> for SourceError {
+    fn from(error: MysqlClientError) -> Self {
+        MysqlError::from(error).into()
+    }
+}
+
+impl DatabaseError for MysqlError {
+    #[deny(clippy::wildcard_enum_match_arm)]
+    fn fault(&self) -> Fault {
+        match self {
+            Self::Client(error) => Fault {
+                is_table_denied: matches!(self.server_code(), Some(1142 | 1143)),
+                ..Fault::retry_if(error.is_transient())
+                    .of_setup()
+                    .denied_if(error.is_auth_or_tls_failure())
+            },
+            Self::NoServer { tried } => {
+                let faults = || tried.iter().map(|tried| tried.error.fault());
+                Fault {
+                    is_setup: faults().all(|fault| fault.is_setup),
+                    is_access_denied: faults().any(|fault| fault.is_access_denied),
+                    ..Fault::retry_if(faults().any(|fault| fault.action != RecoveryAction::Halt))
+                }
             }
-            Self::Client(error) if error.is_transient() => RecoveryAction::Retry,
-            Self::ReadOnly
-            | Self::OtherNode { .. }
-            | Self::NoServer { .. }
-            | Self::NoProgress { .. }
-            | Self::LockLost { .. } => RecoveryAction::Retry,
-            Self::Stalled { .. } => RecoveryAction::RetryWhenThereIsRoom,
-            Self::InUse { .. } => RecoveryAction::StandBy,
-            Self::LockBusy { .. } => RecoveryAction::WaitForReader,
-            _ => RecoveryAction::Halt,
-        }
-    }
-
-    /// Whether a login, a right or a certificate has failed.
-    pub fn is_access_denied(&self) -> bool {
-        match self {
-            Self::Client(error) => error.is_auth_or_tls_failure(),
-            Self::NoServer { tried } => tried.iter().any(|tried| tried.error.is_access_denied()),
-            _ => matches!(self, Self::MayNotReplicate { .. } | Self::ColumnsHidden { .. }),
-        }
-    }
-
-    /// Whether the cause is a server, a right or a setting.
-    pub fn is_setup_error(&self) -> bool {
-        match self {
-            Self::NoServer { tried } => tried.iter().all(|tried| tried.error.is_setup_error()),
-            Self::Client(_)
-            | Self::Answer { .. }
+            Self::ReadOnly | Self::OtherNode { .. } | Self::NoProgress { .. } => Fault::RETRY,
+            Self::Stalled { .. } => Fault::new(RecoveryAction::RetryWhenThereIsRoom),
+            Self::LockLost { .. } => Fault::RETRY.maybe_overtaken(),
+            Self::InUse { .. } => Fault::new(RecoveryAction::StandBy).maybe_overtaken(),
+            Self::LockBusy { .. } => Fault::new(RecoveryAction::WaitForReader).maybe_overtaken(),
+            Self::Purged { .. } => Fault::gap(GapKind::LostLog).offering(ACCEPT_GAP),
+            Self::Ahead { .. } | Self::OtherServer { .. } | Self::OtherKind { .. } | Self::OtherLog { .. } => {
+                Fault::gap(GapKind::OtherLog).offering(ACCEPT_GAP)
+            }
+            Self::StatementForm { .. }
+            | Self::RowIncomplete { .. }
+            | Self::PartialUpdate { .. }
+            | Self::KeyForm { .. }
+            | Self::RolledBack { .. }
+            | Self::XaTooLarge { .. }
+            | Self::Incident { .. }
+            | Self::Fragments { .. } => Fault::HALT.offering(ACCEPT_GAP),
+            Self::BeyondProtocol { .. } => Fault::HALT.offering(BOTH_FLAGS),
+            Self::Ownership(error) => error.fault(),
+            Self::MayNotReplicate { .. } | Self::ColumnsHidden { .. } => Fault::HALT.of_setup().denied_if(true),
+            Self::Answer { .. }
             | Self::Version { .. }
-            | Self::MayNotReplicate { .. }
             | Self::BinlogOff { .. }
             | Self::BinlogInEngine { .. }
             | Self::BinlogFormat { .. }
             | Self::RowImage { .. }
             | Self::LockDenied { .. }
             | Self::DuplicateServerId { .. }
-            | Self::ColumnsHidden { .. }
-            | Self::Galera { .. } => true,
-            _ => false,
+            | Self::Galera { .. } => Fault::HALT.of_setup(),
+            Self::Unexpected { .. }
+            | Self::StartKind { .. }
+            | Self::StartMissing { .. }
+            | Self::StartInside { .. }
+            | Self::StartPlace { .. }
+            | Self::Binlog { .. }
+            | Self::TableMap { .. }
+            | Self::Xid { .. }
+            | Self::Plan { .. }
+            | Self::Row { .. }
+            | Self::KeyRetyped { .. }
+            | Self::TooMuchDdl { .. } => Fault::HALT,
         }
-    }
-
-    /// Whether another instance may have taken over the pipeline. See
-    /// [`SourceError::may_be_caused_by_other_instance`](crate::SourceError::may_be_overtaken).
-    pub fn may_be_caused_by_other_instance(&self) -> bool {
-        matches!(self, Self::InUse { .. } | Self::LockBusy { .. } | Self::LockLost { .. })
     }
 }
 

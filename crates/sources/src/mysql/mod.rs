@@ -313,18 +313,19 @@ impl Source for MysqlSource {
             .reset_checkpoint_echo_filter(!self.config.state_tables.is_empty());
         let result = match self.stream_binlog(None, log).await {
             // Some gaps in the binlog show only when the server refuses to stream. With `--accept-gap`, try once more.
-            Err(SourceError::Mysql(refused @ (MysqlError::Purged { .. } | MysqlError::Ahead { .. })))
-                if self.options.recovery == RecoveryOverride::AcceptGap =>
-            {
-                self.stream_binlog(Some(&refused), log).await
-            }
+            Err(error) if self.options.recovery == RecoveryOverride::AcceptGap => match error.own() {
+                Some(refused @ (MysqlError::Purged { .. } | MysqlError::Ahead { .. })) => {
+                    self.stream_binlog(Some(refused), log).await
+                }
+                _ => Err(error),
+            },
             result => result,
         };
         match result {
             // The lock is lost, so another instance may have taken over the in-flight records, and our start position
             // may be out of date.
-            Err(SourceError::Mysql(lost @ MysqlError::LockLost { .. })) if log.may_have_stale_checkpoint() => {
-                Err(SourceError::TakenOver(Box::new(lost.into())))
+            Err(lost) if matches!(lost.own(), Some(MysqlError::LockLost { .. })) && log.may_have_stale_checkpoint() => {
+                Err(SourceError::TakenOver(Box::new(lost)))
             }
             result => result,
         }

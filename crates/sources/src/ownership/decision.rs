@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use tailpost_base::model::position::{CreatedSlots, PipelineFileFacts, ReaderHistory, ReaderIdentity, RetentionWindow};
 
 use super::recovery_flag::RecoveryFlagHistory;
-use super::ways_out::{ACCEPT_GAP, FROM_SLOT};
 use super::{ApprovedStart, OwnerEvidence, OwnershipError, StartContext};
 use crate::RecoveryOverride;
+use crate::error::{ACCEPT_GAP, FROM_SLOT};
 
 const OTHER_DESTINATION: &str = "the pipeline has sent its events to other topics, sinks or server addresses so far, and \
                                  those get no event while this file runs. If this file is a second pipeline, stop it, and \

@@ -1,7 +1,9 @@
 //! Why a pipeline may not use a checkpoint, a slot or a lock, or may not begin without a checkpoint.
 
-use tailpost_base::model::position::{RecoveryFlag, SlotIdentity};
+use tailpost_base::model::position::SlotIdentity;
 use tailpost_base::model::scope::Scope;
+
+use crate::error::{FROM_SLOT, Fault, GapKind, WaysOut};
 
 /// Each of these errors halts the pipeline.
 #[derive(Debug, thiserror::Error)]
@@ -51,7 +53,7 @@ pub enum OwnershipError {
         saved: Scope,
         own: Scope,
         to_confirm: String,
-        ways_out: &'static [RecoveryFlag],
+        ways_out: WaysOut,
     },
     #[error(
         "replication slot `{slot}` belongs to pipeline `{other}`, which selects {selected}, as {place} shows. Pipeline \
@@ -101,7 +103,7 @@ pub enum OwnershipError {
         other: String,
         place: String,
         to_continue: String,
-        ways_out: &'static [RecoveryFlag],
+        ways_out: WaysOut,
     },
     #[error(
         "the pipeline has no checkpoint, but {place} shows that it has run before. Remedy: {to_continue}. Or start once \
@@ -110,6 +112,22 @@ pub enum OwnershipError {
     CheckpointGone {
         place: String,
         to_continue: String,
-        ways_out: &'static [RecoveryFlag],
+        ways_out: WaysOut,
     },
+}
+
+impl OwnershipError {
+    #[deny(clippy::wildcard_enum_match_arm)]
+    pub(crate) fn fault(&self) -> Fault {
+        match self {
+            Self::CheckpointGone { ways_out, .. } => Fault::gap(GapKind::OtherLog).offering(ways_out),
+            Self::OtherScope { ways_out, .. } | Self::Renamed { ways_out, .. } => Fault::HALT.offering(ways_out),
+            Self::OtherKind { .. }
+            | Self::OtherDatabase { .. }
+            | Self::OtherSlot { .. }
+            | Self::SlotOfOther { .. }
+            | Self::SlotSeenInUse { .. } => Fault::HALT.offering(FROM_SLOT),
+            Self::OtherDsnDatabase { .. } | Self::SlotReadByOther { .. } | Self::LockOfOther { .. } => Fault::HALT,
+        }
+    }
 }

@@ -7,9 +7,9 @@ use tailpost_base::model::position::{Position, ReaderIdentity, SlotIdentity};
 use tailpost_base::model::report::finding::Finding;
 use tailpost_io::stores::marks::{EarlierRunMark, MarkOrigin, StateFileKind};
 
-use super::ways_out::{ACCEPT_GAP, BOTH_FLAGS};
 use super::{OwnerEvidence, OwnershipError, PipelineIdentity, ReaderRole};
 use crate::RecoveryOverride;
+use crate::error::{ACCEPT_GAP, BOTH_FLAGS};
 
 /// The marks that concern a pipeline. In both lists, the furthest position comes first.
 #[derive(Debug, Default)]

@@ -32,7 +32,7 @@ use tailpost_base::model::report::shell::pipeline_arguments;
 use tailpost_base::model::scope::Scope;
 use tailpost_io::stores::marks::{EarlierRunSearch, FoundMarks, StateFileKind};
 use tokio::time::timeout;
-pub(crate) use ways_out::{ways_out, without_recovery_flags};
+pub(crate) use ways_out::without_recovery_flags;
 
 use super::backfill::warn_of_unsent_rows;
 use super::cleanup::DeleteUnpublishedTrigger;

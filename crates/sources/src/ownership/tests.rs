@@ -115,9 +115,9 @@ pub(crate) fn mark_of(edits: &[Edit]) -> EarlierRunMark {
 /// The name of the error's variant. Also checks that the error offers the flags that its text names.
 pub(crate) fn halt_name(error: impl Into<SourceError>) -> String {
     let error: SourceError = error.into();
-    for flag in ways_out::BOTH_FLAGS {
+    for flag in crate::error::BOTH_FLAGS {
         let is_named = error.to_string().contains(&flag.to_string());
-        assert_eq!(ways_out::ways_out(&error).contains(flag), is_named, "{error}");
+        assert_eq!(error.fault().ways_out.contains(flag), is_named, "{error}");
     }
     let shown = format!("{error:?}");
     shown.split(' ').next().unwrap().rsplit('(').next().unwrap().to_owned()

@@ -13,9 +13,10 @@ use super::pgoutput::DecodeError;
 use super::pgoutput::relation::UnknownRelation;
 use super::pgoutput::tuple::TupleError;
 use super::pgoutput::wire::WireError;
-use crate::{DatabaseHosting, OwnershipError, REUSED_IDS, RecoveryAction};
+use crate::error::{ACCEPT_GAP, DatabaseError, FROM_SLOT, Fault, GapKind, REUSED_IDS, RecoveryAction};
+use crate::{DatabaseHosting, OwnershipError};
 
-/// An error of the PostgreSQL source. [`PostgresError::recovery_action`] says whether to retry or stop.
+/// An error of the PostgreSQL source.
 #[derive(Debug, thiserror::Error)]
 pub enum PostgresError {
     #[error(transparent)]
@@ -347,53 +348,8 @@ impl PostgresError {
         }
     }
 
-    /// Whether to retry, stand by or stop. An error that is not known to be temporary needs an operator.
-    pub fn recovery_action(&self) -> RecoveryAction {
-        match self {
-            Self::Client(_) if self.is_slot_in_use() => RecoveryAction::StandBy,
-            Self::Client(error) if error.is_transient() => RecoveryAction::Retry,
-            Self::ShuttingDown
-            | Self::Silent { .. }
-            | Self::NoProgress { .. }
-            | Self::SlotNotOnStandby { .. }
-            | Self::OnStandby { .. }
-            | Self::SlotOfPrimary { .. }
-            | Self::SlotOfFormerPrimary { .. }
-            | Self::SlotCreatedMeanwhile { .. }
-            | Self::SessionAttributes { .. }
-            // Reconnecting makes the server describe every table again. PostgreSQL 14 omits the description when a
-            // table's rows start to arrive under another name, as after a change of publish_via_partition_root.
-            | Self::UnknownRelation { .. } => RecoveryAction::Retry,
-            Self::Stalled { .. } | Self::SlotEndangered { .. } => RecoveryAction::RetryWhenThereIsRoom,
-            Self::SlotActive { .. } => RecoveryAction::StandBy,
-            Self::SlotBusy { .. } => RecoveryAction::WaitForReader,
-            Self::Control { source, .. } => match source.downcast_ref::<tokio_postgres::Error>() {
-                Some(error) if error.is_closed() || caused_by_io(error) => RecoveryAction::Retry,
-                _ => RecoveryAction::Halt,
-            },
-            _ => RecoveryAction::Halt,
-        }
-    }
-
-    /// Whether the cause is a server, a right or a setting.
-    pub fn is_setup_error(&self) -> bool {
-        matches!(
-            self,
-            Self::Client(_)
-                | Self::SharedSession { .. }
-                | Self::Control { .. }
-                | Self::Version { .. }
-                | Self::WalLevel { .. }
-                | Self::PublicationMissing { .. }
-                | Self::PublicationLacksTables { .. }
-                | Self::PublicationLacksInserts { .. }
-                | Self::ListedTableMissing { .. }
-                | Self::NotLogged { .. }
-                | Self::MayNotPublish { .. }
-                | Self::NoReplicaIdentity { .. }
-                | Self::SlotMissing { .. }
-                | Self::SlotKind { .. }
-        )
+    pub(super) fn recovery_action(&self) -> RecoveryAction {
+        self.fault().action
     }
 
     /// Whether the server has refused a stream because another process reads the slot.
@@ -432,16 +388,81 @@ impl PostgresError {
     pub(super) fn may_succeed_on_another_server(&self) -> bool {
         matches!(self, Self::OlderTimeline { .. }) || self.recovery_action() == RecoveryAction::Retry
     }
+}
 
-    /// See [`SourceError::may_be_caused_by_other_instance`](crate::SourceError::may_be_overtaken).
-    pub fn may_be_caused_by_other_instance(&self) -> bool {
+impl DatabaseError for PostgresError {
+    #[deny(clippy::wildcard_enum_match_arm)]
+    fn fault(&self) -> Fault {
         match self {
-            // Only another instance should use, advance or create this slot.
-            Self::SlotActive { .. }
-            | Self::SlotBusy { .. }
-            | Self::SlotAhead { .. }
-            | Self::SlotCreatedMeanwhile { .. } => true,
-            _ => self.is_slot_in_use(),
+            Self::Client(_) if self.is_slot_in_use() => {
+                Fault::new(RecoveryAction::StandBy).of_setup().maybe_overtaken()
+            }
+            Self::Client(error) => Fault {
+                is_table_denied: self.as_server_error().is_some_and(|answer| answer.code == "42501"),
+                ..Fault::retry_if(error.is_transient())
+                    .of_setup()
+                    .denied_if(error.is_auth_or_tls_failure())
+            },
+            Self::Control { source, .. } => {
+                let error = source.downcast_ref::<tokio_postgres::Error>();
+                Fault::retry_if(error.is_some_and(|error| error.is_closed() || caused_by_io(error))).of_setup()
+            }
+            Self::ShuttingDown
+            | Self::Silent { .. }
+            | Self::NoProgress { .. }
+            | Self::SlotNotOnStandby { .. }
+            | Self::SlotOfPrimary { .. }
+            | Self::SlotOfFormerPrimary { .. }
+            | Self::SessionAttributes { .. } => Fault::RETRY,
+            // Reconnecting makes the server describe every table again. PostgreSQL 14 omits the description when a
+            // table's rows start to arrive under another name, as after a change of publish_via_partition_root.
+            Self::UnknownRelation { .. } => Fault::RETRY,
+            Self::OnStandby { source, .. } => Fault::RETRY.offering(source.fault().ways_out),
+            Self::Stalled { .. } | Self::SlotEndangered { .. } => Fault::new(RecoveryAction::RetryWhenThereIsRoom),
+            // Only another instance should use, create or advance this slot.
+            Self::SlotActive { .. } => Fault::new(RecoveryAction::StandBy).maybe_overtaken(),
+            Self::SlotBusy { .. } => Fault::new(RecoveryAction::WaitForReader).maybe_overtaken(),
+            Self::SlotCreatedMeanwhile { .. } => Fault::RETRY.maybe_overtaken(),
+            Self::SlotAhead { .. } => Fault::gap(GapKind::LostLog).offering(ACCEPT_GAP).maybe_overtaken(),
+            Self::SlotLost { .. } | Self::SlotInvalidated { .. } | Self::SlotNotSynchronised { .. } => {
+                Fault::gap(GapKind::LostLog).offering(ACCEPT_GAP)
+            }
+            Self::Timeline { .. }
+            | Self::PastSwitchPoint { .. }
+            | Self::BeyondLog { .. }
+            | Self::SlotAndCheckpointLost { .. } => Fault::gap(GapKind::OtherLog).offering(ACCEPT_GAP),
+            Self::OtherLog { .. } => Fault {
+                shows_only_in_stream: true,
+                ..Fault::gap(GapKind::OtherLog).offering(ACCEPT_GAP)
+            },
+            Self::OtherServer { .. } => Fault::gap(GapKind::OtherLog).offering(FROM_SLOT),
+            Self::OlderTimeline { .. } => Fault::HALT.offering(FROM_SLOT),
+            Self::PublicationTooYoung { .. } => Fault::HALT.offering(ACCEPT_GAP),
+            Self::RowInFormerOutbox { .. } => Fault {
+                has_whole_remedy: true,
+                ..Fault::HALT.offering(ACCEPT_GAP)
+            },
+            Self::Ownership(error) => Fault::HALT.offering(error.fault().ways_out),
+            Self::SharedSession { .. }
+            | Self::Version { .. }
+            | Self::WalLevel { .. }
+            | Self::PublicationMissing { .. }
+            | Self::PublicationLacksTables { .. }
+            | Self::PublicationLacksInserts { .. }
+            | Self::ListedTableMissing { .. }
+            | Self::NotLogged { .. }
+            | Self::MayNotPublish { .. }
+            | Self::NoReplicaIdentity { .. }
+            | Self::SlotMissing { .. }
+            | Self::SlotKind { .. } => Fault::HALT.of_setup(),
+            Self::NothingKept { .. }
+            | Self::PublicationLost { .. }
+            | Self::TooLargeToCopy { .. }
+            | Self::StartTooEarly { .. }
+            | Self::StartTooLate { .. }
+            | Self::Wire(_)
+            | Self::Decode { .. }
+            | Self::Row { .. } => Fault::HALT,
         }
     }
 }

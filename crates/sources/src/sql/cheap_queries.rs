@@ -3,12 +3,10 @@
 use std::time::Duration;
 
 use tailpost_base::model::position::DatabaseKind;
-use tailpost_io::clients::mysql::MysqlClientError;
-use tailpost_io::clients::postgres::PostgresClientError;
 
 use super::{ColumnUse, PlannedSort, QueryRow, SqlDialect, TableConnection, TableDescription, join_with_and};
 use crate::postgres::{quote_identifier, quote_literal};
-use crate::{MysqlError, PostgresError, SourceError};
+use crate::{MysqlError, SourceError};
 
 const QUERY_TIME_LIMIT: Duration = Duration::from_secs(3);
 /// A table with this many rows is not sorted without an index.
@@ -98,7 +96,7 @@ impl TableConnection {
             };
             match self.for_each_row(&query, &mut take_and_note).await {
                 // MySQL cannot sort rows with large JSON documents.
-                Err(error) if error.mysql_error_code() == Some(OUT_OF_SORT_MEMORY) => {}
+                Err(error) if error.own().and_then(MysqlError::server_code) == Some(OUT_OF_SORT_MEMORY) => {}
                 result => result?,
             }
             if has_rows {
@@ -162,23 +160,6 @@ impl TableDescription {
                 format!("GRANT USAGE ON SCHEMA {schema} to the DSN's user; {select}{bypass}")
             }
             SqlDialect::Mysql => select,
-        }
-    }
-}
-
-impl SourceError {
-    /// Whether the server has refused a query for lack of a right on its table.
-    pub(crate) fn is_table_access_denied(&self) -> bool {
-        match self {
-            Self::Postgres(PostgresError::Client(PostgresClientError::Server { source, .. })) => source.code == "42501",
-            _ => matches!(self.mysql_error_code(), Some(1142 | 1143)),
-        }
-    }
-
-    fn mysql_error_code(&self) -> Option<u16> {
-        match self {
-            Self::Mysql(MysqlError::Client(MysqlClientError::Server { source, .. })) => Some(source.code),
-            _ => None,
         }
     }
 }

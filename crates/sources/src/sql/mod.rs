@@ -230,14 +230,9 @@ impl TableConnection {
     /// Makes the snapshot usable again after the server has refused a query. Returns false for any other error, and if
     /// the snapshot is lost.
     pub(super) async fn try_roll_back_to_snapshot_savepoint(&mut self, error: &SourceError) -> bool {
-        match (self, error) {
-            (Self::Postgres(connection), SourceError::Postgres(error)) => {
-                connection.try_roll_back_to_snapshot_savepoint(error).await
-            }
-            (Self::Mysql(connection), SourceError::Mysql(error)) => {
-                connection.try_roll_back_to_snapshot_savepoint(error).await
-            }
-            _ => false,
+        match self {
+            Self::Postgres(connection) => connection.try_roll_back_to_snapshot_savepoint(error).await,
+            Self::Mysql(connection) => connection.try_roll_back_to_snapshot_savepoint(error).await,
         }
     }
 

@@ -17,57 +17,12 @@ use tailpost_base::model::position::{HighestKeys, Horizon, Position, RecoveryFla
 use tailpost_base::model::report::diagnosis::Diagnosis;
 use tailpost_base::model::report::error_text::error_chain;
 
-use crate::ownership::{ways_out, without_recovery_flags};
-use crate::{
-    MongodbError, MysqlError, OwnershipError, PipelineIdentity, PostgresError, RecoveryAction, SourceError, TableError,
-};
+use crate::error::GapKind;
+use crate::ownership::without_recovery_flags;
+use crate::{PipelineIdentity, RecoveryAction, SourceError, TableError};
 
 /// A halt names no more doubts than this.
 const MOST_NAMED_DOUBTS: usize = 5;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum GapKind {
-    /// The server has dropped a part of the log that the pipeline was reading.
-    LostLog,
-    /// The log may be another one, or the pipeline does not know how far it had read.
-    OtherLog,
-}
-
-impl GapKind {
-    /// `None` if a refill does not help against this error.
-    fn from_error(error: &SourceError) -> Option<Self> {
-        use {MysqlError as My, PostgresError as Pg};
-        match error {
-            SourceError::Postgres(
-                Pg::SlotLost { .. }
-                | Pg::SlotInvalidated { .. }
-                | Pg::SlotAhead { .. }
-                | Pg::SlotNotSynchronised { .. },
-            )
-            | SourceError::Mysql(My::Purged { .. }) => Some(Self::LostLog),
-            SourceError::Postgres(
-                Pg::OtherServer { .. }
-                | Pg::OtherLog { .. }
-                | Pg::Timeline { .. }
-                | Pg::PastSwitchPoint { .. }
-                | Pg::BeyondLog { .. }
-                | Pg::SlotAndCheckpointLost { .. },
-            )
-            | SourceError::Mysql(
-                My::Ahead { .. } | My::OtherServer { .. } | My::OtherKind { .. } | My::OtherLog { .. },
-            ) => Some(Self::OtherLog),
-            SourceError::Mysql(My::Ownership(error)) if matches!(**error, OwnershipError::CheckpointGone { .. }) => {
-                Some(Self::OtherLog)
-            }
-            SourceError::Mongodb(MongodbError::RolledOver(_)) => Some(Self::LostLog),
-            SourceError::Mongodb(error) if error.is_gap() => Some(Self::OtherLog),
-            SourceError::Ownership(error) if matches!(**error, OwnershipError::CheckpointGone { .. }) => {
-                Some(Self::OtherLog)
-            }
-            _ => None,
-        }
-    }
-}
 
 /// What follows when a connection has ended with an error.
 pub(crate) enum GapResponse {
@@ -109,7 +64,7 @@ pub(crate) async fn respond_to_halt(
     checkpoint: Option<&Position>,
     has_flag: bool,
 ) -> GapResponse {
-    let (gap_kind @ Some(_), Some(pipeline)) = (GapKind::from_error(&error), identity.pipeline()) else {
+    let (gap_kind @ Some(_), Some(pipeline)) = (error.fault().gap, identity.pipeline()) else {
         return GapResponse::Fail(identity.explain_ways_out(error));
     };
     // A checkpoint on a server is not claimed if it is from another database server.
@@ -177,14 +132,14 @@ fn offer_refill(
         identity.flag_for_next_start(RecoveryFlag::Refill)
     );
     remedy.extend(halt.remedy.map(|rest| format!(". Other ways: {rest}")));
-    if let Some(flag) = ways_out(&error).first() {
+    if let Some(flag) = error.fault().ways_out.first() {
         let flag = identity.flag_for_next_start(*flag);
         remedy += &format!(". Only if no row has the missing events, start once with {flag} to go on without them");
     }
     let remedy = Some(remedy);
     SourceError::Explained {
         text: Diagnosis { cause, remedy }.to_string(),
-        may_be_overtaken: error.may_be_caused_by_other_instance(),
+        may_be_overtaken: error.fault().may_be_overtaken,
     }
 }
 
@@ -199,7 +154,7 @@ fn explain_obstacle(
         return identity.explain_ways_out(error);
     }
     let obstacle = without_recovery_flags(Diagnosis::from_message(error_chain(obstacle)));
-    let may_be_overtaken = error.may_be_caused_by_other_instance();
+    let may_be_overtaken = error.fault().may_be_overtaken;
     let halt = Diagnosis::from_message(error_chain(&identity.explain_ways_out(error)));
     let remedy = match obstacle.remedy {
         Some(first) => Some(format!(

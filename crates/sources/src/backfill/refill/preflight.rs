@@ -8,7 +8,7 @@ use tailpost_base::model::report::finding::Finding;
 
 use super::doubts::{RowsToRefill, doubts_about_pipeline};
 use super::survey::{PipelinePast, RefillOutlook};
-use super::{GapKind, explain_obstacle, offer_refill};
+use super::{explain_obstacle, offer_refill};
 use crate::ownership::without_recovery_flags;
 use crate::{PipelineIdentity, PositionOrMarks, RecoveryAction, SourceError};
 
@@ -22,8 +22,7 @@ pub(crate) async fn check_halt(
     beginning: Option<&PositionOrMarks>,
 ) -> Vec<Finding> {
     let failure = |error: SourceError| Finding::bad(subject, error_chain(&error));
-    let (gap_kind @ Some(_), Some(pipeline), Some(beginning)) =
-        (GapKind::from_error(&error), identity.pipeline(), beginning)
+    let (gap_kind @ Some(_), Some(pipeline), Some(beginning)) = (error.fault().gap, identity.pipeline(), beginning)
     else {
         return vec![failure(error)];
     };
@@ -73,7 +72,7 @@ pub async fn check_refill(pipeline: &Pipeline, saved: Option<&Position>, earlier
     };
     let outlook = match past.look_ahead().await {
         Ok(outlook) => outlook,
-        Err(SourceError::Table(obstacle)) if obstacle.recovery_action() == RecoveryAction::Halt => {
+        Err(SourceError::Table(obstacle)) if obstacle.fault().action == RecoveryAction::Halt => {
             let text = Diagnosis::from_message(format!("a gap cannot be filled: {}", error_chain(&obstacle)));
             return vec![doubtful(without_recovery_flags(text))];
         }

@@ -7,11 +7,11 @@ use tailpost_base::model::position::{HighestKeys, Horizon, Position, RowsBeforeG
 use tailpost_base::model::report::diagnosis::Diagnosis;
 use tailpost_base::model::row::Table;
 
-use super::GapKind;
 use super::bounds::OutboxPast;
 use super::doubts::{OutboxOutlook, RowsToRefill, doubts_about_pipeline};
 use crate::backfill::ExistingRowsDecision;
 use crate::backfill::plan::{BackfillPlan, BackfillPurpose};
+use crate::error::GapKind;
 use crate::mongodb::backfill as documents;
 use crate::sql::refill as tables;
 use crate::{RecoveryOverride, SourceError, TableError};

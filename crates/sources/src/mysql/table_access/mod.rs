@@ -381,8 +381,8 @@ impl MysqlTableConnection {
         Ok(())
     }
 
-    pub(crate) async fn try_roll_back_to_snapshot_savepoint(&mut self, error: &MysqlError) -> bool {
-        matches!(error, MysqlError::Client(MysqlClientError::Server { .. }))
+    pub(crate) async fn try_roll_back_to_snapshot_savepoint(&mut self, error: &SourceError) -> bool {
+        error.own().and_then(MysqlError::server_code).is_some()
             && self.client.query(READ, "ROLLBACK TO SAVEPOINT unlocked").await.is_ok()
     }
 

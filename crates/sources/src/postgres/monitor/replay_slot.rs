@@ -118,8 +118,8 @@ impl ReplaySlot {
                 .set_replay_retained_bytes(query_retained_bytes(control, slot.as_ref()).await?);
             advanced
         };
-        let advanced = Box::pin(advancing).await.map_err(SourceError::Postgres);
-        let denial = advanced.as_ref().err().filter(|error| error.is_access_denied());
+        let advanced = Box::pin(advancing).await.map_err(SourceError::from);
+        let denial = advanced.as_ref().err().filter(|error| error.fault().is_access_denied);
         let denial = denial.map(|error| format!("cannot advance the slot for replays: {}", error_chain(error)));
         self.status.set_access_denied(RequiredAccess::ReplaySlot, denial);
         match advanced {

@@ -76,8 +76,8 @@ pub(crate) async fn open_wal_stream(
     loop {
         let (reached, client) = choice.connect_to_next().await?;
         match Box::pin(opening.open_on_server(reached, client, log)).await {
-            Err(SourceError::Postgres(error)) => choice.skip_server(error)?,
-            result => return result,
+            Err(error) => choice.skip_server(error.into_own()?)?,
+            opened => return opened,
         }
     }
 }
@@ -160,22 +160,20 @@ impl StreamOpener<'_> {
             .check_ownership_and_start_stream(&reached, replication, beginning)
             .await
         {
-            Err(error @ SourceError::Postgres(PostgresError::SlotAhead { .. }))
-                if can_be_held && !reached.in_recovery =>
+            Err(error)
+                if matches!(error.own(), Some(PostgresError::SlotAhead { .. }))
+                    && can_be_held
+                    && !reached.in_recovery =>
             {
                 return Err(error);
             }
             // The checkpoint was read without a lock on the slot, so another instance may have taken over.
-            Err(error)
-                if lock_first
-                    && !holds
-                    && log.may_have_stale_checkpoint()
-                    && error.may_be_caused_by_other_instance() =>
-            {
+            Err(error) if lock_first && !holds && log.may_have_stale_checkpoint() && error.fault().may_be_overtaken => {
                 return Err(SourceError::TakenOver(Box::new(error)));
             }
-            Err(SourceError::Postgres(error)) if reached.in_recovery => {
+            Err(error) if reached.in_recovery => {
                 return Err(error
+                    .into_own::<PostgresError>()?
                     .into_retryable_if_standby_specific(reached.starter.endpoint.address())
                     .into());
             }
@@ -220,7 +218,7 @@ impl StreamOpener<'_> {
         let beginning =
             match slot_lock::await_start_position(identity, link, &mut reached.control, slot, patience, log).await {
                 // The slot's lock is lost, so the checkpoint can no longer be trusted.
-                Err(error @ SourceError::Postgres(_)) => return Err(SourceError::TakenOver(Box::new(error))),
+                Err(error @ SourceError::Database(_)) => return Err(SourceError::TakenOver(Box::new(error))),
                 beginning => beginning?,
             };
         // Another instance could have advanced the slot before we locked it.

@@ -179,8 +179,8 @@ impl PostgresTableConnection {
         }
     }
 
-    pub(crate) async fn try_roll_back_to_snapshot_savepoint(&self, error: &PostgresError) -> bool {
-        matches!(error, PostgresError::Client(PostgresClientError::Server { .. }))
+    pub(crate) async fn try_roll_back_to_snapshot_savepoint(&self, error: &SourceError) -> bool {
+        error.own().and_then(PostgresError::as_server_error).is_some()
             && self.control.execute(READ, "ROLLBACK TO unlocked").await.is_ok()
     }
 

@@ -10,9 +10,9 @@ use tailpost_base::model::position::{
 use tailpost_base::model::report::diagnosis::Diagnosis;
 
 use crate::backfill::plan::{TableToBackfill, named_order, pattern_matches_table};
-use crate::backfill::refill::GapKind;
 use crate::backfill::refill::doubts::{OutboxOutlook, OutboxTraits, OutboxWords, RowsToRefill, TableEvidence};
 use crate::backfill::refill::survey::{MAY_MISS_TABLES, PipelinePast, RefillOutlook, RefillSurvey};
+use crate::error::GapKind;
 use crate::sql::{ColumnUse, SqlDialect, TableConnection, TableDescription, TableError, TimeColumn};
 use crate::{SourceError, layouts};
 use rows::{before_bound_condition, is_dated_by_server};
@@ -47,7 +47,7 @@ async fn connect_and_list_outboxes(
         table.require_readable_in_order()?;
         let select = table.select_sql(&Vec::from_iter(0..table.columns.len()), &[]);
         match connection.for_each_row(&format!("{select} LIMIT 0"), &mut drop).await {
-            Err(error) if error.is_table_access_denied() => {
+            Err(error) if error.fault().is_table_denied => {
                 let table = table.name.to_string();
                 return Err(TableError::HiddenColumns { table }.into());
             }
