@@ -5,8 +5,10 @@
 
 pub mod backfill;
 mod batches;
+mod bytea;
 mod checkpoint_echo;
 pub mod cleanup;
+mod contract;
 pub mod database;
 pub mod discovery;
 mod error;

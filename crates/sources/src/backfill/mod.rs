@@ -18,7 +18,6 @@ pub(crate) mod replay;
 pub(crate) mod row_sender;
 pub mod sample;
 pub(crate) mod start_decision;
-pub(crate) mod unsent;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +36,6 @@ use tailpost_base::model::batch::LogBatch;
 use tailpost_base::model::position::{BackfillPosition, Position};
 use tailpost_base::model::skip::SkipCounts;
 use tokio::sync::oneshot;
-pub(crate) use unsent::warn_of_unsent_rows;
 
 use super::{LogChannel, RecoveryOverride, SourceError, SourceOptions};
 use crate::sql::TableError;

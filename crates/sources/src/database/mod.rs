@@ -1,17 +1,18 @@
 //! The operations that differ from one database to another. The layers above call these, and not a source's own module.
 
-mod given_position;
 mod grantee;
-pub mod leftovers;
 mod shown_position;
 mod source_factory;
-mod temporary_reader;
 
 use std::sync::Arc;
 use std::time::SystemTime;
 
-pub use given_position::{
+pub use crate::contract::given_position::{
     GivenPosition, GivenPositionError, inherit_last_event_end_lsn, require_same_database_kind, resolve_given_position,
+};
+pub use crate::contract::leftovers;
+pub use crate::contract::temporary_reader::{
+    TemporaryReaderStart, config_for_temporary_reader, create_temporary_publication,
 };
 pub use grantee::insert_db_user_into_advice;
 use jiff::Timestamp;
@@ -22,7 +23,6 @@ use tailpost_base::config::syntax::quantity::format_duration;
 use tailpost_base::model::position::{ClusterTime, FirstRun, Position, RetentionWindow};
 use tailpost_base::model::report::finding::Finding;
 use tailpost_base::status::{OutboxSize, PipelineStatus};
-pub use temporary_reader::{TemporaryReaderStart, config_for_temporary_reader, create_temporary_publication};
 
 pub use super::mysql::FirstStart;
 pub use super::postgres::{ReplaySlot, TemporaryPublication};

@@ -12,7 +12,7 @@ use super::server::{MongodbServer, OplogExtent};
 use super::start::{OplogStart, ServerFacts};
 use super::{MongodbError, reject_foreign_checkpoint};
 use crate::backfill::check_halt;
-use crate::database::leftovers::{DatabaseLeftovers, OwnershipEvidence};
+use crate::contract::leftovers::{DatabaseLeftovers, OwnershipEvidence};
 use crate::{PipelineIdentity, PositionOrMarks, RecoveryOverride, SourceError};
 
 const OPLOG: &str = "oplog";

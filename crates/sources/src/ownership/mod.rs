@@ -10,6 +10,7 @@ mod identity_locks;
 mod recovery_flag;
 #[cfg(test)]
 pub(super) mod tests;
+mod unsent_rows;
 mod ways_out;
 
 use std::io::IsTerminal;
@@ -34,7 +35,6 @@ use tailpost_io::stores::marks::{EarlierRunSearch, FoundMarks, StateFileKind};
 use tokio::time::timeout;
 pub(crate) use ways_out::without_recovery_flags;
 
-use super::backfill::warn_of_unsent_rows;
 use super::cleanup::DeleteUnpublishedTrigger;
 use super::{LogChannel, RecoveryOverride, SourceError};
 
@@ -275,7 +275,7 @@ impl PipelineIdentity {
         if let (None, Some(context)) = (&beginning.from, self.role.context())
             && !self.has_counted_old_rows.swap(true, Ordering::Relaxed)
         {
-            warn_of_unsent_rows(&context.marks.pipeline).await;
+            unsent_rows::warn_of_unsent_rows(&context.marks.pipeline).await;
         }
         Ok(beginning)
     }

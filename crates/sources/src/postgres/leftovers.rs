@@ -18,7 +18,7 @@ use super::publication::readers::{SlotReader, forget_slot_reader, query_slot_rea
 use super::publication::remembered::{RememberedOutbox, WatchedOutboxes};
 use super::start::ownership::SlotOwnershipCheck;
 use crate::RecoveryOverride;
-use crate::database::leftovers::{DatabaseLeftovers, OwnershipEvidence};
+use crate::contract::leftovers::{DatabaseLeftovers, OwnershipEvidence};
 use crate::select::ChangeSelector;
 
 const NOT_CREATED: &str = "nothing shows that tailpost created it";

@@ -26,7 +26,6 @@ pub use error::PostgresError;
 pub use monitor::outbox_size::fetch_outbox_sizes;
 pub use monitor::replay_slot::ReplaySlot;
 use monitor::{PostgresMonitor, PostgresObservation, StreamState};
-pub(super) use pgoutput::bytea::parse as parse_bytea;
 pub(crate) use preflight::check_postgres_setup;
 pub use publication::temporary::TemporaryPublication;
 pub(crate) use start::log_end::{ReadableLog, query_readable_lsn_range};

@@ -244,7 +244,7 @@ impl TableDescription {
             (None, ..) => Ok(CellValue::Null),
             (Some(bytes), ColumnKind::Binary, SqlDialect::Mysql) => Ok(CellValue::Bytes(bytes)),
             (Some(text), ColumnKind::Binary, SqlDialect::Postgres) => {
-                let bytes = postgres::parse_bytea(text).map(CellValue::Bytes);
+                let bytes = crate::bytea::parse(text).map(CellValue::Bytes);
                 bytes.map_err(|_| self.unexpected_result_error("a bytea in hexadecimal digits"))
             }
             (cell, ..) if self.columns[column].is_widened => {

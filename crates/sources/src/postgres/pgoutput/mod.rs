@@ -8,7 +8,6 @@
 //! tailpost does not ask for unfinished transactions (`streaming`). It could not recognise a logical message that a
 //! savepoint has rolled back.
 
-pub(super) mod bytea;
 pub(super) mod encoding;
 pub(super) mod oversized;
 mod reader;

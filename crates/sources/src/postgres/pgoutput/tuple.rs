@@ -5,8 +5,8 @@
 use bytes::Bytes;
 use tailpost_base::model::row::{CellValue, Column, ColumnKind, Row, Table};
 
-use super::bytea::{self, ByteaError};
 use super::reader::MessageReader;
+use crate::bytea::{self, ByteaError};
 
 /// A row's cells, in the order of its relation's columns.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -10,10 +10,10 @@ use tailpost_io::clients::postgres::backend::PostgresTextRow;
 use tokio::time::timeout;
 
 use super::same_log_check::{SameLogCheck, SameLogStatus, log_identity_marker_of_message};
+use crate::bytea;
 use crate::postgres::connection::client::ReplicationClient;
 use crate::postgres::connection::control::{quote_identifier, quote_literal};
 use crate::postgres::error::PostgresError;
-use crate::postgres::pgoutput::bytea;
 use crate::postgres::pgoutput::{LogicalMessage, decode};
 
 const TRIAL_TIME: Duration = Duration::from_secs(10);

@@ -12,12 +12,12 @@ use tailpost_io::clients::postgres::endpoint::PostgresEndpoint;
 use tokio::time::{sleep, timeout};
 
 use super::socket::{ReplicationSocket, write_standby_status_update};
+use crate::bytea;
 use crate::ownership::IdentityLocks;
 use crate::postgres::connection::client::ReplicationClient;
 use crate::postgres::connection::control::{quote_identifier, quote_literal};
 use crate::postgres::connection::server_choice::identify_system;
 use crate::postgres::error::PostgresError;
-use crate::postgres::pgoutput::bytea;
 use crate::postgres::pgoutput::encoding::Encoding;
 use crate::postgres::start::ownership::take_identity_locks;
 use crate::postgres::start::setup::ClusterFacts;
