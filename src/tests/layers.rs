@@ -1,4 +1,4 @@
-//! Checks the two rules on imports that the crates' dependencies cannot express. Tests may import from anywhere.
+//! Checks the rules on imports that the crates' dependencies cannot express. Tests may import from anywhere.
 
 use std::sync::LazyLock;
 
@@ -31,16 +31,39 @@ const KNOW_POSITIONS: [&str; 4] = [
 ];
 
 static ONE_SOURCE: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r"\bSourceConfig::(Postgres|Mysql)\b|[^\x22]tailpost_sources::(\{.*)?\b(postgres|mysql)\b").unwrap()
+    Regex::new(r"\bSourceConfig::(Postgres|Mysql|Mongodb)\b|[^\x22]tailpost_sources::(\{.*)?\b(postgres|mysql)\b")
+        .unwrap()
 });
 static ONE_POSITION: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"(Position|DatabaseKind)::(Postgres|Mysql|Mariadb)").unwrap());
+static NAMED_SOURCE: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r"\b(?:crate|super)::(?:\{[^}]*)?\b(postgres|mysql|mongodb)\b|SourceConfig::(\w+)\(|\bas_(mongodb)\(")
+        .unwrap()
+});
+static CHOICE_OF_SOURCE: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new(r"\b(?:crate|super)::(?:\{[^}]*)?\bdatabase\b").unwrap());
 static LAYER_OF_FILE: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"^crates/(?:base|io|engine)/src/(\w+)/").unwrap());
 static PATH: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"\b(crate::|(?:super::)+)(\w+|\{)").unwrap());
 
 fn is_below(other: &str, module: &str) -> bool {
     let layer = |name| LAYERS.iter().position(|layer| layer.contains(&name));
     matches!((layer(other), layer(module)), (Some(lower), Some(upper)) if lower < upper)
+}
+
+/// In `sources`, only one file names the sources, and only the modules at the top use that file.
+fn breaks_source_contract(file: &str, line: &str) -> bool {
+    let Some(path) = file
+        .strip_prefix("crates/sources/src/")
+        .filter(|path| *path != "database/mod.rs")
+    else {
+        return false;
+    };
+    let folder = path.split('/').next().unwrap_or_default();
+    let mut named = NAMED_SOURCE
+        .captures_iter(line)
+        .filter_map(|found| found.iter().flatten().last());
+    named.any(|source| !source.as_str().eq_ignore_ascii_case(folder))
+        || CHOICE_OF_SOURCE.is_match(line) && !["database", "test_log"].contains(&folder)
 }
 
 /// Returns a line for each forbidden import in one file.
@@ -56,6 +79,9 @@ fn violations(file: &str, code: &str) -> Vec<String> {
     {
         if !knows_sources && (ONE_SOURCE.is_match(line) || (!knows_positions && ONE_POSITION.is_match(line))) {
             found.push(format!("{file}:{number}: names one database; call `sources::database`"));
+        }
+        if breaks_source_contract(file, line) {
+            found.push(format!("{file}:{number}: reaches a source; use a trait of `contract`"));
         }
         let Some(module) = &module else { continue };
         for (_, [start, other]) in PATH.captures_iter(line).map(|path| path.extract()) {
@@ -102,6 +128,27 @@ fn database_specific_code_outside_the_sources_is_a_violation() {
             violations("src/cli/check.rs", text),
             ["src/cli/check.rs:1: names one database; call `sources::database`"]
         );
-        assert!(violations("crates/sources/src/checkpoint_echo.rs", text).is_empty());
+        assert!(violations("crates/sources/src/database/mod.rs", text).is_empty());
     }
+}
+
+#[test]
+fn only_a_source_itself_and_the_one_match_may_name_that_source() {
+    for text in [
+        "use crate::mongodb::MongodbServer;",
+        "use super::{SourceError, mongodb};",
+        "SourceConfig::Mongodb(config) => config,",
+        "if source.as_mongodb().is_some() {",
+    ] {
+        let found = |file| violations(&format!("crates/sources/src/{file}"), text).len();
+        assert_eq!(
+            ["backfill/mod.rs", "mysql/mod.rs", "mongodb/mod.rs", "database/mod.rs"].map(found),
+            [1, 1, 0, 0],
+            "{text}"
+        );
+    }
+    assert_eq!(
+        violations("crates/sources/src/cleanup/mod.rs", "use crate::database::of;").len(),
+        1
+    );
 }

@@ -5,6 +5,7 @@ use mongodb::bson::{DateTime, doc};
 use super::{PIPELINE, assert_arrived, with_start, write};
 use crate::support::beds::mongodb::MongodbBed;
 use crate::support::load::{Load, Plan};
+use crate::support::target::{Answer, Target};
 use crate::support::{DEADLINE, eventually, heavy};
 
 #[test]
@@ -37,6 +38,23 @@ fn a_backfill_under_load_and_kills_loses_nothing_and_keeps_the_order() {
     relay.arm(None);
     relay.run_once();
     committed.account(bed.reader(&["events"]).all()).assert_sound();
+}
+
+#[test]
+fn the_count_of_a_backfill_is_saved_even_if_the_target_takes_nothing() {
+    let bed = MongodbBed::new();
+    write(&bed, 1..=3);
+    let target = Target::new(|_, _| Answer::Status(503));
+    let sink = format!("{{type: http, config: {{id: t, url: '{}'}}}}", target.url());
+    let pipeline =
+        with_start("{backfill: true}").replace("{type: kafka, config: {id: k1, brokers: '<brokers>'}}", &sink);
+    let mut relay = bed.relay(&pipeline);
+    relay.start();
+    eventually(DEADLINE, "the count in the checkpoint", || {
+        relay
+            .position()
+            .is_some_and(|saved| saved.backfill_position().is_some_and(|rows| rows.total == Some(3)))
+    });
 }
 
 #[test]

@@ -9,8 +9,8 @@ use tailpost_base::model::batch::LogBatch;
 use tailpost_base::status::SourceStatus;
 use tailpost_sources::mysql::{AcceptedGapEnd, MysqlSource};
 use tailpost_sources::{
-    BatchSender, CheckpointRequest, CheckpointResponder, LogChannel, PipelineIdentity, RecoveryOverride, Source,
-    SourceError, SourceOptions, StartPositionSource, TableCoverageReport,
+    BatchSender, CheckpointRequest, CheckpointResponder, LogChannel, PipelineIdentity, RecoveryOverride, SourceError,
+    SourceOptions, StartPositionSource, TableCoverageReport,
 };
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};

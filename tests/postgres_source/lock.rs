@@ -12,7 +12,7 @@ use tailpost_base::status::SourceStatus;
 use tailpost_sources::postgres::PostgresSource;
 use tailpost_sources::{
     BatchSender, CheckpointRequest, CheckpointResponder, LogChannel, PipelineIdentity, RecoveryAction,
-    RecoveryOverride, Source, SourceError, SourceOptions, StartPositionSource,
+    RecoveryOverride, SourceError, SourceOptions, StartPositionSource,
 };
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, watch};

@@ -2,6 +2,8 @@
 //!
 //! A source owns its connection and keeps answering the server even while the relay is blocked. It sends
 //! [`LogBatch`](tailpost_base::model::batch::LogBatch)es. It gets back only the saved position, which it may then confirm to the server.
+//!
+//! `contract/mod.rs` lists all that a source must do.
 
 pub mod backfill;
 mod batches;
@@ -28,42 +30,27 @@ mod table_coverage;
 pub mod test_log;
 mod type_name;
 
-use std::future::Future;
 use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use self::mongodb::MongodbError;
 pub(crate) use backfill::BackfillRedirectRequest;
 pub use batches::BatchSender;
+pub use contract::LogEnd;
+pub(crate) use contract::{LockWatch, RowSampler, Rows, Snapshot};
 pub(crate) use error::TableError;
 pub use error::{DatabaseError, Fault, RecoveryAction, SourceError};
-pub use mysql::MysqlError;
 pub(crate) use ownership::OwnershipError;
 pub use ownership::PositionOrMarks;
 pub use ownership::{GivenFlag, PipelineIdentity};
-pub use postgres::PostgresError;
 pub use read_ahead::ReadAhead;
-pub use sql::{LogEnd, TimeRange};
+pub use sql::{SqlDialect, TimeRange};
 pub use table_coverage::TableCoverageReport;
 use tailpost_base::model::position::{HighestKeys, Position};
 use tailpost_base::status::SourceStatus;
 pub(crate) use tailpost_io::clients::hosting::DatabaseHosting;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
-
-/// Tails one database's log.
-pub trait Source: Send {
-    /// Takes the source's lock, gets the start position from [`LogChannel::resolve_start_position`], and streams until it is stopped.
-    /// With `--once`, the stream ends at the end of the log.
-    ///
-    /// On a clean end, the source closes [`LogChannel::batches`], waits until [`LogChannel::confirmed`] is closed too,
-    /// and confirms the last saved position.
-    ///
-    /// # Errors
-    /// [`SourceError::recovery_action`] says whether a new run can resume after the last batch that was sent.
-    fn run(self, log: &mut LogChannel) -> impl Future<Output = Result<(), SourceError>> + Send;
-}
 
 /// The channels between a source and the rest of its pipeline. They outlive a database connection.
 #[derive(Debug)]

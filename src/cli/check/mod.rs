@@ -153,15 +153,15 @@ async fn collect_findings(
         }
     };
     let first_start = (is_first_start != Some(false)).then_some(FirstStart { judge: &judge });
-    let mut findings = database::check_source_setup(&pipeline.source, identity, first_start, beginning).await;
+    let mut findings = database::of(&pipeline.source)
+        .check_setup(identity, first_start, beginning)
+        .await;
     let has_failed = findings.iter().any(|finding| finding.verdict == FindingLevel::Bad);
     let mismatch = pipeline.source.describe_outbox_processor_mismatch(&pipeline.processors);
     findings.extend(mismatch.map(|text| Finding::bad("processors", text)));
     let trial = Box::pin(SampleRowDryRun::run(pipeline, has_failed)).await;
     findings.extend(trial.findings);
-    findings.extend(tailpost_sources::backfill::check_new_tables(pipeline, saved).await);
-    findings.extend(tailpost_sources::backfill::check_refill(pipeline, saved, &findings).await);
-    findings.extend(tailpost_sources::cleanup::check_cleanup(pipeline).await);
+    database::check_rows(pipeline, saved, &mut findings).await;
     database::insert_db_user_into_advice(&pipeline.source, &mut findings).await;
     findings.extend(delivered::check_delivered_row_store(pipeline).await);
     findings.extend(tailpost_sinks::check_sink_setup(pipeline, &trial.records).await);

@@ -11,7 +11,8 @@ use tailpost_base::model::report::finding::Finding;
 use tailpost_engine::readers::schemas::{ProcessedEvent, process_to_end};
 use tailpost_io::clients::schema_registry::{RegistryError, SchemaRequest};
 use tailpost_processors::{ProcessError, ProcessorChain};
-use tailpost_sources::backfill::sample::{RowChoice, SampledRows, TableRowSampler, TableSample};
+use tailpost_sources::backfill::sample::{RowChoice, SampledRows, TableSample};
+use tailpost_sources::database::{self, RowSampler};
 
 use super::schemas::ReadOnlySchemaFetcher;
 use super::shared_ids::{CountedOutbox, find_shared_ids};
@@ -58,7 +59,7 @@ impl SampleRowDryRun {
             trial.findings.push(Finding::good(SUBJECT, text));
             return trial;
         }
-        match TableRowSampler::connect(source).await {
+        match database::open_row_sampler(source).await {
             Ok(sampler) => trial.check_sampled_tables(pipeline, sampler).await,
             Err(_) if has_database_failed => {}
             Err(error) => trial
@@ -68,7 +69,7 @@ impl SampleRowDryRun {
         trial
     }
 
-    async fn check_sampled_tables(&mut self, pipeline: &Pipeline, mut sampler: TableRowSampler<'_>) {
+    async fn check_sampled_tables(&mut self, pipeline: &Pipeline, mut sampler: Box<dyn RowSampler + '_>) {
         if sampler.remaining_table_count() == 0 {
             let text = "none to try, because the DSN's user sees no selected table that stores rows; `tailpost tail` \
                         shows the records of new events";

@@ -37,7 +37,8 @@ use table_choice::TableChoice;
 use tailpost_base::config::dsn::DatabaseDsn;
 use tailpost_base::config::{ProcessEnvironment, TableLayout};
 use tailpost_base::model::report::error_text::error_chain;
-use tailpost_sources::discovery::{DatabaseDiscovery, FoundTable, NewOutbox, OutboxPlan, ServerSetup};
+use tailpost_sources::database::{self, DatabaseDiscovery};
+use tailpost_sources::discovery::{FoundTable, NewOutbox, OutboxPlan, ServerSetup};
 use target::SinkTarget;
 use variable::SecretVariable;
 
@@ -124,9 +125,9 @@ async fn generate_pipeline_file_and_sql(arguments: &InitArguments) -> Result<Exi
     let target = SinkTarget::parse(&arguments.to)?
         .with_topic_and_exchange(arguments.topic.as_deref(), arguments.exchange.as_deref())?;
     let dsn = DatabaseDsn::parse(&arguments.dsn, &ProcessEnvironment).map_err(InitError::Dsn)?;
-    let mut database = DatabaseDiscovery::connect(&dsn).await?;
+    let mut database = database::discover(&dsn).await?;
     let mut dialogue = UserDialogue::interactive_if_terminal();
-    let outbox = match find_outbox_table(arguments, &mut database, &mut dialogue).await? {
+    let outbox = match find_outbox_table(arguments, &mut *database, &mut dialogue).await? {
         Some(table) => OutboxPlan::Table(table),
         None => OutboxPlan::New(NewOutbox {
             app_role: arguments.app_role.clone(),
@@ -151,7 +152,7 @@ async fn generate_pipeline_file_and_sql(arguments: &InitArguments) -> Result<Exi
     let switch = match (&outbox, &processor.unsent_columns) {
         (OutboxPlan::Table(table), Some(names)) => {
             let unsent = Vec::from_iter(table.columns.iter().filter(|column| names.contains(&column.name)));
-            PollerSwitch::plan(&mut database, &source, (table, &unsent), given, &mut dialogue).await?
+            PollerSwitch::plan(&mut *database, &source, (table, &unsent), given, &mut dialogue).await?
         }
         _ => PollerSwitch::as_given(given),
     };
@@ -224,7 +225,7 @@ fn print_file_and_report(
 /// The outbox table with a few of its rows; `None` if a new outbox is to be offered.
 async fn find_outbox_table(
     arguments: &InitArguments,
-    database: &mut DatabaseDiscovery,
+    database: &mut dyn DatabaseDiscovery,
     dialogue: &mut UserDialogue,
 ) -> Result<Option<FoundTable>, InitError> {
     if arguments.new_outbox {

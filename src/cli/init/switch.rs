@@ -1,7 +1,8 @@
 //! Plans the switch from the application's own poller: which present rows the first start sends, and the steps for that.
 
-use tailpost_sources::SourceError;
-use tailpost_sources::discovery::{DatabaseDiscovery, DiscoveredSourceSettings, FoundColumn, FoundTable, StoredType};
+use tailpost_sources::database::DatabaseDiscovery;
+use tailpost_sources::discovery::{DiscoveredSourceSettings, FoundColumn, FoundTable, StoredType};
+use tailpost_sources::{SourceError, SqlDialect};
 
 use super::NONE;
 use super::dialogue::{UserDialogue, quoted_list};
@@ -31,28 +32,26 @@ impl PollerSwitch {
 
     /// `unsent` are the columns that no part of a record comes from.
     pub(super) async fn plan(
-        database: &mut DatabaseDiscovery,
+        database: &mut dyn DatabaseDiscovery,
         source: &DiscoveredSourceSettings,
         (table, unsent): (&FoundTable, &[&FoundColumn]),
         given: Option<&str>,
         dialogue: &mut UserDialogue,
     ) -> Result<Self, SourceError> {
-        let quote = match database {
-            DatabaseDiscovery::Postgres(_) => quote_for_postgres,
-            DatabaseDiscovery::Mysql(_) => quote_for_mysql,
-            DatabaseDiscovery::Mongodb(_) => {
-                if given.is_none() {
-                    dialogue.add_warning(
-                        r#"The present documents are not sent. If some wait for a poller, add a filter such as --backfill '{"FIELD": false}'. Else add --backfill none."#,
-                    );
-                }
-                return Ok(Self::as_given(given));
+        let Some(dialect) = database.dialect() else {
+            if given.is_none() {
+                dialogue.add_warning(
+                    r#"The present documents are not sent. If some wait for a poller, add a filter such as --backfill '{"FIELD": false}'. Else add --backfill none."#,
+                );
             }
+            return Ok(Self::as_given(given));
         };
+        // No word that marks a sent row is reserved in SQL.
+        let quote = |name: &str| dialect.quote_name_if_needed(name);
         let marks = SentMarks::find(table, unsent);
         let [status, time] = [marks.status, marks.time].map(|column| column.map(|column| column.name.as_str()));
         let groups = database.count_row_groups(table, status, time).await?;
-        let proposal = marks.propose_waiting_rows(&groups, quote);
+        let proposal = marks.propose_waiting_rows(&groups, &quote);
         let mut switch = Self {
             has_poller: proposal.is_some(),
             time_column: find_creation_time(table),
@@ -120,7 +119,7 @@ fn find_creation_time(table: &FoundTable) -> Option<String> {
     let is_time = |column: &&FoundColumn| matches!(column.stored_as, StoredType::Instant | StoredType::LocalTime);
     let mut times = table.columns.iter().filter(is_time);
     let found = times.find(|column| EventField::Timestamp.name_match_rank(&column.name).is_some());
-    Some(found?.name.clone()).filter(|name| is_simple_name(name))
+    Some(found?.name.clone()).filter(|name| SqlDialect::is_simple_name(name))
 }
 
 fn note_work_of_poller(marks: &[&str], dialogue: &mut UserDialogue) {
@@ -142,24 +141,4 @@ fn describe_rows(condition: &str) -> String {
         "true" => "all present rows".to_owned(),
         _ => format!("the present rows where {condition}"),
     }
-}
-
-fn quote_for_postgres(name: &str) -> String {
-    if is_simple_name(name) && name == name.to_lowercase() {
-        return name.to_owned();
-    }
-    format!("\"{}\"", name.replace('"', "\"\""))
-}
-
-fn quote_for_mysql(name: &str) -> String {
-    if is_simple_name(name) {
-        return name.to_owned();
-    }
-    format!("`{}`", name.replace('`', "``"))
-}
-
-/// No word that marks a sent row is reserved in SQL.
-fn is_simple_name(name: &str) -> bool {
-    name.starts_with(|first: char| first.is_ascii_alphabetic())
-        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }

@@ -78,7 +78,11 @@ impl<'t> SentMarks<'t> {
     }
 
     /// `None` if nothing shows that a poller marks or deletes rows. `quote` writes a column's name in SQL.
-    pub(super) fn propose_waiting_rows(&self, groups: &[RowGroup], quote: fn(&str) -> String) -> Option<WaitingRows> {
+    pub(super) fn propose_waiting_rows(
+        &self,
+        groups: &[RowGroup],
+        quote: &dyn Fn(&str) -> String,
+    ) -> Option<WaitingRows> {
         let status = self.status.map(|column| StatusValues { column, groups, quote });
         let by_flag = self.flag.map(|flag| unset_flag_condition(flag, &quote(&flag.name)));
         let by_time = self.time.map(|time| by_unset_time(time, &quote(&time.name)));
@@ -176,7 +180,7 @@ struct StatusValues<'a> {
     column: &'a FoundColumn,
     /// The largest group comes first.
     groups: &'a [RowGroup],
-    quote: fn(&str) -> String,
+    quote: &'a dyn Fn(&str) -> String,
 }
 
 impl StatusValues<'_> {

@@ -229,7 +229,7 @@ async fn resolve_debezium_offset(pipeline: &Pipeline, text: &[u8], as_this: bool
         return Err(debezium::OffsetError::Postgres.into());
     }
     let start = debezium::parse_start_position(text, pipeline.source.id(), as_this)?;
-    Ok(database::resolve_given_position(&pipeline.source, start).await?)
+    Ok(database::of(&pipeline.source).resolve_position(start).await?)
 }
 
 /// Reads the position from an exported checkpoint, and checks that it fits this pipeline.
@@ -241,7 +241,7 @@ fn parse_exported_position(pipeline: &Pipeline, text: &[u8], as_this: bool) -> R
     if found != expected && !as_this {
         return Err(PositionError::Foreign { found, expected });
     }
-    database::require_same_database_kind(&pipeline.source, &document.position)?;
+    database::of(&pipeline.source).require_own_position(&document.position)?;
     Ok(document.position)
 }
 

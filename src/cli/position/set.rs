@@ -62,8 +62,9 @@ pub(super) async fn run(
     }
     // Ask the database first. Opening the store shuts out a running pipeline, which must not happen for a position that
     // the database refuses.
-    let position =
-        database::resolve_given_position(&stored.pipeline.source, arguments.place.to_given_position()).await?;
+    let position = database::of(&stored.pipeline.source)
+        .resolve_position(arguments.place.to_given_position())
+        .await?;
     let chosen = |saved: &SavedCheckpoint| Ok(carry_over_backfill_and_metadata(position.clone(), saved));
     let (saved, position) = stored.replace_position(chosen, CheckpointChange::Position).await?;
     print_checkpoint_change(stored, &saved, &position, arguments.json)

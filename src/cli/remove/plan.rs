@@ -29,10 +29,7 @@ use tailpost_io::stores::leftovers::{self, StoreRemoval};
 use tailpost_io::stores::marks::{EarlierRunSearch, PipelinePresence};
 use tailpost_io::stores::state_files::StateFileKind;
 use tailpost_sources::cleanup::{CleanupContext, KeptRowSet};
-use tailpost_sources::database::keeps_log_before_checkpoint;
-use tailpost_sources::database::leftovers::{
-    DatabaseRemovalStep, NeighbourPipeline, OwnershipEvidence, find_database_objects_to_remove,
-};
+use tailpost_sources::database::{self, DatabaseRemovalStep, NeighbourPipeline, OwnershipEvidence};
 use tailpost_sources::{PipelineIdentity, SourceError};
 use tokio::task::block_in_place;
 use tokio_util::sync::CancellationToken;
@@ -46,7 +43,7 @@ use crate::cli::shared::pipeline_choice::pipeline_file_of_last_run;
 const MOST_COUNTED_EVENTS: usize = 10_000;
 
 pub(super) enum RemovalStep {
-    Database(DatabaseRemovalStep),
+    Database(Box<dyn DatabaseRemovalStep>),
     ControlTopic(ControlTopic),
     /// The dead letters in this pipeline's store.
     DeadLetters(Box<Pipeline>),
@@ -206,7 +203,7 @@ impl<'a> RemovalPlan<'a> {
             marks: &marks.found,
             neighbours: &load_pipelines_in_same_folder(self.file),
         };
-        let mut database = find_database_objects_to_remove(&pipeline.source, evidence).await?;
+        let mut database = database::of(&pipeline.source).find_objects_to_remove(evidence).await?;
         if let Some(doubt) = database.doubt.take() {
             self.obstacles
                 .push(RemovalObstacle::could_not_check("events wait", doubt));
@@ -215,7 +212,7 @@ impl<'a> RemovalPlan<'a> {
         {
             let waiting = Box::pin(self.find_undelivered_events(saved)).await;
             // The pipeline may have started while the log was read, or a new table may have appeared.
-            database = find_database_objects_to_remove(&pipeline.source, evidence).await?;
+            database = database::of(&pipeline.source).find_objects_to_remove(evidence).await?;
             let doubt = database
                 .doubt
                 .map(|doubt| RemovalObstacle::could_not_check("events wait", doubt));
@@ -293,7 +290,7 @@ impl<'a> RemovalPlan<'a> {
         // Only the log has messages and deleted rows, and only the tables have the rows that the log lacks.
         let source = &self.file.pipeline.source;
         let mut commands = format!("`{verify} --since TIME`");
-        if keeps_log_before_checkpoint(source) && source.selects_outbox_tables() {
+        if database::of(source).keeps_log_before_checkpoint() && source.selects_outbox_tables() {
             commands += ", and again with `--from rows`";
         }
         (has_gap && self.can_replay_past_events()).then_some(RemovalObstacle::EarlierGap { commands })
@@ -302,7 +299,7 @@ impl<'a> RemovalPlan<'a> {
     /// A replay needs the checkpoint, so the removal ends this chance.
     fn can_replay_past_events(&self) -> bool {
         let source = &self.file.pipeline.source;
-        keeps_log_before_checkpoint(source) || source.selects_outbox_tables()
+        database::of(source).keeps_log_before_checkpoint() || source.selects_outbox_tables()
     }
 
     /// No state tells what an optional or quorum sink has missed.

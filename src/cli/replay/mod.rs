@@ -27,7 +27,7 @@ use tailpost_processors::DeadLetteredEvents;
 use tailpost_sinks::read_back::NewerIf;
 use tailpost_sources::cleanup::{CleanupContext, KeptRowSet, ReplayedRowsError};
 use tailpost_sources::replay::PublishHistory;
-use tailpost_sources::{LogEnd, SourceError};
+use tailpost_sources::{SourceError, database};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -289,7 +289,7 @@ impl ReplayArguments {
 
     /// Reads the checkpoint. It follows the delivery by a moment, so this waits a little for it to reach the present.
     async fn wait_for_checkpoint_to_catch_up(&self, pipeline: &Pipeline) -> Result<Position, ReplayError> {
-        let end = LogEnd::query_current(&pipeline.source).await?;
+        let end = database::of(&pipeline.source).query_log_end().await?;
         let deadline = Instant::now() + CHECKPOINT_PATIENCE;
         loop {
             let saved = read_saved_position(pipeline, self.pipeline.state_dir()).await?;

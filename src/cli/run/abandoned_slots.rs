@@ -12,7 +12,7 @@ use tailpost_io::stores::checkpoints::Document;
 use tailpost_io::stores::leftovers::read_checkpoint_copies;
 use tailpost_io::stores::marks::{OneLineStateFile, PipelinePresence, StateFileKind};
 use tailpost_observe::pipeline_registry::{AbandonedSlot, PipelineRegistry};
-use tailpost_sources::database::leftovers::{is_slot_idle, slot_name};
+use tailpost_sources::database::slot_of;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -80,7 +80,9 @@ impl AbandonedSlotSearch {
         let slot = copy.position.reader_identity()?.file.slot.as_ref()?;
         let note = OneLineStateFile::new(&self.state_dir, pipeline, StateFileKind::PipelineFile);
         let file = note.read()?;
-        let is_renamed = current.values().any(|source| slot_name(source) == Some(&slot.name));
+        let is_renamed = current
+            .values()
+            .any(|source| slot_of(source).is_some_and(|own| own.name() == slot.name));
         if is_renamed
             || pipeline_file_of_last_run(pipeline, &self.state_dir).is_some()
             || PipelinePresence::is_registered_as_running(&self.state_dir, pipeline)
@@ -111,7 +113,9 @@ impl AbandonedSlotSearch {
             .into_iter()
             .chain(self.known_sources.values())
         {
-            if let Ok(Some(is_idle)) = timeout(SERVER_PATIENCE, is_slot_idle(source, &copy.position)).await {
+            if let Some(slot) = slot_of(source)
+                && let Ok(Some(is_idle)) = timeout(SERVER_PATIENCE, slot.is_idle(&copy.position)).await
+            {
                 return Some(is_idle);
             }
         }

@@ -15,7 +15,7 @@ use tailpost_engine::readers::id_list::{listed_ids, read_id_list};
 use tailpost_engine::readers::past_events::{PastEventSelection, ReplayOrigin};
 use tailpost_processors::WantedEventIds;
 use tailpost_sources::cleanup::KeptRowSet;
-use tailpost_sources::database::{self, ReplayableLog};
+use tailpost_sources::database::{self, ReplayableLog, Slot};
 use tailpost_sources::replay::PublishHistory;
 use tailpost_sources::{SourceError, TimeRange};
 use tokio::time::sleep;
@@ -179,7 +179,7 @@ impl EventSelection {
         pipeline: &Pipeline,
         wants_kept_rows: bool,
     ) -> Result<ReplayFrom, String> {
-        let has_log = database::keeps_log_before_checkpoint(&pipeline.source);
+        let has_log = database::of(&pipeline.source).keeps_log_before_checkpoint();
         let needs_rows =
             self.time_column.is_some() || !self.order_by.is_empty() || self.no_rows_deleted || wants_kept_rows;
         let place = self.from.unwrap_or(if has_log && !needs_rows {
@@ -251,7 +251,7 @@ impl EventSelection {
         } else if kept.is_none() && (past.run.started_us == 0 || past.run.has_reached_tracked_outbox_limit()) {
             gaps.print_note(format!("only the rows that the tables still have are {done}"));
         }
-        if database::selects_log_messages(source) || source.selects_non_outbox_tables() {
+        if database::slot_of(source).is_some_and(Slot::selects_log_messages) || source.selects_non_outbox_tables() {
             let text = format!("only the rows of outbox tables are {done}, and no messages or other changes");
             if self.from.is_some() || kept.is_some() {
                 gaps.print_note(text);
@@ -314,7 +314,9 @@ impl EventSelection {
             start,
             begins_us,
             cause,
-        } = database::find_replayable_log(&pipeline.source, since, published, &past.run).await?;
+        } = database::of(&pipeline.source)
+            .find_replayable_log(since, published, &past.run)
+            .await?;
         let remedy = if pipeline.source.selects_outbox_tables() {
             ". Give --from rows for the rows that the tables still have. If the pipeline has halted, that works once it runs again"
         } else {

@@ -24,7 +24,7 @@ pub(super) fn pipeline_without_side_effects(
         tenant: pipeline.tenant,
         labels: pipeline.labels,
         annotations: pipeline.annotations,
-        source: database::config_for_temporary_reader(pipeline.source, command, start),
+        source: database::of(&pipeline.source).to_temporary_reader(command, start),
         processors: pipeline.processors,
         sink: pipeline.sink,
         errors: pipeline.errors,

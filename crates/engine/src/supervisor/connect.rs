@@ -161,7 +161,9 @@ mod tests {
     use tailpost_io::stores::checkpoints::file::FileStore;
     use tailpost_sinks::SinkError;
     use tailpost_sinks::kafka::KafkaSink;
-    use tailpost_sources::{BatchSender, CheckpointRequest, MysqlError, PostgresError, StartPositionSource};
+    use tailpost_sources::mysql::MysqlError;
+    use tailpost_sources::postgres::PostgresError;
+    use tailpost_sources::{BatchSender, CheckpointRequest, StartPositionSource};
     use tokio::sync::{mpsc, watch};
     use tokio_util::sync::CancellationToken;
 

@@ -99,7 +99,7 @@ async fn count_dead_letters(mut stores: Vec<DeadLetterCounter>, mut counter: Met
 
 async fn measure_outbox_tables(source: SourceConfig, mut counter: MetricTaskState) {
     while counter.wait_for_scrape().await {
-        let measured = database::fetch_outbox_sizes(&source).await;
+        let measured = database::of(&source).fetch_outbox_sizes().await;
         let sizes = counter.ok_or_log_once("outbox rows", measured);
         counter.status.set_outbox_sizes(sizes.unwrap_or_default());
         sleep(REMOTE_PACE).await;

@@ -62,7 +62,7 @@ impl MaintenanceTasks {
                     .spawn(OutboxCleaner::new(context, arguments).run().in_current_span());
             }
         }
-        if let Some(slot) = database::configured_replay_slot(&pipeline.source, status) {
+        if let Some(slot) = database::slot_of(&pipeline.source).and_then(|slot| slot.replay_slot(status)) {
             if options.once {
                 maintenance.replay_slot = Some(slot);
             } else {

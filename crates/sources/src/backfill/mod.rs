@@ -10,14 +10,16 @@
 
 pub(crate) mod cursor_cipher;
 pub(crate) mod inserted;
+pub(crate) mod lock_watch;
 pub(crate) mod log_redirect;
 pub(crate) mod plan;
 pub(crate) mod preflight;
 pub(crate) mod refill;
-pub(crate) mod replay;
+mod replay;
 pub(crate) mod row_sender;
 pub mod sample;
-pub(crate) mod start_decision;
+mod start_decision;
+pub(crate) mod temporary_database;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,9 +28,8 @@ use log_redirect::BackfillChannels;
 pub(crate) use log_redirect::BackfillRedirectRequest;
 pub(crate) use plan::BackfillPlan;
 pub use plan::BackfillPurpose;
-pub use preflight::check_new_tables;
-pub(crate) use refill::preflight::check_halt;
-pub use refill::preflight::check_refill;
+pub(crate) use preflight::check_new_tables;
+pub(crate) use refill::preflight::{check_halt, check_refill};
 pub(crate) use refill::{DecidedRefill, GapResponse, respond_to_halt};
 pub use replay::RowReplay;
 pub(crate) use start_decision::ExistingRowsDecision;
@@ -37,8 +38,7 @@ use tailpost_base::model::position::{BackfillPosition, Position};
 use tailpost_base::model::skip::SkipCounts;
 use tokio::sync::oneshot;
 
-use super::{LogChannel, RecoveryOverride, SourceError, SourceOptions};
-use crate::sql::TableError;
+use crate::{LogChannel, RecoveryOverride, Rows, SourceError, SourceOptions, TableError};
 
 /// A backfill that waits for one connection of the source to start streaming.
 pub(crate) struct Backfill {
@@ -73,7 +73,7 @@ impl Backfill {
     }
 
     /// Runs beside the source's connection, and ends that connection when the backfill ends.
-    pub(crate) async fn run(self) -> BackfillEnd {
+    pub(crate) async fn run(self, rows: &dyn Rows) -> BackfillEnd {
         let Ok(mut diverted) = self.diverted.await else {
             return BackfillEnd {
                 log: None,
@@ -82,6 +82,7 @@ impl Backfill {
         };
         let stop = diverted.log.stop.clone();
         let reading = Box::pin(send_rows_then_log_position(
+            rows,
             &self.plan,
             &mut diverted,
             self.stall_timeout,
@@ -117,12 +118,13 @@ impl BackfillEnd {
 
 /// Hands over the remaining rows, and then the log's position. Returns false if the source's stream ended first.
 async fn send_rows_then_log_position(
+    rows: &dyn Rows,
     plan: &BackfillPlan,
     diverted: &mut BackfillChannels,
     stall_timeout: Duration,
 ) -> Result<bool, SourceError> {
     if let (Some(decided), BackfillPurpose::Pipeline(pipeline)) = (diverted.new_refill.take(), &plan.purpose) {
-        decided.confirm_after_stream_start(pipeline).await?;
+        decided.confirm_after_stream_start(rows, pipeline).await?;
         diverted.log.source_status.record_refill_start();
         let (horizon, keys) = decided.next;
         diverted.log.batches.restart_horizons_after_gap(horizon, keys);
@@ -153,7 +155,7 @@ async fn send_rows_then_log_position(
         diverted.report_accepted_gap("--accept-gap ends the refill");
     } else if is_abandoned {
         diverted.fail_unless_gap_accepted(TableError::Abandoned)?;
-    } else if !row_sender::send_remaining_rows(plan, diverted, stall_timeout).await? {
+    } else if !row_sender::send_remaining_rows(rows, plan, diverted, stall_timeout).await? {
         return Ok(false);
     }
     if refill.is_some() {

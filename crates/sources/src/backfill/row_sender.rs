@@ -1,32 +1,30 @@
-//! Hands over the rows of a snapshot as events, and checks that they were all.
+//! Hands over the rows of a snapshot as events, and checks that they were all. Every database and every purpose has this loop.
 
-use std::collections::VecDeque;
+use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use tailpost_base::model::batch::LogBatch;
-use tailpost_base::model::event::ChangeEvent;
-use tailpost_base::model::position::{BackfillPosition, BackfilledRow, EventPosition, Position};
+use tailpost_base::model::event::{Change, ChangeEvent, SelectedAs};
+use tailpost_base::model::position::{
+    BackfillPosition, BackfilledRow, EventPosition, Position, RowIdentity, TableCursor,
+};
 use tokio::time::{Instant, timeout};
 
 use super::inserted::InsertedRows;
-use super::log_redirect::BackfillChannels;
-use super::plan::{BackfillPlan, TableToBackfill};
-use super::{empty_batch, position_from_backfill};
-use crate::mongodb::backfill::send_remaining_documents;
-use crate::sql::backfill::chunks::{ChunkReader, SnapshotRow};
-use crate::sql::backfill::keys::KeyPageReader;
-use crate::sql::backfill::snapshot::BackfillSnapshot;
-use crate::sql::{TableConnection, TableError};
-use crate::{BatchSender, RecoveryAction, SourceError};
+use super::lock_watch::run_unless_blocking_others;
+use super::log_redirect::{BackfillChannels, RedirectedLogStream};
+use super::{BackfillPlan, RowReplay, empty_batch, position_from_backfill};
+use crate::{BatchSender, RecoveryAction, Rows, Snapshot, SourceError, TableError};
 
 const BATCH_EVENTS: usize = 1024;
 /// The time between two log lines about the progress.
 const REPORT: Duration = Duration::from_secs(30);
 
 /// Hands over the rows after the diverted position. Returns false if the source's stream ended first.
-pub(crate) async fn send_remaining_rows(
+pub(super) async fn send_remaining_rows(
+    rows: &dyn Rows,
     plan: &BackfillPlan,
     diverted: &mut BackfillChannels,
     stall_timeout: Duration,
@@ -41,10 +39,8 @@ pub(crate) async fn send_remaining_rows(
     if start.is_some() {
         return Ok(false);
     }
-    let is_sent = match plan.source.as_mongodb() {
-        Some(config) => Box::pin(send_remaining_documents(plan, config, diverted, stall_timeout)).await?,
-        None => send_rows_of_snapshot(plan, diverted, stall_timeout).await?,
-    };
+    let snapshot = rows.take_snapshot(plan, diverted).await?;
+    let is_sent = send_snapshot(snapshot, plan.replay_settings(), diverted, stall_timeout).await?;
     if !is_sent || plan.replay_settings().is_some() {
         return Ok(is_sent);
     }
@@ -84,26 +80,19 @@ pub(crate) async fn send_remaining_rows(
 }
 
 /// Returns false if the source's stream ended first.
-async fn send_rows_of_snapshot(
-    plan: &BackfillPlan,
+async fn send_snapshot(
+    mut snapshot: Box<dyn Snapshot + '_>,
+    replay: Option<&RowReplay>,
     diverted: &mut BackfillChannels,
     stall_timeout: Duration,
 ) -> Result<bool, SourceError> {
-    let mut snapshot = Box::pin(BackfillSnapshot::take(plan, diverted)).await?;
     let BackfillChannels {
         log, stream, position, ..
     } = diverted;
-    let Some(inserted) = snapshot.collect_inserts_from_log(stream, position).await? else {
+    let Some(inserted) = collect_inserts_from_log(&mut *snapshot, stream, &position.log).await? else {
         return Ok(false);
     };
-    let sender = RowSender {
-        plan,
-        batches: &mut log.batches,
-        position,
-        inserted,
-        stall_timeout,
-        reported: Instant::now(),
-    };
+    let sender = RowSender::new(replay, &mut log.batches, position, inserted, stall_timeout);
     let sending = Box::pin(sender.send_tables_while_watching_locks(snapshot));
     Ok(stream
         .await_while_discarding_batches(sending)
@@ -112,143 +101,189 @@ async fn send_rows_of_snapshot(
         .is_some())
 }
 
-struct RowSender<'a> {
-    plan: &'a BackfillPlan,
+/// Reads the log from `start` to the snapshot's end. Returns `None` if the stream ended first.
+async fn collect_inserts_from_log(
+    snapshot: &mut dyn Snapshot,
+    stream: &mut RedirectedLogStream,
+    start: &Position,
+) -> Result<Option<InsertedRows>, TableError> {
+    let mut inserted = InsertedRows::new()?;
+    let mut is_reached = snapshot.log_end().is_reached_at(start);
+    while snapshot.table_count() > 0 && !is_reached.ok_or(TableError::OtherLog)? {
+        let Some(batch) = stream.next_batch().await else {
+            return Ok(None);
+        };
+        for identity in batch
+            .events
+            .iter()
+            .filter_map(|event| snapshot.identify_insert(&event.change))
+        {
+            inserted.add(identity)?;
+        }
+        is_reached = snapshot.log_end().is_reached_at(&batch.end);
+    }
+    Ok(Some(inserted))
+}
+
+/// One row of a snapshot.
+pub(crate) struct SnapshotRow {
+    pub(crate) identity: RowIdentity,
+    /// The place after the row.
+    pub(crate) cursor: TableCursor,
+    /// The row's own time, if its event must have it.
+    pub(crate) time_us: Option<i64>,
+    pub(crate) selection: SelectedAs,
+    pub(crate) change: Change,
+}
+
+pub(crate) struct RowSender<'a> {
+    replay: Option<&'a RowReplay>,
     batches: &'a mut BatchSender,
     position: &'a mut BackfillPosition,
     inserted: InsertedRows,
     stall_timeout: Duration,
     reported: Instant,
+    /// The rows of the next batch. The position does not count them yet.
+    waiting: Vec<SnapshotRow>,
+    waiting_bytes: usize,
+    /// A batch stays here until it is handed over, also if the sending ends early.
+    unsent: Option<LogBatch>,
 }
 
-impl RowSender<'_> {
-    async fn send_tables_while_watching_locks(mut self, mut snapshot: BackfillSnapshot) -> Result<(), SourceError> {
-        let tables: Vec<_> = snapshot.tables.iter().map(|planned| &planned.table).collect();
-        let watch = snapshot.connection.open_snapshot_lock_watch(&tables).await?;
-        // If the watch ends the sending, a batch that was not handed over stays here.
-        let mut unsent = None;
-        let sending = Box::pin(self.send_rows_of_all_tables(&mut snapshot, &mut unsent));
-        let sent = watch.run_unless_blocking_others(sending).await;
-        snapshot.connection.close().await;
-        // The last batch waits without a snapshot, which would keep the server from removing old row versions.
-        if unsent.is_some() {
-            self.batches.send_batch(&mut unsent).await;
+impl<'a> RowSender<'a> {
+    fn new(
+        replay: Option<&'a RowReplay>,
+        batches: &'a mut BatchSender,
+        position: &'a mut BackfillPosition,
+        inserted: InsertedRows,
+        stall_timeout: Duration,
+    ) -> Self {
+        Self {
+            replay,
+            batches,
+            position,
+            inserted,
+            stall_timeout,
+            reported: Instant::now(),
+            waiting: Vec::new(),
+            waiting_bytes: 0,
+            unsent: None,
+        }
+    }
+
+    /// False for a row that the log brings afterwards.
+    pub(crate) fn wants(&self, identity: RowIdentity) -> Result<bool, TableError> {
+        Ok(!self.inserted.contains(identity)?
+            || self.replay.is_some_and(|replay| replay.note_unpublished_row(identity)))
+    }
+
+    /// Adds a row that [`Self::wants`] has accepted to the next batch.
+    pub(crate) async fn add(&mut self, row: SnapshotRow) -> Result<(), TableError> {
+        self.waiting_bytes += row.change.byte_len();
+        self.waiting.push(row);
+        if self.waiting.len() < BATCH_EVENTS && self.waiting_bytes < self.batches.batch_bytes_during_backlog() {
+            return Ok(());
+        }
+        self.flush().await
+    }
+
+    /// Hands over the rows so far. Call this before each wait for the server.
+    pub(crate) async fn flush(&mut self) -> Result<(), TableError> {
+        if !self.waiting.is_empty() {
+            self.unsent = Some(self.build_batch());
+            self.send_unless_stalled().await?;
+        }
+        if self.reported.elapsed() >= REPORT {
+            self.log_progress("continues");
+        }
+        Ok(())
+    }
+
+    async fn send_tables_while_watching_locks(
+        mut self,
+        mut snapshot: Box<dyn Snapshot + '_>,
+    ) -> Result<(), SourceError> {
+        let watch = snapshot.watch_locks().await?;
+        let sent = run_unless_blocking_others(watch, Box::pin(self.send_tables(&mut *snapshot))).await;
+        snapshot.close().await;
+        // The last batch may carry a halt, so it waits without a limit. It also waits without a snapshot, which would keep the
+        // server from removing old row versions.
+        if self.unsent.is_some() {
+            self.batches.send_batch(&mut self.unsent).await;
         }
         sent
     }
 
-    async fn send_rows_of_all_tables(
-        &mut self,
-        snapshot: &mut BackfillSnapshot,
-        unsent: &mut Option<LogBatch>,
-    ) -> Result<(), SourceError> {
-        let counts = snapshot.count_remaining_rows().await?;
+    async fn send_tables(&mut self, snapshot: &mut dyn Snapshot) -> Result<(), SourceError> {
+        let counts = snapshot.count_rows().await?;
         if self.position.total.is_none() {
             let total = self.position.rows + counts.iter().sum::<u64>();
             (self.position.total, self.position.least) = (Some(total), Some(total.saturating_sub(self.inserted.count)));
             // The count is saved even if the target takes no row.
-            *unsent = Some(empty_batch(position_from_backfill(self.position)));
-            self.send_batch(unsent).await?;
+            self.unsent = Some(empty_batch(position_from_backfill(self.position)));
+            self.send_unless_stalled().await?;
         }
         self.log_progress("started");
         let first = self.position.rows;
-        for (planned, counted) in snapshot.tables.iter().zip(counts) {
-            let read = match self.send_table_rows(&mut snapshot.connection, planned, unsent).await {
+        for (table, counted) in counts.into_iter().enumerate() {
+            let read = match snapshot.read_table(table, self).await {
                 // A migration may have changed the table. If the error remains, the next snapshot fails at once.
                 Err(error) if error.recovery_action() == RecoveryAction::Halt && self.position.rows > first => {
                     return Err(TableError::Interrupted(Box::new(error)).into());
                 }
                 read => read?,
             };
+            self.flush().await?;
             if read != counted {
                 // The cursor has passed the missing rows, so a restart must not simply go on.
                 let rows = counted.abs_diff(read);
                 self.position.unread = Some(rows);
-                *unsent = Some(empty_batch(position_from_backfill(self.position)));
+                self.unsent = Some(empty_batch(position_from_backfill(self.position)));
                 return Err(TableError::Unread { rows }.into());
             }
         }
         // This tells the sink that it need not wait to fill a batch.
-        *unsent = Some(empty_batch(position_from_backfill(self.position)));
+        self.unsent = Some(empty_batch(position_from_backfill(self.position)));
         Ok(())
     }
 
-    /// Sends the table's rows, without those that the log has. Returns the number of rows that were read.
-    async fn send_table_rows(
-        &mut self,
-        connection: &mut TableConnection,
-        planned: &TableToBackfill,
-        unsent: &mut Option<LogBatch>,
-    ) -> Result<u64, SourceError> {
-        let mut pages = KeyPageReader::new(planned);
-        let mut chunks = ChunkReader::new(planned, self.plan.source.max_message_bytes());
-        while let Some(page) = pages.fetch_next_page(connection).await? {
-            let mut keys = VecDeque::new();
-            for key in page {
-                let replay = self.plan.replay_settings();
-                if !self.inserted.contains(key.identity)?
-                    || replay.is_some_and(|replay| replay.note_unpublished_row(key.identity))
-                {
-                    keys.push_back(key);
-                }
-            }
-            while !keys.is_empty() {
-                let mut rows = chunks.fetch_next_chunk(connection, &mut keys).await?.into_iter();
-                while rows.len() > 0 {
-                    *unsent = Some(self.build_batch(planned, &mut rows));
-                    self.send_batch(unsent).await?;
-                }
-                if self.reported.elapsed() >= REPORT {
-                    self.log_progress("continues");
-                }
-            }
-        }
-        Ok(pages.count)
-    }
-
-    async fn send_batch(&mut self, unsent: &mut Option<LogBatch>) -> Result<(), TableError> {
+    async fn send_unless_stalled(&mut self) -> Result<(), TableError> {
         let stalled = self.stall_timeout;
-        timeout(stalled, self.batches.send_batch(unsent))
+        timeout(stalled, self.batches.send_batch(&mut self.unsent))
             .await
             .map_err(|_| TableError::Stalled { stalled })
     }
 
-    /// Makes a batch of the next rows.
-    fn build_batch(&mut self, planned: &TableToBackfill, rows: &mut impl Iterator<Item = SnapshotRow>) -> LogBatch {
-        let mut events = Vec::new();
-        let mut bytes = 0;
+    fn build_batch(&mut self) -> LogBatch {
         let now = Timestamp::now().as_microsecond();
         let database = self.position.log.database_kind();
-        while events.len() < BATCH_EVENTS && bytes < self.batches.batch_bytes_during_backlog() {
-            let Some(row) = rows.next() else { break };
-            bytes += row.change.byte_len();
+        self.position.after = self.waiting.last().map(|row| row.cursor.clone());
+        self.waiting_bytes = 0;
+        let events = mem::take(&mut self.waiting).into_iter().map(|row| {
             self.position.rows += 1;
-            events.push(ChangeEvent {
+            ChangeEvent {
                 position: EventPosition::Backfill(Arc::new(BackfilledRow {
-                    identity: row.key.identity,
+                    identity: row.identity,
                     database,
                     number: self.position.rows,
-                    cursor: Some(row.key.cursor),
+                    cursor: Some(row.cursor),
                 })),
                 commit_time_us: row.time_us.unwrap_or(now),
-                selection: planned.table.selection,
+                selection: row.selection,
                 change: row.change,
                 receipt: None,
                 replicated_from: None,
-            });
-        }
-        if let Some(EventPosition::Backfill(last)) = events.last().map(|event| &event.position) {
-            self.position.after.clone_from(&last.cursor);
-        }
+            }
+        });
         LogBatch {
-            events,
+            events: events.collect(),
             more_follows: true,
             ..empty_batch(position_from_backfill(self.position))
         }
     }
 
     fn log_progress(&mut self, what: &str) {
-        if self.plan.replay_settings().is_none() {
+        if self.replay.is_none() {
             tracing::info!(
                 rows = self.position.rows,
                 total = self.position.total,
@@ -257,5 +292,144 @@ impl RowSender<'_> {
             );
         }
         self.reported = Instant::now();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+    use std::sync::Mutex;
+
+    use async_trait::async_trait;
+    use tailpost_base::model::event::{ChangeOrigin, OversizedChange};
+    use tailpost_base::model::position::{Lsn, PostgresPosition};
+    use tokio::sync::mpsc;
+    use tokio::time::sleep;
+
+    use super::*;
+    use crate::LogEnd;
+
+    const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+
+    /// One table whose rows each take 20 seconds to read.
+    struct SlowRows {
+        counted: u64,
+        read: u64,
+    }
+
+    #[async_trait]
+    impl Snapshot for SlowRows {
+        fn log_end(&self) -> &LogEnd {
+            &LogEnd::Wal {
+                system: 1,
+                timeline: 1,
+                lsn: Lsn::ZERO,
+            }
+        }
+
+        fn table_count(&self) -> usize {
+            1
+        }
+
+        fn identify_insert(&self, _: &Change) -> Option<RowIdentity> {
+            None
+        }
+
+        async fn count_rows(&mut self) -> Result<Vec<u64>, SourceError> {
+            Ok(vec![self.counted])
+        }
+
+        async fn read_table(&mut self, _: usize, sender: &mut RowSender<'_>) -> Result<u64, SourceError> {
+            for number in 0..self.read {
+                sleep(Duration::from_secs(20)).await;
+                let cursor = TableCursor {
+                    table: "s.t".into(),
+                    columns: ["id".to_owned()].into(),
+                    values: vec![number.to_string()],
+                    is_sealed: false,
+                    tied: None,
+                };
+                let change = Change::Oversized(OversizedChange {
+                    origin: ChangeOrigin::Table("s.t".to_owned()),
+                    bytes: 2,
+                    limit: 1,
+                    outline: None,
+                });
+                let row = SnapshotRow {
+                    identity: RowIdentity(number.into()),
+                    cursor,
+                    time_us: None,
+                    selection: SelectedAs::Outbox,
+                    change,
+                };
+                sender.add(row).await?;
+                sender.flush().await?;
+            }
+            Ok(self.read)
+        }
+    }
+
+    /// The relay has room for two batches, and takes the first one after `pause`. Also returns the end of each batch.
+    async fn send(rows: SlowRows, pause: Duration) -> (Result<(), SourceError>, Vec<BackfillPosition>) {
+        let (sender, mut receiver) = mpsc::channel::<LogBatch>(2);
+        let sending = async {
+            let mut batches = BatchSender::new(sender, None);
+            let start = Position::Postgres(PostgresPosition::at_lsn(1, 1, Lsn::ZERO));
+            let mut position = BackfillPosition::before_first_row(start);
+            let sender = RowSender::new(None, &mut batches, &mut position, InsertedRows::new()?, STALL_TIMEOUT);
+            sender.send_tables_while_watching_locks(Box::new(rows)).await
+        };
+        let taking = async {
+            sleep(pause).await;
+            let mut ends = Vec::new();
+            while let Some(batch) = receiver.recv().await {
+                ends.extend(batch.end.backfill_position().cloned());
+            }
+            ends
+        };
+        tokio::join!(sending, taking)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_count_is_handed_over_before_the_first_row() {
+        let (sent, ends) = send(SlowRows { counted: 2, read: 2 }, Duration::ZERO).await;
+        sent.unwrap();
+        assert_eq!((ends[0].rows, ends[0].total), (0, Some(2)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_mark_of_unread_rows_outlasts_a_stalled_sink() {
+        let (sent, ends) = send(SlowRows { counted: 3, read: 1 }, STALL_TIMEOUT * 10).await;
+        assert!(
+            matches!(sent, Err(SourceError::Table(TableError::Unread { rows: 2 }))),
+            "{sent:?}"
+        );
+        assert_eq!(ends.last().unwrap().unread, Some(2));
+    }
+
+    #[derive(Clone, Default)]
+    struct Log(Arc<Mutex<Vec<u8>>>);
+
+    impl Write for Log {
+        fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+            self.0.lock().unwrap().write(bytes)
+        }
+
+        fn flush(&mut self) -> std::io::Result<()> {
+            Ok(())
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_progress_is_logged_every_half_minute() {
+        let log = Log::default();
+        let writer = log.clone();
+        // While there is only one subscriber, another test's thread can turn a log line off for all threads.
+        let _second = tracing::Dispatch::new(tracing_subscriber::registry());
+        let _logging =
+            tracing::subscriber::set_default(tracing_subscriber::fmt().with_writer(move || writer.clone()).finish());
+        send(SlowRows { counted: 5, read: 5 }, Duration::ZERO).await.0.unwrap();
+        let text = String::from_utf8(log.0.lock().unwrap().clone()).unwrap();
+        assert_eq!(text.matches("backfill continues").count(), 2, "{text}");
     }
 }

@@ -10,7 +10,6 @@ use tokio::time::timeout;
 
 use super::CleanupContext;
 use super::table::{ScanPosition, TableToClean};
-use crate::sql::TableConnection;
 use crate::{RecoveryOverride, SourceError};
 
 /// How long the start waits for the notes. Larger tables are read beside the stream.
@@ -60,7 +59,7 @@ impl DeleteUnpublishedTrigger {
 
 /// Leaves room for the notes of delivered rows. The rows that do not fit are counted as kept.
 async fn mark_all_rows_deletable(context: &CleanupContext) -> Result<usize, SourceError> {
-    let mut connection = TableConnection::connect(&context.source).await?;
+    let mut connection = context.database.connect_to_tables().await?;
     let now_us = Timestamp::now().as_microsecond();
     let mut count = 0;
     for table in TableToClean::load_all(&mut connection, &context.source, &context.cleanup)

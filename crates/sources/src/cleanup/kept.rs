@@ -153,7 +153,7 @@ impl ManualCleanup {
         is_wanted: impl Fn(&str) -> bool,
         mut report: impl FnMut(u64),
     ) -> Result<Self, SourceError> {
-        let mut connection = TableConnection::connect(&context.source).await?;
+        let mut connection = context.database.connect_to_tables().await?;
         let tables = TableToClean::load_all(&mut connection, &context.source, &context.cleanup).await?;
         let mut tables: Vec<TableToClean> = tables.into_iter().collect::<Result<_, _>>()?;
         tables.retain(|cleaned| is_wanted(&cleaned.table.name));

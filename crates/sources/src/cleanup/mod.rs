@@ -20,9 +20,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use delete_unpublished::DeleteUnpublishedTrigger;
+use futures_util::future::BoxFuture;
 use jiff::Timestamp;
 pub use kept::{KeptRowSet, ManualCleanup};
-pub use preflight::check_cleanup;
+pub(crate) use preflight::check_cleanup;
 pub(super) use receipts::RowFingerprinter;
 pub use replayed_rows::{ReplayedRowsError, ReplayedRowsFile, ReplayedSink, UnsentRowCounts};
 use table::TableToClean;
@@ -38,6 +39,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
 use super::SourceError;
+use crate::sql::SqlDatabase;
 use crate::sql::{TableConnection, TableError};
 
 const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
@@ -58,6 +60,7 @@ const REMINDER: Duration = Duration::from_secs(600);
 #[derive(Clone)]
 pub struct CleanupContext {
     source: SourceConfig,
+    database: Arc<dyn SqlDatabase>,
     cleanup: CleanupConfig,
     rows_per_second: u32,
     notes: Arc<DeliveryNotes>,
@@ -67,12 +70,12 @@ pub struct CleanupContext {
 }
 
 impl CleanupContext {
-    /// Also returns the endless task that keeps the notes. `None` if the pipeline has no clean-up.
-    pub fn new(
+    pub(crate) fn for_database(
+        database: Arc<dyn SqlDatabase>,
         pipeline: &Pipeline,
         state_dir: &Path,
         status: &Arc<PipelineStatus>,
-    ) -> Option<(Self, impl Future<Output = ()> + use<>)> {
+    ) -> Option<(Self, BoxFuture<'static, ()>)> {
         let source = pipeline.source.clone();
         let cleanup = pipeline.cleanup.clone()?;
         let status = Arc::clone(status);
@@ -86,6 +89,7 @@ impl CleanupContext {
         Some((
             Self {
                 source,
+                database,
                 rows_per_second: cleanup.rows_per_second.unwrap_or(LEAST_ROWS_PER_SECOND),
                 cleanup,
                 notes,
@@ -93,7 +97,7 @@ impl CleanupContext {
                 replayed,
                 status,
             },
-            keeping,
+            Box::pin(keeping),
         ))
     }
 
@@ -270,7 +274,7 @@ impl OutboxCleaner {
         if due.is_empty() && now < self.next_count && !cleanup.drop_partitions {
             return Ok(false);
         }
-        let mut connection = TableConnection::connect(&self.context.source).await?;
+        let mut connection = self.context.database.connect_to_tables().await?;
         let has_more = self.clean_tables(&mut connection, due).await;
         connection.close().await;
         has_more

@@ -8,8 +8,7 @@ use super::table::TableToClean;
 use super::unmarked_rows::RowsNotMarkedDelivered;
 use super::{OutboxCleaner, timestamp_ago};
 use crate::SourceError;
-use crate::postgres::{OldPartition, PartitionAttachment};
-use crate::sql::{TableConnection, TableError};
+use crate::sql::{OldPartition, PartitionAttachment, TableConnection, TableError};
 
 impl OutboxCleaner {
     /// Also decides whether the table's rows wait for the drop of their partitions.
@@ -20,10 +19,10 @@ impl OutboxCleaner {
     ) -> Result<(), SourceError> {
         let table = &cleaned.table;
         let until = timestamp_ago(self.context.cleanup.after);
-        let Some(postgres) = connection.as_postgres() else {
+        let Some(server) = connection.partitions() else {
             return Ok(());
         };
-        let partitions = match postgres.list_old_partitions(table, cleaned.time.as_ref(), until).await {
+        let partitions = match server.list_old_partitions(table, cleaned.time.as_ref(), until).await {
             Ok(Some(partitions)) => partitions,
             without @ (Ok(None) | Err(SourceError::Table(_))) => {
                 self.switch_to_row_deletes(cleaned);
@@ -32,9 +31,12 @@ impl OutboxCleaner {
             Err(error) => return Err(error),
         };
         let mut has_detached = false;
-        let open = postgres.list_transactions_of_unknown_age().await?;
+        let open = server.list_transactions_of_unknown_age().await?;
         for mut partition in partitions {
-            let awaited = self.awaited.entry(partition.name()).or_insert_with(|| open.clone());
+            let awaited = self
+                .awaited
+                .entry(partition.name.clone())
+                .or_insert_with(|| open.clone());
             if partition.attachment == PartitionAttachment::Attached && awaited.iter().any(|id| open.contains(id)) {
                 continue;
             }
@@ -43,7 +45,7 @@ impl OutboxCleaner {
                 .await
             {
                 Ok(true) => {
-                    self.awaited.remove(&partition.name());
+                    self.awaited.remove(&partition.name);
                     self.postponed.clear();
                     continue;
                 }
@@ -74,7 +76,7 @@ impl OutboxCleaner {
         cleaned: &TableToClean,
         partition: &mut OldPartition,
     ) -> Result<bool, SourceError> {
-        let name = partition.name();
+        let name = partition.name.clone();
         if partition.attachment == PartitionAttachment::Attached {
             let old_us = timestamp_ago(self.context.cleanup.after).as_microsecond();
             let rows = self
@@ -84,25 +86,25 @@ impl OutboxCleaner {
                 return Ok(false);
             }
         }
-        if let Some(postgres) = connection
-            .as_postgres()
+        if let Some(server) = connection
+            .partitions()
             .filter(|_| partition.attachment != PartitionAttachment::Detached)
         {
             let begun = Instant::now();
-            let detached = postgres.detach_partition(&cleaned.table, partition).await;
+            let detached = server.detach_partition(&cleaned.table, partition).await;
             self.waited += begun.elapsed();
             detached?;
             tracing::info!(partition = name, "old partition detached");
         }
-        let Some(postgres) = connection.as_postgres() else {
+        let Some(server) = connection.partitions() else {
             return Ok(false);
         };
-        let digest = postgres.query_partition_digest(partition).await?;
+        let digest = server.query_partition_digest(partition).await?;
         // A row with an old time may have come just before the detach.
         let rows = self
             .find_rows_not_marked_delivered(connection, cleaned, partition)
             .await?;
-        let (Some(rows), Some(postgres)) = (rows.map(|rows| rows.counts[0]), connection.as_postgres()) else {
+        let (Some(rows), Some(server)) = (rows.map(|rows| rows.counts[0]), connection.partitions()) else {
             return Ok(false);
         };
         if rows > 0 {
@@ -116,7 +118,7 @@ impl OutboxCleaner {
             }
             .into());
         }
-        postgres.drop_detached_partition(partition, &digest).await?;
+        server.drop_detached_partition(partition, &digest).await?;
         self.context
             .status
             .update_totals(|totals| totals.dropped_partitions += 1);
@@ -132,7 +134,7 @@ impl OutboxCleaner {
         partition: &OldPartition,
     ) -> Result<Option<RowsNotMarkedDelivered>, SourceError> {
         let mut alone = cleaned.clone();
-        alone.table.quoted = partition.quoted_name();
+        alone.table.quoted.clone_from(&partition.quoted);
         let mut rows = RowsNotMarkedDelivered::new(vec![alone])?;
         rows.scan_table(connection, 0, "TRUE", drop).await?;
         if !self.wait_for_checkpoint_at_log_end(connection).await? {

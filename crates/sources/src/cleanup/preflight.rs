@@ -6,18 +6,19 @@ use tailpost_base::model::report::finding::Finding;
 
 use super::table::TableToClean;
 use super::timestamp_ago;
+use crate::sql::SqlDatabase;
 use crate::sql::{TableConnection, TableError};
 use crate::{SourceError, layouts};
 
 const SUBJECT: &str = "clean-up";
 
 /// The lines of `tailpost check` about the clean-up.
-pub async fn check_cleanup(pipeline: &Pipeline) -> Vec<Finding> {
+pub(crate) async fn check_cleanup(database: &dyn SqlDatabase, pipeline: &Pipeline) -> Vec<Finding> {
     let Some(cleanup) = &pipeline.cleanup else {
         return Vec::new();
     };
     let checked = async {
-        let mut connection = TableConnection::connect(&pipeline.source).await?;
+        let mut connection = database.connect_to_tables().await?;
         let mut findings =
             Vec::from_iter(sinks_may_miss_rows_warning(pipeline).map(|text| Finding::warning(SUBJECT, text)));
         findings.extend(describe_rows_that_stay(pipeline, cleanup));
@@ -100,8 +101,8 @@ async fn check_table_for_cleanup(
         by.push_str(", read as UTC without `time_zone`");
     }
     let mut text = format!("delivered rows of `{}` are deleted{by}", table.name);
-    if let Some(postgres) = connection.as_postgres().filter(|_| cleanup.drop_partitions) {
-        match postgres.list_old_partitions(table, cleaned.time.as_ref(), until).await {
+    if let Some(server) = connection.partitions().filter(|_| cleanup.drop_partitions) {
+        match server.list_old_partitions(table, cleaned.time.as_ref(), until).await {
             Ok(Some(old)) => {
                 text = format!(
                     "partitions of `{}` are dropped{by}; {} are old now",

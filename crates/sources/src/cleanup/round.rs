@@ -168,7 +168,7 @@ impl OutboxCleaner {
         };
         for section in &note.sections {
             let table = table_index(tables, &section.table.name).map(|at| &tables[at]);
-            if table.is_none() && connection.as_postgres().is_none() {
+            if table.is_none() && connection.can_hide_tables() {
                 self.remember_missing_table_error(section);
             }
             let columns = table

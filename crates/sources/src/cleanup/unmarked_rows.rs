@@ -9,7 +9,8 @@ use tailpost_base::model::receipt::RowFingerprint;
 use super::table::{FoundRow, ScanPosition, TableToClean};
 use super::{CleanupContext, table_index};
 use crate::SourceError;
-use crate::sql::{TableConnection, TableError, open_temporary_database};
+use crate::backfill::temporary_database::open_temporary_database;
+use crate::sql::{TableConnection, TableError};
 
 #[derive(Debug)]
 pub(super) struct RowsNotMarkedDelivered {

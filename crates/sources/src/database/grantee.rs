@@ -5,9 +5,6 @@
 use tailpost_base::config::SourceConfig;
 use tailpost_base::model::report::diagnosis::Diagnosis;
 use tailpost_base::model::report::finding::Finding;
-use tailpost_io::clients::mysql::account::query_user_at_host;
-
-use crate::postgres::quote_identifier;
 
 /// Each phrase, with the SQL that comes before the account.
 const PHRASES: [(&str, &str); 2] = [(" to the DSN's user", " TO"), ("ALTER ROLE ...", "ALTER ROLE")];
@@ -17,12 +14,9 @@ pub async fn insert_db_user_into_advice(source: &SourceConfig, findings: &mut [F
     if !findings.iter().any(has_phrase) {
         return;
     }
-    let account = match source {
-        SourceConfig::Postgres(config) => config.dsn.config.get_user().map(quote_identifier),
-        SourceConfig::Mysql(config) => query_user_at_host(&config.dsn).await,
-        SourceConfig::Mongodb(_) => None,
+    let Some(account) = super::of(source).query_account().await else {
+        return;
     };
-    let Some(account) = account else { return };
     for finding in findings {
         let fill = |text: String, (phrase, sql)| text.replace(phrase, &format!("{sql} {account}"));
         finding.diagnosis = Diagnosis::from_message(PHRASES.into_iter().fold(finding.diagnosis.to_string(), fill));

@@ -2,40 +2,27 @@
 
 use std::sync::Arc;
 
-use tailpost_base::config::{self, SourceConfig};
+use tailpost_base::config::SourceConfig;
 use tailpost_io::stores::checkpoints::lock::CheckpointLock;
 
+use super::source_of;
 use crate::backfill::{Backfill, BackfillPlan, BackfillPurpose, DecidedRefill, GapResponse, respond_to_halt};
-use crate::mongodb::MongodbSource;
-use crate::mysql::{AcceptedGapEnd, MysqlSource};
-use crate::postgres::PostgresSource;
-use crate::{LogChannel, PipelineIdentity, RecoveryOverride, Source, SourceError, SourceOptions, TableCoverageReport};
+use crate::contract::{AcceptedGapEnd, StreamRequest};
+use crate::{LogChannel, PipelineIdentity, RecoveryOverride, SourceError, SourceOptions, TableCoverageReport};
 
 /// A source's configuration, and the state that it keeps across connections.
 pub struct SourceFactory {
     identity: Arc<PipelineIdentity>,
-    database: SourceDatabase,
+    accepted: AcceptedGapEnd,
     report: TableCoverageReport,
     backfill: Arc<BackfillPlan>,
-}
-
-enum SourceDatabase {
-    Postgres(Arc<config::PostgresSourceConfig>),
-    Mysql(Arc<config::MysqlSourceConfig>, AcceptedGapEnd),
-    Mongodb(Box<config::MongodbSourceConfig>),
 }
 
 impl SourceFactory {
     pub fn new(identity: PipelineIdentity, source: &SourceConfig, purpose: BackfillPurpose) -> Self {
         Self {
             identity: Arc::new(identity),
-            database: match source {
-                SourceConfig::Postgres(source) => SourceDatabase::Postgres(Arc::new(source.as_ref().clone())),
-                SourceConfig::Mysql(source) => {
-                    SourceDatabase::Mysql(Arc::new(source.as_ref().clone()), AcceptedGapEnd::default())
-                }
-                SourceConfig::Mongodb(source) => SourceDatabase::Mongodb(source.clone()),
-            },
+            accepted: AcceptedGapEnd::default(),
             report: TableCoverageReport::default(),
             backfill: Arc::new(BackfillPlan {
                 source: source.clone(),
@@ -69,11 +56,11 @@ impl SourceFactory {
         log.batches.set_outbox_fields(source.outbox_fields());
         log.batches.records_horizons = !self.identity.is_temporary_reader() && source.events_without_rows().is_none();
         let mut may_be_stale = log.may_have_stale_checkpoint();
-        let (mut refused, mut refill) = (None, None);
+        let (mut refused, mut refill) = (None::<String>, None);
         loop {
             let streams = log.source_status.stream_start_count();
             let mut has_tried_to_pass = refused.is_some() || refill.is_some();
-            let connecting = self.backfill_then_stream(options, refused.as_ref(), refill.take(), lock, log);
+            let connecting = self.backfill_then_stream(options, refused.as_deref(), refill.take(), lock, log);
             let Err(error) = Box::pin(connecting).await else {
                 return Ok(());
             };
@@ -93,7 +80,13 @@ impl SourceFactory {
                 }
             }
             let has_flag = options.recovery == RecoveryOverride::RefillFlag;
-            let responding = respond_to_halt(&self.identity, error, log.batches.last_sent_position(), has_flag);
+            let responding = respond_to_halt(
+                source_of(source),
+                &self.identity,
+                error,
+                log.batches.last_sent_position(),
+                has_flag,
+            );
             let responding = Box::pin(responding);
             let response = tokio::select! {
                 biased; // a stop must not hide an error that needs no look at the rows
@@ -110,24 +103,32 @@ impl SourceFactory {
         }
     }
 
-    /// Runs a backfill or the `refill` if one is due, and then the stream. `refused` says why PostgreSQL's log was not
-    /// recognised.
+    /// Runs a backfill or the `refill` if one is due, and then the stream. See [`StreamRequest::refused`].
     async fn backfill_then_stream(
         &self,
         mut options: SourceOptions,
-        refused: Option<&String>,
+        refused: Option<&str>,
         mut refill: Option<Box<DecidedRefill>>,
         lock: &mut Option<CheckpointLock>,
         log: &mut LogChannel,
     ) -> Result<(), SourceError> {
+        let source = source_of(&self.backfill.source);
         loop {
             let backfill = Backfill::attach_to_log_channel(&self.backfill, options, refill.take(), log);
             let streaming = async {
-                let streamed = self.stream_log(options, refused.cloned(), lock, log).await;
+                let request = StreamRequest {
+                    identity: &self.identity,
+                    options,
+                    report: &self.report,
+                    refused,
+                    accepted: &self.accepted,
+                    lock,
+                };
+                let streamed = source.stream(request, log).await;
                 log.notify_backfill_of_disconnect();
                 streamed
             };
-            let (streamed, backfilled) = tokio::join!(streaming, Box::pin(backfill.run()));
+            let (streamed, backfilled) = tokio::join!(streaming, Box::pin(backfill.run(source)));
             if !backfilled.restore_log_channel(log, streamed)? {
                 return Ok(());
             }
@@ -136,39 +137,6 @@ impl SourceFactory {
                 return Ok(());
             }
             (options.recovery, options.again) = (RecoveryOverride::Nothing, true);
-        }
-    }
-
-    async fn stream_log(
-        &self,
-        options: SourceOptions,
-        refused: Option<String>,
-        lock: &mut Option<CheckpointLock>,
-        log: &mut LogChannel,
-    ) -> Result<(), SourceError> {
-        let identity = Arc::clone(&self.identity);
-        let report = self.report.clone();
-        match &self.database {
-            SourceDatabase::Postgres(config) => {
-                let source = PostgresSource::new(Arc::clone(config), identity, options, report);
-                source.with_earlier_log_rejection_reason(refused).run(log).await
-            }
-            SourceDatabase::Mysql(config, accepted) => {
-                let source = MysqlSource::new(Arc::clone(config), identity, options, accepted.clone(), report);
-                source.run(log).await
-            }
-            SourceDatabase::Mongodb(config) => {
-                let (identity, report) = (&*identity, &report);
-                MongodbSource {
-                    config,
-                    identity,
-                    options,
-                    report,
-                    lock,
-                }
-                .run(log)
-                .await
-            }
         }
     }
 }

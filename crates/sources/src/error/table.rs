@@ -87,8 +87,6 @@ pub enum TableError {
          enforce_gtid_consistency = ON"
     )]
     NoGtids,
-    #[error("this needs the tables of an SQL database, and the source is MongoDB")]
-    NoSql,
     #[error("no row can bring back {events}")]
     NoRows { events: String },
     #[error("rows were written while the refill began, so the gap is examined again")]
@@ -177,7 +175,6 @@ impl TableError {
             | Self::NullInOrder { .. }
             | Self::NoTable { .. }
             | Self::NoGtids
-            | Self::NoSql
             | Self::NoRows { .. }
             | Self::ReadOnly
             | Self::Replica

@@ -1,18 +1,23 @@
 //! Looks at MongoDB for `tailpost init`. A collection has no catalog of fields, so a few documents stand for it.
 
+use async_trait::async_trait;
 use bson::{RawDocumentBuf, doc};
-use tailpost_base::config::{DocumentFormat, MongodbDsn, MongodbSourceConfig, NamePattern};
-use tailpost_base::model::position::ClusterTime;
+use tailpost_base::config::SourceConfig;
+use tailpost_base::config::{DocumentFormat, MongodbDsn, NamePattern};
 use tailpost_base::model::row::{DeclaredType, SqlScalar};
 
 use super::{DocumentDecoder, MongodbError, MongodbServer};
-use crate::discovery::{FoundColumn, FoundTable, NEW_OUTBOX, OutboxPlan, ServerSetup, StoredType};
+use crate::contract::DatabaseDiscovery;
+use crate::discovery::{
+    DiscoveredSourceSettings, FirstStart, FoundColumn, FoundTable, NEW_OUTBOX, OutboxPlan, ServerSetup, StoredType,
+};
+use crate::{SourceError, SqlDialect};
 
 const SAMPLES: u32 = 20;
 /// Further collections are known only by their names, unless one is chosen.
 const MOST_SAMPLED: usize = 200;
 
-pub struct MongodbDiscovery {
+pub(crate) struct MongodbDiscovery {
     server: MongodbServer,
     pub(crate) database: Option<String>,
 }
@@ -23,81 +28,6 @@ impl MongodbDiscovery {
             server: MongodbServer::connect(dsn).await?,
             database: dsn.database.clone().filter(|name| name != "admin"),
         })
-    }
-
-    pub(crate) async fn list_tables(&self) -> Result<Vec<FoundTable>, MongodbError> {
-        let all = NamePattern::parse(&format!("{}.*", self.database.as_deref().unwrap_or("*")));
-        let mut tables = Vec::new();
-        for collection in self.server.list_outboxes(&Vec::from_iter(all)).await? {
-            let mut table = FoundTable {
-                schema: collection.database.clone(),
-                name: collection.name.clone(),
-                allows_backfill: true,
-                ..FoundTable::default()
-            };
-            if tables.len() < MOST_SAMPLED {
-                add_samples(
-                    &mut table,
-                    &self.server.read_last_documents(&collection, SAMPLES).await?,
-                );
-            }
-            tables.push(table);
-        }
-        Ok(tables)
-    }
-
-    /// An outbox stays empty if the application deletes each document at once. The oplog still has its inserts.
-    pub(crate) async fn read_sample_rows(&self, table: &mut FoundTable) -> Result<(), MongodbError> {
-        let pattern = NamePattern::parse(&format!("{}.{}", table.schema, table.name.replace('.', "?")));
-        if let (Ok(pattern), false) = (pattern, table.has_samples()) {
-            match self.server.read_inserts_from_oplog(&pattern, SAMPLES).await {
-                Err(MongodbError::Server { .. }) => {}
-                inserted => add_samples(table, &inserted?),
-            }
-        }
-        Ok(())
-    }
-
-    pub(crate) async fn query_log_end(&self) -> Result<ClusterTime, MongodbError> {
-        Ok(self.server.query_topology().await?.end)
-    }
-
-    pub(crate) async fn plan_setup(
-        &self,
-        config: &MongodbSourceConfig,
-        outbox: &OutboxPlan,
-    ) -> Result<ServerSetup, MongodbError> {
-        let mut setup = ServerSetup::default();
-        let topology = self.server.query_topology().await?;
-        self.server
-            .open_stream(&config.outbox, topology.end, Vec::new())
-            .await?;
-        if let OutboxPlan::New(_) = outbox {
-            setup.other_steps.push(format!(
-                "run db.createCollection(\"{NEW_OUTBOX}\"). In each transaction, insert a document with the fields aggregate_type, \
-                 aggregate_id, event_type and payload. docs/connect/mongodb.md shows how the collection stays small."
-            ));
-        }
-        if !topology.is_sharded() && self.server.query_oplog(&topology).await?.is_none() {
-            let status = self
-                .server
-                .run_command("read the user's name", "admin", doc! {"connectionStatus": 1})
-                .await?;
-            for user in status
-                .get_document("authInfo")?
-                .get_array("authenticatedUsers")?
-                .iter()
-                .filter_map(|user| user.as_document())
-            {
-                setup.other_steps.push(format!(
-                    "for the alert on the oplog, run db.getSiblingDB({:?}).grantRolesToUser({:?}, [{{role: \"clusterMonitor\", \
-                     db: \"admin\"}}])",
-                    user.get_str("db")?,
-                    user.get_str("user")?
-                ));
-            }
-        }
-        Ok(setup)
     }
 }
 
@@ -155,5 +85,96 @@ fn stored_type(declared: DeclaredType, sample: &[u8]) -> StoredType {
         SqlScalar::Boolean => StoredType::Boolean,
         SqlScalar::Instant { .. } => StoredType::Instant,
         _ => StoredType::Other,
+    }
+}
+
+#[async_trait]
+impl DatabaseDiscovery for MongodbDiscovery {
+    fn database_name(&self) -> Option<&str> {
+        self.database.as_deref()
+    }
+
+    fn dialect(&self) -> Option<SqlDialect> {
+        None
+    }
+
+    async fn list_tables(&mut self) -> Result<Vec<FoundTable>, SourceError> {
+        let all = NamePattern::parse(&format!("{}.*", self.database.as_deref().unwrap_or("*")));
+        let mut tables = Vec::new();
+        for collection in self.server.list_outboxes(&Vec::from_iter(all)).await? {
+            let mut table = FoundTable {
+                schema: collection.database.clone(),
+                name: collection.name.clone(),
+                allows_backfill: true,
+                ..FoundTable::default()
+            };
+            if tables.len() < MOST_SAMPLED {
+                add_samples(
+                    &mut table,
+                    &self.server.read_last_documents(&collection, SAMPLES).await?,
+                );
+            }
+            tables.push(table);
+        }
+        Ok(tables)
+    }
+
+    /// An outbox stays empty if the application deletes each document at once. The oplog still has its inserts.
+    async fn read_sample_rows(&mut self, table: &mut FoundTable) -> Result<(), SourceError> {
+        let pattern = NamePattern::parse(&format!("{}.{}", table.schema, table.name.replace('.', "?")));
+        if let (Ok(pattern), false) = (pattern, table.has_samples()) {
+            match self.server.read_inserts_from_oplog(&pattern, SAMPLES).await {
+                Err(MongodbError::Server { .. }) => {}
+                inserted => add_samples(table, &inserted?),
+            }
+        }
+        Ok(())
+    }
+
+    async fn query_source_settings(&mut self, outbox: &OutboxPlan) -> Result<DiscoveredSourceSettings, SourceError> {
+        let start = FirstStart::AtClusterTime(self.server.query_topology().await?.end);
+        Ok(DiscoveredSourceSettings::for_table(outbox, self.database_name(), start))
+    }
+
+    async fn plan_setup(
+        &mut self,
+        source: &SourceConfig,
+        outbox: &OutboxPlan,
+        _has_backfill: bool,
+    ) -> Result<ServerSetup, SourceError> {
+        let SourceConfig::Mongodb(config) = source else {
+            unreachable!("the source has the DSN's type")
+        };
+        let mut setup = ServerSetup::default();
+        let topology = self.server.query_topology().await?;
+        self.server
+            .open_stream(&config.outbox, topology.end, Vec::new())
+            .await?;
+        if let OutboxPlan::New(_) = outbox {
+            setup.other_steps.push(format!(
+                "run db.createCollection(\"{NEW_OUTBOX}\"). In each transaction, insert a document with the fields aggregate_type, \
+                 aggregate_id, event_type and payload. docs/connect/mongodb.md shows how the collection stays small."
+            ));
+        }
+        if !topology.is_sharded() && self.server.query_oplog(&topology).await?.is_none() {
+            let status = self
+                .server
+                .run_command("read the user's name", "admin", doc! {"connectionStatus": 1})
+                .await?;
+            for user in status
+                .get_document("authInfo")?
+                .get_array("authenticatedUsers")?
+                .iter()
+                .filter_map(|user| user.as_document())
+            {
+                setup.other_steps.push(format!(
+                    "for the alert on the oplog, run db.getSiblingDB({:?}).grantRolesToUser({:?}, [{{role: \"clusterMonitor\", \
+                     db: \"admin\"}}])",
+                    user.get_str("db")?,
+                    user.get_str("user")?
+                ));
+            }
+        }
+        Ok(setup)
     }
 }

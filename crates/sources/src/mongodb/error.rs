@@ -6,7 +6,7 @@ use tailpost_base::model::position::ClusterTime;
 use tailpost_base::model::report::error_text::one_line_excerpt;
 use tailpost_io::clients::password::PasswordError;
 
-use crate::error::{ACCEPT_GAP, DatabaseError, Fault, GapKind, RecoveryAction};
+use crate::error::{ACCEPT_GAP, DatabaseError, Fault, GapKind, RecoveryAction, SourceError};
 
 /// The server's error codes.
 pub(super) const TIME_LIMIT: i32 = 50;
@@ -18,7 +18,7 @@ const LOGIN_FAILED: i32 = 18;
 const BAD_REQUEST: [i32; 3] = [2, 9, 168];
 
 #[derive(Debug, thiserror::Error)]
-pub enum MongodbError {
+pub(crate) enum MongodbError {
     #[error("the DSN cannot be used: {0}. Remedy: correct `dsn`")]
     Dsn(String),
     #[error(transparent)]
@@ -169,6 +169,12 @@ fn summarize_failed_selection(message: &str) -> String {
             "the DSN leads to no member of its replica set. Remedy: correct `replicaSet`".to_owned()
         }
         servers => format!("no primary answers: {servers}"),
+    }
+}
+
+impl From<bson::error::Error> for SourceError {
+    fn from(error: bson::error::Error) -> Self {
+        MongodbError::from(error).into()
     }
 }
 

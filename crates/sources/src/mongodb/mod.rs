@@ -4,9 +4,10 @@
 //! and the lock is in the checkpoint's store.
 
 mod assemble;
-pub(crate) mod backfill;
+mod backfill;
 mod change_stream;
 mod collections;
+mod database;
 pub(super) mod discovery;
 mod error;
 mod json;
@@ -15,20 +16,18 @@ mod rows;
 mod server;
 mod start;
 mod stream;
-pub(crate) mod test_events;
+mod test_events;
 
 use std::sync::Arc;
 
 use assemble::StreamAssembler;
 use bson::{Bson, Document};
 use change_stream::outbox_stages;
-pub(crate) use collections::{Collection, documents_of, fetch_outbox_sizes};
-pub use error::MongodbError;
-pub(crate) use preflight::{check_mongodb_setup, find_objects_to_remove};
-pub(crate) use rows::DocumentDecoder;
-pub(crate) use server::MongodbServer;
+use collections::{Collection, documents_of};
+use error::MongodbError;
+use rows::DocumentDecoder;
+use server::MongodbServer;
 use start::{OplogStart, ServerFacts, StartPlan};
-pub(crate) use start::{find_replay_start, resolve_given_time};
 use stream::OplogConnection;
 use tailpost_base::config::{MongodbSourceConfig, MongodbStart, OnUpdate};
 use tailpost_base::model::position::{LogPosition, Position};
@@ -36,19 +35,10 @@ use tailpost_io::stores::checkpoints::lock::{CheckpointLock, LockState};
 use tailpost_io::stores::marks::StateFileKind;
 use tokio::sync::watch;
 
+use crate::contract::StreamRequest;
 use crate::ownership::EarlierRuns;
 use crate::select::ChangeSelector;
-use crate::{LogChannel, PipelineIdentity, RecoveryOverride, Source, SourceError, SourceOptions, TableCoverageReport};
-
-/// One connection to a replica set or a sharded cluster.
-pub(crate) struct MongodbSource<'a> {
-    pub(crate) config: &'a MongodbSourceConfig,
-    pub(crate) identity: &'a PipelineIdentity,
-    pub(crate) options: SourceOptions,
-    pub(crate) report: &'a TableCoverageReport,
-    /// It outlasts the connection, so that no stand-by takes over between a backfill and its stream.
-    pub(crate) lock: &'a mut Option<CheckpointLock>,
-}
+use crate::{LogChannel, PipelineIdentity, RecoveryOverride, SourceError, SourceOptions, TableCoverageReport};
 
 /// The error is a text for the user.
 pub(crate) fn parse_extended_json(text: &str) -> Result<Document, String> {
@@ -59,38 +49,41 @@ pub(crate) fn parse_extended_json(text: &str) -> Result<Document, String> {
     }
 }
 
-impl Source for MongodbSource<'_> {
-    async fn run(self, log: &mut LogChannel) -> Result<(), SourceError> {
-        let Self {
-            config,
-            identity,
-            options,
-            report,
-            lock,
-        } = self;
-        let stop = log.stop.clone();
-        let locking = Box::pin(connect_and_lock(config, identity, options.recovery, lock, log));
-        let Some(server) = stop.run_until_cancelled(locking).await.transpose()? else {
-            return Ok(());
-        };
-        let lost = async {
-            match lock {
-                Some(lock) => lock.wait_for(|state| matches!(state, LockState::Foreign)).await,
-                None => std::future::pending().await,
-            }
-        };
-        let streaming = Box::pin(open_and_read_stream(&server, config, identity, options, report, log));
-        tokio::select! {
-            biased; // nothing is handed over without the lock
-            lost = lost => return Err(SourceError::TakenOver(Box::new(lock_error(lost).into()))),
-            () = stop.cancelled() => {}
-            streamed = streaming => streamed?,
+/// One connection to a replica set or a sharded cluster.
+async fn stream_oplog(
+    config: &MongodbSourceConfig,
+    request: StreamRequest<'_>,
+    log: &mut LogChannel,
+) -> Result<(), SourceError> {
+    let StreamRequest {
+        identity,
+        options,
+        report,
+        lock,
+        ..
+    } = request;
+    let stop = log.stop.clone();
+    let locking = Box::pin(connect_and_lock(config, identity, options.recovery, lock, log));
+    let Some(server) = stop.run_until_cancelled(locking).await.transpose()? else {
+        return Ok(());
+    };
+    let lost = async {
+        match lock {
+            Some(lock) => lock.wait_for(|state| matches!(state, LockState::Foreign)).await,
+            None => std::future::pending().await,
         }
-        // The lock is kept until the last checkpoint is saved.
-        log.batches.close();
-        while log.confirmed.changed().await.is_ok() {}
-        Ok(())
+    };
+    let streaming = Box::pin(open_and_read_stream(&server, config, identity, options, report, log));
+    tokio::select! {
+        biased; // nothing is handed over without the lock
+        lost = lost => return Err(SourceError::TakenOver(Box::new(lock_error(lost).into()))),
+        () = stop.cancelled() => {}
+        streamed = streaming => streamed?,
     }
+    // The lock is kept until the last checkpoint is saved.
+    log.batches.close();
+    while log.confirmed.changed().await.is_ok() {}
+    Ok(())
 }
 
 fn lock_error(state: LockState) -> MongodbError {
@@ -163,7 +156,7 @@ async fn open_and_read_stream(
     if !log.is_start_position_known() {
         log.source_status.set_starting();
     }
-    let beginning = identity.load_start_position(log).await?;
+    let beginning = identity.load_start_position(config, log).await?;
     let facts = &ServerFacts::query(server, config).await?;
     let plan = Box::pin(OplogStart { server, config, facts }.plan(identity, &beginning, options.recovery)).await?;
     if let Some(notice) = plan

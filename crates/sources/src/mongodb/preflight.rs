@@ -12,7 +12,7 @@ use super::server::{MongodbServer, OplogExtent};
 use super::start::{OplogStart, ServerFacts};
 use super::{MongodbError, reject_foreign_checkpoint};
 use crate::backfill::check_halt;
-use crate::contract::leftovers::{DatabaseLeftovers, OwnershipEvidence};
+use crate::contract::{DatabaseLeftovers, OwnershipEvidence};
 use crate::{PipelineIdentity, PositionOrMarks, RecoveryOverride, SourceError};
 
 const OPLOG: &str = "oplog";
@@ -81,7 +81,7 @@ async fn run_checks(
                     .map(|text| Finding::warning("first start", text)),
             );
         }
-        Err(error) => findings.extend(Box::pin(check_halt(identity, "start", error, Some(beginning))).await),
+        Err(error) => findings.extend(Box::pin(check_halt(config, identity, "start", error, Some(beginning))).await),
     }
     if config.start == MongodbStart::Latest {
         findings.extend(identity.checkpoint_loss_risk_warning(beginning.from.is_some()));

@@ -323,7 +323,7 @@ impl MysqlError {
     }
 
     /// `None` unless the server has answered with an error.
-    pub(crate) fn server_code(&self) -> Option<u16> {
+    pub(super) fn server_code(&self) -> Option<u16> {
         match self {
             Self::Client(MysqlClientError::Server { source, .. }) => Some(source.code),
             _ => None,

@@ -7,7 +7,7 @@ use super::connection::endpoint::MysqlEndpoint;
 use super::monitor::lock::PipelineLock;
 use super::start::ownership::BinlogOwnershipCheck;
 use crate::RecoveryOverride;
-use crate::contract::leftovers::{DatabaseLeftovers, OwnershipEvidence};
+use crate::contract::{DatabaseLeftovers, OwnershipEvidence};
 
 pub(crate) async fn find_objects_to_remove(
     config: &MysqlSourceConfig,

@@ -6,10 +6,11 @@ pub mod bench;
 mod binlog;
 mod byte_reader;
 mod connection;
+mod database;
 pub(super) mod discovery;
 mod error;
 mod history;
-pub(super) mod leftovers;
+mod leftovers;
 mod monitor;
 mod preflight;
 mod rows;
@@ -19,35 +20,29 @@ mod stream;
 mod table_access;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use assemble::{AssemblerOptions, BinlogAssembler};
 pub(crate) use binlog::RowsKind;
 use connection::server::Flavor;
 pub use error::MysqlError;
 use monitor::MysqlMonitor;
-pub use monitor::outbox_size::fetch_outbox_sizes;
-pub use preflight::FirstStart;
-pub(crate) use preflight::check_mysql_setup;
-pub(crate) use start::given_position::{find_binlog_file_at_time, resolve_start_position};
 use start::ownership::{ApprovedBinlogStart, BinlogOwnershipCheck};
 use start::session::MysqlConnection;
 use stream::semi_sync::SemiSyncWaitPoint;
 use stream::{BinlogStream, BinlogStreamOptions};
-pub(super) use table_access::MysqlTableConnection;
-pub(super) use table_access::lock_watch::MysqlLockWatch;
 use tailpost_base::config;
-use tailpost_base::model::position::{BinlogCoordinates, Position};
+use tailpost_base::model::position::Position;
 use tailpost_base::model::scope::Scope;
-pub(super) use tailpost_io::clients::mysql::quote_string_literal;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
+pub use crate::contract::AcceptedGapEnd;
 use crate::ownership::EarlierRun;
 use crate::select::ChangeSelector;
 use crate::{
-    LogChannel, PipelineIdentity, RecoveryOverride, Source, SourceError, SourceOptions, TableCoverageReport,
+    LogChannel, PipelineIdentity, RecoveryOverride, SourceError, SourceOptions, TableCoverageReport,
     checkpoint_to_source_position,
 };
 
@@ -60,11 +55,6 @@ pub struct MysqlSource {
     accepted: AcceptedGapEnd,
     report: TableCoverageReport,
 }
-
-/// The binlog position up to which the operator allows unreadable changes to be skipped. It is the end of the binlog at
-/// the time of the start with `--accept-gap`, and a reconnect does not change it.
-#[derive(Debug, Clone, Default)]
-pub struct AcceptedGapEnd(Arc<OnceLock<BinlogCoordinates>>);
 
 impl MysqlSource {
     pub fn new(
@@ -233,7 +223,7 @@ impl MysqlSource {
             endpoint: &locked.endpoint,
         };
         let admitting = async {
-            let beginning = identity.load_start_position(log).await?;
+            let beginning = identity.load_start_position(&*self.config, log).await?;
             let admission = ownership_check
                 .check_pipeline_may_start(beginning.from.as_ref(), beginning.marks.found, recovery)
                 .await?;
@@ -305,10 +295,8 @@ impl MysqlSource {
         }
         Ok((connection, recovery, left_out, renamed_outboxes))
     }
-}
 
-impl Source for MysqlSource {
-    async fn run(self, log: &mut LogChannel) -> Result<(), SourceError> {
+    pub async fn run(self, log: &mut LogChannel) -> Result<(), SourceError> {
         log.batches
             .reset_checkpoint_echo_filter(!self.config.state_tables.is_empty());
         let result = match self.stream_binlog(None, log).await {

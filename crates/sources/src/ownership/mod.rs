@@ -37,6 +37,7 @@ pub(crate) use ways_out::without_recovery_flags;
 
 use super::cleanup::DeleteUnpublishedTrigger;
 use super::{LogChannel, RecoveryOverride, SourceError};
+use crate::Rows;
 
 /// How long a start waits for its first look at a shared checkpoint. The checkpoint is compared again when it is claimed.
 const GLANCE: Duration = Duration::from_secs(3);
@@ -262,7 +263,11 @@ impl PipelineIdentity {
     }
 
     /// Gets the start position as [`LogChannel::resolve_start_position`] does. Without one, searches for marks of earlier runs.
-    pub(super) async fn load_start_position(&self, log: &mut LogChannel) -> Result<PositionOrMarks, SourceError> {
+    pub(super) async fn load_start_position(
+        &self,
+        rows: &dyn Rows,
+        log: &mut LogChannel,
+    ) -> Result<PositionOrMarks, SourceError> {
         let beginning = self
             .position_or_earlier_run_marks(log.resolve_start_position().await?)
             .await;
@@ -275,7 +280,7 @@ impl PipelineIdentity {
         if let (None, Some(context)) = (&beginning.from, self.role.context())
             && !self.has_counted_old_rows.swap(true, Ordering::Relaxed)
         {
-            unsent_rows::warn_of_unsent_rows(&context.marks.pipeline).await;
+            unsent_rows::warn_of_unsent_rows(rows, &context.marks.pipeline).await;
         }
         Ok(beginning)
     }

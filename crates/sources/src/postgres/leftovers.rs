@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use async_trait::async_trait;
 use tailpost_base::config::{PostgresSourceConfig, SourceConfig};
 use tailpost_base::model::position::{LogPosition, Lsn, Position, ReaderIdentity};
 use tailpost_base::model::report::leftover::{Leftover, LeftoverKind, ReasonToKeep};
@@ -18,13 +19,14 @@ use super::publication::readers::{SlotReader, forget_slot_reader, query_slot_rea
 use super::publication::remembered::{RememberedOutbox, WatchedOutboxes};
 use super::start::ownership::SlotOwnershipCheck;
 use crate::RecoveryOverride;
-use crate::contract::leftovers::{DatabaseLeftovers, OwnershipEvidence};
+use crate::SourceError;
+use crate::contract::{DatabaseLeftovers, DatabaseRemovalStep, OwnershipEvidence};
 use crate::select::ChangeSelector;
 
 const NOT_CREATED: &str = "nothing shows that tailpost created it";
 
 /// One change, on the connection that has found it to be safe.
-pub struct DatabaseRemovalStep {
+struct PostgresRemovalStep {
     server: Arc<ConnectedServer>,
     change: DatabaseChange,
 }
@@ -34,17 +36,18 @@ enum DatabaseChange {
     ForgetReader { publication: String },
 }
 
-impl DatabaseRemovalStep {
-    pub async fn run(&self) -> Result<(), PostgresError> {
+#[async_trait]
+impl DatabaseRemovalStep for PostgresRemovalStep {
+    async fn run(&self) -> Result<(), SourceError> {
         let ConnectedServer { control, starter, .. } = &*self.server;
         match &self.change {
             DatabaseChange::Statement(statement) => {
                 let statements =
                     format!("SET LOCAL lock_timeout = '10s'; SET LOCAL synchronous_commit = local; {statement}");
-                control.execute("drop it", &statements).await
+                Ok(control.execute("drop it", &statements).await?)
             }
             DatabaseChange::ForgetReader { publication } => {
-                forget_slot_reader(control, publication, &starter.config.slot).await
+                Ok(forget_slot_reader(control, publication, &starter.config.slot).await?)
             }
         }
     }
@@ -191,11 +194,11 @@ struct LeftoverRemovalPlanner<'a> {
 }
 
 impl LeftoverRemovalPlanner<'_> {
-    fn build_removal_step(&self, change: DatabaseChange) -> DatabaseRemovalStep {
-        DatabaseRemovalStep {
+    fn build_removal_step(&self, change: DatabaseChange) -> Box<dyn DatabaseRemovalStep> {
+        Box::new(PostgresRemovalStep {
             server: Arc::clone(self.server),
             change,
-        }
+        })
     }
 
     fn is_this_pipeline(&self, reader: &SlotReader) -> bool {
@@ -377,7 +380,7 @@ impl LeftoverRemovalPlanner<'_> {
         name: &str,
         other_user: Option<String>,
         doubt: Option<&str>,
-    ) -> Leftover<DatabaseRemovalStep> {
+    ) -> Leftover<Box<dyn DatabaseRemovalStep>> {
         let statement = format!("SELECT pg_drop_replication_slot('{name}');");
         let removal = match (other_user, doubt) {
             (Some(user), _) => Err(ReasonToKeep::still_needed(user)),
@@ -391,7 +394,7 @@ impl LeftoverRemovalPlanner<'_> {
     async fn plan_publication_removals(
         &self,
         slot_stays: Option<&ReasonToKeep>,
-    ) -> Result<Vec<Leftover<DatabaseRemovalStep>>, PostgresError> {
+    ) -> Result<Vec<Leftover<Box<dyn DatabaseRemovalStep>>>, PostgresError> {
         const ACTION: &str = "read the publications";
         let sql = "SELECT pubname::text, coalesce(obj_description(oid, 'pg_publication'), ''), \
                    pg_has_role(pubowner, 'USAGE') AND NOT pg_is_in_recovery() FROM pg_publication ORDER BY 1";
@@ -439,7 +442,7 @@ impl LeftoverRemovalPlanner<'_> {
         comment: &str,
         may_change: bool,
         slot_stays: Option<&ReasonToKeep>,
-    ) -> Result<Result<DatabaseRemovalStep, ReasonToKeep>, PostgresError> {
+    ) -> Result<Result<Box<dyn DatabaseRemovalStep>, ReasonToKeep>, PostgresError> {
         let name = &self.config.publication;
         let reader = comment
             .lines()

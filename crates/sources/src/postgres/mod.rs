@@ -4,14 +4,16 @@ mod assemble;
 #[cfg(feature = "bench")]
 pub mod bench;
 mod connection;
+mod database;
 pub(super) mod discovery;
 mod error;
-pub(super) mod leftovers;
+mod leftovers;
 mod monitor;
 mod open_writers;
 mod pgoutput;
 mod preflight;
 mod publication;
+mod slot;
 mod start;
 mod stream;
 mod table_access;
@@ -21,18 +23,14 @@ mod tests;
 use std::sync::Arc;
 
 use assemble::PgoutputAssembler;
-pub(super) use connection::control::{quote_identifier, quote_literal};
+pub use database::inherit_last_event_end_lsn;
 pub use error::PostgresError;
-pub use monitor::outbox_size::fetch_outbox_sizes;
 pub use monitor::replay_slot::ReplaySlot;
 use monitor::{PostgresMonitor, PostgresObservation, StreamState};
-pub(crate) use preflight::check_postgres_setup;
 pub use publication::temporary::TemporaryPublication;
-pub(crate) use start::log_end::{ReadableLog, query_readable_lsn_range};
+pub use slot::{Slot, create_temporary_publication};
 use start::session::{PostgresConnection, StreamStart};
 use stream::{WalStream, WalStreamOptions};
-pub(super) use table_access::lock_watch::PostgresLockWatch;
-pub(super) use table_access::{OldPartition, PartitionAttachment, PostgresTableConnection};
 use tailpost_base::config;
 use tailpost_base::model::position::Position;
 use tokio::sync::watch;
@@ -40,7 +38,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use crate::select::ChangeSelector;
-use crate::{LogChannel, PipelineIdentity, Source, SourceError, SourceOptions, TableCoverageReport};
+use crate::{LogChannel, PipelineIdentity, SourceError, SourceOptions, TableCoverageReport};
 
 /// The oldest supported version, as `server_version_num`. pgoutput sends logical messages since PostgreSQL 14.
 const OLDEST_VERSION: u32 = 140_000;
@@ -70,11 +68,6 @@ impl PostgresSource {
             report,
             refused: None,
         }
-    }
-
-    /// Lets `--accept-gap` or a refill accept the log that an earlier stream has refused for this reason.
-    pub(crate) fn with_earlier_log_rejection_reason(self, refused: Option<String>) -> Self {
-        Self { refused, ..self }
     }
 
     async fn stream_wal(&self, log: &mut LogChannel) -> Result<(), SourceError> {
@@ -170,10 +163,8 @@ impl PostgresSource {
         }
         Ok(result.map(drop)?)
     }
-}
 
-impl Source for PostgresSource {
-    async fn run(self, log: &mut LogChannel) -> Result<(), SourceError> {
+    pub async fn run(self, log: &mut LogChannel) -> Result<(), SourceError> {
         log.batches
             .reset_checkpoint_echo_filter(!self.config.state_tables.is_empty());
         self.stream_wal(log).await

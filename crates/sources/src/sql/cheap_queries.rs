@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
-use tailpost_base::model::position::DatabaseKind;
-
-use super::{ColumnUse, PlannedSort, QueryRow, SqlDialect, TableConnection, TableDescription, join_with_and};
-use crate::postgres::{quote_identifier, quote_literal};
-use crate::{MysqlError, SourceError};
+use super::{ColumnUse, PlannedSort, QueryRow, SqlConnection, SqlDialect, TableDescription, join_with_and};
+use crate::SourceError;
+use crate::backfill::sample::RowChoice;
 
 const QUERY_TIME_LIMIT: Duration = Duration::from_secs(3);
 /// A table with this many rows is not sorted without an index.
@@ -14,35 +12,10 @@ const MOST_SORTED: u64 = 10_000;
 const MOST_COUNTED: u64 = 100_000;
 /// The number of pages that are read at the end of a PostgreSQL table.
 const LAST_PAGES: u64 = 128;
-const OUT_OF_SORT_MEMORY: u16 = 1038;
-
-/// Which rows of a table were read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RowChoice {
-    /// The documents with the highest `_id`.
-    HighestKeys,
-    Newest,
-    /// The rows at the end of the table's file. Newer rows can have filled the space of deleted ones.
-    StoredLast,
-    /// Nothing leads cheaply to the newest rows.
-    Any,
-}
-
-impl TableConnection {
+impl dyn SqlConnection {
     /// Makes the server end each later query that takes long, or that waits for a migration's lock.
     pub(crate) async fn limit_query_time(&mut self) -> Result<(), SourceError> {
-        match self {
-            Self::Postgres(connection) => connection.limit_query_time(QUERY_TIME_LIMIT),
-            Self::Mysql(connection) => connection.limit_query_time(QUERY_TIME_LIMIT).await?,
-        }
-        Ok(())
-    }
-
-    pub(crate) fn database_kind(&self) -> DatabaseKind {
-        match self {
-            Self::Postgres(_) => DatabaseKind::Postgres,
-            Self::Mysql(connection) => connection.database_kind(),
-        }
+        self.set_query_time_limit(QUERY_TIME_LIMIT).await
     }
 
     /// Passes on up to `count` rows with all their columns, the newest first. `time` is the column with a row's age.
@@ -77,7 +50,7 @@ impl TableConnection {
             SqlDialect::Postgres if table.partitions.is_empty() => {
                 let pages = format!(
                     "SELECT pg_relation_size({}) / current_setting('block_size')::int",
-                    quote_literal(&table.quoted)
+                    table.dialect.quote_literal(&table.quoted)
                 );
                 let first_page = self.query_number(table, &pages).await?.saturating_sub(LAST_PAGES);
                 let at_end = query(Some(format!("ctid >= '({first_page},0)'")), "ORDER BY ctid DESC");
@@ -95,8 +68,7 @@ impl TableConnection {
                 take(cells);
             };
             match self.for_each_row(&query, &mut take_and_note).await {
-                // MySQL cannot sort rows with large JSON documents.
-                Err(error) if error.own().and_then(MysqlError::server_code) == Some(OUT_OF_SORT_MEMORY) => {}
+                Err(error) if self.is_failed_sort(&error) => {}
                 result => result?,
             }
             if has_rows {
@@ -117,7 +89,7 @@ impl TableConnection {
                 let names = table.partitions.iter().map(String::as_str).chain([&*table.name]);
                 let estimate = format!(
                     "SELECT sum(n_live_tup) FROM pg_stat_user_tables WHERE schemaname || '.' || relname IN ({})",
-                    Vec::from_iter(names.map(quote_literal)).join(", ")
+                    Vec::from_iter(names.map(|name| table.dialect.quote_literal(name))).join(", ")
                 );
                 ("about ", self.query_number(table, &estimate).await.ok()?)
             }
@@ -156,7 +128,7 @@ impl TableDescription {
         };
         match self.dialect {
             SqlDialect::Postgres => {
-                let schema = quote_identifier(&self.table.schema);
+                let schema = self.dialect.quote_name(&self.table.schema);
                 format!("GRANT USAGE ON SCHEMA {schema} to the DSN's user; {select}{bypass}")
             }
             SqlDialect::Mysql => select,

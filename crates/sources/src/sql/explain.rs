@@ -1,6 +1,6 @@
 //! Asks the server how it would sort the rows of a query.
 
-use super::{QueryRow, TableConnection};
+use super::{QueryRow, SqlConnection, SqlDialect};
 use crate::SourceError;
 
 /// The rows that the server must read and sort before it can return a row.
@@ -13,18 +13,18 @@ pub(crate) enum PlannedSort {
     AllRows,
 }
 
-impl TableConnection {
+impl dyn SqlConnection {
     /// The plan tells more than the catalog: an index may be partial, invalid, or of another collation.
     pub(crate) async fn query_sort_plan(&mut self, query: &str) -> Result<PlannedSort, SourceError> {
-        let (format, signs): (_, &[_]) = match self {
-            Self::Postgres(_) => (
+        let (format, signs): (_, &[_]) = match self.dialect() {
+            SqlDialect::Postgres => (
                 "(FORMAT JSON)",
                 &[
                     (r#""Node Type": "Sort""#, PlannedSort::AllRows),
                     (r#""Node Type": "Incremental Sort""#, PlannedSort::TiedRows),
                 ],
             ),
-            Self::Mysql(_) => ("FORMAT = TRADITIONAL", &[("Using filesort", PlannedSort::AllRows)]),
+            SqlDialect::Mysql => ("FORMAT = TRADITIONAL", &[("Using filesort", PlannedSort::AllRows)]),
         };
         let mut plan = String::new();
         let mut take = |cells: QueryRow| plan.extend(cells.iter().flatten().map(|cell| String::from_utf8_lossy(cell)));

@@ -8,23 +8,7 @@ use tailpost_base::json;
 use tailpost_base::model::row::{CellValue, ColumnKind};
 use tailpost_base::model::time::time_format::{TimeFormat, TimeUnit};
 
-use super::{ColumnUse, QueryRow, TableDescription, TableError, TimeColumn};
-use crate::{mysql, postgres};
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum SqlDialect {
-    Postgres,
-    Mysql,
-}
-
-impl SqlDialect {
-    pub(crate) fn quote_literal(self, text: &str) -> String {
-        match self {
-            Self::Postgres => postgres::quote_literal(text),
-            Self::Mysql => mysql::quote_string_literal(text),
-        }
-    }
-}
+use super::{ColumnUse, QueryRow, SqlDialect, TableDescription, TableError, TimeColumn};
 
 /// The times from `since` up to but not including `until`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -226,15 +210,13 @@ impl TableDescription {
 
     fn sql_literal(&self, column: usize, text: &str) -> String {
         match (self.dialect, self.column_kind(column)) {
-            (SqlDialect::Postgres, ColumnKind::Binary) => postgres::quote_literal(&format!("\\x{text}")),
-            (SqlDialect::Postgres, _) => postgres::quote_literal(text),
+            (SqlDialect::Postgres, ColumnKind::Binary) => self.dialect.quote_literal(&format!("\\x{text}")),
             // MySQL would compare a quoted number as a float.
             (SqlDialect::Mysql, ColumnKind::Integer | ColumnKind::Numeric) if json::is_number(text.as_bytes()) => {
                 text.to_owned()
             }
             (SqlDialect::Mysql, ColumnKind::Binary) => format!("X'{}'", text.replace('\'', "")),
-            // The connection's SQL mode lets a backslash escape.
-            (SqlDialect::Mysql, _) => mysql::quote_string_literal(text),
+            _ => self.dialect.quote_literal(text),
         }
     }
 

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use tailpost_base::config::TableFields;
 use tailpost_base::config::pipeline::find_column;
 use tailpost_base::model::event::SelectedAs;
+use tailpost_base::model::position::RowIdentity;
 use tailpost_base::model::row::{CellValue, ColumnKind, NameCase, Table};
 use tailpost_base::model::time::time_format::TimeFormat;
 
 use super::{SqlDialect, TableError};
+use crate::backfill::inserted::identity_of_key;
 use crate::run_history::integer_key_column;
 
 /// A selected table, with the columns that the log has too.
@@ -89,6 +91,10 @@ impl TableDescription {
             NameCase::Sensitive => *self.name == *name || self.partitions.iter().any(|partition| partition == name),
             NameCase::Insensitive => self.name.to_lowercase() == name.to_lowercase(),
         }
+    }
+
+    pub(crate) fn row_identity<'a>(&self, key: impl IntoIterator<Item = &'a CellValue>) -> RowIdentity {
+        identity_of_key(&self.name, key)
     }
 
     /// Whether the column's times have no zone, and the pipeline file names none.

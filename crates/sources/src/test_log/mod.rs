@@ -13,8 +13,8 @@ mod times;
 use std::collections::BTreeMap;
 
 use table::DeclaredTable;
+use tailpost_base::config::ConfigError;
 use tailpost_base::config::test_file::{TestCase, TestChange, TestEvent, TestFile, TestRow};
-use tailpost_base::config::{ConfigError, SourceConfig};
 use tailpost_base::model::batch::LogBatch;
 use tailpost_base::model::event::{
     Change, ChangeEvent, ChangeOrigin, LogMessage, Operation, OversizedChange, SelectedAs,
@@ -24,6 +24,7 @@ use tailpost_base::model::skip::{SkipCounts, SkipReason};
 
 use super::layouts::LayoutUnpacker;
 use super::select::ChangeSelector;
+use crate::database::source_of;
 
 pub struct TestLog<'f> {
     file: &'f TestFile,
@@ -41,14 +42,7 @@ struct LoggedChange {
 
 impl<'f> TestLog<'f> {
     pub fn new(file: &'f TestFile) -> Result<Self, ConfigError> {
-        let (database, selector) = match &file.pipeline.source {
-            SourceConfig::Postgres(config) => (DatabaseKind::Postgres, ChangeSelector::for_postgres(config)),
-            SourceConfig::Mysql(config) if file.is_mariadb => {
-                (DatabaseKind::Mariadb, ChangeSelector::for_mysql(config))
-            }
-            SourceConfig::Mysql(config) => (DatabaseKind::Mysql, ChangeSelector::for_mysql(config)),
-            SourceConfig::Mongodb(config) => (DatabaseKind::Mongodb, ChangeSelector::for_mongodb(config)),
-        };
+        let (database, selector) = source_of(&file.pipeline.source).select_test_events(file.is_mariadb);
         let mut tables = BTreeMap::new();
         for (name, written) in file.suite.tables.iter().filter(|_| database != DatabaseKind::Mongodb) {
             let table = DeclaredTable::new(name, &written.value, file, database);
@@ -168,7 +162,7 @@ impl<'f> TestLog<'f> {
                 row.table
             )
         };
-        let Some(config) = self.file.pipeline.source.as_mongodb() else {
+        let Some(documents) = source_of(&self.file.pipeline.source).as_document_store() else {
             let change = self
                 .tables
                 .get(row.table.as_str())
@@ -188,7 +182,7 @@ impl<'f> TestLog<'f> {
             .split_once('.')
             .or(suite.database.as_deref().map(|database| (database, &*row.table)))
             .ok_or("the collection has no database: write `DATABASE.COLLECTION`, or set the key `database`")?;
-        let change = crate::mongodb::test_events::build_change(config, (database, name), &table.value, row)?;
+        let change = documents.build_test_change((database, name), &table.value, row)?;
         Ok((change, database.to_owned(), name.to_owned()))
     }
 }

@@ -149,7 +149,7 @@ async fn select_events_to_verify(
     let needs_log = selection
         .from
         .map_or(!source.selects_outbox_tables(), |from| from == ReplayFrom::Log);
-    let has_past = !needs_log || database::keeps_log_before_checkpoint(source);
+    let has_past = !needs_log || database::of(source).keeps_log_before_checkpoint();
     let place = has_past
         .then(|| selection.choose_replay_from_log_or_rows(pipeline, false))
         .transpose()
@@ -188,7 +188,11 @@ async fn select_events_to_verify(
         }
     };
     report_skipped_renamed_outboxes(&checkpoint, times, &mut gaps);
-    for table in database::leftovers::list_former_outboxes_not_in_publication(source, &checkpoint).await? {
+    let former = match database::slot_of(source).zip(checkpoint.reader_identity()) {
+        Some((slot, saved)) => slot.list_former_outboxes(saved).await?,
+        None => Vec::new(),
+    };
+    for table in former {
         gaps.add_failure(format!(
             "the former outbox `{table}` has left the publication, so its rows were not verified: select it again. \
              `tailpost check` names the other ways"
@@ -221,7 +225,9 @@ async fn find_latest_publication_change(
     pipeline: &Pipeline,
     checkpoint: &Position,
 ) -> Result<Option<Timestamp>, VerifyError> {
-    if database::leftovers::has_publication_changed(&pipeline.source, checkpoint).await? {
+    if let Some((slot, saved)) = database::slot_of(&pipeline.source).zip(checkpoint.reader_identity())
+        && slot.has_publication_changed(saved).await?
+    {
         return Ok(Some(Timestamp::now()));
     }
     Ok(checkpoint

@@ -19,7 +19,7 @@ use tailpost_base::model::report::error_text::error_chain;
 
 use crate::error::GapKind;
 use crate::ownership::without_recovery_flags;
-use crate::{PipelineIdentity, RecoveryAction, SourceError, TableError};
+use crate::{PipelineIdentity, RecoveryAction, Rows, SourceError, TableError};
 
 /// A halt names no more doubts than this.
 const MOST_NAMED_DOUBTS: usize = 5;
@@ -44,8 +44,13 @@ pub(crate) struct DecidedRefill {
 
 impl DecidedRefill {
     /// The application has gone on writing between the decision and the log's new position.
-    pub(crate) async fn confirm_after_stream_start(&self, pipeline: &Pipeline) -> Result<(), SourceError> {
+    pub(crate) async fn confirm_after_stream_start(
+        &self,
+        rows: &dyn Rows,
+        pipeline: &Pipeline,
+    ) -> Result<(), SourceError> {
         let past = PipelinePast {
+            rows,
             pipeline,
             saved: self.checkpoint_for_second_look.as_ref(),
             gap_kind: Some(GapKind::LostLog),
@@ -59,6 +64,7 @@ impl DecidedRefill {
 
 /// Decides whether a refill follows `error`. `has_flag` says whether this start was given `--refill`.
 pub(crate) async fn respond_to_halt(
+    rows: &dyn Rows,
     identity: &PipelineIdentity,
     error: SourceError,
     checkpoint: Option<&Position>,
@@ -73,6 +79,7 @@ pub(crate) async fn respond_to_halt(
         Some(_) => None,
     };
     let past = PipelinePast {
+        rows,
         pipeline,
         saved: checkpoint.or(peeked.as_ref()),
         gap_kind,
@@ -100,8 +107,7 @@ pub(crate) async fn respond_to_halt(
         tracing::warn!("the operator has asked for this refill, although {doubt}");
     }
     let has_known_order = survey.outboxes.iter().all(|rows| rows.traits.has_known_order);
-    // MongoDB's applications often delete each document in the transaction that inserts it.
-    let reads_rest_of_log = survey.may_have_events_without_rows || has_flag && pipeline.source.as_mongodb().is_some();
+    let reads_rest_of_log = survey.may_have_events_without_rows || has_flag && survey.hides_deleted_rows;
     let (horizon, keys) = survey.next;
     GapResponse::Refill(Box::new(DecidedRefill {
         before: survey.before,

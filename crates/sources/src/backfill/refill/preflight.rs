@@ -10,12 +10,13 @@ use super::doubts::{RowsToRefill, doubts_about_pipeline};
 use super::survey::{PipelinePast, RefillOutlook};
 use super::{explain_obstacle, offer_refill};
 use crate::ownership::without_recovery_flags;
-use crate::{PipelineIdentity, PositionOrMarks, RecoveryAction, SourceError};
+use crate::{PipelineIdentity, PositionOrMarks, RecoveryAction, Rows, SourceError};
 
 const REFILL: &str = "refill";
 
 /// The findings for an error with which a start would halt, unless it refills.
 pub(crate) async fn check_halt(
+    rows: &dyn Rows,
     identity: &PipelineIdentity,
     subject: &'static str,
     error: SourceError,
@@ -27,6 +28,7 @@ pub(crate) async fn check_halt(
         return vec![failure(error)];
     };
     let past = PipelinePast {
+        rows,
         pipeline,
         saved: beginning.from.as_ref(),
         gap_kind,
@@ -55,11 +57,17 @@ fn describe_rows(rows: &RowsToRefill) -> Finding {
 }
 
 /// Says for each outbox what a later gap will bring. `earlier` has the findings about the database.
-pub async fn check_refill(pipeline: &Pipeline, saved: Option<&Position>, earlier: &[Finding]) -> Vec<Finding> {
+pub(crate) async fn check_refill(
+    rows: &dyn Rows,
+    pipeline: &Pipeline,
+    saved: Option<&Position>,
+    earlier: &[Finding],
+) -> Vec<Finding> {
     if earlier.iter().any(|found| found.subject == REFILL) {
         return Vec::new();
     }
     let past = PipelinePast {
+        rows,
         pipeline,
         saved,
         gap_kind: None,

@@ -12,9 +12,7 @@ use super::doubts::{OutboxOutlook, RowsToRefill, doubts_about_pipeline};
 use crate::backfill::ExistingRowsDecision;
 use crate::backfill::plan::{BackfillPlan, BackfillPurpose};
 use crate::error::GapKind;
-use crate::mongodb::backfill as documents;
-use crate::sql::refill as tables;
-use crate::{RecoveryOverride, SourceError, TableError};
+use crate::{RecoveryOverride, Rows, SourceError, TableError};
 
 /// What the refill of one gap would do.
 #[derive(Debug, Default)]
@@ -29,6 +27,8 @@ pub(crate) struct RefillSurvey {
     pub(crate) next: (Option<Horizon>, HighestKeys),
     /// Whether the application seems to delete the rows of an outbox at once, so that only the log has its events.
     pub(crate) may_have_events_without_rows: bool,
+    /// Whether the database cannot show that, so that an operator's refill must assume it.
+    pub(crate) hides_deleted_rows: bool,
 }
 
 /// What a later gap will bring.
@@ -44,6 +44,7 @@ pub(crate) const MAY_MISS_TABLES: &str = "`outbox.tables` can match tables that 
 /// A pipeline with its checkpoint.
 #[derive(Clone, Copy)]
 pub(crate) struct PipelinePast<'a> {
+    pub(crate) rows: &'a dyn Rows,
     pub(crate) pipeline: &'a Pipeline,
     pub(crate) saved: Option<&'a Position>,
     /// `None` while there is no gap.
@@ -60,20 +61,14 @@ impl PipelinePast<'_> {
     /// No refill is possible, or the server cannot be asked.
     pub(crate) async fn survey_gap(self) -> Result<RefillSurvey, SourceError> {
         self.require_events_in_rows()?;
-        match self.pipeline.source.as_mongodb() {
-            Some(config) => Box::pin(documents::refill::survey_gap(self, config)).await,
-            None => Box::pin(tables::survey_gap(self)).await,
-        }
+        self.rows.survey_gap(self).await
     }
 
     /// # Errors
     /// No refill would be possible, or the server cannot be asked.
     pub(crate) async fn look_ahead(self) -> Result<RefillOutlook, SourceError> {
         self.require_events_in_rows()?;
-        match self.pipeline.source.as_mongodb() {
-            Some(config) => Box::pin(documents::refill::look_ahead(self, config)).await,
-            None => Box::pin(tables::look_ahead(self)).await,
-        }
+        self.rows.look_ahead(self).await
     }
 
     pub(crate) fn refill_plan(self, before: RowsBeforeGap) -> BackfillPlan {

@@ -8,9 +8,9 @@ use tailpost_base::model::hex;
 use tailpost_base::model::position::TableCursor;
 use tailpost_base::model::row::Table;
 
+use crate::TableError;
 use crate::backfill::cursor_cipher::{CursorCipher, is_any_column_masked};
 use crate::mongodb::{Collection, MongodbError, MongodbServer};
-use crate::sql::TableError;
 
 const KEY: &str = MongodbSourceConfig::KEY;
 /// The most documents that are searched for a doubtful order.

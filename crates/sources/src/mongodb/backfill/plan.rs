@@ -9,10 +9,10 @@ use tailpost_base::model::row::{NameCase, Table};
 
 use super::order::{DocumentOrder, value_at_path};
 use crate::SourceError;
+use crate::TableError;
 use crate::backfill::plan::named_order;
 use crate::backfill::{BackfillPlan, BackfillPurpose};
 use crate::mongodb::{Collection, DocumentDecoder, MongodbError, MongodbServer, parse_extended_json};
-use crate::sql::TableError;
 
 pub(crate) struct CollectionToRead {
     pub(crate) collection: Collection,

@@ -1,27 +1,24 @@
-//! Looks at the documents that the outboxes already have: for `tailpost check` and for a first start.
+//! The lines of `tailpost check` about the documents that the outboxes already have.
 
-use jiff::Timestamp;
 use tailpost_base::config::MongodbSourceConfig;
-use tailpost_base::model::event::{Operation, SelectedAs};
-use tailpost_base::model::position::{BackfillScope, TableCursor};
 use tailpost_base::model::report::finding::Finding;
 use tailpost_base::model::row::NameCase;
 
-use super::document_to_event;
 use crate::SourceError;
-use crate::backfill::preflight::{BACKFILL, EXISTING, describe_unsent_rows};
-use crate::backfill::sample::{RowChoice, SAMPLED_ROWS, SampledRows, TableSample, UnreadRows};
-use crate::backfill::{BackfillPlan, ExistingRowsDecision};
-use crate::mongodb::{Collection, DocumentDecoder, MongodbServer};
+use crate::backfill::preflight::{BACKFILL, EXISTING, ExistingRowsCheck, describe_unsent_rows};
+use crate::mongodb::MongodbServer;
 
-/// Says what the next start does with the documents of each new outbox.
-pub(crate) async fn check_existing_documents(
-    plan: &BackfillPlan,
+pub(super) async fn check_existing_documents(
     config: &MongodbSourceConfig,
-    backfills: &[(Option<&BackfillScope>, Option<&TableCursor>)],
-    old_rows: &ExistingRowsDecision,
-    findings: &mut Vec<Finding>,
+    check: ExistingRowsCheck<'_>,
 ) -> Result<(), SourceError> {
+    let ExistingRowsCheck {
+        plan,
+        backfills,
+        old_rows,
+        findings,
+        ..
+    } = check;
     let server = MongodbServer::connect(&config.dsn).await?;
     let mut others = server.list_outboxes(&config.outbox).await?;
     for &(scope, cursor) in backfills {
@@ -58,42 +55,4 @@ pub(crate) async fn check_existing_documents(
         );
     }
     Ok(())
-}
-
-pub(crate) async fn sample_collection(
-    server: &MongodbServer,
-    config: &MongodbSourceConfig,
-    collection: &Collection,
-) -> TableSample {
-    let (database, name, now_us) = (
-        &collection.database,
-        &collection.name,
-        Timestamp::now().as_microsecond(),
-    );
-    let mut decoder = DocumentDecoder::new(config);
-    let rows = server
-        .read_last_documents(collection, SAMPLED_ROWS as u32)
-        .await
-        .map(|documents| SampledRows {
-            count: documents.len(),
-            choice: RowChoice::HighestKeys,
-            events: Vec::from_iter(
-                documents
-                    .iter()
-                    .map(|document| document_to_event(decoder.decode(database, name, document), 1, None, now_us)),
-            ),
-            future_columns: Vec::new(),
-        });
-    TableSample {
-        table: DocumentDecoder::table_without_fields(database, name),
-        selection: SelectedAs::Outbox,
-        blank_event: document_to_event(
-            DocumentDecoder::change_without_fields(database, name, Operation::Insert),
-            1,
-            None,
-            now_us,
-        ),
-        first_counted_event: None,
-        rows: rows.map_err(|error| UnreadRows::Failed(Box::new(error.into()))),
-    }
 }

@@ -8,11 +8,11 @@ use tailpost_base::model::report::diagnosis::Diagnosis;
 
 use super::plan::CollectionToRead;
 use crate::SourceError;
+use crate::TableError;
 use crate::backfill::refill::bounds::{OutboxPast, RowBound};
 use crate::backfill::refill::doubts::{OutboxOutlook, OutboxTraits, OutboxWords, RowsToRefill};
 use crate::backfill::refill::survey::{PipelinePast, RefillOutlook, RefillSurvey};
 use crate::mongodb::MongodbServer;
-use crate::sql::TableError;
 
 const WORDS: OutboxWords = OutboxWords {
     rows: "documents",
@@ -78,6 +78,8 @@ pub(crate) async fn survey_gap(
     Ok(RefillSurvey {
         outboxes,
         is_same_history: true,
+        // Applications often delete each document in the transaction that inserts it.
+        hides_deleted_rows: true,
         ..RefillSurvey::default()
     })
 }

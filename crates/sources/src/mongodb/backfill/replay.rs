@@ -10,11 +10,11 @@ use super::document_identity;
 use super::order::value_at_path;
 use super::plan::{CollectionToRead, parse_filter};
 use crate::SourceError;
+use crate::TableError;
 use crate::backfill::RowReplay;
 use crate::backfill::inserted::InsertedRows;
 use crate::mongodb::{DocumentDecoder, MongodbServer, documents_of};
 use crate::replay::{ReplayedTable, truncate_to_second};
-use crate::sql::TableError;
 
 /// The replay of one collection.
 pub(crate) struct ReplayedDocuments<'a> {
@@ -107,12 +107,10 @@ impl<'a> ReplayedDocuments<'a> {
         })
     }
 
-    /// `is_unpublished` says whether the document was inserted after the checkpoint.
     pub(crate) fn time_if_wanted(
         &mut self,
         document: &RawDocument,
         identity: RowIdentity,
-        is_unpublished: bool,
     ) -> Result<Option<i64>, TableError> {
         let (replay, time) = (self.replay, self.read_time(document));
         let is_old = time.is_some_and(|(_, last_us)| last_us < self.start_us) && !replay.takes_every_row;
@@ -137,8 +135,7 @@ impl<'a> ReplayedDocuments<'a> {
             }
         };
         self.found.before_start += u64::from(was_left_out);
-        let is_wanted = !was_left_out && (!is_unpublished || replay.note_unpublished_row(identity));
-        Ok(is_wanted.then_some(time_us))
+        Ok((!was_left_out).then_some(time_us))
     }
 
     /// A TTL index deletes the oldest documents first.

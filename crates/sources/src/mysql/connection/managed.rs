@@ -60,7 +60,7 @@ pub(crate) fn remedy_for_short_retention(hosting: DatabaseHosting) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::MysqlError;
+    use crate::mysql::MysqlError;
 
     /// These services cannot be started in the tests; the marks are those that their users report.
     #[test]

@@ -4,6 +4,8 @@ use tailpost_io::clients::mysql::MysqlClientError;
 
 use super::{MysqlDiscovery, quote_name};
 use crate::DatabaseHosting;
+use crate::SourceError;
+use crate::contract::DatabaseDiscovery;
 use crate::discovery::{NEW_OUTBOX, NewOutbox, OutboxPlan, ServerSetup};
 use crate::mysql::connection::managed::remedy_for_global_variable;
 use crate::mysql::connection::server::ServerVariables;
@@ -18,10 +20,7 @@ const WHY_PROCESS: &str = "PROCESS lets a refill tell which rows a purged binlog
                            sessions, with their values.";
 
 impl MysqlDiscovery {
-    pub async fn plan_setup_if_read_access_denied(
-        &mut self,
-        table: Option<&str>,
-    ) -> Result<Option<ServerSetup>, MysqlError> {
+    pub(super) async fn plan_grant_to_read(&mut self, table: Option<&str>) -> Result<Option<ServerSetup>, MysqlError> {
         let (probed, whole_database) = match (table, self.database.as_deref().map(quote_name)) {
             (Some(table), _) if table.contains('.') => (quoted_table_name(table), None),
             (Some(table), Some(database)) => (format!("{database}.{}", quote_name(table)), None),
@@ -68,7 +67,7 @@ impl MysqlDiscovery {
         Ok(())
     }
 
-    pub async fn plan_setup(&mut self, outbox: &OutboxPlan) -> Result<ServerSetup, MysqlError> {
+    pub(super) async fn list_missing_setup(&mut self, outbox: &OutboxPlan) -> Result<ServerSetup, SourceError> {
         let mut setup = self.plan_binlog_settings_and_grants().await?;
         if let OutboxPlan::New(new) = outbox {
             self.plan_outbox_table_creation(new, &mut setup).await?;
@@ -76,7 +75,11 @@ impl MysqlDiscovery {
         Ok(setup)
     }
 
-    async fn plan_outbox_table_creation(&mut self, new: &NewOutbox, setup: &mut ServerSetup) -> Result<(), MysqlError> {
+    async fn plan_outbox_table_creation(
+        &mut self,
+        new: &NewOutbox,
+        setup: &mut ServerSetup,
+    ) -> Result<(), SourceError> {
         let name = format!(
             "{}.{NEW_OUTBOX}",
             quote_name(self.database.as_deref().unwrap_or_default())

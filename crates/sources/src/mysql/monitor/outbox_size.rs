@@ -18,7 +18,7 @@ const ACTION: &str = "read the sizes of the outbox tables";
 const SETTINGS: &str = "SET SESSION lock_wait_timeout = 1 /*!80003 , SESSION information_schema_stats_expiry = 0 */";
 
 /// Queries the sizes of the outbox tables over a separate connection.
-pub async fn fetch_outbox_sizes(config: &config::MysqlSourceConfig) -> Result<Vec<OutboxSize>, MysqlError> {
+pub(crate) async fn fetch_outbox_sizes(config: &config::MysqlSourceConfig) -> Result<Vec<OutboxSize>, MysqlError> {
     let (_, mut client) = MysqlEndpoint::connect_to_first_usable(&config.dsn, config.galera_node.as_deref()).await?;
     let sizes = query_outbox_sizes(&mut client, config).await;
     client.close().await;

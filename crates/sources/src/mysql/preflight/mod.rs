@@ -10,7 +10,6 @@ use tailpost_base::model::report::finding::Finding;
 use tailpost_io::clients::mysql::MysqlClientError;
 use tailpost_io::clients::mysql::client::MysqlClient;
 
-pub use self::tables::FirstStart;
 use super::connection::endpoint::MysqlEndpoint;
 use super::connection::managed;
 use super::connection::server::{Flavor, LogGtids, MysqlServerInfo, ServerVariables};
@@ -20,6 +19,7 @@ use super::monitor::lock::PipelineLock;
 use super::start::ownership::BinlogOwnershipCheck;
 use super::start::session::{is_full_row_image, register_as_replica};
 use super::stream::semi_sync::SemiSyncWaitPoint;
+use crate::contract::FirstStart;
 use crate::{PipelineIdentity, PositionOrMarks};
 
 /// The server's error codes.
@@ -123,7 +123,7 @@ async fn connect_and_run_setup_checks(
         ))
         .await
     {
-        let checking = crate::backfill::check_halt(identity, "binlog", error.into(), Some(beginning));
+        let checking = crate::backfill::check_halt(config, identity, "binlog", error.into(), Some(beginning));
         findings.extend(Box::pin(checking).await);
     }
     tables::check_table_selection(&mut client, config, &facts, first_start.is_some(), findings).await?;

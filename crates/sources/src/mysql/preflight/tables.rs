@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tailpost_base::config::pipeline::EventIdField;
 use tailpost_base::config::{self, MysqlStart};
-use tailpost_base::model::event::{SelectedAs, UnreadableReason};
+use tailpost_base::model::event::SelectedAs;
 use tailpost_base::model::report::diagnosis::Diagnosis;
 use tailpost_base::model::report::error_text::error_chain;
 use tailpost_base::model::report::finding::{Finding, FindingLevel};
@@ -12,6 +12,7 @@ use tailpost_io::clients::mysql::MysqlClientError;
 use tailpost_io::clients::mysql::client::MysqlClient;
 use tokio::time::timeout;
 
+use crate::contract::FirstStart;
 use crate::mysql::connection::endpoint::MysqlEndpoint;
 use crate::mysql::connection::server::MysqlServerInfo;
 use crate::mysql::error::MysqlError;
@@ -27,14 +28,6 @@ use crate::select::ChangeSelector;
 
 /// Maximum time that `tailpost check` spends reading the binlog.
 const PREVIEW: Duration = Duration::from_secs(120);
-
-/// Enables the extra checks for a pipeline whose next start may be its first.
-#[derive(Clone, Copy)]
-pub struct FirstStart<'a> {
-    /// Rates rows with unknown column names: good if the pipeline does not need those columns, bad if such a row would
-    /// halt it.
-    pub judge: &'a dyn Fn(&UnreadableReason, SelectedAs) -> FindingLevel,
-}
 
 pub(super) async fn check_table_selection(
     client: &mut MysqlClient,

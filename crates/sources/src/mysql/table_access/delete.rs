@@ -17,10 +17,7 @@ const ROW_MUST_STAY: [u16; 3] = [1451, 1217, 1644];
 impl MysqlTableConnection {
     /// MariaDB shows a key's rule only to a user who may change its table, so a key without a rule counts too. It opens each
     /// table that the query may concern, so only the outbox's own database is searched there.
-    pub(crate) async fn find_cascading_foreign_key(
-        &mut self,
-        table: &TableDescription,
-    ) -> Result<Option<String>, MysqlError> {
+    pub(super) async fn search_foreign_keys(&mut self, table: &TableDescription) -> Result<Option<String>, MysqlError> {
         const ACTION: &str = "list the foreign keys that refer to an outbox";
         let schema = quote_literal(&table.table.schema);
         let name = quote_literal(&table.table.name);
@@ -82,7 +79,7 @@ impl MysqlTableConnection {
 
     /// A DELETE that waits for a lock holds other locks, and InnoDB ends a deadlock by rolling back the smaller transaction,
     /// which is the application's. MariaDB is told never to wait. MySQL first locks all rows without waiting.
-    pub(crate) async fn delete_rows(
+    pub(super) async fn delete_in_transaction(
         &mut self,
         table: &TableDescription,
         condition: &str,

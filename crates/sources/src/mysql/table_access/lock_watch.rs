@@ -6,6 +6,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use tailpost_io::clients::mysql::MysqlClientError;
 use tailpost_io::clients::mysql::client::MysqlClient;
 use tokio::time::sleep;
@@ -13,6 +14,7 @@ use tokio::time::sleep;
 use crate::mysql::connection::endpoint::MysqlEndpoint;
 use crate::mysql::error::MysqlError;
 use crate::sql::{TableDescription, TableError};
+use crate::{LockWatch, SourceError};
 
 pub(crate) const ER_LOCK_WAIT_TIMEOUT: u16 = 1205;
 const ACTION: &str = "look for a migration that waits for the snapshot";
@@ -57,8 +59,17 @@ impl MysqlLockWatch {
         })
     }
 
-    /// Returns when the snapshot must end. Cancel safe, if only `close` follows.
-    pub(crate) async fn wait_until_blocking_others(&mut self) -> TableError {
+    async fn probe_until_failure(&mut self) -> Result<Infallible, MysqlError> {
+        loop {
+            self.client.query(ACTION, &self.probe).await?;
+            sleep(PAUSE).await;
+        }
+    }
+}
+
+#[async_trait]
+impl LockWatch for MysqlLockWatch {
+    async fn wait_until_blocking_others(&mut self) -> TableError {
         let Err(error) = self.probe_until_failure().await;
         match error {
             MysqlError::Client(MysqlClientError::Server { source, .. }) if source.code == ER_LOCK_WAIT_TIMEOUT => {
@@ -68,21 +79,14 @@ impl MysqlLockWatch {
         }
     }
 
-    async fn probe_until_failure(&mut self) -> Result<Infallible, MysqlError> {
-        loop {
-            self.client.query(ACTION, &self.probe).await?;
-            sleep(PAUSE).await;
-        }
-    }
-
-    pub(crate) async fn cancel_watched_query(&mut self) -> Result<(), MysqlError> {
+    async fn cancel_watched_query(&mut self) -> Result<(), SourceError> {
         if let Some(id) = self.watched_id {
             self.client.query(ACTION, &format!("KILL QUERY {id}")).await?;
         }
         Ok(())
     }
 
-    pub(crate) async fn close(self) {
+    async fn close(self: Box<Self>) {
         self.client.close().await;
     }
 }

@@ -4,11 +4,13 @@ mod setup;
 
 use std::sync::Arc;
 
+use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use rustls::ClientConfig;
 use tailpost_base::config::PostgresDsn;
+use tailpost_base::config::SourceConfig;
 use tailpost_io::clients::postgres::PostgresClientError;
 use tailpost_io::clients::postgres::endpoint::{PostgresEndpoint, session_attrs_to_try};
 use tailpost_io::clients::tls;
@@ -18,7 +20,12 @@ use super::OLDEST_VERSION;
 use super::connection::control::{ControlConnection, check_target_session_attrs, column_value, quote_identifier};
 use super::error::PostgresError;
 use super::publication::catalog::GENERATED_COLUMNS;
-use crate::discovery::{FoundColumn, FoundTable, StoredType};
+use crate::contract::DatabaseDiscovery;
+use crate::discovery::{
+    DiscoveredSourceSettings, FirstStart, FoundColumn, FoundTable, NEW_OUTBOX, OutboxPlan, RowGroup, ServerSetup,
+    StoredType,
+};
+use crate::{SourceError, SqlDialect};
 
 /// `$1` says whether the log can have stored generated columns. A domain counts as its base type.
 const COLUMNS: &str = "
@@ -38,16 +45,16 @@ WHERE c.relkind IN ('r', 'p') AND NOT c.relispartition AND n.nspname !~ '^(pg_|i
     AND a.attnum > 0 AND NOT a.attisdropped
 ORDER BY 1, 2, a.attnum";
 
-pub struct PostgresDiscovery {
-    pub dsn: PostgresDsn,
-    pub database: String,
+pub(crate) struct PostgresDiscovery {
+    pub(crate) dsn: PostgresDsn,
+    pub(crate) database: String,
     control: ControlConnection,
     endpoint: PostgresEndpoint,
     tls: Arc<ClientConfig>,
 }
 
 impl PostgresDiscovery {
-    pub async fn connect(dsn: &PostgresDsn) -> Result<Self, PostgresError> {
+    pub(crate) async fn connect(dsn: &PostgresDsn) -> Result<Self, PostgresError> {
         let mut failure = PostgresError::Client(PostgresClientError::Closed);
         for wanted in session_attrs_to_try(dsn) {
             for endpoint in PostgresEndpoint::list_from_dsn(dsn) {
@@ -78,69 +85,6 @@ impl PostgresDiscovery {
             endpoint,
             tls,
         })
-    }
-
-    pub async fn list_tables(&self) -> Result<Vec<FoundTable>, PostgresError> {
-        const ACTION: &str = "list the database's tables";
-        let logs_generated = self.control.version() >= GENERATED_COLUMNS;
-        let mut tables = Vec::new();
-        for row in self.control.query_rows(ACTION, COLUMNS, &[&logs_generated]).await? {
-            let column = FoundColumn {
-                name: column_value(&row, 2, ACTION)?,
-                stored_as: classify_column_type(column_value(&row, 3, ACTION)?),
-                is_nullable: column_value(&row, 4, ACTION)?,
-                is_unique: column_value(&row, 5, ACTION)?,
-                is_counter: column_value(&row, 6, ACTION)?,
-                default: FoundColumn::parse_default(column_value(&row, 11, ACTION)?),
-                labels: column_value(&row, 12, ACTION)?,
-                samples: Vec::new(),
-            };
-            let table = FoundTable::reuse_last_or_append_table(
-                &mut tables,
-                column_value(&row, 0, ACTION)?,
-                column_value(&row, 1, ACTION)?,
-            );
-            let is_logged: bool = column_value(&row, 7, ACTION)?;
-            table.is_child = column_value(&row, 8, ACTION)?;
-            table.allows_backfill = column_value(&row, 9, ACTION)?;
-            table.has_deleted_rows = column_value(&row, 10, ACTION)?;
-            if is_logged {
-                table.columns.push(column);
-            } else {
-                table.unlogged_columns.push(column.name);
-            }
-        }
-        Ok(tables)
-    }
-
-    pub async fn read_sample_rows(&self, table: &mut FoundTable) -> Result<(), PostgresError> {
-        const LENGTH: usize = FoundColumn::SAMPLE_LENGTH;
-        let query = table.sample_rows_sql(quote_identifier, |column, stored_as| match stored_as {
-            StoredType::Binary => format!("translate(encode(substr({column}, 1, {LENGTH}), 'base64'), chr(10), '')"),
-            _ => format!("left({column}::text, {LENGTH})"),
-        });
-        let refusal = self.read_rows(&query, &mut |row| table.push_sample_row(row)).await?;
-        table.is_read_denied = refusal.is_some_and(|code| code == SqlState::INSUFFICIENT_PRIVILEGE.code());
-        let binary = table
-            .columns
-            .iter_mut()
-            .filter(|column| column.stored_as == StoredType::Binary);
-        for sample in binary.flat_map(|column| &mut column.samples).flatten() {
-            *sample = STANDARD.decode(&sample).unwrap_or_default().into();
-        }
-        Ok(())
-    }
-
-    pub(crate) async fn query_row_groups(
-        &self,
-        table: &FoundTable,
-        status: Option<&str>,
-        time: Option<&str>,
-    ) -> Result<Vec<Vec<Option<Bytes>>>, PostgresError> {
-        let mut rows = Vec::new();
-        let query = table.row_groups_sql(quote_identifier, status, time);
-        self.read_rows(&query, &mut |row| rows.push(row)).await?;
-        Ok(rows)
     }
 
     /// Returns the error code if the server refuses the query, or ends it at the time limit.
@@ -178,5 +122,103 @@ fn classify_column_type(name: &str) -> StoredType {
         "timestamptz" => StoredType::Instant,
         "timestamp" => StoredType::LocalTime,
         _ => StoredType::Other,
+    }
+}
+
+#[async_trait]
+impl DatabaseDiscovery for PostgresDiscovery {
+    fn database_name(&self) -> Option<&str> {
+        Some(&self.database)
+    }
+
+    fn preferred_schema(&self) -> Option<&str> {
+        self.dsn.schema.as_deref()
+    }
+
+    fn dialect(&self) -> Option<SqlDialect> {
+        Some(SqlDialect::Postgres)
+    }
+
+    async fn list_tables(&mut self) -> Result<Vec<FoundTable>, SourceError> {
+        const ACTION: &str = "list the database's tables";
+        let logs_generated = self.control.version() >= GENERATED_COLUMNS;
+        let mut tables = Vec::new();
+        for row in self.control.query_rows(ACTION, COLUMNS, &[&logs_generated]).await? {
+            let column = FoundColumn {
+                name: column_value(&row, 2, ACTION)?,
+                stored_as: classify_column_type(column_value(&row, 3, ACTION)?),
+                is_nullable: column_value(&row, 4, ACTION)?,
+                is_unique: column_value(&row, 5, ACTION)?,
+                is_counter: column_value(&row, 6, ACTION)?,
+                default: FoundColumn::parse_default(column_value(&row, 11, ACTION)?),
+                labels: column_value(&row, 12, ACTION)?,
+                samples: Vec::new(),
+            };
+            let table = FoundTable::reuse_last_or_append_table(
+                &mut tables,
+                column_value(&row, 0, ACTION)?,
+                column_value(&row, 1, ACTION)?,
+            );
+            let is_logged: bool = column_value(&row, 7, ACTION)?;
+            table.is_child = column_value(&row, 8, ACTION)?;
+            table.allows_backfill = column_value(&row, 9, ACTION)?;
+            table.has_deleted_rows = column_value(&row, 10, ACTION)?;
+            if is_logged {
+                table.columns.push(column);
+            } else {
+                table.unlogged_columns.push(column.name);
+            }
+        }
+        Ok(tables)
+    }
+
+    async fn read_sample_rows(&mut self, table: &mut FoundTable) -> Result<(), SourceError> {
+        const LENGTH: usize = FoundColumn::SAMPLE_LENGTH;
+        let query = table.sample_rows_sql(quote_identifier, |column, stored_as| match stored_as {
+            StoredType::Binary => format!("translate(encode(substr({column}, 1, {LENGTH}), 'base64'), chr(10), '')"),
+            _ => format!("left({column}::text, {LENGTH})"),
+        });
+        let refusal = self.read_rows(&query, &mut |row| table.push_sample_row(row)).await?;
+        table.is_read_denied = refusal.is_some_and(|code| code == SqlState::INSUFFICIENT_PRIVILEGE.code());
+        let binary = table
+            .columns
+            .iter_mut()
+            .filter(|column| column.stored_as == StoredType::Binary);
+        for sample in binary.flat_map(|column| &mut column.samples).flatten() {
+            *sample = STANDARD.decode(&sample).unwrap_or_default().into();
+        }
+        Ok(())
+    }
+
+    async fn count_row_groups(
+        &mut self,
+        table: &FoundTable,
+        status: Option<&str>,
+        time: Option<&str>,
+    ) -> Result<Vec<RowGroup>, SourceError> {
+        let mut rows = Vec::new();
+        let query = table.row_groups_sql(quote_identifier, status, time);
+        self.read_rows(&query, &mut |row| rows.push(row)).await?;
+        Ok(rows.iter().filter_map(|row| RowGroup::from_cells(row)).collect())
+    }
+
+    async fn query_source_settings(&mut self, outbox: &OutboxPlan) -> Result<DiscoveredSourceSettings, SourceError> {
+        let mut settings = DiscoveredSourceSettings::for_table(outbox, None, FirstStart::NewSlot);
+        if let OutboxPlan::New(_) = outbox {
+            (settings.outbox_key, settings.pattern) = ("prefixes", NEW_OUTBOX.to_owned());
+        }
+        Ok(settings)
+    }
+
+    async fn plan_setup(
+        &mut self,
+        source: &SourceConfig,
+        outbox: &OutboxPlan,
+        has_backfill: bool,
+    ) -> Result<ServerSetup, SourceError> {
+        let SourceConfig::Postgres(config) = source else {
+            unreachable!("the source has the DSN's type")
+        };
+        Ok(self.list_missing_setup(config, outbox, has_backfill).await?)
     }
 }

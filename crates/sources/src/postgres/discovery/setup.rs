@@ -18,7 +18,7 @@ use crate::postgres::start::wal_level;
 const ACTION: &str = "find out what the database lacks";
 
 impl PostgresDiscovery {
-    pub async fn plan_setup(
+    pub(super) async fn list_missing_setup(
         &self,
         config: &config::PostgresSourceConfig,
         outbox: &OutboxPlan,

@@ -28,7 +28,9 @@ SELECT f.schema, f.name,
 FROM family f JOIN pg_class c ON c.oid = f.member AND c.relkind = 'r' GROUP BY 1, 2 ORDER BY 1, 2";
 
 /// Reads the outbox sizes over a new connection to the first reachable server of the DSN.
-pub async fn fetch_outbox_sizes(config: &config::PostgresSourceConfig) -> Result<Vec<OutboxSize>, PostgresError> {
+pub(crate) async fn fetch_outbox_sizes(
+    config: &config::PostgresSourceConfig,
+) -> Result<Vec<OutboxSize>, PostgresError> {
     let tls = tls::client_config(&config.dsn.ssl, tls::LIBPQ)?;
     let mut last = PostgresError::Client(PostgresClientError::Closed);
     for endpoint in PostgresEndpoint::list_from_dsn(&config.dsn) {

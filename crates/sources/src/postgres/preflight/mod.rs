@@ -137,7 +137,7 @@ async fn check_server(
     if let Err(error) =
         start::add_slot_findings(ownership_check, (client, connect), slot.as_ref(), beginning, findings).await
     {
-        findings.extend(Box::pin(backfill::check_halt(identity, "slot", error.into(), beginning)).await);
+        findings.extend(Box::pin(backfill::check_halt(config, identity, "slot", error.into(), beginning)).await);
     }
     Ok(())
 }

@@ -149,7 +149,7 @@ impl StreamOpener<'_> {
             (beginning, ReplicationPhase::Holding(link))
         } else {
             (
-                identity.load_start_position(log).await?,
+                identity.load_start_position(&**self.config, log).await?,
                 ReplicationPhase::Asking { client, has_checkpoint },
             )
         };
@@ -216,7 +216,9 @@ impl StreamOpener<'_> {
         let slot = &self.config.slot;
         let patience = self.source.options.stall_timeout;
         let beginning =
-            match slot_lock::await_start_position(identity, link, &mut reached.control, slot, patience, log).await {
+            match slot_lock::await_start_position(identity, link, &mut reached.control, self.config, patience, log)
+                .await
+            {
                 // The slot's lock is lost, so the checkpoint can no longer be trusted.
                 Err(error @ SourceError::Database(_)) => return Err(SourceError::TakenOver(Box::new(error))),
                 beginning => beginning?,

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use tailpost_base::config::PostgresSourceConfig;
 use tailpost_base::model::position::Lsn;
 use tailpost_io::clients::postgres::PostgresClientError;
 use tokio::time::{Instant, MissedTickBehavior, interval};
@@ -28,14 +29,15 @@ pub(crate) async fn await_start_position(
     identity: &PipelineIdentity,
     link: &mut ReplicationSocket,
     control: &mut ControlConnection,
-    slot: &str,
+    config: &PostgresSourceConfig,
     stall_timeout: Duration,
     log: &mut LogChannel,
 ) -> Result<PositionOrMarks, SourceError> {
     let since = Instant::now();
     let mut timer = interval(STATUS_INTERVAL);
     timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let beginning = identity.load_start_position(log);
+    let slot = config.slot.as_str();
+    let beginning = identity.load_start_position(config, log);
     tokio::pin!(beginning);
     loop {
         tokio::select! {

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use async_trait::async_trait;
 use tokio::time::sleep;
 
 use super::PostgresTableConnection;
 use crate::postgres::connection::control::{ControlConnection, first_cell};
 use crate::postgres::error::PostgresError;
 use crate::postgres::stream::starter::ReplicationStarter;
-use crate::sql::TableError;
+use crate::{LockWatch, SourceError, TableError};
 
 const ACTION: &str = "look for a migration that waits for the snapshot";
 const PAUSE: Duration = Duration::from_millis(100);
@@ -17,28 +18,30 @@ const PAUSE: Duration = Duration::from_millis(100);
 const IS_BLOCKING: &str =
     "EXISTS (SELECT FROM pg_locks WHERE NOT granted AND locktype = 'relation' AND $1 = ANY (pg_blocking_pids(pid)))";
 
-pub(crate) struct PostgresLockWatch {
+pub(super) struct PostgresLockWatch {
     control: ControlConnection,
     watched_pid: i32,
 }
 
-impl PostgresTableConnection {
-    /// Call this inside the snapshot: a pooler may use another server process for each transaction.
-    pub(crate) async fn connect_lock_watch(&self) -> Result<PostgresLockWatch, PostgresError> {
+impl PostgresLockWatch {
+    pub(super) async fn connect(watched: &PostgresTableConnection) -> Result<Self, PostgresError> {
         let ReplicationStarter {
             config, endpoint, tls, ..
-        } = &self.starter;
-        let pid = self.control.query_rows(ACTION, "SELECT pg_backend_pid()", &[]).await?;
-        Ok(PostgresLockWatch {
+        } = &watched.starter;
+        let pid = watched
+            .control
+            .query_rows(ACTION, "SELECT pg_backend_pid()", &[])
+            .await?;
+        Ok(Self {
             watched_pid: first_cell(&pid, ACTION)?,
             control: ControlConnection::connect(&config.dsn, endpoint, tls).await?,
         })
     }
 }
 
-impl PostgresLockWatch {
-    /// Returns when the snapshot must end. Cancel safe.
-    pub(crate) async fn wait_until_blocking_others(&self) -> TableError {
+#[async_trait]
+impl LockWatch for PostgresLockWatch {
+    async fn wait_until_blocking_others(&mut self) -> TableError {
         let sql = format!("SELECT {IS_BLOCKING}");
         loop {
             let rows = self.control.query_rows(ACTION, &sql, &[&self.watched_pid]).await;
@@ -50,11 +53,9 @@ impl PostgresLockWatch {
         }
     }
 
-    pub(crate) async fn cancel_watched_query(&self) -> Result<(), PostgresError> {
+    async fn cancel_watched_query(&mut self) -> Result<(), SourceError> {
         let sql = format!("SELECT pg_cancel_backend($1) WHERE {IS_BLOCKING}");
-        self.control
-            .query_rows(ACTION, &sql, &[&self.watched_pid])
-            .await
-            .map(drop)
+        self.control.query_rows(ACTION, &sql, &[&self.watched_pid]).await?;
+        Ok(())
     }
 }

@@ -2,7 +2,7 @@
 //! the session to other clients.
 
 mod catalog;
-pub(super) mod lock_watch;
+mod lock_watch;
 mod partitions;
 mod shared_log;
 
@@ -10,8 +10,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(crate) use partitions::{OldPartition, PartitionAttachment};
+use async_trait::async_trait;
+use lock_watch::PostgresLockWatch;
 use tailpost_base::config;
+use tailpost_base::model::position::{DatabaseKind, LogCoordinates, LogPosition, Position, RowsBeforeGap};
 use tailpost_io::clients::postgres::PostgresClientError;
 use tailpost_io::clients::postgres::login::{SettingScope, disable_timeouts_sql};
 use tokio::time::sleep;
@@ -23,9 +25,11 @@ use super::connection::server_choice::{ConnectedServer, UsableServerSearch};
 use super::error::PostgresError;
 use super::publication::PublicationCoverage;
 use super::stream::starter::ReplicationStarter;
-use crate::SourceError;
 use crate::select::ChangeSelector;
-use crate::sql::{DeleteOutcome, LogEnd, QueryRow, TableDescription, TableError};
+use crate::sql::{
+    DeleteOutcome, Partitions, QueryRow, SqlConnection, SqlDialect, TableDescription, TableError, TimeColumn,
+};
+use crate::{LockWatch, LogEnd, SourceError};
 
 const READ: &str = "read a table's rows";
 const COMMIT_POLL: Duration = Duration::from_millis(50);
@@ -75,39 +79,6 @@ impl PostgresTableConnection {
         })
     }
 
-    pub(crate) fn is_primary(&self) -> bool {
-        !self.is_standby
-    }
-
-    pub(crate) fn limit_query_time(&mut self, limit: Duration) {
-        self.query_time_limit = limit;
-    }
-
-    /// Whether a subscription writes to one of the tables.
-    pub(crate) async fn is_any_subscription_target(&self, tables: &[TableDescription]) -> Result<bool, PostgresError> {
-        const ACTION: &str = "list the subscribed tables";
-        let sql = "SELECT ARRAY(SELECT n.nspname || '.' || c.relname FROM pg_subscription_rel s \
-                   JOIN pg_class c ON c.oid = s.srrelid JOIN pg_namespace n ON n.oid = c.relnamespace)";
-        let names: Vec<String> = first_cell(&self.control.query_rows(ACTION, sql, &[]).await?, ACTION)?;
-        Ok(names
-            .iter()
-            .any(|name| tables.iter().any(|table| table.matches_name_in_log(name))))
-    }
-
-    pub(crate) async fn find_cascading_foreign_key(
-        &self,
-        table: &TableDescription,
-    ) -> Result<Option<String>, PostgresError> {
-        const ACTION: &str = "list the foreign keys that refer to an outbox";
-        let sql = "SELECT min(conrelid::regclass || '.' || conname) FROM pg_constraint WHERE confdeltype IN ('c', 'n', 'd') \
-                   AND (confrelid = $1::text::regclass OR confrelid IN (SELECT relid FROM pg_partition_tree($1::text::regclass)))";
-        first_cell(&self.control.query_rows(ACTION, sql, &[&table.quoted]).await?, ACTION)
-    }
-
-    pub(crate) async fn list_tables(&self) -> Result<Vec<TableDescription>, PostgresError> {
-        catalog::list_selected_tables(&self.control, &self.starter.config, &self.database).await
-    }
-
     /// Begins a transaction in which values have the same text as in the log.
     async fn begin_transaction(&self, mode: &str) -> Result<(), PostgresError> {
         // A policy would hide rows silently. With `row_security` off, the query fails instead. To compile a
@@ -126,65 +97,53 @@ impl PostgresTableConnection {
             .await
     }
 
-    pub(crate) async fn list_tables_awaiting_copy(&self) -> Result<Vec<String>, PostgresError> {
-        let selector = ChangeSelector::for_postgres(&self.starter.config);
-        Ok(
-            PublicationCoverage::read(&self.control, &self.starter.config, &selector)
-                .await?
-                .tables_awaiting_copy(),
-        )
-    }
-
     async fn query_storage_fingerprint(&self, table: &TableDescription) -> Result<String, PostgresError> {
         first_cell(&self.control.query_rows(READ, SHAPE, &[&table.quoted]).await?, READ)
     }
 
-    pub(crate) async fn begin_snapshot(&mut self, tables: &[&TableDescription]) -> Result<(), PostgresError> {
-        for table in tables {
-            self.shapes
-                .insert(Arc::clone(&table.name), self.query_storage_fingerprint(table).await?);
+    async fn query_rows(&self, statement: &str, take: &mut (dyn FnMut(QueryRow) + Send)) -> Result<(), PostgresError> {
+        if self.is_in_snapshot {
+            return self.control.for_each_row(READ, statement, take).await.map(drop);
         }
-        self.begin_transaction("ISOLATION LEVEL REPEATABLE READ READ ONLY")
-            .await?;
-        self.is_in_snapshot = true;
-        self.control.execute(READ, "SAVEPOINT unlocked").await
+        self.begin_transaction("READ ONLY").await?;
+        let read = self.control.for_each_row(READ, statement, take).await;
+        self.control.execute(READ, "ROLLBACK").await?;
+        read.map(drop)
+    }
+}
+
+#[async_trait]
+impl SqlConnection for PostgresTableConnection {
+    fn dialect(&self) -> SqlDialect {
+        SqlDialect::Postgres
     }
 
-    pub(crate) async fn wait_for_open_transactions(&self) -> Result<(), PostgresError> {
-        const ACTION: &str = "wait for the open transactions";
-        // A standby shows each transaction as soon as it has replayed it.
-        if self.is_standby {
-            return Ok(());
-        }
-        let own = self
-            .control
-            .query_rows(ACTION, "SELECT pg_current_xact_id()::text", &[])
-            .await?;
-        let own: String = first_cell(&own, ACTION)?;
-        let are_over = "SELECT pg_snapshot_xmin(pg_current_snapshot()) >= $1::text::xid8";
-        while !first_cell::<bool>(&self.control.query_rows(ACTION, are_over, &[&own]).await?, ACTION)? {
-            sleep(COMMIT_POLL).await;
-        }
+    fn database_kind(&self) -> DatabaseKind {
+        DatabaseKind::Postgres
+    }
+
+    fn is_primary(&self) -> bool {
+        !self.is_standby
+    }
+
+    async fn describe_selected_tables(&mut self) -> Result<Vec<TableDescription>, SourceError> {
+        Ok(catalog::list_selected_tables(&self.control, &self.starter.config, &self.database).await?)
+    }
+
+    async fn set_query_time_limit(&mut self, limit: Duration) -> Result<(), SourceError> {
+        self.query_time_limit = limit;
         Ok(())
     }
 
-    pub(crate) async fn release_table_locks(&self, table: &TableDescription) -> Result<(), SourceError> {
-        let is_same = self.shapes.get(&table.name) == Some(&self.query_storage_fingerprint(table).await?);
-        self.control.execute(READ, "ROLLBACK TO unlocked").await?;
-        let table = table.name.to_string();
-        if is_same {
-            Ok(())
-        } else {
-            Err(TableError::Rewritten { table }.into())
-        }
+    async fn for_each_row(
+        &mut self,
+        statement: &str,
+        take: &mut (dyn FnMut(QueryRow) + Send),
+    ) -> Result<(), SourceError> {
+        Ok(self.query_rows(statement, take).await?)
     }
 
-    pub(crate) async fn try_roll_back_to_snapshot_savepoint(&self, error: &SourceError) -> bool {
-        error.own().and_then(PostgresError::as_server_error).is_some()
-            && self.control.execute(READ, "ROLLBACK TO unlocked").await.is_ok()
-    }
-
-    pub(crate) async fn query_log_end(&self) -> Result<LogEnd, PostgresError> {
+    async fn query_log_end(&mut self) -> Result<LogEnd, SourceError> {
         const ACTION: &str = "read the end position of the server's log";
         // An asynchronous commit is visible before it is flushed, so the flushed end would be too early. The commit of
         // this statement's own transaction makes the server flush and send the log past the answer.
@@ -213,22 +172,105 @@ impl PostgresTableConnection {
         })
     }
 
-    pub(crate) async fn for_each_row(
-        &self,
-        statement: &str,
-        take: &mut (dyn FnMut(QueryRow) + Send),
-    ) -> Result<(), PostgresError> {
-        if self.is_in_snapshot {
-            return self.control.for_each_row(READ, statement, take).await.map(drop);
+    async fn wait_for_open_transactions(&mut self) -> Result<(), SourceError> {
+        const ACTION: &str = "wait for the open transactions";
+        // A standby shows each transaction as soon as it has replayed it.
+        if self.is_standby {
+            return Ok(());
         }
-        self.begin_transaction("READ ONLY").await?;
-        let read = self.control.for_each_row(READ, statement, take).await;
-        self.control.execute(READ, "ROLLBACK").await?;
-        read.map(drop)
+        let own = self
+            .control
+            .query_rows(ACTION, "SELECT pg_current_xact_id()::text", &[])
+            .await?;
+        let own: String = first_cell(&own, ACTION)?;
+        let are_over = "SELECT pg_snapshot_xmin(pg_current_snapshot()) >= $1::text::xid8";
+        while !first_cell::<bool>(&self.control.query_rows(ACTION, are_over, &[&own]).await?, ACTION)? {
+            sleep(COMMIT_POLL).await;
+        }
+        Ok(())
     }
 
-    pub(crate) async fn delete_rows(&self, statement: &str) -> Result<DeleteOutcome, PostgresError> {
+    async fn begin_snapshot(
+        &mut self,
+        tables: &[&TableDescription],
+        _since: Option<&Position>,
+    ) -> Result<(), SourceError> {
+        for table in tables {
+            self.shapes
+                .insert(Arc::clone(&table.name), self.query_storage_fingerprint(table).await?);
+        }
+        self.begin_transaction("ISOLATION LEVEL REPEATABLE READ READ ONLY")
+            .await?;
+        self.is_in_snapshot = true;
+        Ok(self.control.execute(READ, "SAVEPOINT unlocked").await?)
+    }
+
+    async fn release_table_locks(&mut self, table: &TableDescription) -> Result<(), SourceError> {
+        let is_same = self.shapes.get(&table.name) == Some(&self.query_storage_fingerprint(table).await?);
+        self.control.execute(READ, "ROLLBACK TO unlocked").await?;
+        let table = table.name.to_string();
+        if is_same {
+            Ok(())
+        } else {
+            Err(TableError::Rewritten { table }.into())
+        }
+    }
+
+    async fn try_roll_back_to_snapshot_savepoint(&mut self, error: &SourceError) -> bool {
+        error.own().and_then(PostgresError::as_server_error).is_some()
+            && self.control.execute(READ, "ROLLBACK TO unlocked").await.is_ok()
+    }
+
+    async fn connect_lock_watch(&mut self, _tables: &[&TableDescription]) -> Result<Box<dyn LockWatch>, SourceError> {
+        Ok(Box::new(PostgresLockWatch::connect(self).await?))
+    }
+
+    async fn has_history(
+        &mut self,
+        saved: &Position,
+        dated: &[(&TableDescription, TimeColumn)],
+        rows_before: &(dyn Fn(LogCoordinates) -> RowsBeforeGap + Sync),
+        before: &mut RowsBeforeGap,
+    ) -> Result<bool, SourceError> {
+        let LogPosition::Postgres(saved) = saved.log_position() else {
+            return Ok(false);
+        };
+        let Some(shared) = self.find_shared_log(saved, dated).await? else {
+            return Ok(false);
+        };
+        let earlier = rows_before(shared.end.into());
+        before.keys = earlier.keys;
+        if let Some(xid) = earlier.xid.and_then(|xid| shared.limit_xid(xid))
+            && self.is_recent_xid(xid).await?
+        {
+            before.xid = Some(xid);
+        }
+        Ok(true)
+    }
+
+    async fn may_receive_replicated_rows(&mut self, tables: &[TableDescription]) -> Result<bool, SourceError> {
+        const ACTION: &str = "list the subscribed tables";
+        let sql = "SELECT ARRAY(SELECT n.nspname || '.' || c.relname FROM pg_subscription_rel s \
+                   JOIN pg_class c ON c.oid = s.srrelid JOIN pg_namespace n ON n.oid = c.relnamespace)";
+        let names: Vec<String> = first_cell(&self.control.query_rows(ACTION, sql, &[]).await?, ACTION)?;
+        Ok(names
+            .iter()
+            .any(|name| tables.iter().any(|table| table.matches_name_in_log(name))))
+    }
+
+    async fn find_cascading_foreign_key(&mut self, table: &TableDescription) -> Result<Option<String>, SourceError> {
+        const ACTION: &str = "list the foreign keys that refer to an outbox";
+        let sql = "SELECT min(conrelid::regclass || '.' || conname) FROM pg_constraint WHERE confdeltype IN ('c', 'n', 'd') \
+                   AND (confrelid = $1::text::regclass OR confrelid IN (SELECT relid FROM pg_partition_tree($1::text::regclass)))";
+        Ok(first_cell(
+            &self.control.query_rows(ACTION, sql, &[&table.quoted]).await?,
+            ACTION,
+        )?)
+    }
+
+    async fn delete_rows(&mut self, table: &TableDescription, condition: &str) -> Result<DeleteOutcome, SourceError> {
         const ACTION: &str = "delete delivered rows";
+        let statement = table.delete_sql(condition);
         self.begin_transaction("ISOLATION LEVEL READ COMMITTED").await?;
         // The lock timeout is below the default `deadlock_timeout`, so no deadlock ends a statement of the application.
         let statements = format!(
@@ -247,7 +289,20 @@ impl PostgresTableConnection {
                 Err(error),
                 SqlState::FOREIGN_KEY_VIOLATION | SqlState::RESTRICT_VIOLATION | SqlState::RAISE_EXCEPTION,
             ) => Ok(DeleteOutcome::Refused(Box::new(error.into()))),
-            (deleted, _) => deleted.map(DeleteOutcome::Rows),
+            (deleted, _) => Ok(DeleteOutcome::Rows(deleted?)),
         }
+    }
+
+    async fn list_tables_awaiting_copy(&mut self) -> Result<Vec<String>, SourceError> {
+        let selector = ChangeSelector::for_postgres(&self.starter.config);
+        Ok(
+            PublicationCoverage::read(&self.control, &self.starter.config, &selector)
+                .await?
+                .tables_awaiting_copy(),
+        )
+    }
+
+    fn partitions(&self) -> Option<&dyn Partitions> {
+        Some(self)
     }
 }

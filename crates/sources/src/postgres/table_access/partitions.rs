@@ -1,5 +1,6 @@
 //! Finds, detaches and drops the old partitions of an outbox table.
 
+use async_trait::async_trait;
 use jiff::{SignedDuration, Timestamp};
 use tailpost_base::model::row::ColumnKind;
 
@@ -7,10 +8,9 @@ use super::PostgresTableConnection;
 use crate::SourceError;
 use crate::postgres::connection::control::{column_value, first_cell, quote_literal};
 use crate::postgres::connection::pooler;
-use crate::postgres::error::PostgresError;
 use crate::postgres::pgoutput::relation::RelationName;
 use crate::select::ChangeSelector;
-use crate::sql::{TableDescription, TableError, TimeColumn, TimeRange};
+use crate::sql::{OldPartition, PartitionAttachment, Partitions, TableDescription, TableError, TimeColumn, TimeRange};
 
 const ACTION: &str = "list the partitions of an outbox table";
 
@@ -38,36 +38,11 @@ SELECT ARRAY(SELECT virtualtransaction FROM pg_locks JOIN pg_stat_activity USING
 /// No zone is further behind UTC.
 const WESTMOST: SignedDuration = SignedDuration::from_hours(12);
 
-/// A partition that ended long enough ago, and is not the table's last one.
-#[derive(Debug)]
-pub(crate) struct OldPartition {
-    name: RelationName,
-    pub(crate) attachment: PartitionAttachment,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum PartitionAttachment {
-    Attached,
-    /// An attempt to detach the partition was interrupted. Queries of its table may no longer see its rows.
-    HalfDetached,
-    Detached,
-}
-
-impl OldPartition {
-    pub(crate) fn name(&self) -> String {
-        self.name.to_string()
-    }
-
-    pub(crate) fn quoted_name(&self) -> String {
-        self.name.quoted()
-    }
-
-    fn digest_query(&self) -> String {
-        format!(
-            "SELECT concat(count(*), ' ', sum(xmin::text::int8)) FROM {}",
-            self.quoted_name()
-        )
-    }
+fn digest_query(partition: &OldPartition) -> String {
+    format!(
+        "SELECT concat(count(*), ' ', sum(xmin::text::int8)) FROM {}",
+        partition.quoted
+    )
 }
 
 /// The start of the comment by which a detached partition is found again. The partition's own name follows, so that a
@@ -77,75 +52,6 @@ fn detach_comment_prefix(table: &TableDescription) -> String {
 }
 
 impl PostgresTableConnection {
-    /// The partitions that end before `until`, and those that were detached and not dropped. `None` if the table is not
-    /// partitioned.
-    pub(crate) async fn list_old_partitions(
-        &self,
-        table: &TableDescription,
-        time: Option<&TimeColumn>,
-        until: Timestamp,
-    ) -> Result<Option<Vec<OldPartition>>, SourceError> {
-        let Some((key_type, time)) = self.query_partition_key_type(table, time).await?.zip(time) else {
-            return Ok(None);
-        };
-        if table.column_kind(time.at) == ColumnKind::Integer && time.form.unit.is_none() {
-            return Err(TableError::NoUnit {
-                table: table.name.to_string(),
-            }
-            .into());
-        }
-        let now_us = first_cell(&self.control.query_rows(ACTION, EARLIEST_NOW, &[]).await?, ACTION)?;
-        let until = until.min(Timestamp::from_microsecond(now_us).unwrap_or(until));
-        let until = if table.lacks_time_zone(time) {
-            until - WESTMOST
-        } else {
-            until
-        };
-        let is_old = TimeRange { since: None, until }.sql_condition("ends", table.column_kind(time.at), &time.form);
-        let parent = quote_literal(&table.quoted);
-        let mark = quote_literal(&detach_comment_prefix(table));
-        let end = "substring(pg_get_expr(c.relpartbound, c.oid) FROM ' TO \\(''?([^'')]+)''?\\)$')";
-        let statement = format!(
-            "WITH parts AS MATERIALIZED (SELECT c.oid, i.inhdetachpending, nullif({end}, 'MAXVALUE')::{key_type} AS ends \
-               FROM pg_inherits i JOIN pg_class c ON c.oid = i.inhrelid WHERE i.inhparent = {parent}::regclass), \
-             marked AS (SELECT c.oid FROM pg_description JOIN pg_class c ON c.oid = objoid JOIN pg_namespace n ON n.oid = relnamespace \
-               WHERE classoid = 'pg_class'::regclass AND description = concat({mark}, nspname, '.', relname)), \
-             found AS (SELECT oid, inhdetachpending::text AS state FROM parts p WHERE ({is_old}) \
-                 AND EXISTS (SELECT FROM parts later WHERE later.ends IS NULL OR later.ends > p.ends) \
-                 AND (NOT inhdetachpending OR oid IN (TABLE marked)) \
-               UNION ALL SELECT oid, 'detached' FROM marked JOIN pg_class USING (oid) WHERE NOT relispartition) \
-             SELECT n.nspname, c.relname, state FROM found JOIN pg_class c USING (oid) \
-             JOIN pg_namespace n ON n.oid = c.relnamespace ORDER BY 3 DESC, 1, 2"
-        );
-        let mut partitions = Vec::new();
-        self.for_each_row(&statement, &mut |cells| {
-            let mut texts = cells
-                .iter()
-                .flatten()
-                .map(|cell| String::from_utf8_lossy(cell).into_owned());
-            if let (Some(schema), Some(name), Some(pending)) = (texts.next(), texts.next(), texts.next()) {
-                partitions.push(OldPartition {
-                    name: RelationName { schema, name },
-                    attachment: match &*pending {
-                        "false" => PartitionAttachment::Attached,
-                        "true" => PartitionAttachment::HalfDetached,
-                        _ => PartitionAttachment::Detached,
-                    },
-                });
-            }
-        })
-        .await?;
-        Ok(Some(partitions))
-    }
-
-    /// The ids of the open transactions that may have begun at any time.
-    pub(crate) async fn list_transactions_of_unknown_age(&self) -> Result<Vec<String>, PostgresError> {
-        first_cell(
-            &self.control.query_rows(ACTION, HIDDEN_TRANSACTIONS, &[]).await?,
-            ACTION,
-        )
-    }
-
     /// The type of the partition key; `None` if the table is not partitioned. Fails if no partition may be dropped.
     async fn query_partition_key_type(
         &self,
@@ -194,17 +100,87 @@ impl PostgresTableConnection {
         let table = table.name.to_string();
         Err(TableError::Partitions { table, reason }.into())
     }
+}
 
-    /// Takes a partition out of its table. This waits for open transactions, and no writer of the table waits for it.
-    pub(crate) async fn detach_partition(
+#[async_trait]
+impl Partitions for PostgresTableConnection {
+    async fn list_old_partitions(
+        &self,
+        table: &TableDescription,
+        time: Option<&TimeColumn>,
+        until: Timestamp,
+    ) -> Result<Option<Vec<OldPartition>>, SourceError> {
+        let Some((key_type, time)) = self.query_partition_key_type(table, time).await?.zip(time) else {
+            return Ok(None);
+        };
+        if table.column_kind(time.at) == ColumnKind::Integer && time.form.unit.is_none() {
+            return Err(TableError::NoUnit {
+                table: table.name.to_string(),
+            }
+            .into());
+        }
+        let now_us = first_cell(&self.control.query_rows(ACTION, EARLIEST_NOW, &[]).await?, ACTION)?;
+        let until = until.min(Timestamp::from_microsecond(now_us).unwrap_or(until));
+        let until = if table.lacks_time_zone(time) {
+            until - WESTMOST
+        } else {
+            until
+        };
+        let is_old = TimeRange { since: None, until }.sql_condition("ends", table.column_kind(time.at), &time.form);
+        let parent = quote_literal(&table.quoted);
+        let mark = quote_literal(&detach_comment_prefix(table));
+        let end = "substring(pg_get_expr(c.relpartbound, c.oid) FROM ' TO \\(''?([^'')]+)''?\\)$')";
+        let statement = format!(
+            "WITH parts AS MATERIALIZED (SELECT c.oid, i.inhdetachpending, nullif({end}, 'MAXVALUE')::{key_type} AS ends \
+               FROM pg_inherits i JOIN pg_class c ON c.oid = i.inhrelid WHERE i.inhparent = {parent}::regclass), \
+             marked AS (SELECT c.oid FROM pg_description JOIN pg_class c ON c.oid = objoid JOIN pg_namespace n ON n.oid = relnamespace \
+               WHERE classoid = 'pg_class'::regclass AND description = concat({mark}, nspname, '.', relname)), \
+             found AS (SELECT oid, inhdetachpending::text AS state FROM parts p WHERE ({is_old}) \
+                 AND EXISTS (SELECT FROM parts later WHERE later.ends IS NULL OR later.ends > p.ends) \
+                 AND (NOT inhdetachpending OR oid IN (TABLE marked)) \
+               UNION ALL SELECT oid, 'detached' FROM marked JOIN pg_class USING (oid) WHERE NOT relispartition) \
+             SELECT n.nspname, c.relname, state FROM found JOIN pg_class c USING (oid) \
+             JOIN pg_namespace n ON n.oid = c.relnamespace ORDER BY 3 DESC, 1, 2"
+        );
+        let mut partitions = Vec::new();
+        self.query_rows(&statement, &mut |cells| {
+            let mut texts = cells
+                .iter()
+                .flatten()
+                .map(|cell| String::from_utf8_lossy(cell).into_owned());
+            if let (Some(schema), Some(name), Some(pending)) = (texts.next(), texts.next(), texts.next()) {
+                let name = RelationName { schema, name };
+                partitions.push(OldPartition {
+                    name: name.to_string(),
+                    quoted: name.quoted(),
+                    attachment: match &*pending {
+                        "false" => PartitionAttachment::Attached,
+                        "true" => PartitionAttachment::HalfDetached,
+                        _ => PartitionAttachment::Detached,
+                    },
+                });
+            }
+        })
+        .await?;
+        Ok(Some(partitions))
+    }
+
+    async fn list_transactions_of_unknown_age(&self) -> Result<Vec<String>, SourceError> {
+        Ok(first_cell(
+            &self.control.query_rows(ACTION, HIDDEN_TRANSACTIONS, &[]).await?,
+            ACTION,
+        )?)
+    }
+
+    async fn detach_partition(
         &self,
         table: &TableDescription,
         partition: &mut OldPartition,
-    ) -> Result<(), PostgresError> {
+    ) -> Result<(), SourceError> {
         const ACTION: &str = "detach an old partition";
         let control = &self.control;
         let starter = &self.starter;
-        let name = partition.quoted_name();
+        let name = partition.quoted.clone();
         if control.is_behind_pooler() {
             pooler::check_session_not_shared(control, &starter.config.dsn, &starter.endpoint, &starter.tls).await?;
         }
@@ -216,7 +192,7 @@ impl PostgresTableConnection {
         let own_comment: String = first_cell(&control.query_rows(ACTION, sql, &[&name]).await?, ACTION)?;
         let prepare = format!(
             "SET lock_timeout = '{patience}'; COMMENT ON TABLE {name} IS {}",
-            quote_literal(&(detach_comment_prefix(table) + &partition.name()))
+            quote_literal(&(detach_comment_prefix(table) + partition.name.as_str()))
         );
         control.execute(ACTION, &prepare).await?;
         let how = match std::mem::replace(&mut partition.attachment, PartitionAttachment::HalfDetached) {
@@ -239,26 +215,19 @@ impl PostgresTableConnection {
                 .await?;
         }
         control.execute(ACTION, "RESET lock_timeout").await?;
-        detached.map(|()| partition.attachment = PartitionAttachment::Detached)
+        Ok(detached.map(|()| partition.attachment = PartitionAttachment::Detached)?)
     }
 
-    /// A text that changes if a row of the partition is inserted, updated or deleted.
-    pub(crate) async fn query_partition_digest(&self, partition: &OldPartition) -> Result<String, PostgresError> {
+    async fn query_partition_digest(&self, partition: &OldPartition) -> Result<String, SourceError> {
         let mut cell = None;
-        self.for_each_row(&partition.digest_query(), &mut |mut cells| cell = cells.pop().flatten())
+        self.query_rows(&digest_query(partition), &mut |mut cells| cell = cells.pop().flatten())
             .await?;
         Ok(String::from_utf8_lossy(&cell.unwrap_or_default()).into_owned())
     }
 
-    /// Drops the partition if it is still detached, and still has this digest. Gives way to the application, because the
-    /// server also locks the tables that the partition's foreign keys name.
-    pub(crate) async fn drop_detached_partition(
-        &self,
-        partition: &OldPartition,
-        digest: &str,
-    ) -> Result<(), PostgresError> {
-        let name = partition.quoted_name();
-        let query = partition.digest_query();
+    async fn drop_detached_partition(&self, partition: &OldPartition, digest: &str) -> Result<(), SourceError> {
+        let name = partition.quoted.clone();
+        let query = digest_query(partition);
         let digest = quote_literal(digest);
         let block = format!(
             "BEGIN LOCK TABLE {name}; \
@@ -273,6 +242,6 @@ impl PostgresTableConnection {
         let dropped = self.control.for_each_row(action, &statements, &mut drop).await;
         // After an error, COMMIT rolls back.
         self.control.execute(action, "COMMIT").await?;
-        dropped.map(drop)
+        Ok(dropped.map(drop)?)
     }
 }

@@ -102,7 +102,7 @@ impl PostgresTableConnection {
             let condition = table.time_condition(column, moment);
             let statement = format!("SELECT xmin FROM {} WHERE {condition} LIMIT 1", table.quoted);
             let mut found = None;
-            self.for_each_row(&statement, &mut |mut cells| found = cells.pop().flatten())
+            self.query_rows(&statement, &mut |mut cells| found = cells.pop().flatten())
                 .await?;
             let Ok(of_row) = table.parse_number::<u32>(found) else {
                 continue;

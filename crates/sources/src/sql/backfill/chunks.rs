@@ -8,8 +8,8 @@ use tailpost_base::model::row::{CellValue, ColumnKind, Row};
 
 use super::keys::RowKey;
 use crate::SourceError;
-use crate::backfill::inserted::row_identity;
-use crate::backfill::plan::TableToBackfill;
+use crate::backfill::row_sender::SnapshotRow;
+use crate::sql::backfill::plan::TableToBackfill;
 use crate::sql::{QueryRow, TableConnection, TableDescription};
 
 /// The size that a chunk aims at.
@@ -19,14 +19,6 @@ const CELL_BYTES: usize = 64;
 const FIRST_ROWS: usize = 64;
 /// With more keys in a statement, MySQL runs out of memory for its ranges, and reads the whole table.
 const MOST_ROWS: usize = 2048;
-
-/// One row of a snapshot.
-pub(crate) struct SnapshotRow {
-    pub(crate) key: RowKey,
-    /// The row's own time, if its event must have it.
-    pub(crate) time_us: Option<i64>,
-    pub(crate) change: Change,
-}
 
 /// The reader of one table.
 pub(crate) struct ChunkReader<'a> {
@@ -72,7 +64,7 @@ impl<'a> ChunkReader<'a> {
             if filled.is_ok() {
                 filled = table.fill_row(&mut row.values, &all, cells);
             }
-            let place = places.get(&row_identity(table, table.key.iter().map(|at| &row.values[*at])));
+            let place = places.get(&table.row_identity(table.key.iter().map(|at| &row.values[*at])));
             if let Some(place) = place.filter(|place| **place < count) {
                 bytes += size(&row);
                 kept.insert(*place, row);
@@ -100,7 +92,9 @@ impl<'a> ChunkReader<'a> {
             .drain(..count)
             .zip(kept.into_values())
             .map(|(key, row)| SnapshotRow {
-                key,
+                identity: key.identity,
+                cursor: key.cursor,
+                selection: table.selection,
                 time_us: self
                     .planned
                     .time

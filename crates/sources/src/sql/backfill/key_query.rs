@@ -8,7 +8,7 @@ use tailpost_base::model::report::error_text::error_chain;
 
 use super::key_file::RowKeySpillFile;
 use crate::SourceError;
-use crate::backfill::plan::TableToBackfill;
+use crate::sql::backfill::plan::TableToBackfill;
 use crate::sql::{PlannedSort, QueryRow, TableConnection};
 
 /// The number of keys in one page. A larger group of rows with the same time is sorted in parts.

@@ -12,8 +12,7 @@ use tailpost_base::model::row::CellValue;
 
 use super::key_query::{KeyQuery, PAGE_ROWS};
 use crate::SourceError;
-use crate::backfill::inserted::row_identity;
-use crate::backfill::plan::TableToBackfill;
+use crate::sql::backfill::plan::TableToBackfill;
 use crate::sql::{QueryRow, SqlDialect, TableConnection, TableError};
 
 /// The age of a row's transaction, the number of its statement there, and the row's place in its file.
@@ -135,7 +134,7 @@ impl<'a> KeyPageReader<'a> {
         }
         table.fill_row(values, &order.columns, cells)?;
         Ok(SortedRow {
-            identity: row_identity(table, table.key.iter().map(|at| &values[*at])),
+            identity: table.row_identity(table.key.iter().map(|at| &values[*at])),
             key: table.key_texts(&table.key, values)?,
             values: table.key_texts(&order.columns, values)?,
             written,

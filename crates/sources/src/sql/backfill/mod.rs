@@ -1,8 +1,11 @@
 //! Reads the rows of a backfill from one snapshot of an SQL database.
 
-pub(crate) mod chunks;
+pub(super) mod chunks;
 mod key_file;
 mod key_query;
-pub(crate) mod keys;
-pub(crate) mod order;
-pub(crate) mod snapshot;
+mod keys;
+mod order;
+pub(super) mod plan;
+pub(super) mod preflight;
+mod replay;
+pub(super) mod snapshot;

@@ -1,20 +1,49 @@
 //! Takes the snapshot of a backfill, and finds out what it must send.
 
-use tailpost_base::model::position::{BackfillPosition, BackfillScope, LogHistory};
-use tailpost_base::model::row::NameCase;
+use std::collections::VecDeque;
+use std::time::Duration;
 
-use crate::SourceError;
-use crate::backfill::inserted::InsertedRows;
-use crate::backfill::log_redirect::{BackfillChannels, RedirectedLogStream};
-use crate::backfill::plan::{BackfillPlan, TableToBackfill};
-use crate::sql::{LogEnd, TableConnection, TableDescription, TableError};
+use async_trait::async_trait;
+use tailpost_base::model::event::Change;
+use tailpost_base::model::position::{BackfillScope, LogHistory, RowIdentity};
+use tailpost_base::model::row::NameCase;
+use tailpost_base::status::SourceStatus;
+use tokio::time::timeout;
+
+use super::chunks::ChunkReader;
+use super::keys::KeyPageReader;
+use super::plan::TableToBackfill;
+use crate::backfill::BackfillPlan;
+use crate::backfill::log_redirect::BackfillChannels;
+use crate::backfill::row_sender::RowSender;
+use crate::sql::{TableConnection, TableDescription, TableError};
+use crate::{LockWatch, LogEnd, Snapshot, SourceError};
+
+/// How long the wait for open transactions may take before a warning is logged.
+const COMMIT_PATIENCE: Duration = Duration::from_secs(5);
 
 /// An open snapshot, with the tables that remain to be read.
-pub(crate) struct BackfillSnapshot {
-    pub(crate) connection: TableConnection,
-    pub(crate) tables: Vec<TableToBackfill>,
-    /// Every transaction in the snapshot is before this place.
+pub(crate) struct SqlSnapshot {
+    connection: TableConnection,
+    tables: Vec<TableToBackfill>,
     end: LogEnd,
+    max_row_bytes: u64,
+}
+
+async fn wait_for_open_transactions(
+    connection: &mut TableConnection,
+    status: &SourceStatus,
+) -> Result<(), SourceError> {
+    let mut waiting = connection.wait_for_open_transactions();
+    if let Ok(waited) = timeout(COMMIT_PATIENCE, &mut waiting).await {
+        return waited;
+    }
+    let _obstacle = status.report_why_start_waits(
+        "the backfill waits for the transactions that were open at its start. Remedy: end any transaction that \
+         hangs, also a prepared one"
+            .to_owned(),
+    );
+    waiting.await
 }
 
 impl BackfillPlan {
@@ -40,17 +69,18 @@ impl BackfillPlan {
     }
 }
 
-impl BackfillSnapshot {
-    pub(crate) async fn take(plan: &BackfillPlan, diverted: &BackfillChannels) -> Result<Self, SourceError> {
+impl SqlSnapshot {
+    pub(crate) async fn take(
+        mut connection: TableConnection,
+        plan: &BackfillPlan,
+        diverted: &BackfillChannels,
+    ) -> Result<Self, SourceError> {
         let position = &diverted.position;
         let scope = position.scope.as_deref();
         let cursor = position.after.as_ref();
-        let mut connection = TableConnection::connect(&plan.source).await?;
         let is_first = cursor.is_none() && plan.replay_settings().is_none();
         if is_first {
-            connection
-                .wait_for_open_transactions(&diverted.log.source_status)
-                .await?;
+            wait_for_open_transactions(&mut connection, &diverted.log.source_status).await?;
             for warning in connection.warnings_of_unseen_matches().await? {
                 tracing::warn!("{warning}");
             }
@@ -98,30 +128,44 @@ impl BackfillSnapshot {
             connection,
             tables,
             end,
+            max_row_bytes: plan.source.max_message_bytes(),
         })
     }
+}
 
-    /// Reads the log from the backfill's position to the snapshot's end. Returns `None` if the stream ended first.
-    pub(crate) async fn collect_inserts_from_log(
-        &mut self,
-        stream: &mut RedirectedLogStream,
-        position: &BackfillPosition,
-    ) -> Result<Option<InsertedRows>, TableError> {
-        let mut inserted = InsertedRows::new()?;
-        let tables: Vec<_> = self.tables.iter().map(|planned| &planned.table).collect();
-        let mut is_reached = self.end.is_reached_at(&position.log);
-        while !tables.is_empty() && !is_reached.ok_or(TableError::OtherLog)? {
-            let Some(batch) = stream.next_batch().await else {
-                return Ok(None);
-            };
-            inserted.add_from_batch(&batch, &tables)?;
-            is_reached = self.end.is_reached_at(&batch.end);
-        }
-        Ok(Some(inserted))
+#[async_trait]
+impl Snapshot for SqlSnapshot {
+    fn log_end(&self) -> &LogEnd {
+        &self.end
     }
 
-    /// Counts the remaining rows of each table. Fails if a row has no place in the order, because a later chunk would miss it.
-    pub(crate) async fn count_remaining_rows(&mut self) -> Result<Vec<u64>, SourceError> {
+    fn table_count(&self) -> usize {
+        self.tables.len()
+    }
+
+    /// `None` for another table, and if the log lacks the row's key.
+    fn identify_insert(&self, change: &Change) -> Option<RowIdentity> {
+        let (in_log, row) = change.inserted_row()?;
+        let logged = format!("{}.{}", in_log.schema, in_log.name);
+        let mut tables = self.tables.iter().map(|planned| &planned.table);
+        let table = tables.find(|table| table.matches_name_in_log(&logged))?;
+        let key = table.key.iter().map(|at| {
+            let logged_at = in_log.column_index(&table.table.columns[*at].name)?;
+            row.values.get(logged_at)
+        });
+        Some(table.row_identity(key.collect::<Option<Vec<_>>>()?))
+    }
+
+    async fn watch_locks(&mut self) -> Result<Option<Box<dyn LockWatch>>, SourceError> {
+        if !self.connection.keeps_locks_until_snapshot_ends() {
+            return Ok(None);
+        }
+        let tables = Vec::from_iter(self.tables.iter().map(|planned| &planned.table));
+        self.connection.connect_lock_watch(&tables).await.map(Some)
+    }
+
+    /// Fails if a row has no place in the order, because a later chunk would miss it.
+    async fn count_rows(&mut self) -> Result<Vec<u64>, SourceError> {
         let mut counts = Vec::new();
         for planned in &self.tables {
             let TableToBackfill { table, order, .. } = planned;
@@ -148,5 +192,30 @@ impl BackfillSnapshot {
             counts.push(table.parse_number(cells.pop().flatten())?);
         }
         Ok(counts)
+    }
+
+    async fn read_table(&mut self, table: usize, sender: &mut RowSender<'_>) -> Result<u64, SourceError> {
+        let planned = &self.tables[table];
+        let mut pages = KeyPageReader::new(planned);
+        let mut chunks = ChunkReader::new(planned, self.max_row_bytes);
+        while let Some(page) = pages.fetch_next_page(&mut self.connection).await? {
+            let mut keys = VecDeque::new();
+            for key in page {
+                if sender.wants(key.identity)? {
+                    keys.push_back(key);
+                }
+            }
+            while !keys.is_empty() {
+                for row in chunks.fetch_next_chunk(&mut self.connection, &mut keys).await? {
+                    sender.add(row).await?;
+                }
+                sender.flush().await?;
+            }
+        }
+        Ok(pages.count)
+    }
+
+    async fn close(self: Box<Self>) {
+        self.connection.close().await;
     }
 }

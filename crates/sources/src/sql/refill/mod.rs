@@ -4,12 +4,11 @@ pub(crate) mod added_counter;
 pub(crate) mod rows;
 
 use tailpost_base::config::pipeline::find_column;
-use tailpost_base::model::position::{
-    HighestKeys, Horizon, LogCoordinates, LogPosition, Position, RowsBeforeGap, ServerIdentity,
-};
+use tailpost_base::model::position::{HighestKeys, Horizon, LogCoordinates, Position, RowsBeforeGap};
 use tailpost_base::model::report::diagnosis::Diagnosis;
 
-use crate::backfill::plan::{TableToBackfill, named_order, pattern_matches_table};
+use super::backfill::plan::{TableToBackfill, pattern_matches_table};
+use crate::backfill::plan::named_order;
 use crate::backfill::refill::doubts::{OutboxOutlook, OutboxTraits, OutboxWords, RowsToRefill, TableEvidence};
 use crate::backfill::refill::survey::{MAY_MISS_TABLES, PipelinePast, RefillOutlook, RefillSurvey};
 use crate::error::GapKind;
@@ -27,11 +26,8 @@ const MYSQL: OutboxWords = OutboxWords {
 };
 
 /// Fails if the rows cannot fill a gap.
-async fn connect_and_list_outboxes(
-    past: PipelinePast<'_>,
-) -> Result<(TableConnection, Vec<TableDescription>), SourceError> {
+async fn list_outboxes(connection: &mut TableConnection) -> Result<Vec<TableDescription>, SourceError> {
     let no_rows = |events: String| Err(TableError::NoRows { events }.into());
-    let mut connection = TableConnection::connect(&past.pipeline.source).await?;
     if let Some(table) = connection.find_table_without_storage().await? {
         return no_rows(format!("the events of the BLACKHOLE table `{table}`"));
     }
@@ -54,7 +50,7 @@ async fn connect_and_list_outboxes(
             tried => tried?,
         }
     }
-    Ok((connection, tables))
+    Ok(tables)
 }
 
 /// `None` if the table has no column with the moment of a row.
@@ -79,8 +75,11 @@ fn describe_outbox(past: PipelinePast<'_>, table: &TableDescription, has_known_o
     }
 }
 
-pub(crate) async fn survey_gap(past: PipelinePast<'_>) -> Result<RefillSurvey, SourceError> {
-    let (mut connection, tables) = connect_and_list_outboxes(past).await?;
+pub(crate) async fn survey_gap(
+    mut connection: TableConnection,
+    past: PipelinePast<'_>,
+) -> Result<RefillSurvey, SourceError> {
+    let tables = list_outboxes(&mut connection).await?;
     let mut survey = RefillSurvey {
         may_miss_tables: !connection.warnings_of_unseen_matches().await?.is_empty(),
         ..RefillSurvey::default()
@@ -219,28 +218,12 @@ async fn find_rows_before_gap(
         xid: None,
         ..rows_before(saved.log_coordinates())
     };
-    let is_same_history = match (connection.as_postgres(), saved.log_position()) {
-        (Some(postgres), LogPosition::Postgres(position)) => {
-            let dated = Vec::from_iter(
-                tables
-                    .iter()
-                    .filter_map(|table| Some((table, time_column(past, table)?))),
-            );
-            let shared = postgres.find_shared_log(position, &dated).await?;
-            if let Some(shared) = shared {
-                let earlier = rows_before(shared.end.into());
-                before.keys = earlier.keys;
-                if let Some(xid) = earlier.xid.and_then(|xid| shared.limit_xid(xid))
-                    && postgres.is_recent_xid(xid).await?
-                {
-                    before.xid = Some(xid);
-                }
-            }
-            shared.is_some()
-        }
-        (_, LogPosition::Mysql(position)) => is_same_mysql_server(connection, &position.server).await?,
-        _ => false,
-    };
+    let dated = Vec::from_iter(
+        tables
+            .iter()
+            .filter_map(|table| Some((table, time_column(past, table)?))),
+    );
+    let is_same_history = connection.has_history(saved, &dated, &rows_before, &mut before).await?;
     // A restored counter gives old keys to new rows.
     if horizons.distrusts_keys || !is_same_history || past.gap_kind == Some(GapKind::OtherLog) {
         before.keys = HighestKeys::default();
@@ -251,23 +234,12 @@ async fn find_rows_before_gap(
     Ok((before, is_same_history))
 }
 
-/// A new server reports a purged binlog as soon as it begins to load a dump, long before it has the rows.
-async fn is_same_mysql_server(connection: &mut TableConnection, saved: &ServerIdentity) -> Result<bool, SourceError> {
-    let (name, expected) = match &saved.uuid {
-        Some(uuid) => ("server_uuid", uuid.to_string()),
-        None => ("server_id", saved.id.to_string()),
-    };
-    let mut found = None;
-    let statement = format!("SHOW GLOBAL VARIABLES LIKE '{name}'");
-    connection
-        .for_each_row(&statement, &mut |mut cells| found = cells.pop().flatten())
-        .await?;
-    Ok(found.as_deref() == Some(expected.as_bytes()))
-}
-
 /// Reads only the catalog, unless the file names an order for the refill.
-pub(crate) async fn look_ahead(past: PipelinePast<'_>) -> Result<RefillOutlook, SourceError> {
-    let (mut connection, tables) = connect_and_list_outboxes(past).await?;
+pub(crate) async fn look_ahead(
+    mut connection: TableConnection,
+    past: PipelinePast<'_>,
+) -> Result<RefillOutlook, SourceError> {
+    let tables = list_outboxes(&mut connection).await?;
     let mut outlook = RefillOutlook::default();
     if !connection.warnings_of_unseen_matches().await?.is_empty() {
         let text = format!("{MAY_MISS_TABLES}. Remedy: grant SELECT on their whole database");

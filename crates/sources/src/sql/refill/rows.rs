@@ -7,8 +7,8 @@ use tailpost_base::model::position::RowsBeforeGap;
 use tailpost_base::model::row::CellValue;
 
 use crate::SourceError;
-use crate::backfill::plan::TableToBackfill;
 use crate::backfill::refill::bounds::RowBound;
+use crate::sql::backfill::plan::TableToBackfill;
 use crate::sql::{ColumnUse, TableConnection, TableDescription, TimeColumn, TimeRange, join_with_and};
 
 /// No zone is further from UTC.

@@ -11,7 +11,8 @@ use tailpost_base::model::record::outgoing::OutgoingRecord;
 use tailpost_io::clients::postgres::PostgresClientError;
 use tailpost_io::stores::checkpoints::{CheckpointError, CheckpointStore, FileStoreError, KafkaStoreError};
 use tailpost_sinks::{ExactlyOnce, FenceFuture, KafkaSinkError, ReturnedRecord, Sink, SinkError, send_as_plain_record};
-use tailpost_sources::{LogChannel, PostgresError, SourceError, SourceOptions};
+use tailpost_sources::postgres::PostgresError;
+use tailpost_sources::{LogChannel, SourceError, SourceOptions};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tailpost_base::model::position::{Lsn, Position};
 use tailpost_io::clients::postgres::PostgresClientError;
-use tailpost_sources::PostgresError;
+use tailpost_sources::postgres::PostgresError;
 use tokio::sync::Notify;
 
 use super::world::{Event, ProcessId, World};

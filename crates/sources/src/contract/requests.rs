@@ -1,0 +1,59 @@
+//! The arguments and answers of the contract's calls that have no module of their own.
+
+use std::sync::{Arc, OnceLock};
+
+use tailpost_base::model::event::{SelectedAs, UnreadableReason};
+use tailpost_base::model::position::{BinlogCoordinates, ClusterTime};
+use tailpost_base::model::report::finding::FindingLevel;
+use tailpost_io::stores::checkpoints::lock::CheckpointLock;
+
+use crate::{PipelineIdentity, SourceOptions, TableCoverageReport};
+
+/// The options of one connection, and the state that a source keeps across its connections.
+pub(crate) struct StreamRequest<'a> {
+    pub(crate) identity: &'a Arc<PipelineIdentity>,
+    pub(crate) options: SourceOptions,
+    pub(crate) report: &'a TableCoverageReport,
+    /// The gap that only the last stream has shown. `--accept-gap` or a refill may now pass it.
+    pub(crate) refused: Option<&'a str>,
+    pub(crate) accepted: &'a AcceptedGapEnd,
+    /// For a source whose server has no lock. It outlasts the connection, so that no stand-by takes over between a backfill
+    /// and its stream.
+    pub(crate) lock: &'a mut Option<CheckpointLock>,
+}
+
+/// The binlog position up to which the operator allows unreadable changes to be skipped. It is the end of the binlog at
+/// the time of the start with `--accept-gap`, and a reconnect does not change it.
+#[derive(Debug, Clone, Default)]
+pub struct AcceptedGapEnd(pub(crate) Arc<OnceLock<BinlogCoordinates>>);
+
+/// Enables the extra checks for a pipeline whose next start may be its first.
+#[derive(Clone, Copy)]
+pub struct FirstStart<'a> {
+    /// Rates rows with unknown column names: good if the pipeline does not need those columns, bad if such a row would
+    /// halt it.
+    pub judge: &'a (dyn Fn(&UnreadableReason, SelectedAs) -> FindingLevel + Sync),
+}
+
+/// Where a temporary reader begins in the log.
+#[derive(Debug, Clone)]
+pub enum TemporaryReaderStart {
+    LogEnd,
+    /// At a position that the caller gives. The log is there from the pipeline's checkpoint on.
+    Checkpoint,
+    /// At the oldest log that the slot for replays keeps.
+    ReplaySlot,
+    /// At the start of this binlog file.
+    LogFile(String),
+    /// At this time of an oplog.
+    ClusterTime(ClusterTime),
+}
+
+/// The log that a replay can read.
+pub struct ReplayableLog {
+    pub start: TemporaryReaderStart,
+    /// The time at `start`, in microseconds since 1970.
+    pub begins_us: i64,
+    /// Why the log reaches no further back.
+    pub cause: String,
+}

@@ -1,0 +1,83 @@
+//! Makes events of the newest documents, so that `tailpost check` can try them.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use jiff::Timestamp;
+use tailpost_base::config::MongodbSourceConfig;
+use tailpost_base::model::event::{Change, ChangeEvent, Operation, SelectedAs};
+use tailpost_base::model::position::{BackfilledRow, DatabaseKind, EventPosition, RowIdentity};
+
+use super::document_identity;
+use crate::backfill::sample::{RowChoice, SAMPLED_ROWS, SampledRows, TableSample, UnreadRows};
+use crate::mongodb::{Collection, DocumentDecoder, MongodbServer};
+use crate::{RowSampler, SourceError};
+
+pub(super) struct DocumentSampler<'a> {
+    config: &'a MongodbSourceConfig,
+    server: MongodbServer,
+    collections: std::vec::IntoIter<Collection>,
+}
+
+impl<'a> DocumentSampler<'a> {
+    pub(super) async fn connect(config: &'a MongodbSourceConfig) -> Result<Self, SourceError> {
+        let server = MongodbServer::connect(&config.dsn).await?;
+        let collections = server.list_outboxes(&config.outbox).await?.into_iter();
+        Ok(Self {
+            config,
+            server,
+            collections,
+        })
+    }
+}
+
+#[async_trait]
+impl RowSampler for DocumentSampler<'_> {
+    fn remaining_table_count(&self) -> usize {
+        self.collections.len()
+    }
+
+    async fn sample_next_table(&mut self) -> Option<TableSample> {
+        let collection = self.collections.next()?;
+        let (database, name) = (&collection.database, &collection.name);
+        let documents = self.server.read_last_documents(&collection, SAMPLED_ROWS as u32).await;
+        let mut decoder = DocumentDecoder::new(self.config);
+        let rows = documents.map(|documents| SampledRows {
+            count: documents.len(),
+            choice: RowChoice::HighestKeys,
+            events: Vec::from_iter(
+                documents
+                    .iter()
+                    .map(|document| to_event(decoder.decode(database, name, document))),
+            ),
+            future_columns: Vec::new(),
+        });
+        Some(TableSample {
+            table: DocumentDecoder::table_without_fields(database, name),
+            selection: SelectedAs::Outbox,
+            blank_event: to_event(DocumentDecoder::change_without_fields(
+                database,
+                name,
+                Operation::Insert,
+            )),
+            first_counted_event: None,
+            rows: rows.map_err(|error| UnreadRows::Failed(Box::new(error.into()))),
+        })
+    }
+}
+
+fn to_event(change: Change) -> ChangeEvent {
+    ChangeEvent {
+        position: EventPosition::Backfill(Arc::new(BackfilledRow {
+            identity: document_identity(&change).unwrap_or(RowIdentity(1)),
+            database: DatabaseKind::Mongodb,
+            number: 1,
+            cursor: None,
+        })),
+        commit_time_us: Timestamp::now().as_microsecond(),
+        selection: SelectedAs::Outbox,
+        change,
+        replicated_from: None,
+        receipt: None,
+    }
+}

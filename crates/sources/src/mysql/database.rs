@@ -1,0 +1,137 @@
+//! MySQL's and MariaDB's side of the contract.
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use async_trait::async_trait;
+use tailpost_base::config::{MysqlSourceConfig, MysqlStart, SourceConfig};
+use tailpost_base::model::position::{BinlogCoordinates, DatabaseKind, FirstRun, Position};
+use tailpost_base::model::report::finding::Finding;
+use tailpost_base::status::OutboxSize;
+use tailpost_io::clients::mysql::account::query_user_at_host;
+
+use super::monitor::outbox_size;
+use super::start::given_position::{find_binlog_file_at_time, resolve_start_position};
+use super::table_access::MysqlTableConnection;
+use super::{MysqlSource, leftovers, preflight};
+use crate::contract::{
+    Database, DatabaseLeftovers, FirstStart, GivenPosition, GivenPositionError, OwnershipEvidence, ReplayableLog,
+    Source, StreamRequest, TemporaryReaderStart,
+};
+use crate::select::ChangeSelector;
+use crate::sql::{SqlDatabase, TableConnection};
+use crate::{LogChannel, LogEnd, PipelineIdentity, PositionOrMarks, SourceError};
+
+#[async_trait]
+impl Source for MysqlSourceConfig {
+    async fn stream(&self, request: StreamRequest<'_>, log: &mut LogChannel) -> Result<(), SourceError> {
+        let source = MysqlSource {
+            config: Arc::new(self.clone()),
+            identity: Arc::clone(request.identity),
+            options: request.options,
+            accepted: request.accepted.clone(),
+            report: request.report.clone(),
+        };
+        source.run(log).await
+    }
+
+    fn select_test_events(&self, is_mariadb: bool) -> (DatabaseKind, ChangeSelector) {
+        let kind = if is_mariadb {
+            DatabaseKind::Mariadb
+        } else {
+            DatabaseKind::Mysql
+        };
+        (kind, ChangeSelector::for_mysql(self))
+    }
+
+    fn to_sql(&self) -> Option<Arc<dyn SqlDatabase>> {
+        Some(Arc::new(self.clone()))
+    }
+}
+
+#[async_trait]
+impl SqlDatabase for MysqlSourceConfig {
+    async fn connect_to_tables(&self) -> Result<TableConnection, SourceError> {
+        Ok(Box::new(MysqlTableConnection::connect(self).await?))
+    }
+}
+
+#[async_trait]
+impl Database for MysqlSourceConfig {
+    async fn check_setup(
+        &self,
+        identity: &PipelineIdentity,
+        first_start: Option<FirstStart<'_>>,
+        beginning: Option<&PositionOrMarks>,
+    ) -> Vec<Finding> {
+        preflight::check_mysql_setup(self, identity, first_start, beginning).await
+    }
+
+    async fn query_account(&self) -> Option<String> {
+        query_user_at_host(&self.dsn).await
+    }
+
+    async fn query_log_end(&self) -> Result<LogEnd, SourceError> {
+        let mut connection = self.connect_to_tables().await?;
+        let end = connection.query_log_end().await;
+        connection.close().await;
+        end
+    }
+
+    async fn fetch_outbox_sizes(&self) -> Result<Vec<OutboxSize>, SourceError> {
+        Ok(outbox_size::fetch_outbox_sizes(self).await?)
+    }
+
+    async fn resolve_position(&self, given: GivenPosition) -> Result<Position, GivenPositionError> {
+        let found = match given {
+            GivenPosition::Binlog(start) => {
+                let position = resolve_start_position(self, start).await.map_err(SourceError::from)?;
+                return Ok(Position::Mysql(Box::new(position)));
+            }
+            GivenPosition::Wal(_) => "--lsn",
+            GivenPosition::Oplog(_) => "a cluster time",
+        };
+        Err(GivenPositionError::OtherLog {
+            found,
+            database: GivenPositionError::MYSQL,
+            expected: "--gtid, or --file and --pos",
+        })
+    }
+
+    fn require_own_position(&self, position: &Position) -> Result<(), GivenPositionError> {
+        GivenPositionError::unless_position_is_of(GivenPositionError::MYSQL, position)
+    }
+
+    async fn find_replayable_log(
+        &self,
+        since: SystemTime,
+        _checkpoint: &Position,
+        _run: &FirstRun,
+    ) -> Result<ReplayableLog, SourceError> {
+        let (file, created) = find_binlog_file_at_time(self, since).await?;
+        Ok(ReplayableLog {
+            start: TemporaryReaderStart::LogFile(file),
+            begins_us: created.as_microsecond(),
+            cause: "the binlog begins there".to_owned(),
+        })
+    }
+
+    fn to_temporary_reader(&self, _command: &str, start: &TemporaryReaderStart) -> SourceConfig {
+        SourceConfig::Mysql(Box::new(Self {
+            // People give small ids to their servers and pipelines.
+            server_id: rand::random_range(u32::MAX / 2..u32::MAX),
+            start: match start {
+                TemporaryReaderStart::LogFile(file) => MysqlStart::File {
+                    file: file.clone(),
+                    position: BinlogCoordinates::FILE_START,
+                },
+                _ => MysqlStart::Latest,
+            },
+            ..self.clone()
+        }))
+    }
+
+    async fn find_objects_to_remove(&self, evidence: OwnershipEvidence<'_>) -> Result<DatabaseLeftovers, SourceError> {
+        Ok(leftovers::find_objects_to_remove(self, evidence).await?)
+    }
+}

@@ -1,0 +1,217 @@
+//! PostgreSQL's side of the contract.
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use async_trait::async_trait;
+use jiff::Timestamp;
+use tailpost_base::config::syntax::quantity::format_duration;
+use tailpost_base::config::{MysqlStart, PostgresSourceConfig, PostgresStart, SlotKind, SourceConfig};
+use tailpost_base::model::position::{
+    DatabaseKind, FirstRun, LogPosition, Position, PostgresPosition, RetentionWindow,
+};
+use tailpost_base::model::report::finding::Finding;
+use tailpost_base::status::OutboxSize;
+
+use super::connection::control::quote_identifier;
+use super::monitor::outbox_size;
+use super::start::log_end::{ReadableLog, query_readable_lsn_range};
+use super::table_access::PostgresTableConnection;
+use super::{PostgresSource, leftovers, preflight};
+use crate::contract::{
+    Database, DatabaseLeftovers, FirstStart, GivenPosition, GivenPositionError, OwnershipEvidence, ReplayableLog,
+    Source, StreamRequest, TemporaryReaderStart,
+};
+use crate::select::ChangeSelector;
+use crate::sql::{SqlDatabase, TableConnection};
+use crate::{LogChannel, LogEnd, PipelineIdentity, PositionOrMarks, SourceError};
+
+#[async_trait]
+impl Source for PostgresSourceConfig {
+    async fn stream(&self, request: StreamRequest<'_>, log: &mut LogChannel) -> Result<(), SourceError> {
+        let source = PostgresSource {
+            config: Arc::new(self.clone()),
+            identity: Arc::clone(request.identity),
+            options: request.options,
+            report: request.report.clone(),
+            refused: request.refused.map(str::to_owned),
+        };
+        source.run(log).await
+    }
+
+    fn select_test_events(&self, _is_mariadb: bool) -> (DatabaseKind, ChangeSelector) {
+        (DatabaseKind::Postgres, ChangeSelector::for_postgres(self))
+    }
+
+    fn to_sql(&self) -> Option<Arc<dyn SqlDatabase>> {
+        Some(Arc::new(self.clone()))
+    }
+}
+
+#[async_trait]
+impl SqlDatabase for PostgresSourceConfig {
+    async fn connect_to_tables(&self) -> Result<TableConnection, SourceError> {
+        Ok(Box::new(PostgresTableConnection::connect(self).await?))
+    }
+}
+
+#[async_trait]
+impl Database for PostgresSourceConfig {
+    async fn check_setup(
+        &self,
+        identity: &PipelineIdentity,
+        _first_start: Option<FirstStart<'_>>,
+        beginning: Option<&PositionOrMarks>,
+    ) -> Vec<Finding> {
+        preflight::check_postgres_setup(self, identity, beginning).await
+    }
+
+    async fn query_account(&self) -> Option<String> {
+        self.dsn.config.get_user().map(quote_identifier)
+    }
+
+    async fn query_log_end(&self) -> Result<LogEnd, SourceError> {
+        let mut connection = self.connect_to_tables().await?;
+        let end = connection.query_log_end().await;
+        connection.close().await;
+        end
+    }
+
+    async fn fetch_outbox_sizes(&self) -> Result<Vec<OutboxSize>, SourceError> {
+        Ok(outbox_size::fetch_outbox_sizes(self).await?)
+    }
+
+    async fn resolve_position(&self, given: GivenPosition) -> Result<Position, GivenPositionError> {
+        let GivenPosition::Wal(lsn) = given else {
+            let found = match given {
+                GivenPosition::Binlog(MysqlStart::Gtid(_)) => "--gtid",
+                GivenPosition::Oplog(_) => "a cluster time",
+                _ => "--file",
+            };
+            return Err(GivenPositionError::OtherLog {
+                found,
+                database: GivenPositionError::POSTGRES,
+                expected: "--lsn",
+            });
+        };
+        let ReadableLog { start, end } = query_readable_lsn_range(self).await.map_err(SourceError::from)?;
+        if lsn > end.base {
+            return Err(GivenPositionError::BeyondLog { lsn, end: end.base });
+        }
+        let slot = self.slot.clone();
+        match start {
+            None => Err(GivenPositionError::NoSlot { lsn, slot }),
+            Some(start) if lsn < start => Err(GivenPositionError::BeforeSlot { lsn, slot, start }),
+            Some(_) => Ok(Position::Postgres(PostgresPosition {
+                base: lsn,
+                // All events before the given LSN count as published.
+                last_event_end: lsn,
+                ..end
+            })),
+        }
+    }
+
+    fn require_own_position(&self, position: &Position) -> Result<(), GivenPositionError> {
+        GivenPositionError::unless_position_is_of(GivenPositionError::POSTGRES, position)
+    }
+
+    fn keeps_log_before_checkpoint(&self) -> bool {
+        self.replay_keep.is_some()
+    }
+
+    async fn find_replayable_log(
+        &self,
+        _since: SystemTime,
+        checkpoint: &Position,
+        run: &FirstRun,
+    ) -> Result<ReplayableLog, SourceError> {
+        let keep = self.replay_keep.unwrap_or_default();
+        let now_us = Timestamp::now().as_microsecond();
+        let previous = checkpoint
+            .reader_identity()
+            .and_then(|read_by| read_by.history.kept_log);
+        let span = RetentionWindow::from_previous_and_retention_time(previous, keep, now_us);
+        Ok(ReplayableLog {
+            start: TemporaryReaderStart::ReplaySlot,
+            begins_us: span.retention_start_us(now_us).max(run.commit_time_lower_bound_us()),
+            cause: format!(
+                "the slot for replays has no older log (`replay.keep` is {})",
+                format_duration(keep)
+            ),
+        })
+    }
+
+    /// `command` becomes a part of the temporary slot's name.
+    fn to_temporary_reader(&self, command: &str, start: &TemporaryReaderStart) -> SourceConfig {
+        let (slot_kind, start) = match start {
+            TemporaryReaderStart::LogEnd => (SlotKind::Temporary, PostgresStart::Latest),
+            TemporaryReaderStart::ReplaySlot => {
+                (SlotKind::CopyOfReplay(self.replay_slot_name()), PostgresStart::Earliest)
+            }
+            _ => (SlotKind::CopyOfMain(self.slot.clone()), PostgresStart::Earliest),
+        };
+        SourceConfig::Postgres(Box::new(Self {
+            slot_kind,
+            start,
+            slot: format!("tailpost_{command}_{:08x}", rand::random::<u32>()),
+            create: false,
+            failover: false,
+            ..self.clone()
+        }))
+    }
+
+    async fn find_objects_to_remove(&self, evidence: OwnershipEvidence<'_>) -> Result<DatabaseLeftovers, SourceError> {
+        Ok(leftovers::find_objects_to_remove(self, evidence).await?)
+    }
+}
+
+/// Keeps the end of the last published event from the old checkpoint, if that is in the same log and before the new
+/// position. After a PostgreSQL fail-over, the new server's log must reach that event.
+pub fn inherit_last_event_end_lsn(position: Position, saved: Option<&Position>) -> Position {
+    let Position::Postgres(mut position) = position else {
+        return position;
+    };
+    if let Some(saved) = saved
+        && let LogPosition::Postgres(saved) = saved.log_position()
+        && (saved.system_identifier, saved.timeline) == (position.system_identifier, position.timeline)
+    {
+        position.last_event_end = position.last_event_end.min(saved.last_event_end);
+    }
+    Position::Postgres(position)
+}
+
+#[cfg(test)]
+mod tests {
+    use tailpost_base::model::position::Lsn;
+
+    use super::*;
+
+    fn at(timeline: u32, base: u64, last_event_end: u64) -> PostgresPosition {
+        PostgresPosition {
+            system_identifier: 7,
+            timeline,
+            base: Lsn(base),
+            partial: None,
+            last_event_end: Lsn(last_event_end),
+            landmark: None,
+            read_by: None,
+            horizons: None,
+        }
+    }
+
+    #[test]
+    fn setting_a_position_keeps_the_saved_last_event_lsn_if_it_is_earlier_and_of_the_same_server() {
+        let last_event = |saved: Option<Position>| match inherit_last_event_end_lsn(
+            Position::Postgres(at(1, 100, 100)),
+            saved.as_ref(),
+        ) {
+            Position::Postgres(position) => (position.base.0, position.last_event_end.0),
+            position => panic!("{position}"),
+        };
+        let saved = |position| Some(Position::Postgres(position));
+        assert_eq!(last_event(saved(at(1, 90, 60))), (100, 60));
+        assert_eq!(last_event(saved(at(1, 200, 150))), (100, 100));
+        assert_eq!(last_event(saved(at(2, 90, 60))), (100, 100));
+        assert_eq!(last_event(None), (100, 100));
+    }
+}
