@@ -89,6 +89,11 @@ impl RangeCoverageGaps {
             .unwrap_or_default()
     }
 
+    /// Call this before any event is read.
+    pub(in crate::cli) fn has_empty_id_list(&self) -> bool {
+        self.ids.is_some() && self.ids_not_found().is_empty()
+    }
+
     /// Prints the remaining notes.
     pub(in crate::cli) fn into_report(mut self) -> CoverageReport {
         let unmet = self.ids_not_found();
