@@ -9,7 +9,7 @@ use tailpost_base::model::row::Table;
 use tailpost_base::model::scope::{Scope, is_superset_pattern};
 
 use super::cleanup::KeptRowSet;
-use crate::sql::TimeRange;
+use crate::TimeRange;
 
 /// The counts of the events that a replay left out or could not reach.
 #[derive(Debug, Clone, Default)]

@@ -99,9 +99,12 @@ impl TableToClean {
             Err(error) if cleanup.column.is_some() => return Err(error),
             found => found.ok(),
         };
-        let of_layout = own
-            .layout
-            .map(|layout| layouts::deletable_rows_sql_filter(layout, &own.layout_options, &table));
+        let of_layout = own.layout.map(|layout| {
+            layouts::deletable_rows_sql_filter(layout, &own.layout_options, |name| {
+                let at = table.column_index(name, "correct the layout or the table's name")?;
+                Ok(&table.columns[at].quoted)
+            })
+        });
         Ok(Self {
             prints: FingerprintColumns::choose_for_new_fingerprints(&table.table, fields, |_| true),
             time,

@@ -17,7 +17,7 @@ use tailpost_base::model::position::{EventPosition, InRowPosition, Position, Row
 use tailpost_base::model::row::{CellValue, Table};
 use tailpost_base::model::skip::SkipReason;
 
-use crate::sql::{TableDescription, TableError};
+use crate::TableError;
 
 /// A table's layout, and the tables of its unpacked events.
 #[derive(Debug)]
@@ -255,15 +255,12 @@ pub(super) fn allows_deleting_published_rows(layout: TableLayout) -> bool {
 }
 
 /// The SQL condition for the rows that the library no longer needs; `None` if that is true of all rows.
-pub(super) fn deletable_rows_sql_filter(
+/// `column` gives the quoted name of a column.
+pub(super) fn deletable_rows_sql_filter<'t>(
     layout: TableLayout,
     options: &LayoutOptions,
-    table: &TableDescription,
+    column: impl Fn(&str) -> Result<&'t str, TableError>,
 ) -> Result<Option<String>, TableError> {
-    let column = |name| {
-        let found = table.column_index(name, "correct the layout or the table's name");
-        found.map(|at| &table.columns[at].quoted)
-    };
     Ok(Some(match layout {
         TableLayout::Cap | TableLayout::Eventuate => return Ok(None),
         TableLayout::NServiceBus => "FALSE".to_owned(),
@@ -279,19 +276,6 @@ pub(super) fn deletable_rows_sql_filter(
         TableLayout::SpringModulith => format!("lower({}) LIKE '%tailpost%'", column("listener_id")?),
         TableLayout::Namastack => format!("lower({}) LIKE '%tailpost%'", column("handler_id")?),
     }))
-}
-
-/// The SQL condition for the rows that give no message because the library has marked them as sent; `None` if no row does.
-pub(super) fn rows_marked_sent_sql_filter(layout: TableLayout, table: &TableDescription) -> Option<String> {
-    let (name, test) = match layout {
-        TableLayout::NServiceBus => ("Dispatched", "IS TRUE"),
-        TableLayout::Eventuate => ("published", "= 1"),
-        _ => return None,
-    };
-    Some(format!(
-        "{} {test}",
-        table.columns[table.column_index(name, "").ok()?].quoted
-    ))
 }
 
 /// Describes the rows for which [`unpack_messages`] returns a message.

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
+use tailpost_base::config::TableLayout;
 use tailpost_base::json;
 use tailpost_base::model::row::{CellValue, ColumnKind};
 use tailpost_base::model::time::time_format::{TimeFormat, TimeUnit};
@@ -89,6 +90,19 @@ pub(crate) fn join_with_and(conditions: impl IntoIterator<Item = Option<String>>
 }
 
 impl TableDescription {
+    /// The SQL condition for the rows that give no message because the library has marked them as sent; `None` if no row does.
+    pub(crate) fn rows_marked_sent_sql_filter(&self, layout: TableLayout) -> Option<String> {
+        let (name, test) = match layout {
+            TableLayout::NServiceBus => ("Dispatched", "IS TRUE"),
+            TableLayout::Eventuate => ("published", "= 1"),
+            _ => return None,
+        };
+        Some(format!(
+            "{} {test}",
+            self.columns[self.column_index(name, "").ok()?].quoted
+        ))
+    }
+
     /// The quoted names of these columns, joined by commas.
     pub(crate) fn column_list_sql(&self, columns: &[usize]) -> String {
         let names: Vec<&str> = columns.iter().map(|at| self.columns[*at].quoted.as_str()).collect();

@@ -7,12 +7,12 @@ use tailpost_base::model::row::ColumnKind;
 use tailpost_base::model::time::time_format::TimeFormat;
 
 use super::plan::pattern_matches_table;
+use crate::SourceError;
 use crate::backfill::RowReplay;
 use crate::backfill::plan::checksum_of_row_selection;
 use crate::replay::{ReplayedTable, truncate_to_second};
 use crate::run_history::integer_key_column;
 use crate::sql::{TableConnection, TableDescription, TimeColumn, TimeRange, join_with_and};
-use crate::{SourceError, layouts};
 
 /// Clocks may differ by this much. No zone is this near to UTC.
 const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(10);
@@ -96,7 +96,7 @@ impl RowReplay {
         let wanted = format!("({in_range}) AND ({earlier}) IS NOT TRUE");
         let spent = fields
             .layout
-            .and_then(|layout| layouts::rows_marked_sent_sql_filter(layout, table));
+            .and_then(|layout| table.rows_marked_sent_sql_filter(layout));
         let conditions = [
             format!("({in_range}) AND ({earlier})"),
             is_unset,

@@ -8,12 +8,12 @@ use tailpost_base::model::position::{HighestKeys, Horizon, LogCoordinates, Posit
 use tailpost_base::model::report::diagnosis::Diagnosis;
 
 use super::backfill::plan::{TableToBackfill, pattern_matches_table};
+use crate::SourceError;
 use crate::backfill::plan::named_order;
 use crate::backfill::refill::doubts::{OutboxOutlook, OutboxTraits, OutboxWords, RowsToRefill, TableEvidence};
 use crate::backfill::refill::survey::{MAY_MISS_TABLES, PipelinePast, RefillOutlook, RefillSurvey};
 use crate::error::GapKind;
 use crate::sql::{ColumnUse, SqlDialect, TableConnection, TableDescription, TableError, TimeColumn};
-use crate::{SourceError, layouts};
 use rows::{before_bound_condition, is_dated_by_server};
 
 const POSTGRES: OutboxWords = OutboxWords {
@@ -160,7 +160,7 @@ async fn count_rows_to_refill(
     let time = time_column(past, table);
     let marked_sent = fields
         .layout
-        .and_then(|layout| layouts::rows_marked_sent_sql_filter(layout, table));
+        .and_then(|layout| table.rows_marked_sent_sql_filter(layout));
     let conditions = [
         "TRUE".to_owned(),
         before_bound_condition(table, time.as_ref(), known.start_of_unbroken_delivery()),
@@ -314,7 +314,7 @@ async fn find_doubts_about_table(
     };
     let is_marked = fields
         .layout
-        .is_some_and(|layout| layouts::rows_marked_sent_sql_filter(layout, table).is_some());
+        .is_some_and(|layout| table.rows_marked_sent_sql_filter(layout).is_some());
     let marked = is_marked.then(|| Diagnosis::from_message("can have rows that their library has marked as sent"));
     Ok(Vec::from_iter(evidence.doubt().into_iter().chain(marked)))
 }
