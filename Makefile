@@ -84,7 +84,7 @@ TEST_THREADS ?= 9
 # more features, in this crate (failpoints) and in others.
 servers-test:
 	@tools/setup.sh chromium conda nextest
-	$(TIMED) --profile main-paths --test-threads $(TEST_THREADS) -E 'not ($(WITHOUT_SERVERS))'
+	$(TIMED) --test-threads $(TEST_THREADS) -E 'not ($(WITHOUT_SERVERS))'
 	@set -e; target=$$(cargo metadata --format-version 1 --no-deps $(LOCKED) | sed 's/.*"target_directory":"\([^"]*\)".*/\1/'); \
 	for db in postgres mysql mongodb; do $(MAKE) --no-print-directory demo DB=$$db TAILPOST="$$target/debug/tailpost"; done
 
@@ -98,11 +98,9 @@ test-nats: ## run the tests with NATS on a current server; builds it with Go
 # The four skipped modules download other products, and have their own targets.
 test-all: test docs test-chart test-nats ## run test, then the corner cases, the other databases, and the long tests
 	TAILPOST_SIM_SEEDS=2000 $(TEST) --lib -- simulation::seeds
-	tools/servers.sh with pg mysql mariadb mongodb kafka registry -- \
-	  $(TIMED) --profile main-paths --test-threads $(TEST_THREADS) --ignore-default-filter -E 'not default()'
 	tools/servers.sh bin pubsub || without=pubsub_emulator::; \
 	tools/servers.sh with pg mysql mariadb mongodb kafka registry -- \
-	  $(TIMED) --test-threads 4 -- --ignored --skip migration:: --skip solr:: --skip rdf4j:: --skip java_libraries:: $${without:+--skip $$without} && \
+	  $(TIMED) --test-threads 6 -- --ignored --skip migration:: --skip solr:: --skip rdf4j:: --skip java_libraries:: $${without:+--skip $$without} && \
 	{ [ -z "$$without" ] || echo "Left out: the tests $$without, which need Google's package google-cloud-cli-pubsub-emulator."; }
 
 SEEDS ?= 1000000

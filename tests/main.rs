@@ -1,7 +1,7 @@
 //! Tests against real servers. All are in one test binary, with a folder for each subject and a module for each behaviour.
 //!
-//! `make test` starts the servers and tests each guarantee and main path. `make test-all` adds the corner cases that
-//! `.config/nextest.toml` lists, and the tests that are marked as ignored: the other databases, and the long tests.
+//! `make test` starts the servers and runs each test without `#[ignore]`: each guarantee and main path. `make test-all` adds
+//! the ignored tests: corner cases, the other databases, and the long tests. Nothing else chooses between the two.
 //! To run tests by hand, with servers that stay up:
 //!
 //! ```sh

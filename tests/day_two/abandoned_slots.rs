@@ -6,6 +6,7 @@ use super::remove::second_pipeline;
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, eventually};
 
 #[test]
+#[ignore = "make test-all"]
 fn a_slot_left_by_a_deleted_pipeline_file_alerts_across_restarts_until_it_is_dropped() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(ANY_OUTBOX).with_folder();

@@ -20,7 +20,8 @@ fn position_of_halt(relay: &mut Relay) -> String {
     command.split('\'').nth(1).unwrap().to_owned()
 }
 
-over_each!(give_up_skips_a_blocking_event_and_keeps_it_replayable_without_a_dead_letter_store: postgres + mysql, mariadb);
+over_each!(give_up_skips_a_blocking_event_and_keeps_it_replayable_without_a_dead_letter_store:
+    postgres, mysql, #[ignore] mariadb);
 /// One transaction has two events without a topic between two good ones.
 fn give_up_skips_a_blocking_event_and_keeps_it_replayable_without_a_dead_letter_store(db: Db) {
     let bed = Bed::new(db);

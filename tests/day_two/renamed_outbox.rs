@@ -27,6 +27,7 @@ fn stopped_pipeline_with_row_in_renamed_outbox(db: Db) -> (Bed, Relay) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_row_in_a_renamed_outbox_halts_until_its_name_is_selected() {
     let (bed, mut relay) = stopped_pipeline_with_row_in_renamed_outbox(Db::Postgres);
     for change in [
@@ -79,7 +80,7 @@ fn an_outbox_that_was_created_during_a_run_is_recognised_after_a_rename() {
     assert!(relay.fails().contains("`public.moved`"));
 }
 
-over_each!(a_row_in_an_outbox_that_was_renamed_before_the_checkpoint_is_reported: mysql + mariadb);
+over_each!(a_row_in_an_outbox_that_was_renamed_before_the_checkpoint_is_reported: #[ignore] mysql, #[ignore] mariadb);
 fn a_row_in_an_outbox_that_was_renamed_before_the_checkpoint_is_reported(db: Db) {
     let (bed, mut relay) = stopped_pipeline_with_row_in_renamed_outbox(db);
     let once = ["run", "--once", "--http", "off"];
@@ -107,7 +108,8 @@ fn a_row_in_an_outbox_that_was_renamed_before_the_checkpoint_is_reported(db: Db)
     );
 }
 
-over_each!(a_renamed_outbox_stays_watched_after_another_table_is_removed_from_the_file: postgres, mysql, mariadb);
+over_each!(a_renamed_outbox_stays_watched_after_another_table_is_removed_from_the_file:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn a_renamed_outbox_stays_watched_after_another_table_is_removed_from_the_file(db: Db) {
     let bed = kept_rows::bed(db);
     bed.create_like("events2", "events");
@@ -126,6 +128,7 @@ fn a_renamed_outbox_stays_watched_after_another_table_is_removed_from_the_file(d
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn each_accept_gap_gives_up_only_the_narrower_file_or_one_renamed_outbox() {
     let bed = kept_rows::bed(Db::Postgres);
     for table in ["events2", "events3", "other"] {
@@ -147,6 +150,7 @@ fn each_accept_gap_gives_up_only_the_narrower_file_or_one_renamed_outbox() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_renamed_pipeline_still_halts_at_a_row_in_a_renamed_outbox() {
     let (bed, mut relay) = stopped_pipeline_with_row_in_renamed_outbox(Db::Postgres);
     relay.rewrite(&bed.fill(&pipeline(&bed, "").replace("name: <name>", "name: <name>2")));
@@ -156,6 +160,7 @@ fn a_renamed_pipeline_still_halts_at_a_row_in_a_renamed_outbox() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_start_without_any_state_names_an_unselected_table_with_the_outbox_columns() {
     let (bed, _relay) = stopped_pipeline_with_row_in_renamed_outbox(Db::Postgres);
     bed.admin()
@@ -167,6 +172,7 @@ fn a_start_without_any_state_names_an_unselected_table_with_the_outbox_columns()
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn verify_and_remove_name_the_tables_that_they_cannot_check() {
     let bed = kept_rows::bed(Db::Postgres);
     bed.create_like("events2", "events");

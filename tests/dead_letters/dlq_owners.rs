@@ -102,6 +102,7 @@ const BELONGS: &str = "belongs to pipeline";
 const HAS_NONE: &str = "has no dead letter";
 
 #[test]
+#[ignore = "make test-all"]
 fn pipelines_sharing_a_sqlite_file_see_only_their_own_dead_letters() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("dead.sqlite");
@@ -120,6 +121,7 @@ fn shared_topic() -> (Bed, String) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn pipelines_sharing_a_topic_see_only_their_own_dead_letters() {
     let (_bed, pipeline) = shared_topic();
     each_pipeline_has_its_own_dead_letters(&pipeline, BELONGS);
@@ -149,6 +151,7 @@ fn pipelines_sharing_any_remote_store_see_only_their_own_dead_letters() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn purging_a_shared_topic_stops_at_a_dead_letter_of_another_pipeline_by_default() {
     let (_bed, pipeline) = shared_topic();
     let (mut first, mut second) = (Owner::new(&pipeline), Owner::new(&pipeline));
@@ -171,6 +174,7 @@ fn purging_a_shared_topic_stops_at_a_dead_letter_of_another_pipeline_by_default(
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_replay_of_one_dead_letter_fails_if_its_sink_was_renamed() {
     let mut owner = Owner::new(&(ANY_OUTBOX.replace("<topic>", "${event_type}") + DEAD_LETTERS));
     owner.park("a1");

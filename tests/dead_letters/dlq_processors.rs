@@ -110,17 +110,20 @@ fn emit(bed: &Bed, events: &[Event]) {
     bed.app().emit_all(events).unwrap();
 }
 
-over_each!(a_dead_letter_replayed_from_a_file_gives_the_same_record_as_a_normal_delivery: postgres + mysql, mariadb);
+over_each!(a_dead_letter_replayed_from_a_file_gives_the_same_record_as_a_normal_delivery:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn a_dead_letter_replayed_from_a_file_gives_the_same_record_as_a_normal_delivery(db: Db) {
     a_replay_equals_a_first_delivery(&Bed::new(db), "<outbox>", DEAD_LETTERS, emit);
 }
 
-over_each!(a_dead_letter_replayed_from_a_topic_gives_the_same_record_as_a_normal_delivery);
+over_each!(a_dead_letter_replayed_from_a_topic_gives_the_same_record_as_a_normal_delivery:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn a_dead_letter_replayed_from_a_topic_gives_the_same_record_as_a_normal_delivery(db: Db) {
     a_replay_equals_a_first_delivery(&Bed::new(db), "<outbox>", IN_TOPIC, emit);
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_replayed_dead_letter_of_a_postgres_row_gives_the_same_record_as_a_normal_delivery() {
     for store in [DEAD_LETTERS, IN_TOPIC] {
         let bed = Bed::new(Db::Postgres);
@@ -132,6 +135,7 @@ fn a_replayed_dead_letter_of_a_postgres_row_gives_the_same_record_as_a_normal_de
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_replay_to_another_topic_sends_the_unprocessed_event_only_with_the_as_is_flag() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(&(ANY_OUTBOX.replace("<topic>", "<name>.${aggregate_type}") + DEAD_LETTERS));
@@ -155,6 +159,7 @@ fn a_replay_to_another_topic_sends_the_unprocessed_event_only_with_the_as_is_fla
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_change_of_an_ordinary_table_is_replayed_in_its_envelope() {
     let bed = Bed::new(Db::Postgres);
     bed.app().run("CREATE TABLE orders (id int PRIMARY KEY, region text)");
@@ -176,6 +181,7 @@ fn a_change_of_an_ordinary_table_is_replayed_in_its_envelope() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn dlq_replay_validates_events_against_a_schema_registered_after_they_failed() {
     let registry = Target::new(|request, _| {
         if request.path.ends_with("/types") {

@@ -49,7 +49,8 @@ fn dead_letters(relay: &Relay, count: usize) -> (Vec<String>, String) {
     (lines, letters.into_iter().map(|letter| letter.error + "\n").collect())
 }
 
-over_each!(retry_settings_in_an_event_override_the_settings_of_the_sink);
+over_each!(retry_settings_in_an_event_override_the_settings_of_the_sink:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn retry_settings_in_an_event_override_the_settings_of_the_sink(db: Db) {
     let bed = Bed::new(db);
     let target = Target::new(|_, _| Answer::Status(500));
@@ -114,11 +115,13 @@ fn is_given_up_after_its_time(answer: Answer, status: &str) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn an_event_is_dead_lettered_at_its_retry_deadline_while_the_target_answers_502() {
     is_given_up_after_its_time(Answer::Status(502), "answers 502");
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn an_event_is_dead_lettered_at_its_retry_deadline_despite_a_longer_retry_after_header() {
     let pause = Answer::Full(503, "retry-after: 3000\r\n".to_owned(), String::new());
     is_given_up_after_its_time(pause, "answers 503");
@@ -136,7 +139,8 @@ fn give_up(bed: &Bed, relay: &Relay, words: &[&str]) -> Ended {
     tailpost([&["give-up", "--http", &relay.http(), &bed.name], words].concat())
 }
 
-over_each!(status_shows_the_oldest_pending_event_and_the_give_up_command_dead_letters_it);
+over_each!(status_shows_the_oldest_pending_event_and_the_give_up_command_dead_letters_it:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn status_shows_the_oldest_pending_event_and_the_give_up_command_dead_letters_it(db: Db) {
     let bed = Bed::new(db);
     let target = Target::new(|request, _| Answer::Status(if request.text() == "1" { 500 } else { 200 }));
@@ -187,6 +191,7 @@ fn status_shows_the_oldest_pending_event_and_the_give_up_command_dead_letters_it
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn give_up_is_refused_without_a_dead_letter_store() {
     let bed = Bed::new(Db::Postgres);
     let target = Target::new(|_, _| Answer::Status(502));
@@ -240,17 +245,20 @@ fn is_given_up_at_kafka(sink: &str, more: &str) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_give_up_command_dead_letters_an_event_that_waits_for_a_missing_kafka_topic() {
     is_given_up_at_kafka("", "");
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn with_exactly_once_give_up_dead_letters_an_event_that_waits_for_a_missing_topic() {
     let checkpoint = "  checkpoint: {type: kafka, config: {topic: '<name>.positions', replication_factor: 1}}\n";
     is_given_up_at_kafka(", exactly_once: true", checkpoint);
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn give_up_dead_letters_a_record_queued_for_a_down_broker_and_the_next_record_arrives() {
     let broker = OwnServer::kafka(NO_ELECTION);
     let bed = Bed::with(Db::Postgres, None, Some(&broker));
@@ -271,6 +279,7 @@ fn give_up_dead_letters_a_record_queued_for_a_down_broker_and_the_next_record_ar
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn in_watch_mode_the_give_up_command_dead_letters_a_first_event_that_gets_http_403() {
     let bed = Bed::new(Db::Mysql);
     let target = Target::new(|request, _| Answer::Status(if request.text() == "1" { 403 } else { 200 }));

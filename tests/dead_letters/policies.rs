@@ -116,7 +116,8 @@ fn arrived(bed: &Bed, count: usize) -> Vec<usize> {
         .collect()
 }
 
-over_each!(policy_skip_counts_bad_events_by_reason_and_delivers_the_rest_in_order);
+over_each!(policy_skip_counts_bad_events_by_reason_and_delivers_the_rest_in_order:
+    postgres, #[ignore] mysql, #[ignore] mariadb);
 fn policy_skip_counts_bad_events_by_reason_and_delivers_the_rest_in_order(db: Db) {
     let (bed, mut relay) = started(db, "skip");
     let mut events: Vec<Event> = (0..COUNT).map(good).collect();
@@ -204,7 +205,7 @@ fn an_oversized_change_is_rejected_only_if_it_is_selected() {
     assert_eq!(values, ["a", "b"]);
 }
 
-over_each!(rows_over_the_source_size_limit_are_rejected_only_if_they_are_selected_events: mariadb, mysql);
+over_each!(rows_over_the_source_size_limit_are_rejected_only_if_they_are_selected_events: mariadb, #[ignore] mysql);
 fn rows_over_the_source_size_limit_are_rejected_only_if_they_are_selected_events(db: Db) {
     let bed = MysqlBed::new(db.flavor().expect("a binlog"));
     bed.remake_outbox(Engine::Innodb);
@@ -258,29 +259,30 @@ fn halts_exactly_at(db: Db, culprit: Event, reason: &str, texts: &[&str]) {
     assert_eq!(arrived(&bed, COUNT), (0..COUNT).collect::<Vec<_>>());
 }
 
-over_each!(policy_halt_stops_exactly_at_an_unroutable_event);
+over_each!(policy_halt_stops_exactly_at_an_unroutable_event: postgres, #[ignore] mysql, #[ignore] mariadb);
 fn policy_halt_stops_exactly_at_an_unroutable_event(db: Db) {
     halts_exactly_at(db, unroutable(), "unroutable", &["has no topic", "default_topic"]);
 }
 
-over_each!(policy_halt_stops_exactly_at_an_invalid_event);
+over_each!(policy_halt_stops_exactly_at_an_invalid_event: postgres, #[ignore] mysql, #[ignore] mariadb);
 fn policy_halt_stops_exactly_at_an_invalid_event(db: Db) {
     halts_exactly_at(db, invalid(), "invalid", &["no field `payload`"]);
 }
 
-over_each!(policy_halt_stops_exactly_at_an_event_too_large_for_its_topic);
+over_each!(policy_halt_stops_exactly_at_an_event_too_large_for_its_topic: postgres, #[ignore] mysql, #[ignore] mariadb);
 fn policy_halt_stops_exactly_at_an_event_too_large_for_its_topic(db: Db) {
     let texts = ["max.message.bytes of 60000"];
     halts_exactly_at(db, too_large_for_the_topic(), "rejected", &texts);
 }
 
-over_each!(policy_halt_stops_exactly_at_an_event_too_large_for_the_source);
+over_each!(policy_halt_stops_exactly_at_an_event_too_large_for_the_source:
+    postgres, #[ignore] mysql, #[ignore] mariadb);
 fn policy_halt_stops_exactly_at_an_event_too_large_for_the_source(db: Db) {
     let texts = ["over the limit of 262144", "max_message_bytes"];
     halts_exactly_at(db, too_large_for_the_source(), "rejected", &texts);
 }
 
-over_each!(raising_the_topic_limit_after_a_halt_delivers_each_event_once);
+over_each!(raising_the_topic_limit_after_a_halt_delivers_each_event_once: postgres, #[ignore] mysql, #[ignore] mariadb);
 fn raising_the_topic_limit_after_a_halt_delivers_each_event_once(db: Db) {
     let (bed, mut relay) = started(db, "halt");
     let mut events: Vec<Event> = (0..10).map(good).collect();
@@ -355,7 +357,7 @@ fn lowered_while_it_runs(db: Db, policy: &str, client_conf: &str) {
     assert_eq!(relay.metric("tailpost_restarts_total", &[]), restarts);
 }
 
-over_each!(a_limit_lowered_at_runtime_skips_only_the_oversized_event);
+over_each!(a_limit_lowered_at_runtime_skips_only_the_oversized_event: postgres, #[ignore] mysql, #[ignore] mariadb);
 fn a_limit_lowered_at_runtime_skips_only_the_oversized_event(db: Db) {
     lowered_while_it_runs(db, "skip", "");
 }

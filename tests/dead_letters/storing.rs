@@ -185,7 +185,8 @@ fn assert_whole(bed: &Bed, letter: &Record, event: &Event) {
     assert_eq!(letter.key_text(), event.aggregate_id.as_deref());
 }
 
-over_each!(three_poison_messages_among_ten_thousand_are_dead_lettered_and_the_others_arrive_in_order);
+over_each!(three_poison_messages_among_ten_thousand_are_dead_lettered_and_the_others_arrive_in_order:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn three_poison_messages_among_ten_thousand_are_dead_lettered_and_the_others_arrive_in_order(db: Db) {
     const COUNT: usize = 9_997;
     let bed = Bed::new(db);
@@ -242,7 +243,8 @@ fn three_poison_messages_among_ten_thousand_are_dead_lettered_and_the_others_arr
     assert_eq!(bed.reader(&["events", "dead"]).exactly(COUNT + 3).len(), COUNT + 3);
 }
 
-over_each!(changes_of_non_outbox_tables_are_dead_lettered_as_full_change_events);
+over_each!(changes_of_non_outbox_tables_are_dead_lettered_as_full_change_events:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn changes_of_non_outbox_tables_are_dead_lettered_as_full_change_events(db: Db) {
     let bed = Bed::new(db);
     bed.app()
@@ -335,6 +337,7 @@ fn refused_in_batches(bed: &Bed, relay: &mut Relay, meanwhile: impl FnOnce(), cu
 const GATHERING: &str = "linger.ms: 5";
 
 #[test]
+#[ignore = "make test-all"]
 fn compressed_records_that_are_too_large_are_dead_lettered_without_a_restart() {
     let bed = Bed::new(Db::Postgres);
     let pipeline = pipeline(&bed, "halt", &format!("{GATHERING}, compression.type: lz4"));
@@ -351,7 +354,8 @@ fn compressed_records_that_are_too_large_are_dead_lettered_without_a_restart() {
     assert_eq!(relay.metric("tailpost_restarts_total", &[]), 0.0);
 }
 
-over_each!(a_record_that_is_too_large_since_its_topic_was_altered_is_found_and_dead_lettered: postgres, mysql);
+over_each!(a_record_that_is_too_large_since_its_topic_was_altered_is_found_and_dead_lettered:
+    #[ignore] postgres, #[ignore] mysql);
 fn a_record_that_is_too_large_since_its_topic_was_altered_is_found_and_dead_lettered(db: Db) {
     let bed = Bed::new(db);
     let mut relay = started(&bed, [ROOMY, ROOMY], &pipeline(&bed, "halt", GATHERING));
@@ -364,6 +368,7 @@ fn a_record_that_is_too_large_since_its_topic_was_altered_is_found_and_dead_lett
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_record_that_the_broker_refuses_is_found_and_dead_lettered() {
     let broker = OwnServer::kafka(AUTHORIZER);
     let bed = Bed::with(Db::Postgres, None, Some(&broker));
@@ -412,11 +417,13 @@ fn a_partition_that_is_missing_is_dead_lettered(exactly_once: bool) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn an_event_that_names_a_partition_that_is_missing_is_dead_lettered() {
     a_partition_that_is_missing_is_dead_lettered(false);
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn an_event_that_names_a_partition_that_is_missing_is_dead_lettered_in_a_transaction() {
     a_partition_that_is_missing_is_dead_lettered(true);
 }
@@ -450,6 +457,7 @@ fn halts_until_there_is_room(client_conf: &str, limit: usize, make_room: impl Fn
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_dead_letter_over_its_topic_limit_halts_until_the_limit_is_raised() {
     let raise = |bed: &Bed, _: &mut Relay| {
         bed.kafka
@@ -459,6 +467,7 @@ fn a_dead_letter_over_its_topic_limit_halts_until_the_limit_is_raised() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_record_over_the_producer_limit_halts_until_the_limit_is_raised() {
     let raise = |bed: &Bed, relay: &mut Relay| relay.rewrite(&pipeline(bed, "halt", ""));
     halts_until_there_is_room(
@@ -510,26 +519,31 @@ fn stores_a_stub(client_conf: &str, limit: usize, exactly_once: bool) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_dead_letter_over_its_topic_limit_is_stored_without_its_value_if_configured() {
     stores_a_stub("", TOPIC_LIMIT, false);
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn an_oversized_compressed_dead_letter_is_stored_without_its_value() {
     stores_a_stub(&format!("{GATHERING}, compression.type: lz4"), TOPIC_LIMIT, false);
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn with_exactly_once_an_oversized_record_is_dead_lettered_once_without_its_value() {
     stores_a_stub(&format!("{GATHERING}, compression.type: lz4"), TOPIC_LIMIT, true);
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_record_over_the_producer_limit_is_dead_lettered_without_its_value_if_configured() {
     stores_a_stub("message.max.bytes: 50000", ROOMY, false);
 }
 
-over_each!(an_event_over_the_source_limit_can_be_dead_lettered_only_without_its_value);
+over_each!(an_event_over_the_source_limit_can_be_dead_lettered_only_without_its_value:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn an_event_over_the_source_limit_can_be_dead_lettered_only_without_its_value(db: Db) {
     let bed = Bed::new(db);
     let mut relay = started(&bed, [ROOMY, ROOMY], &pipeline(&bed, "halt", ""));
@@ -563,6 +577,7 @@ fn an_event_over_the_source_limit_can_be_dead_lettered_only_without_its_value(db
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn delivery_waits_until_a_missing_dead_letter_topic_is_created() {
     let bed = Bed::new(Db::Postgres);
     bed.kafka.create_topic(&bed.events(), 1, &[]);
@@ -594,6 +609,7 @@ fn delivery_waits_until_a_missing_dead_letter_topic_is_created() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn delivery_waits_for_write_permission_on_the_dead_letter_topic() {
     let broker = OwnServer::kafka(AUTHORIZER);
     let bed = Bed::with(Db::Postgres, None, Some(&broker));
@@ -660,7 +676,7 @@ fn killed_around_dead_letters(bed: &Bed, pipeline: &str, points: &[&str]) -> usi
     repeated
 }
 
-over_each!(kills_while_storing_dead_letters_cause_duplicates_but_no_loss: postgres, mysql);
+over_each!(kills_while_storing_dead_letters_cause_duplicates_but_no_loss: #[ignore] postgres, #[ignore] mysql);
 fn kills_while_storing_dead_letters_cause_duplicates_but_no_loss(db: Db) {
     let bed = Bed::new(db);
     // `send` counts records and dead letters. The kills come after a dead letter, before one, and in the steps that
@@ -679,7 +695,7 @@ fn kills_while_storing_dead_letters_cause_duplicates_but_no_loss(db: Db) {
     assert!(repeated > 0, "no kill came between an ack and its save");
 }
 
-over_each!(exactly_once_stores_each_dead_letter_once_despite_kills: postgres, mysql);
+over_each!(exactly_once_stores_each_dead_letter_once_despite_kills: #[ignore] postgres, #[ignore] mysql);
 fn exactly_once_stores_each_dead_letter_once_despite_kills(db: Db) {
     let bed = Bed::new(db);
     let pipeline = transactional(&bed, &pipeline(&bed, "halt", ""));
@@ -696,6 +712,7 @@ fn exactly_once_stores_each_dead_letter_once_despite_kills(db: Db) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_record_for_a_missing_topic_is_dead_lettered_and_the_others_arrive() {
     let bed = Bed::new(Db::Postgres);
     let pipeline = pipeline(&bed, "halt", "allow.auto.create.topics: false");

@@ -262,26 +262,31 @@ fn same_on_mysql(name: &str, change: impl FnOnce(&mut Case)) {
 fn as_it_is(_: &mut Case) {}
 
 #[test]
+#[ignore = "make test-all"]
 fn a_jsonb_payload_is_published_as_postgres_prints_it() {
     same_on_postgres("p01", as_it_is);
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn blank_payloads_become_tombstones_if_configured() {
     same_on_postgres("p02", as_it_is);
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn integer_keys_and_ids_are_published_as_decimal_text() {
     same_on_postgres("p04", as_it_is);
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_json_converter_quotes_keys_and_payloads() {
     same_on_postgres("p06", as_it_is);
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn json_converter_schema_envelopes_match_debezium() {
     same_on_postgres("p07", as_it_is);
 }
@@ -314,33 +319,39 @@ fn with_what_cannot_be_expanded_there(case: &mut Case) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn expanded_json_payloads_of_rows_match_debezium() {
     same_on_postgres("p08", with_what_cannot_be_expanded_there);
     same_on_postgres("p10", with_what_cannot_be_expanded_there);
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn expanded_json_payloads_of_logical_messages_match_debezium() {
     same_on_postgres("m03", as_it_is);
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn mysql_json_is_published_without_whitespace_as_in_debezium() {
     same_on_mysql("y01", as_it_is);
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn binary_payloads_are_published_unchanged_as_in_debezium() {
     same_on_postgres("p11", as_it_is);
     same_on_postgres("p12", as_it_is);
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn columns_are_placed_in_headers_and_give_the_partition() {
     same_on_postgres("p14", as_it_is);
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn additional_columns_are_placed_in_the_value_beside_the_payload() {
     same_on_postgres("p15", as_it_is);
 }
@@ -375,6 +386,7 @@ fn with_json(case: &mut Case, (kind, json): (&str, &str), places: &[&str], text:
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn additional_json_columns_become_text_in_headers_and_envelopes() {
     for json in [r#"{"a": null, "b": [1, 2.50]}"#, "[]", r#""s""#, "null"] {
         same_on_postgres("p15", |case| {
@@ -388,33 +400,39 @@ fn additional_json_columns_become_text_in_headers_and_envelopes() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_record_timestamp_comes_from_the_configured_column() {
     same_on_postgres("p18", as_it_is);
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn topic_routing_by_regex_matches_debezium() {
     // Debezium uses a value that does not match as the topic name. In tailpost that event is unroutable.
     same_on_postgres("p20", |case| case.records.retain(|record| record.topic != "nodots"));
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn headers_that_kafka_connect_adds_are_left_out() {
     same_on_postgres("p23", as_it_is);
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn keys_get_the_same_partitions_as_with_the_java_partitioner() {
     same_on_postgres("p28", as_it_is);
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_string_payload_of_a_logical_message_is_published_without_quotes() {
     // The case's second message stopped Debezium's task.
     same_on_postgres("m01", |case| case.sql.truncate(1));
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn mysql_blobs_keys_and_timestamps_match_debezium() {
     same_on_mysql("y03", as_it_is);
 }
@@ -439,6 +457,7 @@ fn ours(case: &str, number: usize, key: &str, value: Option<&[u8]>, timestamp_ms
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn values_that_debezium_corrupts_are_sent_unchanged() {
     // Debezium sends `Struct{b=1}`.
     same_on_postgres("p09", |case| {
@@ -467,6 +486,7 @@ fn values_that_debezium_corrupts_are_sent_unchanged() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn rows_that_fail_a_debezium_task_are_published_or_skipped_as_unroutable() {
     let at = Some(1_577_934_245_678);
     same_on_postgres("p19", |case| case.records = vec![ours("p19", 1, "42", Some(b"x"), at)]);
@@ -481,6 +501,7 @@ fn rows_that_fail_a_debezium_task_are_published_or_skipped_as_unroutable() {
 
 /// Debezium's task fails if the table has no id column.
 #[test]
+#[ignore = "make test-all"]
 fn without_an_id_column_the_id_is_the_log_position() {
     let case = case("p25");
     let (bed, mut relay) = on_postgres(&case);
@@ -508,6 +529,7 @@ fn without_an_id_column_the_id_is_the_log_position() {
 
 /// The processor of docs/migrate/debezium.md.
 #[test]
+#[ignore = "make test-all"]
 fn the_example_of_the_migration_guide_delivers_events() {
     let guide = include_str!("../../docs/migrate/debezium.md");
     let (_, example) = guide.rsplit_once("```yaml\n").expect("an example");
@@ -550,6 +572,7 @@ fn the_example_of_the_migration_guide_delivers_events() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn headers_are_read_from_an_hstore_and_from_trace_properties() {
     let bed = TestBed::new();
     let mut app = bed.app();

@@ -39,9 +39,10 @@ fn the_pos_field_is_the_binlog_position_of_the_rows_event(db: Db) {
         assert_eq!(source["row"], row);
     }
 }
-over_each!(the_pos_field_is_the_binlog_position_of_the_rows_event: mysql + mariadb);
+over_each!(the_pos_field_is_the_binlog_position_of_the_rows_event: #[ignore] mysql, #[ignore] mariadb);
 
 #[test]
+#[ignore = "make test-all"]
 fn the_replication_origin_is_set_only_for_the_transaction_that_was_replicated() {
     let bed = TestBed::new();
     let mut relay = bed.relay(&with_envelope(OUTBOX));

@@ -43,6 +43,7 @@ fn convert_file(text: &str, code: i32) -> (Value, String) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn each_registry_converter_gives_a_fixed_key_version_and_the_payloads_input() {
     for (options, format) in [
         (CONFLUENT.to_owned(), "avro"),
@@ -69,6 +70,7 @@ fn each_registry_converter_gives_a_fixed_key_version_and_the_payloads_input() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn registry_logins_and_subject_strategies_are_converted_without_their_secrets() {
     const AUTH: &str = "/schema_registry/auth/type";
     const SUBJECT: &str = "/sinks/0/config/encoding/subject";
@@ -131,6 +133,7 @@ fn registry_logins_and_subject_strategies_are_converted_without_their_secrets() 
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn converter_settings_that_would_change_the_bytes_are_reported_and_exit_1() {
     for (converter, option, text) in [
         (APICURIO, "*.apicurio.registry.headers.enabled=true", "other partitions"),
@@ -162,6 +165,7 @@ fn converter_settings_that_would_change_the_bytes_are_reported_and_exit_1() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn debezium_servers_formats_share_their_registry_settings() {
     let source = String::from_iter(CONNECTOR.lines().map(|line| format!("debezium.source.{line}\n")));
     let formats = "debezium.sink.type=kafka\ndebezium.format.key=avro\ndebezium.format.value=protobuf\n\
@@ -175,6 +179,7 @@ fn debezium_servers_formats_share_their_registry_settings() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn convert_with_json_prints_the_same_file_and_report_with_the_same_exit_code() {
     let connector = format!("{CONNECTOR}made.up=1\n");
     let text = tailpost_reading(&connector, ["convert", "debezium", "-"]);

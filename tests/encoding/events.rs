@@ -52,7 +52,8 @@ fn stdout_of(relay: &Relay, command: &[&str], options: &[&str]) -> String {
     ended.stdout
 }
 
-over_each!(run_and_replay_send_encoded_records_and_tail_shows_their_json: postgres + mysql, mariadb);
+over_each!(run_and_replay_send_encoded_records_and_tail_shows_their_json:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn run_and_replay_send_encoded_records_and_tail_shows_their_json(db: Db) {
     let (bed, registry) = (Bed::new(db), TestRegistry::shared());
     let schema = register_tags(&registry, &bed.fill("<topic>-value"), "string");
@@ -94,6 +95,7 @@ fn run_and_replay_send_encoded_records_and_tail_shows_their_json(db: Db) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn tombstones_null_keys_and_table_changes_need_no_schema() {
     let (bed, registry) = (Bed::new(Db::Postgres), TestRegistry::shared());
     bed.kafka.create_topic(&bed.events(), 1, &[]);
@@ -161,6 +163,7 @@ fn assert_dead_letters_are_encoded_once(bed: &Bed, store: &str) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn dead_letters_in_a_topic_keep_json_and_are_encoded_once_by_a_replay() {
     assert_dead_letters_are_encoded_once(&Bed::new(Db::Postgres), "{type: kafka, config: {topic: '<name>.dead'}}");
 }
@@ -174,6 +177,7 @@ fn dead_letters_in_a_file_or_a_table_keep_json_and_are_encoded_once_by_a_replay(
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn only_the_sink_with_an_encoding_gets_encoded_values_and_their_content_type() {
     let (bed, registry) = (Bed::new(Db::Postgres), TestRegistry::shared());
     let schema = register_tags(&registry, &bed.fill("<name>"), "string");
@@ -198,6 +202,7 @@ fn only_the_sink_with_an_encoding_gets_encoded_values_and_their_content_type() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_deltaforge_file_encodes_its_envelope_by_the_schema_that_deltaforge_inferred() {
     let (bed, registry) = (Bed::new(Db::Postgres), TestRegistry::shared());
     let field = |name: &str, kind: Value| json!({"name": name, "type": ["null", kind], "default": null});
@@ -275,11 +280,13 @@ const MASK_TAGS: &str = "processors: [{type: mask, rules: [{path: payload.tags, 
 const SKIP_INVALID: &str = "  errors: {invalid: skip}";
 
 #[test]
+#[ignore = "make test-all"]
 fn the_clean_up_keeps_a_row_whose_masked_value_does_not_fit() {
     assert_right_row_is_kept_and_replayed(DEAD_LETTERS, ("processors: [", MASK_TAGS));
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_replay_by_id_sends_the_original_of_a_dead_letter_that_a_mask_has_broken() {
     assert_original_is_replayed_by_id(MASK_TAGS);
     assert_original_is_replayed_by_id(&MASK_TAGS.replace("action: remove", "action: round, digits: 1"));
@@ -305,6 +312,7 @@ fn assert_original_is_replayed_by_id(mask: &str) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_clean_up_keeps_skipped_rows_whose_schema_is_missing_or_does_not_fit() {
     assert_right_row_is_kept_and_replayed(SKIP_INVALID, ("type: avro", "type: avro, subject: '${topic}-${id}'"));
 }

@@ -24,6 +24,7 @@ fn money(fields: [&str; 2]) -> Value {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn references_and_ids_are_read_in_the_context_that_the_answer_names() {
     let (bed, registry, target) = (Bed::new(Db::Postgres), accepting_target(), accepting_target());
     let order = |id: u32| {
@@ -53,6 +54,7 @@ fn references_and_ids_are_read_in_the_context_that_the_answer_names() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_subject_that_the_web_server_refuses_is_the_fault_of_its_event_unless_it_refuses_all() {
     let (bed, target) = (Bed::new(Db::Postgres), accepting_target());
     let registry = Target::new(|_, _| Answer::Status(400));
@@ -85,6 +87,7 @@ fn a_subject_that_the_web_server_refuses_is_the_fault_of_its_event_unless_it_ref
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_normalised_text_is_found_and_its_rules_for_a_gateway_stop_no_event() {
     let (bed, registry, target) = (Bed::new(Db::Postgres), accepting_target(), accepting_target());
     let rules = json!({"enableAt": "GATEWAY", "domainRules": [{"name": "positive", "mode": "WRITE"}]});
@@ -101,6 +104,7 @@ fn a_normalised_text_is_found_and_its_rules_for_a_gateway_stop_no_event() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn no_request_goes_to_a_registry_before_the_time_that_it_has_named() {
     let (bed, target) = (Bed::new(Db::Postgres), accepting_target());
     let registry = Target::new(|_, _| Answer::Full(429, "Retry-After: 3600\r\n".to_owned(), String::new()));
@@ -114,6 +118,7 @@ fn no_request_goes_to_a_registry_before_the_time_that_it_has_named() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_pipeline_publishes_by_each_json_schema_that_needs_a_repair() {
     let (bed, registry, target) = (Bed::new(Db::Postgres), accepting_target(), accepting_target());
     let schemas = [

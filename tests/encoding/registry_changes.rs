@@ -61,6 +61,7 @@ fn wait_for_more_requests(registry: &Target, path: &str, more: usize) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_fixed_version_that_is_registered_anew_gets_its_new_id_and_alerts_until_a_reload() {
     let (bed, registry, target) = (Bed::new(Db::Postgres), TestRegistry::shared(), accepting_target());
     let old = registry.register(&bed.name, SchemaType::Avro, r#""int""#);
@@ -92,6 +93,7 @@ fn a_fixed_version_that_is_registered_anew_gets_its_new_id_and_alerts_until_a_re
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_clean_up_keeps_a_row_that_got_a_deleted_schema_id_before_the_next_refresh() {
     let (bed, registry) = (kept_rows::bed(Db::Postgres), TestRegistry::shared());
     // The id of a schema that another test has registered too would outlast the delete.
@@ -116,6 +118,7 @@ fn the_clean_up_keeps_a_row_that_got_a_deleted_schema_id_before_the_next_refresh
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_clean_up_keeps_only_the_rows_whose_schema_id_was_deleted_between_two_runs() {
     let (bed, registry) = (kept_rows::bed(Db::Postgres), TestRegistry::shared());
     // A registry gives equal schemas one id, even in different subjects.
@@ -177,6 +180,7 @@ fn the_clean_up_keeps_only_the_rows_whose_schema_id_was_deleted_between_two_runs
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_replaced_reference_alerts_and_keeps_the_row_although_the_schema_has_its_old_id() {
     let (bed, registry) = (kept_rows::bed(Db::Postgres), accepting_target());
     let serve_symbols = |symbols: [&str; 2]| {
@@ -209,6 +213,7 @@ fn a_replaced_reference_alerts_and_keeps_the_row_although_the_schema_has_its_old
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_clean_up_keeps_a_row_while_the_registry_fails_or_refuses_to_say_whether_an_id_was_deleted() {
     let (bed, registry) = (kept_rows::bed(Db::Postgres), accepting_target());
     let serve_versions = |versions: Value| {
@@ -231,6 +236,7 @@ fn the_clean_up_keeps_a_row_while_the_registry_fails_or_refuses_to_say_whether_a
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_clean_up_confirms_a_schema_that_the_registry_prints_in_another_form_than_the_file() {
     let (bed, registry) = (kept_rows::bed(Db::Postgres), TestRegistry::shared());
     // The registry splits the name, and shortens the field's type.
@@ -248,6 +254,7 @@ fn the_clean_up_confirms_a_schema_that_the_registry_prints_in_another_form_than_
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn an_id_that_a_rebuilt_registry_reuses_is_noticed_as_soon_as_the_outage_ends() {
     let (bed, registry, target) = (Bed::new(Db::Postgres), accepting_target(), accepting_target());
     serve_answers(&registry, json!({SUBJECT_A: int_schema(1)}));
@@ -272,6 +279,7 @@ fn an_id_that_a_rebuilt_registry_reuses_is_noticed_as_soon_as_the_outage_ends() 
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_new_encryption_rule_halts_the_pipeline_without_a_record_or_a_dead_letter() {
     let (bed, registry, target) = (Bed::new(Db::Postgres), accepting_target(), accepting_target());
     let serve_rules = |rules: Value| {
@@ -314,6 +322,7 @@ fn a_new_encryption_rule_halts_the_pipeline_without_a_record_or_a_dead_letter() 
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_denied_subject_is_named_and_does_not_slow_the_refresh_of_other_subjects() {
     let (bed, registry, target) = (Bed::new(Db::Postgres), accepting_target(), accepting_target());
     serve_answers(&registry, json!({SUBJECT_A: int_schema(1), SUBJECT_B: int_schema(1)}));
@@ -336,6 +345,7 @@ fn a_denied_subject_is_named_and_does_not_slow_the_refresh_of_other_subjects() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_soft_deleted_or_latest_reference_is_resolved_and_a_dangling_reference_is_explained() {
     let (bed, registry, target) = (Bed::new(Db::Postgres), accepting_target(), accepting_target());
     let relay = bed.relay(&pipeline_to(
@@ -356,6 +366,7 @@ fn a_soft_deleted_or_latest_reference_is_resolved_and_a_dangling_reference_is_ex
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_short_outage_after_a_soft_delete_of_the_latest_version_is_not_reported_as_a_lost_id() {
     let (bed, registry, target) = (Bed::new(Db::Postgres), accepting_target(), accepting_target());
     let second = json!({"id": 2, "version": 2, "schema": "\"long\""});
@@ -381,6 +392,7 @@ fn a_short_outage_after_a_soft_delete_of_the_latest_version_is_not_reported_as_a
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_clean_up_keeps_a_row_whose_schema_id_in_a_slower_optional_sink_is_lost() {
     let (bed, registry, target) = (kept_rows::bed(Db::Postgres), accepting_target(), accepting_target());
     registry.behave(|_, _| Answer::Status(503));
@@ -404,6 +416,7 @@ fn the_clean_up_keeps_a_row_whose_schema_id_in_a_slower_optional_sink_is_lost() 
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_replay_registers_the_schema_of_the_file_but_verify_and_a_dry_run_do_not() {
     let (bed, registry) = (kept_rows::bed(Db::Postgres), TestRegistry::shared());
     let encoding = r#"subject: <name>, schema: '"int"', register: true"#;
@@ -429,6 +442,7 @@ fn a_replay_registers_the_schema_of_the_file_but_verify_and_a_dry_run_do_not() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_stop_does_not_wait_for_a_failing_registry_and_the_next_start_sends_the_rest_once() {
     let (bed, registry, target) = (Bed::new(Db::Postgres), accepting_target(), accepting_target());
     serve_answers(
@@ -463,6 +477,7 @@ fn count_id_warnings_of_next_run(bed: &Bed, relay: &mut Relay) -> usize {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_key_schema_that_gets_another_id_between_two_runs_gives_one_warning() {
     let (bed, registry) = (Bed::new(Db::Postgres), TestRegistry::shared());
     let register = |doc: &str| {
@@ -491,6 +506,7 @@ fn a_key_schema_that_gets_another_id_between_two_runs_gives_one_warning() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_new_version_between_two_runs_gives_a_warning_for_an_inline_schema_but_not_for_latest() {
     for (encoding, warnings) in [("subject: a", 0), (r#"subject: a, schema: '"int"'"#, 1)] {
         let (bed, registry, target) = (Bed::new(Db::Postgres), accepting_target(), accepting_target());
@@ -512,6 +528,7 @@ fn a_new_version_between_two_runs_gives_a_warning_for_an_inline_schema_but_not_f
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_damaged_or_unwritable_file_of_schema_ids_gives_one_warning_and_is_written_again() {
     let (bed, registry, target) = (Bed::new(Db::Postgres), accepting_target(), accepting_target());
     let found = json!({"id": 11, "version": 1, "schema": "\"int\""});

@@ -85,6 +85,7 @@ fn verify_across_encodings(outbox_keys: &str, with_mask: [&str; 5], with_other_f
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn records_of_an_earlier_version_or_without_encoding_are_found_and_hide_no_fault() {
     verify_across_encodings(
         "raw_payload: true",
@@ -105,6 +106,7 @@ fn records_of_earlier_encodings_are_found_without_an_id_header() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_rehearsal_accepts_an_earlier_latest_but_not_another_fixed_version() {
     let (bed, registry) = bed_with_first_versions();
     register_value(&bed, &registry, &["n"]);
@@ -126,6 +128,7 @@ fn a_rehearsal_accepts_an_earlier_latest_but_not_another_fixed_version() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_dropped_encoding_gets_a_warning_and_its_records_are_different() {
     let (bed, registry) = bed_with_first_versions();
     let [plain, encoded] =

@@ -47,7 +47,7 @@ pub(super) fn run_in_shell(user: &Newcomer, script: &str) {
         .success();
 }
 
-over_each!(following_the_outbox_setup_guide_delivers_a_record_to_kafka);
+over_each!(following_the_outbox_setup_guide_delivers_a_record_to_kafka: postgres, #[ignore] mysql, #[ignore] mariadb);
 fn following_the_outbox_setup_guide_delivers_a_record_to_kafka(db: Db) {
     let user = Newcomer::without_role(db);
     let [table, role, init, file, sql, run, event, mysql_role, mysql_init] =
@@ -100,7 +100,8 @@ fn following_the_outbox_setup_guide_delivers_a_record_to_kafka(db: Db) {
     );
 }
 
-over_each!(the_outbox_created_by_init_delivers_a_valid_event_and_rejects_invalid_writes: postgres + mysql, mariadb);
+over_each!(the_outbox_created_by_init_delivers_a_valid_event_and_rejects_invalid_writes:
+    postgres, mysql, #[ignore] mariadb);
 fn the_outbox_created_by_init_delivers_a_valid_event_and_rejects_invalid_writes(db: Db) {
     const PAYLOAD: &str = r#"'{"total": 99.00}'"#;
     let user = Newcomer::with_tables(db, ORDERS);
@@ -149,7 +150,7 @@ fn only_a_role_with_the_documented_grant_can_write_outbox_events() {
     user.bed.app().run(EMIT);
 }
 
-over_each!(the_documented_inbox_table_rejects_duplicate_ids_case_sensitively: postgres + mysql, mariadb);
+over_each!(the_documented_inbox_table_rejects_duplicate_ids_case_sensitively: postgres, mysql, #[ignore] mariadb);
 fn the_documented_inbox_table_rejects_duplicate_ids_case_sensitively(db: Db) {
     let [.., table, insert, mysql_table, mysql_insert] = snippets::<8>(APPLICATION);
     let ids = ["aB", "Ab", "aB"];

@@ -25,7 +25,8 @@ fn framework_database(db: Db, framework: &str) -> (Newcomer, String) {
     (user, paid.concat())
 }
 
-over_each!(init_builds_a_working_pipeline_from_the_table_and_dsn_of_each_orm_framework);
+over_each!(init_builds_a_working_pipeline_from_the_table_and_dsn_of_each_orm_framework:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn init_builds_a_working_pipeline_from_the_table_and_dsn_of_each_orm_framework(db: Db) {
     const PLAIN: &str = "<type>://USER:PASSWORD@PLACE";
     const PAID: &str = "outbox.event.Order 1 OrderPaid";
@@ -62,6 +63,7 @@ fn init_builds_a_working_pipeline_from_the_table_and_dsn_of_each_orm_framework(d
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn init_refuses_a_large_object_payload_column_and_suggests_a_fix() {
     let ended = framework_database(Db::Postgres, "hibernate-lob").0.init(&[]);
     assert!(
@@ -70,7 +72,8 @@ fn init_refuses_a_large_object_payload_column_and_suggests_a_fix() {
     );
 }
 
-over_each!(init_recognizes_the_table_of_each_outbox_library_and_builds_a_working_pipeline);
+over_each!(init_recognizes_the_table_of_each_outbox_library_and_builds_a_working_pipeline:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn init_recognizes_the_table_of_each_outbox_library_and_builds_a_working_pipeline(db: Db) {
     for (library, topic, order) in [
         ("masstransit", "Shop.Contracts.OrderPlaced", "/orderId"),
@@ -97,7 +100,8 @@ fn init_recognizes_the_table_of_each_outbox_library_and_builds_a_working_pipelin
     }
 }
 
-over_each!(init_on_a_debezium_outbox_table_uses_debezium_topic_names_and_a_rerun_needs_no_sql: postgres + mariadb, mysql);
+over_each!(init_on_a_debezium_outbox_table_uses_debezium_topic_names_and_a_rerun_needs_no_sql:
+    #[ignore] postgres, #[ignore] mariadb, #[ignore] mysql);
 fn init_on_a_debezium_outbox_table_uses_debezium_topic_names_and_a_rerun_needs_no_sql(db: Db) {
     let user = Newcomer::with_tables(
         db,

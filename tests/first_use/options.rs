@@ -13,6 +13,7 @@ const TABLE: &str = "CREATE TABLE outbox (id serial, exchange text, routing_key 
 const EVENT: &str = "INSERT INTO outbox VALUES (1, 'shop', 'orders', '[1]')";
 
 #[test]
+#[ignore = "make test-all"]
 fn init_turns_each_kind_of_target_url_into_a_sink_config_with_secrets_as_variables() {
     let user = Newcomer::with_tables(Db::Postgres, TABLE);
     for (target, expected) in [
@@ -63,6 +64,7 @@ fn init_turns_each_kind_of_target_url_into_a_sink_config_with_secrets_as_variabl
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_generated_http_pipeline_delivers_using_the_database_password_from_pgpassword() {
     let (user, target) = (
         Newcomer::with_tables(Db::Postgres, TABLE),
@@ -96,7 +98,8 @@ fn pipeline_files_generated_for_nats_redis_and_rabbitmq_deliver_events() {
     assert_file_delivers_to(&rabbitmq, &rabbitmq.url());
 }
 
-over_each!(init_flags_set_the_table_column_mapping_topic_and_backfill_filter);
+over_each!(init_flags_set_the_table_column_mapping_topic_and_backfill_filter:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn init_flags_set_the_table_column_mapping_topic_and_backfill_filter(db: Db) {
     let user = Newcomer::with_tables(
         db,
@@ -112,6 +115,7 @@ fn init_flags_set_the_table_column_mapping_topic_and_backfill_filter(db: Db) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn init_with_an_invalid_option_prints_a_one_line_error_and_no_pipeline_file() {
     let user = Newcomer::with_tables(Db::Postgres, TABLE);
     fs::write(user.path("setup.sql"), "SELECT 'mine'").unwrap();
@@ -137,6 +141,7 @@ fn init_with_an_invalid_option_prints_a_one_line_error_and_no_pipeline_file() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn init_warns_about_secrets_for_a_target_url_with_placeholders_and_a_query_string() {
     let ended = Newcomer::with_tables(Db::Postgres, TABLE).init(&["--to", "http://127.0.0.1:1/${routing_key}?key=k"]);
     assert!(ended.stdout.contains("Replace any secret"), "{ended:?}");

@@ -72,7 +72,8 @@ fn poll(door: &Door, brokers: &str, topic: &str, stop: &AtomicBool) {
     }
 }
 
-over_each!(following_the_poller_guide_loses_no_event_and_keeps_key_value_and_partition: postgres + mysql, mariadb);
+over_each!(following_the_poller_guide_loses_no_event_and_keeps_key_value_and_partition:
+    postgres, mysql, #[ignore] mariadb);
 fn following_the_poller_guide_loses_no_event_and_keeps_key_value_and_partition(db: Db) {
     let user = Newcomer::with_tables(
         db,

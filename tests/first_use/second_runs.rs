@@ -9,6 +9,7 @@ use crate::support::{Db, over_each};
 const TABLE: &str = "CREATE TABLE outbox (topic text, payload json)";
 
 #[test]
+#[ignore = "make test-all"]
 fn init_generates_a_distinct_pipeline_name_for_each_table_and_target() {
     let user = Newcomer::with_tables(
         Db::Postgres,
@@ -25,6 +26,7 @@ fn init_generates_a_distinct_pipeline_name_for_each_table_and_target() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn init_writes_the_output_file_but_never_overwrites_it() {
     let user = Newcomer::with_tables(Db::Postgres, TABLE);
     let options = ["--output", &user.path("orders.yaml")];
@@ -41,6 +43,7 @@ fn init_writes_the_output_file_but_never_overwrites_it() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_second_init_warns_of_the_used_slot_and_backfill_and_republishes_a_recreated_table() {
     let user = Newcomer::with_tables(Db::Postgres, TABLE);
     user.set_up(&[]).run_once();
@@ -59,7 +62,7 @@ fn a_second_init_warns_of_the_used_slot_and_backfill_and_republishes_a_recreated
     assert_eq!(count("pg_publication_tables"), "1");
 }
 
-over_each!(a_generated_pipeline_skips_no_event_after_its_state_folder_is_deleted: mysql, mariadb);
+over_each!(a_generated_pipeline_skips_no_event_after_its_state_folder_is_deleted: #[ignore] mysql, #[ignore] mariadb);
 fn a_generated_pipeline_skips_no_event_after_its_state_folder_is_deleted(db: Db) {
     let user = Newcomer::with_tables(db, &format!("{TABLE}; INSERT INTO outbox VALUES ('old', '1')"));
     let mut relay = user.set_up(&[]);
@@ -72,6 +75,7 @@ fn a_generated_pipeline_skips_no_event_after_its_state_folder_is_deleted(db: Db)
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn init_keeps_the_pipeline_name_for_a_new_topic_and_suggests_the_old_name_for_a_new_target() {
     let user = Newcomer::with_tables(Db::Postgres, TABLE);
     let file = |options: &[&str]| serde_yaml::from_str::<serde_json::Value>(&user.init(options).stdout).unwrap();
@@ -87,6 +91,7 @@ fn init_keeps_the_pipeline_name_for_a_new_topic_and_suggests_the_old_name_for_a_
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn init_gives_two_outboxes_different_id_prefixes_for_a_deduplicating_target() {
     let user = Newcomer::with_tables(Db::Postgres, &format!("{TABLE}; CREATE TABLE second (LIKE outbox)"));
     let [first, second] = ["outbox", "second"].map(|table| {
@@ -97,6 +102,7 @@ fn init_gives_two_outboxes_different_id_prefixes_for_a_deduplicating_target() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_file_from_before_the_grants_is_a_draft_that_check_names_and_a_second_init_replaces() {
     let user = Newcomer::with_tables(Db::Postgres, TABLE);
     let options = ["--output", &user.path("orders.yaml")];
@@ -119,7 +125,8 @@ fn a_file_from_before_the_grants_is_a_draft_that_check_names_and_a_second_init_r
     assert_eq!(user.init(&options).code, 1);
 }
 
-over_each!(check_warns_that_a_file_with_the_name_of_a_trial_gets_no_backfill);
+over_each!(check_warns_that_a_file_with_the_name_of_a_trial_gets_no_backfill:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn check_warns_that_a_file_with_the_name_of_a_trial_gets_no_backfill(db: Db) {
     let user = Newcomer::with_tables(
         db,

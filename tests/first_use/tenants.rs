@@ -6,7 +6,8 @@ use crate::support::{ANY_OUTBOX, Bed, Db, over_each};
 
 const PAGE: &str = include_str!("../../docs/operate/tenants.md");
 
-over_each!(one_pipeline_serves_many_tenants_and_check_warns_if_their_ids_are_alike);
+over_each!(one_pipeline_serves_many_tenants_and_check_warns_if_their_ids_are_alike:
+    postgres, #[ignore] mysql, #[ignore] mariadb);
 fn one_pipeline_serves_many_tenants_and_check_warns_if_their_ids_are_alike(db: Db) {
     let bed = Bed::new(db);
     bed.kafka.create_topic(&bed.events(), 1, &[]);
@@ -53,7 +54,7 @@ fn one_pipeline_serves_many_tenants_and_check_warns_if_their_ids_are_alike(db: D
     }
 }
 
-over_each!(a_backfill_warns_until_a_grant_covers_all_tenants_of_its_pattern: mysql, mariadb);
+over_each!(a_backfill_warns_until_a_grant_covers_all_tenants_of_its_pattern: mysql, #[ignore] mariadb);
 fn a_backfill_warns_until_a_grant_covers_all_tenants_of_its_pattern(db: Db) {
     const WARNING: &str = "tables that the DSN's user may not read";
     let user = Newcomer::with_tables(

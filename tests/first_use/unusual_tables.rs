@@ -6,6 +6,7 @@ use super::newcomer::{Newcomer, summary};
 use crate::support::{DEADLINE, Db, eventually, over_each};
 
 #[test]
+#[ignore = "make test-all"]
 fn init_builds_a_working_pipeline_for_a_partitioned_table_with_names_that_need_quoting() {
     let mut user = Newcomer::with_tables(
         Db::Postgres,
@@ -27,7 +28,8 @@ fn init_builds_a_working_pipeline_for_a_partitioned_table_with_names_that_need_q
     );
 }
 
-over_each!(init_warns_if_sample_rows_do_not_fit_their_column_names_and_never_prints_their_values: mysql, postgres);
+over_each!(init_warns_if_sample_rows_do_not_fit_their_column_names_and_never_prints_their_values:
+    #[ignore] mysql, #[ignore] postgres);
 fn init_warns_if_sample_rows_do_not_fit_their_column_names_and_never_prints_their_values(db: Db) {
     let row = r#"INSERT INTO outbox (event_id, aggregate_type, headers, payload) VALUES ('private', 'private order', '[1]', '"{}"');"#;
     let table = "CREATE TABLE outbox (id serial PRIMARY KEY, event_id text, aggregate_type text, headers json, payload json, scheduled_at date);";
@@ -55,6 +57,7 @@ fn init_warns_if_sample_rows_do_not_fit_their_column_names_and_never_prints_thei
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_setup_sql_of_init_makes_an_unlogged_table_logged_so_its_rows_are_delivered() {
     let user = Newcomer::with_tables(Db::Postgres, "CREATE UNLOGGED TABLE outbox (topic text, payload bytea)");
     assert_eq!(
@@ -63,7 +66,8 @@ fn the_setup_sql_of_init_makes_an_unlogged_table_logged_so_its_rows_are_delivere
     );
 }
 
-over_each!(init_on_a_partly_readable_blackhole_table_prints_a_grant_and_ignores_its_id_column: mysql, mariadb);
+over_each!(init_on_a_partly_readable_blackhole_table_prints_a_grant_and_ignores_its_id_column:
+    #[ignore] mysql, #[ignore] mariadb);
 fn init_on_a_partly_readable_blackhole_table_prints_a_grant_and_ignores_its_id_column(db: Db) {
     let user = Newcomer::with_tables(
         db,
@@ -87,6 +91,7 @@ fn init_on_a_partly_readable_blackhole_table_prints_a_grant_and_ignores_its_id_c
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn init_sets_up_a_backfill_despite_row_level_security_and_ignores_a_non_unique_id_column() {
     let user = Newcomer::with_tables(
         Db::Postgres,
@@ -107,6 +112,7 @@ fn init_sets_up_a_backfill_despite_row_level_security_and_ignores_a_non_unique_i
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn init_accepts_an_integer_payload_column_and_mentions_a_generated_column() {
     let user = Newcomer::with_tables(
         Db::Postgres,
@@ -116,7 +122,8 @@ fn init_accepts_an_integer_payload_column_and_mentions_a_generated_column() {
     assert_eq!(user.first_record(&[], "INSERT INTO outbox VALUES (7)")["value"], 7);
 }
 
-over_each!(init_escapes_wildcards_in_a_database_grant_and_omits_it_if_it_would_shadow_another: mysql, mariadb);
+over_each!(init_escapes_wildcards_in_a_database_grant_and_omits_it_if_it_would_shadow_another:
+    #[ignore] mysql, #[ignore] mariadb);
 fn init_escapes_wildcards_in_a_database_grant_and_omits_it_if_it_would_shadow_another(db: Db) {
     let user = Newcomer::with_tables(db, "CREATE TABLE orders (id int)");
     assert!(
@@ -131,7 +138,7 @@ fn init_escapes_wildcards_in_a_database_grant_and_omits_it_if_it_would_shadow_an
     assert!(said.contains("add --table") && !said.contains("GRANT SELECT"), "{said}");
 }
 
-over_each!(init_and_check_warn_of_future_times_under_any_name);
+over_each!(init_and_check_warn_of_future_times_under_any_name: #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn init_and_check_warn_of_future_times_under_any_name(db: Db) {
     let user = Newcomer::with_tables(
         db,
@@ -146,7 +153,8 @@ fn init_and_check_warn_of_future_times_under_any_name(db: Db) {
     );
 }
 
-over_each!(init_sends_all_present_rows_of_a_table_that_a_poller_keeps_empty);
+over_each!(init_sends_all_present_rows_of_a_table_that_a_poller_keeps_empty:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn init_sends_all_present_rows_of_a_table_that_a_poller_keeps_empty(db: Db) {
     const EVENT: &str = "INSERT INTO outbox (topic, payload) VALUES ('t', '1')";
     let table = "CREATE TABLE outbox (id serial PRIMARY KEY, topic text, payload json)";
@@ -162,6 +170,7 @@ fn init_sends_all_present_rows_of_a_table_that_a_poller_keeps_empty(db: Db) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn init_prints_the_sql_but_no_file_if_no_column_is_clearly_the_payload() {
     let user = Newcomer::with_tables(Db::Postgres, "CREATE TABLE outbox (id serial, kind text, stuff text)");
     for remedy in ["this command again", "--column payload=stuff"] {
@@ -175,6 +184,7 @@ fn init_prints_the_sql_but_no_file_if_no_column_is_clearly_the_payload() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_table_from_go_with_zero_times_and_binary_header_values_gives_its_waiting_row() {
     let user = Newcomer::with_tables(
         Db::Postgres,

@@ -58,7 +58,8 @@ fn doors(bed: &Bed) -> Vec<Door> {
     doors
 }
 
-over_each!(sigkill_at_random_moments_loses_nothing_and_repeats_only_what_was_not_saved: all);
+over_each!(sigkill_at_random_moments_loses_nothing_and_repeats_only_what_was_not_saved:
+    postgres, #[ignore] mysql, #[ignore] mariadb, #[ignore] mongodb);
 fn sigkill_at_random_moments_loses_nothing_and_repeats_only_what_was_not_saved(db: Db) {
     let _alone = heavy();
     let server = server(db);

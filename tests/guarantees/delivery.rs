@@ -184,12 +184,12 @@ spec:
     - {type: kafka, config: {id: k1, brokers: "${KAFKA_BROKERS}", topic: events.default}}
 "#;
 
-over_each!(the_example_of_two_outboxes_runs_unchanged: mysql, mariadb);
+over_each!(the_example_of_two_outboxes_runs_unchanged: mysql, #[ignore] mariadb);
 fn the_example_of_two_outboxes_runs_unchanged(db: Db) {
     the_example_of_two_outboxes_runs(db, TWO_OUTBOXES);
 }
 
-over_each!(the_example_of_two_outboxes_runs_with_api_version_tailpost_v1: mysql, mariadb);
+over_each!(the_example_of_two_outboxes_runs_with_api_version_tailpost_v1: mysql, #[ignore] mariadb);
 fn the_example_of_two_outboxes_runs_with_api_version_tailpost_v1(db: Db) {
     the_example_of_two_outboxes_runs(
         db,
@@ -320,7 +320,7 @@ fn assert_two_outboxes_arrived(bed: &MysqlBed, app: &mut App, order: &str, commi
     assert_eq!(rows[2]["after"], Value::Null);
 }
 
-over_each!(an_event_arrives_whole_and_a_rolled_back_event_never_arrives: postgres + mysql + mongodb, mariadb);
+over_each!(an_event_arrives_whole_and_a_rolled_back_event_never_arrives: postgres, mysql, mongodb, #[ignore] mariadb);
 fn an_event_arrives_whole_and_a_rolled_back_event_never_arrives(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(&ANY_OUTBOX.replace("'<topic>'", "'<name>.${event_type}', default_topic: '<topic>'"));

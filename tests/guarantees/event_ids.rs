@@ -44,7 +44,7 @@ fn with_columns(pipeline: &str, columns: &str) -> String {
     pipeline.replace("raw_payload: true", &format!("raw_payload: true, columns: {columns}"))
 }
 
-over_each!(an_auto_increment_column_is_the_event_id_unless_its_counter_can_restart: mysql + mariadb);
+over_each!(an_auto_increment_column_is_the_event_id_unless_its_counter_can_restart: mysql, mariadb);
 fn an_auto_increment_column_is_the_event_id_unless_its_counter_can_restart(db: Db) {
     let bed = MysqlBed::new(db.flavor().unwrap());
     let mut relay = bed.relay(ANY_OUTBOX);
@@ -76,7 +76,7 @@ fn an_auto_increment_column_is_the_event_id_unless_its_counter_can_restart(db: D
     relay.expect_error("not captured");
 }
 
-over_each!(a_blackhole_event_keeps_its_id_in_each_kind_of_replay: mysql, mariadb);
+over_each!(a_blackhole_event_keeps_its_id_in_each_kind_of_replay: mysql, #[ignore] mariadb);
 fn a_blackhole_event_keeps_its_id_in_each_kind_of_replay(db: Db) {
     let bed = MysqlBed::new(db.flavor().unwrap());
     counting_outbox(&bed, "PRIMARY KEY (id)) ENGINE = BLACKHOLE");
@@ -115,7 +115,8 @@ fn blackhole_events_get_unique_ids_without_column_names_in_the_binlog() {
     assert_eq!(BTreeSet::from_iter(ids(&bed, "events", 2)).len(), 2);
 }
 
-over_each!(duplicate_event_ids_warn_once_and_event_id_null_makes_ids_unique);
+over_each!(duplicate_event_ids_warn_once_and_event_id_null_makes_ids_unique:
+    postgres, #[ignore] mysql, #[ignore] mariadb);
 fn duplicate_event_ids_warn_once_and_event_id_null_makes_ids_unique(db: Db) {
     const WARNING: &str = "different events have the same id";
     let bed = Bed::new(db);

@@ -58,7 +58,8 @@ fn written(bed: &Bed) -> i64 {
     bed.kafka.ends(&bed.events()).values().sum()
 }
 
-over_each!(sigkill_in_the_middle_of_transactions_causes_no_loss_or_duplicates: all);
+over_each!(sigkill_in_the_middle_of_transactions_causes_no_loss_or_duplicates:
+    postgres, #[ignore] mysql, #[ignore] mariadb, #[ignore] mongodb);
 fn sigkill_in_the_middle_of_transactions_causes_no_loss_or_duplicates(db: Db) {
     let _alone = heavy();
     let bed = Bed::new(db);
@@ -142,7 +143,8 @@ fn a_kafka_transaction_that_a_kill_interrupted_stays_invisible() {
     assert!(!doubled.is_empty(), "another reader sees what was aborted, too");
 }
 
-over_each!(sigterm_commits_the_kafka_transaction_and_a_restart_repeats_nothing: all);
+over_each!(sigterm_commits_the_kafka_transaction_and_a_restart_repeats_nothing:
+    postgres, #[ignore] mysql, #[ignore] mariadb, #[ignore] mongodb);
 fn sigterm_commits_the_kafka_transaction_and_a_restart_repeats_nothing(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(&pipeline("", ""));
@@ -161,7 +163,8 @@ fn sigterm_commits_the_kafka_transaction_and_a_restart_repeats_nothing(db: Db) {
     assert_eq!(committed(&bed), ["0", "1", "2"]);
 }
 
-over_each!(the_checkpoint_advances_while_only_other_tables_are_written: all);
+over_each!(the_checkpoint_advances_while_only_other_tables_are_written:
+    postgres, #[ignore] mysql, #[ignore] mariadb, #[ignore] mongodb);
 fn the_checkpoint_advances_while_only_other_tables_are_written(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(&pipeline("", ""));
@@ -331,7 +334,7 @@ fn over_a_failing_broker(db: Db, fail: impl Fn(&OwnServer)) {
     load.account(bed.committed_reader(&["events"]).all()).assert_exact();
 }
 
-over_each!(a_commit_interrupted_by_a_broker_crash_is_resolved_after_its_restart: postgres, mysql);
+over_each!(a_commit_interrupted_by_a_broker_crash_is_resolved_after_its_restart: postgres, #[ignore] mysql);
 fn a_commit_interrupted_by_a_broker_crash_is_resolved_after_its_restart(db: Db) {
     over_a_failing_broker(db, |broker| {
         broker.kill();
@@ -358,7 +361,8 @@ fn a_transaction_that_times_out_on_a_frozen_broker_is_resent_without_duplicates(
     assert_eq!(committed(&bed), ["1", "2"]);
 }
 
-over_each!(a_record_over_the_topics_limit_among_others_is_found_and_skipped: postgres, mysql, mongodb);
+over_each!(a_record_over_the_topics_limit_among_others_is_found_and_skipped:
+    postgres, #[ignore] mysql, #[ignore] mongodb);
 fn a_record_over_the_topics_limit_among_others_is_found_and_skipped(db: Db) {
     const COUNT: usize = 200;
     let bed = Bed::new(db);

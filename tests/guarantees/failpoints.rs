@@ -44,7 +44,8 @@ const PLAN: Plan = Plan {
     batch: 20,
 };
 
-over_each!(a_kill_between_send_ack_save_and_confirm_repeats_only_unsaved_events: postgres, mysql, mongodb);
+over_each!(a_kill_between_send_ack_save_and_confirm_repeats_only_unsaved_events:
+    postgres, #[ignore] mysql, #[ignore] mongodb);
 fn a_kill_between_send_ack_save_and_confirm_repeats_only_unsaved_events(db: Db) {
     let points = match db {
         Db::Postgres => [POINTS, CONFIRMING].concat(),
@@ -67,7 +68,8 @@ fn a_kill_between_send_ack_save_and_confirm_repeats_only_unsaved_events(db: Db) 
     assert_saved_is_not_repeated(records, &starts);
 }
 
-over_each!(with_exactly_once_a_kill_between_send_commit_and_ack_repeats_nothing: postgres, mysql, mongodb);
+over_each!(with_exactly_once_a_kill_between_send_commit_and_ack_repeats_nothing:
+    postgres, #[ignore] mysql, #[ignore] mongodb);
 fn with_exactly_once_a_kill_between_send_commit_and_ack_repeats_nothing(db: Db) {
     let bed = Bed::new(db);
     let exactly_once = ANY_OUTBOX.replace("brokers: '<brokers>'", "brokers: '<brokers>', exactly_once: true");

@@ -106,7 +106,8 @@ fn kafka_pipelines(bed: &Bed, count: usize) -> Vec<(String, String)> {
     (0..count).map(file).collect()
 }
 
-over_each!(group_members_take_over_pipelines_from_each_other_under_load: all);
+over_each!(group_members_take_over_pipelines_from_each_other_under_load:
+    postgres, #[ignore] mysql, #[ignore] mariadb, #[ignore] mongodb);
 fn group_members_take_over_pipelines_from_each_other_under_load(db: Db) {
     take_over_under_load(db, 6);
 }

@@ -63,6 +63,7 @@ fn narrow_and_wide() -> Value {
 
 /// With two pipelines, Kafka assigns one to the narrower machine.
 #[test]
+#[ignore = "make test-all"]
 fn a_machine_runs_a_pipeline_only_while_no_other_machine_selects_more_events() {
     let (bed, names) = (Bed::new(Db::Postgres), ["x", "y"]);
     create_topics(&bed, &names);
@@ -116,6 +117,7 @@ fn a_machine_runs_a_pipeline_only_while_no_other_machine_selects_more_events() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn after_file_edits_a_pipeline_moves_to_the_machine_that_selects_more_events() {
     let bed = Bed::new(Db::Postgres);
     create_topics(&bed, &["x"]);

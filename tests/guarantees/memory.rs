@@ -60,7 +60,8 @@ fn fill(bed: &Bed, count: u32, payload: u32) {
     }
 }
 
-over_each!(draining_a_large_backlog_takes_little_memory: all);
+over_each!(draining_a_large_backlog_takes_little_memory:
+    postgres, #[ignore] mysql, #[ignore] mariadb, #[ignore] mongodb);
 fn draining_a_large_backlog_takes_little_memory(db: Db) {
     let _alone = heavy();
     let server = OwnServer::of(db, "");

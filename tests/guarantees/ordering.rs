@@ -4,7 +4,8 @@ use tailpost_base::model::position::LogCoordinates;
 
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Emit, Event, OUTBOX, TestBed, eventually, over_each};
 
-over_each!(interleaved_transactions_come_in_the_order_of_their_commits_and_come_once: postgres + mysql + mongodb, mariadb);
+over_each!(interleaved_transactions_come_in_the_order_of_their_commits_and_come_once:
+    postgres, mysql, mongodb, #[ignore] mariadb);
 fn interleaved_transactions_come_in_the_order_of_their_commits_and_come_once(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(ANY_OUTBOX);

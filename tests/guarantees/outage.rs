@@ -38,7 +38,8 @@ fn shutting_down(db: Db) -> &'static str {
     }
 }
 
-over_each!(a_server_that_shuts_down_does_not_wait_for_an_idle_reader: all);
+over_each!(a_server_that_shuts_down_does_not_wait_for_an_idle_reader:
+    postgres, #[ignore] mysql, #[ignore] mariadb, #[ignore] mongodb);
 fn a_server_that_shuts_down_does_not_wait_for_an_idle_reader(db: Db) {
     let server = OwnServer::of(db, "");
     let bed = Bed::on(db, &server);
@@ -56,7 +57,8 @@ fn a_server_that_shuts_down_does_not_wait_for_an_idle_reader(db: Db) {
     bed.reader(&["events"]).exactly(2);
 }
 
-over_each!(a_server_that_shuts_down_does_not_wait_for_a_stuck_sink: all);
+over_each!(a_server_that_shuts_down_does_not_wait_for_a_stuck_sink:
+    postgres, #[ignore] mysql, #[ignore] mariadb, #[ignore] mongodb);
 fn a_server_that_shuts_down_does_not_wait_for_a_stuck_sink(db: Db) {
     let _alone = heavy();
     let (server, broker) = (OwnServer::of(db, ""), OwnServer::kafka(""));
@@ -86,7 +88,8 @@ fn a_server_that_shuts_down_does_not_wait_for_a_stuck_sink(db: Db) {
     committed.account(bed.reader(&["events"]).all()).assert_exact();
 }
 
-over_each!(a_server_crash_or_restart_under_load_causes_no_loss_or_duplicates: all);
+over_each!(a_server_crash_or_restart_under_load_causes_no_loss_or_duplicates:
+    postgres, #[ignore] mysql, #[ignore] mariadb, #[ignore] mongodb);
 fn a_server_crash_or_restart_under_load_causes_no_loss_or_duplicates(db: Db) {
     let _alone = heavy();
     let server = OwnServer::of(db, "");
@@ -109,7 +112,8 @@ fn a_server_crash_or_restart_under_load_causes_no_loss_or_duplicates(db: Db) {
     committed.account(bed.reader(&["events"]).all()).assert_exact();
 }
 
-over_each!(a_long_broker_freeze_and_a_broker_crash_lose_no_event: all);
+over_each!(a_long_broker_freeze_and_a_broker_crash_lose_no_event:
+    postgres, #[ignore] mysql, #[ignore] mariadb, #[ignore] mongodb);
 fn a_long_broker_freeze_and_a_broker_crash_lose_no_event(db: Db) {
     let _alone = heavy();
     let broker = OwnServer::kafka("");
@@ -313,7 +317,8 @@ fn refused_before_one_that_is_taken(more: &str) -> (Vec<u64>, f64) {
     (ids, relay.metric("tailpost_restarts_total", &[]))
 }
 
-over_each!(a_server_that_is_down_at_startup_is_retried_until_it_is_up: mariadb, postgres, mysql, mongodb);
+over_each!(a_server_that_is_down_at_startup_is_retried_until_it_is_up:
+    mariadb, #[ignore] postgres, #[ignore] mysql, #[ignore] mongodb);
 fn a_server_that_is_down_at_startup_is_retried_until_it_is_up(db: Db) {
     let server = OwnServer::of(db, "");
     let bed = Bed::on(db, &server);
@@ -334,7 +339,8 @@ fn a_server_that_is_down_at_startup_is_retried_until_it_is_up(db: Db) {
     publish(&bed, &mut relay, 1);
 }
 
-over_each!(a_frozen_database_times_out_and_delivery_resumes_when_it_recovers: all);
+over_each!(a_frozen_database_times_out_and_delivery_resumes_when_it_recovers:
+    postgres, #[ignore] mysql, #[ignore] mariadb, #[ignore] mongodb);
 fn a_frozen_database_times_out_and_delivery_resumes_when_it_recovers(db: Db) {
     let server = OwnServer::of(db, "");
     let bed = Bed::on(db, &server);

@@ -136,18 +136,19 @@ fn is_behind(saved: &Position, first: &Place, events: usize) -> bool {
     }
 }
 
-over_each!(sigkill_before_a_transaction_delivers_each_of_its_rows_once);
+over_each!(sigkill_before_a_transaction_delivers_each_of_its_rows_once: postgres, #[ignore] mysql, #[ignore] mariadb);
 fn sigkill_before_a_transaction_delivers_each_of_its_rows_once(db: Db) {
     stopped_between(db, 0, Relay::sigkill);
 }
 
-over_each!(a_kill_between_rows_of_one_transaction_delivers_each_event_once: postgres + mysql, mariadb);
+over_each!(a_kill_between_rows_of_one_transaction_delivers_each_event_once: postgres, mysql, #[ignore] mariadb);
 fn a_kill_between_rows_of_one_transaction_delivers_each_event_once(db: Db) {
     stopped_between(db, 1, Relay::sigkill);
     stopped_between(db, 2, Relay::sigkill);
 }
 
-over_each!(sigterm_inside_a_transaction_saves_the_position_and_delivers_each_row_once);
+over_each!(sigterm_inside_a_transaction_saves_the_position_and_delivers_each_row_once:
+    postgres, #[ignore] mysql, #[ignore] mariadb);
 fn sigterm_inside_a_transaction_saves_the_position_and_delivers_each_row_once(db: Db) {
     for number in [1, 2] {
         stopped_between(db, number, |relay| {
@@ -215,7 +216,8 @@ pub(crate) fn killed_inside_a_large_transaction(bed: &Bed, pipeline: &str, count
     println!("{repeated} of {count} came again, {before} had come before it was killed");
 }
 
-over_each!(a_kill_inside_a_transaction_of_50_000_rows_repeats_only_unsaved_events: mariadb, mysql, mongodb);
+over_each!(a_kill_inside_a_transaction_of_50_000_rows_repeats_only_unsaved_events:
+    mariadb, #[ignore] mysql, #[ignore] mongodb);
 fn a_kill_inside_a_transaction_of_50_000_rows_repeats_only_unsaved_events(db: Db) {
     let bed = Bed::new(db);
     const COUNT: usize = 50_000;
@@ -241,7 +243,8 @@ fn a_kill_inside_a_transaction_of_50_000_rows_repeats_only_unsaved_events(db: Db
     });
 }
 
-over_each!(writes_to_other_tables_advance_an_idle_pipeline_and_repeat_nothing: all);
+over_each!(writes_to_other_tables_advance_an_idle_pipeline_and_repeat_nothing:
+    postgres, #[ignore] mysql, #[ignore] mariadb, #[ignore] mongodb);
 fn writes_to_other_tables_advance_an_idle_pipeline_and_repeat_nothing(db: Db) {
     let (bed, other) = (Bed::new(db), Bed::new(db));
     let mut relay = bed.relay(ANY_OUTBOX);

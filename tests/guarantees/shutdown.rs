@@ -7,7 +7,8 @@ use rand::Rng;
 use crate::support::load::{Load, Plan};
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, eventually, heavy, over_each};
 
-over_each!(sigterm_under_load_causes_no_loss_or_duplicates: all);
+over_each!(sigterm_under_load_causes_no_loss_or_duplicates:
+    postgres, #[ignore] mysql, #[ignore] mariadb, #[ignore] mongodb);
 fn sigterm_under_load_causes_no_loss_or_duplicates(db: Db) {
     let _alone = heavy();
     let bed = Bed::new(db);

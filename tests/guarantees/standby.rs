@@ -3,7 +3,8 @@
 use crate::support::relay::Relay;
 use crate::support::{ANY_OUTBOX, Bed, Db, Event, over_each};
 
-over_each!(a_second_instance_waits_reports_the_active_one_and_takes_over_when_it_is_killed: postgres + mysql, mariadb);
+over_each!(a_second_instance_waits_reports_the_active_one_and_takes_over_when_it_is_killed:
+    postgres, mysql, #[ignore] mariadb);
 fn a_second_instance_waits_reports_the_active_one_and_takes_over_when_it_is_killed(db: Db) {
     let bed = Bed::new(db);
     let mut first = bed.relay(ANY_OUTBOX);
@@ -45,7 +46,8 @@ fn own(db: Db, relayed: u64) -> u64 {
     if db == Db::Postgres { 0 } else { relayed }
 }
 
-over_each!(an_instance_restarted_right_after_a_kill_resumes_without_duplicates: all);
+over_each!(an_instance_restarted_right_after_a_kill_resumes_without_duplicates:
+    postgres, #[ignore] mysql, #[ignore] mariadb, #[ignore] mongodb);
 fn an_instance_restarted_right_after_a_kill_resumes_without_duplicates(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(ANY_OUTBOX);

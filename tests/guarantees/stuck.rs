@@ -69,7 +69,7 @@ fn the_source_stays_connected_while_a_broker_is_frozen_beyond_wal_sender_timeout
     committed.account(bed.reader(&["events"]).all()).assert_exact();
 }
 
-over_each!(the_source_stays_connected_while_a_broker_is_frozen_beyond_net_write_timeout: mariadb, mysql);
+over_each!(the_source_stays_connected_while_a_broker_is_frozen_beyond_net_write_timeout: mariadb, #[ignore] mysql);
 fn the_source_stays_connected_while_a_broker_is_frozen_beyond_net_write_timeout(db: Db) {
     let _alone = heavy();
     let flavor = db.flavor().expect("a binlog");
@@ -114,7 +114,8 @@ fn the_source_stays_connected_while_a_broker_is_frozen_beyond_net_write_timeout(
     bed.reader(&["events"]).exactly(61);
 }
 
-over_each!(stall_timeout_closes_the_source_connection_until_the_stuck_sink_recovers: all);
+over_each!(stall_timeout_closes_the_source_connection_until_the_stuck_sink_recovers:
+    postgres, #[ignore] mysql, #[ignore] mariadb, #[ignore] mongodb);
 fn stall_timeout_closes_the_source_connection_until_the_stuck_sink_recovers(db: Db) {
     let broker = OwnServer::kafka(NO_ELECTION);
     let bed = Bed::with(db, None, Some(&broker));
@@ -147,7 +148,8 @@ fn stall_timeout_closes_the_source_connection_until_the_stuck_sink_recovers(db: 
     committed.account(bed.reader(&["events"]).all()).assert_exact();
 }
 
-over_each!(with_a_stuck_sink_sigterm_exits_after_drain_timeout_or_at_a_second_sigterm: all);
+over_each!(with_a_stuck_sink_sigterm_exits_after_drain_timeout_or_at_a_second_sigterm:
+    postgres, #[ignore] mysql, #[ignore] mariadb, #[ignore] mongodb);
 fn with_a_stuck_sink_sigterm_exits_after_drain_timeout_or_at_a_second_sigterm(db: Db) {
     let broker = OwnServer::kafka(NO_ELECTION);
     let bed = Bed::with(db, None, Some(&broker));

@@ -83,7 +83,7 @@ fn a_paused_pipeline_does_not_block_synchronous_commits_if_a_real_standby_exists
     eventually(DEADLINE, "the commit returns", || commit.is_finished());
 }
 
-over_each_binlog!(an_event_waits_as_long_as_its_commit_waits_for_a_replica: gtids, files, mariadb);
+over_each_binlog!(an_event_waits_as_long_as_its_commit_waits_for_a_replica: gtids, #[ignore] files, #[ignore] mariadb);
 fn an_event_waits_as_long_as_its_commit_waits_for_a_replica(binlog: Binlog) {
     let (plugin, prefix) = match binlog {
         Binlog::Mariadb => ("", "GLOBAL rpl_semi_sync_master"),

@@ -204,12 +204,14 @@ fn takes_over_from_one_that_was_killed(db: Db, mode: Mode) {
     take_stock(&trial, load);
 }
 
-over_each!(a_stand_by_takes_over_within_seconds_after_the_active_instance_is_killed: all);
+over_each!(a_stand_by_takes_over_within_seconds_after_the_active_instance_is_killed:
+    postgres, #[ignore] mysql, #[ignore] mariadb, #[ignore] mongodb);
 fn a_stand_by_takes_over_within_seconds_after_the_active_instance_is_killed(db: Db) {
     takes_over_from_one_that_was_killed(db, Mode::AtLeastOnce);
 }
 
-over_each!(with_exactly_once_an_instance_elsewhere_takes_over_and_each_event_is_seen_once: all);
+over_each!(with_exactly_once_an_instance_elsewhere_takes_over_and_each_event_is_seen_once:
+    postgres, #[ignore] mysql, #[ignore] mariadb, #[ignore] mongodb);
 fn with_exactly_once_an_instance_elsewhere_takes_over_and_each_event_is_seen_once(db: Db) {
     takes_over_from_one_that_was_killed(db, Mode::ExactlyOnce);
 }
@@ -252,17 +254,20 @@ fn takes_over_from_one_that_stood_still(db: Db, mode: Mode) {
     take_stock(&trial, load);
 }
 
-over_each!(a_frozen_instance_that_resumes_after_a_takeover_becomes_a_standby_and_loses_no_event: mariadb, postgres, mysql, mongodb);
+over_each!(a_frozen_instance_that_resumes_after_a_takeover_becomes_a_standby_and_loses_no_event:
+    mariadb, #[ignore] postgres, #[ignore] mysql, #[ignore] mongodb);
 fn a_frozen_instance_that_resumes_after_a_takeover_becomes_a_standby_and_loses_no_event(db: Db) {
     takes_over_from_one_that_stood_still(db, Mode::AtLeastOnce);
 }
 
-over_each!(with_exactly_once_a_frozen_instance_that_resumes_after_a_takeover_commits_nothing: all);
+over_each!(with_exactly_once_a_frozen_instance_that_resumes_after_a_takeover_commits_nothing:
+    postgres, #[ignore] mysql, #[ignore] mariadb, #[ignore] mongodb);
 fn with_exactly_once_a_frozen_instance_that_resumes_after_a_takeover_commits_nothing(db: Db) {
     takes_over_from_one_that_stood_still(db, Mode::ExactlyOnce);
 }
 
-over_each!(an_instance_cut_off_from_the_database_is_replaced_and_then_stands_by: mariadb, postgres, mysql, mongodb);
+over_each!(an_instance_cut_off_from_the_database_is_replaced_and_then_stands_by:
+    mariadb, #[ignore] postgres, #[ignore] mysql, #[ignore] mongodb);
 fn an_instance_cut_off_from_the_database_is_replaced_and_then_stands_by(db: Db) {
     let _alone = heavy();
     let (mut trial, load) = Trial::new(db, Mode::AtLeastOnce);

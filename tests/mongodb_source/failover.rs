@@ -83,16 +83,19 @@ fn fail_over_under_load(pipeline: &str) -> crate::support::load::Account {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_killed_primary_and_a_step_down_under_load_lose_nothing() {
     fail_over_under_load(PIPELINE).assert_sound();
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn with_exactly_once_a_killed_primary_and_a_step_down_repeat_nothing() {
     fail_over_under_load(&exactly_once(PIPELINE)).assert_exact();
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_write_without_a_majority_is_reported_as_silence_and_never_sent_after_its_rollback() {
     let _alone = heavy();
     let (members, bed) = replica_set();

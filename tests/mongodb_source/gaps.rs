@@ -56,6 +56,7 @@ fn a_rolled_over_oplog_halts_until_the_gap_is_refilled_or_accepted() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn with_the_key_a_rolled_over_oplog_is_refilled_unless_a_ttl_index_may_have_deleted_events() {
     let (_server, bed) = small_oplog();
     let mut relay = bed.relay(&format!("{PIPELINE}  refill: true\n"));
@@ -84,6 +85,7 @@ fn with_the_key_a_rolled_over_oplog_is_refilled_unless_a_ttl_index_may_have_dele
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn with_the_key_documents_from_before_the_first_start_halt_a_refill() {
     let (_server, bed) = small_oplog();
     write(&bed, 1..=5);
@@ -101,6 +103,7 @@ fn with_the_key_documents_from_before_the_first_start_halt_a_refill() {
 
 /// The server's reply can name a later time than its search has reached.
 #[test]
+#[ignore = "make test-all"]
 fn an_event_at_the_start_time_that_gets_its_majority_during_a_reply_is_sent() {
     const END_OF_REPLY: &str = "waitBeforeUnpinningOrDeletingCursorAfterGetMoreBatch";
     let server = OwnServer::mongodb(&[]);
@@ -141,6 +144,7 @@ fn a_new_stream_that_is_not_read_while_the_oplog_rolls_over_halts() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_frozen_relay_that_the_oplog_overtakes_halts() {
     let (_server, bed) = small_oplog();
     let mut relay = bed.relay(PIPELINE);
@@ -158,6 +162,7 @@ fn a_frozen_relay_that_the_oplog_overtakes_halts() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn an_idle_outbox_keeps_its_checkpoint_inside_the_oplog() {
     let (_server, bed) = small_oplog();
     let mut relay = bed.relay(PIPELINE);
@@ -178,6 +183,7 @@ fn an_idle_outbox_keeps_its_checkpoint_inside_the_oplog() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn an_alert_says_that_a_stuck_pipeline_is_running_out_of_oplog() {
     // The server drops no entry before its next checkpoint.
     let server = OwnServer::mongodb(&[("OPTS", "--oplogSize 1 --syncdelay 600")]);
@@ -267,6 +273,7 @@ fn a_collection_that_is_renamed_to_the_outbox_halts() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_misspelt_name_a_view_and_a_start_in_the_future_are_reported() {
     let bed = MongodbBed::new();
     bed.app().run(doc! {"create": "recent", "viewOn": "outbox"});

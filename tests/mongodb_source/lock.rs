@@ -6,7 +6,7 @@ use super::{PIPELINE, assert_arrived, write};
 use crate::support::beds::mongodb::MongodbBed;
 use crate::support::{Bed, Db, over_each};
 
-over_each!(a_stand_by_takes_over_by_a_lock_in_a_table: postgres, mysql);
+over_each!(a_stand_by_takes_over_by_a_lock_in_a_table: postgres, #[ignore] mysql);
 fn a_stand_by_takes_over_by_a_lock_in_a_table(db: Db) {
     let (bed, store) = (MongodbBed::new(), Bed::new(db));
     let pipeline = format!("{PIPELINE}  checkpoint: {}\n", store.fill(&store.state_table()));

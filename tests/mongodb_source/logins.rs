@@ -10,6 +10,7 @@ use crate::support::variable;
 const LOGIN: &str = "tailpost:tailpost-pw";
 
 #[test]
+#[ignore = "make test-all"]
 fn the_role_read_is_enough_and_check_names_what_a_user_lacks() {
     let bed = MongodbBed::new();
     let as_user = |login: &str, pipeline: &str| {
@@ -42,6 +43,7 @@ fn the_role_read_is_enough_and_check_names_what_a_user_lacks() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_client_certificate_logs_in_over_tls_and_a_foreign_server_is_refused() {
     let (server, tls) = (OwnServer::mongodb(&[]), variable("TAILPOST_TEST_TLS"));
     let bed = MongodbBed::on(&server);

@@ -9,6 +9,7 @@ use crate::support::target::{Answer, Target};
 use crate::support::{DEADLINE, eventually, heavy};
 
 #[test]
+#[ignore = "make test-all"]
 fn a_backfill_under_load_and_kills_loses_nothing_and_keeps_the_order() {
     let _alone = heavy();
     let bed = MongodbBed::new();

@@ -9,6 +9,7 @@ use crate::support::server::OwnServer;
 use crate::support::{DEADLINE, eventually, heavy};
 
 #[test]
+#[ignore = "make test-all"]
 fn a_backfill_and_kills_under_load_keep_each_key_in_order_on_two_shards() {
     let _alone = heavy();
     let server = OwnServer::mongodb(&[("SHARDED", "1")]);

@@ -23,7 +23,8 @@ pub fn assert_not_captured(relay: &mut Relay, texts: &[&str]) {
     relay.stop();
 }
 
-over_each!(readiness_fails_on_a_replica_that_does_not_log_updates_or_filters_out_the_outbox: mariadb, mysql);
+over_each!(readiness_fails_on_a_replica_that_does_not_log_updates_or_filters_out_the_outbox:
+    #[ignore] mariadb, #[ignore] mysql);
 fn readiness_fails_on_a_replica_that_does_not_log_updates_or_filters_out_the_outbox(db: Db) {
     let flavor = db.flavor().unwrap();
     let primary = OwnServer::mysql(flavor, "");
@@ -52,7 +53,7 @@ fn readiness_fails_on_a_replica_that_does_not_log_updates_or_filters_out_the_out
     assert_eq!(bed.values(1), ["1"]);
 }
 
-over_each!(readiness_fails_if_binlog_filters_exclude_the_source_database: mariadb, mysql);
+over_each!(readiness_fails_if_binlog_filters_exclude_the_source_database: #[ignore] mariadb, #[ignore] mysql);
 fn readiness_fails_if_binlog_filters_exclude_the_source_database(db: Db) {
     let flavor = db.flavor().unwrap();
     let mut server = OwnServer::mysql(flavor, "--binlog-do-db=a --binlog-do-db=b");
@@ -69,7 +70,7 @@ fn readiness_fails_if_binlog_filters_exclude_the_source_database(db: Db) {
     outboxes(&bed, "a.o").checked(0, &[]);
 }
 
-over_each!(table_names_are_case_sensitive_only_if_they_are_on_the_server: mariadb, mysql);
+over_each!(table_names_are_case_sensitive_only_if_they_are_on_the_server: #[ignore] mariadb, #[ignore] mysql);
 fn table_names_are_case_sensitive_only_if_they_are_on_the_server(db: Db) {
     let flavor = db.flavor().unwrap();
     let exact = MysqlBed::new(flavor);
@@ -100,7 +101,7 @@ fn table_names_are_case_sensitive_only_if_they_are_on_the_server(db: Db) {
     assert_eq!(relay.count_log("matches no table"), 0);
 }
 
-over_each!(a_table_that_starts_or_stops_matching_the_selection_is_reported: mariadb, mysql);
+over_each!(a_table_that_starts_or_stops_matching_the_selection_is_reported: #[ignore] mariadb, #[ignore] mysql);
 fn a_table_that_starts_or_stops_matching_the_selection_is_reported(db: Db) {
     let bed = MysqlBed::new(db.flavor().unwrap());
     let mut relay = outboxes(&bed, "<name>.outbox, '<name>.more_*'");
@@ -119,7 +120,7 @@ fn a_table_that_starts_or_stops_matching_the_selection_is_reported(db: Db) {
     relay.wait_not_captured(&[".renamed`"]);
 }
 
-over_each!(check_warns_if_foreign_key_cascades_are_not_written_to_the_binlog: mysql + mariadb);
+over_each!(check_warns_if_foreign_key_cascades_are_not_written_to_the_binlog: #[ignore] mysql, #[ignore] mariadb);
 fn check_warns_if_foreign_key_cascades_are_not_written_to_the_binlog(db: Db) {
     let bed = MysqlBed::new(db.flavor().unwrap());
     bed.run("CREATE TABLE parent (id INT PRIMARY KEY); INSERT INTO parent VALUES (1), (2), (3), (4)");
@@ -144,6 +145,7 @@ fn check_warns_if_foreign_key_cascades_are_not_written_to_the_binlog(db: Db) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn check_does_not_report_a_table_as_missing_during_an_alter() {
     let server = OwnServer::mysql(Flavor::Mariadb, "");
     let bed = MysqlBed::on(Flavor::Mariadb, &server);

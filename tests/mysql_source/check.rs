@@ -147,9 +147,11 @@ fn check_reports_each_server_setting_that_would_lose_events_and_how_to_fix_it(db
     let reader = bed.relay(&ANY_OUTBOX.replace("<source>", &format!("id: src1, dsn: '{user}', start: <start>")));
     assert_says(&check(&bed, &reader, 1), "FAIL  ", &["1227", "GRANT "]);
 }
-over_each!(check_reports_each_server_setting_that_would_lose_events_and_how_to_fix_it: mysql, mariadb);
+over_each!(check_reports_each_server_setting_that_would_lose_events_and_how_to_fix_it:
+    #[ignore] mysql, #[ignore] mariadb);
 
 #[test]
+#[ignore = "make test-all"]
 fn mysql_check_warns_without_gtids_and_fails_partial_json_for_ordinary_tables() {
     let (bed, _server) = Binlog::Files.own();
     let relay = bed.relay(ANY_OUTBOX);
@@ -179,7 +181,7 @@ fn a_server_without_a_binlog_is_refused(db: Db) {
     let refused = relay.fails();
     assert!(refused.contains("log_bin is off"), "{refused}");
 }
-over_each!(a_server_without_a_binlog_is_refused: mariadb, mysql);
+over_each!(a_server_without_a_binlog_is_refused: #[ignore] mariadb, #[ignore] mysql);
 
 /// Existing connections keep their setting. A new global value applies only to later connections.
 fn changing_the_global_binlog_format_does_not_stop_a_running_pipeline(db: Db) {
@@ -198,9 +200,10 @@ fn changing_the_global_binlog_format_does_not_stop_a_running_pipeline(db: Db) {
     insert(&bed, 1);
     relay.wait_published(1);
 }
-over_each!(changing_the_global_binlog_format_does_not_stop_a_running_pipeline: mariadb, mysql);
+over_each!(changing_the_global_binlog_format_does_not_stop_a_running_pipeline: #[ignore] mariadb, #[ignore] mysql);
 
 #[test]
+#[ignore = "make test-all"]
 fn check_reports_an_inactive_role_and_a_binlog_that_never_expires() {
     let (bed, _server) = Binlog::Gtids.own_with("--binlog-expire-logs-auto-purge=OFF");
     bed.run(

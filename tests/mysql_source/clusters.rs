@@ -9,6 +9,7 @@ use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, DEADLINE, eventually};
 
 #[test]
+#[ignore = "make test-all"]
 fn galera_is_streamed_only_from_the_configured_galera_node() {
     one_named_node("");
 }
@@ -67,6 +68,7 @@ fn one_named_node(options: &str) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn readiness_fails_for_a_blackhole_outbox_under_group_replication() {
     let (bed, _server) = Binlog::Gtids.own_with(
         "--plugin-load-add=group_replication.so --group-replication-group-name=11111111-1111-1111-1111-111111111111 \
@@ -87,6 +89,7 @@ fn readiness_fails_for_a_blackhole_outbox_under_group_replication() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_server_with_innodb_read_only_is_not_chosen_as_the_primary() {
     let (bed, writer) = Binlog::Mariadb.own_with("--log-slave-updates");
     let reader = OwnServer::mysql(Flavor::Mariadb, "--server-id=2 --log-slave-updates --innodb-read-only");

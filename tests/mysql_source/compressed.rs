@@ -108,6 +108,7 @@ fn count_events(bed: &MysqlBed, kind: &str) -> usize {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn compressed_transactions_of_mysql_give_the_same_events() {
     for binlog in [Binlog::Gtids, Binlog::Files] {
         let (bed, mut relay, _server) = own(binlog, "");
@@ -139,6 +140,7 @@ fn compressed_transactions_of_mysql_give_the_same_events() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn compressed_rows_and_statements_of_mariadb_give_the_same_events() {
     let (bed, mut relay, _server) = own(Binlog::Mariadb, "");
     let plain = relayed(&bed, &mut relay, &writes(), 0);
@@ -172,6 +174,7 @@ fn compressed_rows_and_statements_of_mariadb_give_the_same_events() {
 /// Stops inside one compressed transaction that has more rows than the reader takes at once. A row in the middle goes
 /// to a topic that does not exist before the stop, so no later row is sent.
 #[test]
+#[ignore = "make test-all"]
 fn a_stop_inside_a_compressed_transaction_repeats_only_unsaved_events() {
     let (bed, mut relay, _server) = own(Binlog::Gtids, "");
     let gated = PIPELINE

@@ -178,7 +178,7 @@ fn each_ssl_mode_encrypts_and_verifies_certificates_as_specified(db: Db) {
         door.refuses(&format!("{USER}{way}"), &[because, "127.0.0.", "ssl-ca"]);
     }
 }
-over_each!(each_ssl_mode_encrypts_and_verifies_certificates_as_specified: mysql, mariadb);
+over_each!(each_ssl_mode_encrypts_and_verifies_certificates_as_specified: #[ignore] mysql, #[ignore] mariadb);
 
 fn a_server_without_tls_is_reached_where_the_mode_allows_it(db: Db) {
     let off = match db.flavor() {
@@ -198,7 +198,7 @@ fn a_server_without_tls_is_reached_where_the_mode_allows_it(db: Db) {
         door.refuses(&dsn, &["offers no TLS", &name, "ssl-mode=preferred"]);
     }
 }
-over_each!(a_server_without_tls_is_reached_where_the_mode_allows_it: mariadb, mysql);
+over_each!(a_server_without_tls_is_reached_where_the_mode_allows_it: #[ignore] mariadb, #[ignore] mysql);
 
 fn each_authentication_method_works_and_a_refused_login_names_its_cause(db: Db) {
     let door = Door::open(db, "");
@@ -265,9 +265,10 @@ fn each_authentication_method_works_and_a_refused_login_names_its_cause(db: Db) 
         door.refuses(&way, &because);
     }
 }
-over_each!(each_authentication_method_works_and_a_refused_login_names_its_cause: mysql + mariadb);
+over_each!(each_authentication_method_works_and_a_refused_login_names_its_cause: #[ignore] mysql, #[ignore] mariadb);
 
 #[test]
+#[ignore = "make test-all"]
 fn an_uncached_password_is_sent_over_tls_or_with_the_public_key() {
     let door = Door::open(Db::Mysql, "");
     let at = "@127.0.0.1:<port>/";
@@ -322,7 +323,7 @@ fn a_user_that_lacks_a_privilege_is_refused_and_the_error_names_the_grant(db: Db
         door.lets_in(&dsn, true);
     }
 }
-over_each!(a_user_that_lacks_a_privilege_is_refused_and_the_error_names_the_grant: mariadb, mysql);
+over_each!(a_user_that_lacks_a_privilege_is_refused_and_the_error_names_the_grant: #[ignore] mariadb, #[ignore] mysql);
 
 fn each_tls_version_delivers_large_rows_without_a_reconnect(db: Db) {
     for version in ["TLSv1.2", "TLSv1.3"] {
@@ -343,9 +344,10 @@ fn each_tls_version_delivers_large_rows_without_a_reconnect(db: Db) {
         assert!(!relay.log().contains("is started again"), "{}", relay.log());
     }
 }
-over_each!(each_tls_version_delivers_large_rows_without_a_reconnect: mariadb, mysql);
+over_each!(each_tls_version_delivers_large_rows_without_a_reconnect: #[ignore] mariadb, #[ignore] mysql);
 
 #[test]
+#[ignore = "make test-all"]
 fn a_login_that_the_server_timed_out_is_retried() {
     let door = Door::open(Db::Mysql, "--connect-timeout=2");
     for is_greeting_late in [true, false] {

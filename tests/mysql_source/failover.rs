@@ -150,7 +150,7 @@ fn emit(bed: &MysqlBed, payload: &str) {
     bed.door.open().unwrap().emit(&Event::of(payload));
 }
 
-over_each!(failover_to_a_replica_under_load_delivers_each_event_once: mysql, mariadb);
+over_each!(failover_to_a_replica_under_load_delivers_each_event_once: #[ignore] mysql, #[ignore] mariadb);
 fn failover_to_a_replica_under_load_delivers_each_event_once(db: Db) {
     let pair = Pair::new(db);
     let bed = &pair.bed;
@@ -194,7 +194,7 @@ fn failover_to_a_replica_under_load_delivers_each_event_once(db: Db) {
     relay.metrics().expect("/metrics answers").assert_accounted();
 }
 
-over_each!(a_partly_published_transaction_resumes_on_the_promoted_replica: mariadb, mysql);
+over_each!(a_partly_published_transaction_resumes_on_the_promoted_replica: #[ignore] mariadb, #[ignore] mysql);
 fn a_partly_published_transaction_resumes_on_the_promoted_replica(db: Db) {
     const ROWS: usize = 24;
     let pair = Pair::new(db);
@@ -229,7 +229,8 @@ fn a_partly_published_transaction_resumes_on_the_promoted_replica(db: Db) {
     assert_eq!(values[ROWS], "[99]");
 }
 
-over_each!(failover_to_a_replica_that_lacks_published_events_halts_and_names_the_gtid: mysql, mariadb);
+over_each!(failover_to_a_replica_that_lacks_published_events_halts_and_names_the_gtid:
+    #[ignore] mysql, #[ignore] mariadb);
 fn failover_to_a_replica_that_lacks_published_events_halts_and_names_the_gtid(db: Db) {
     let pair = Pair::new(db);
     let mut relay = pair.relay();
@@ -252,7 +253,8 @@ fn failover_to_a_replica_that_lacks_published_events_halts_and_names_the_gtid(db
     pair.goes_on_at_the_operators_word(&mut relay, &["1", "2", "3", "9"]);
 }
 
-over_each!(failover_to_a_replica_that_purged_unread_events_halts_and_names_the_gtid: mariadb, mysql);
+over_each!(failover_to_a_replica_that_purged_unread_events_halts_and_names_the_gtid:
+    #[ignore] mariadb, #[ignore] mysql);
 fn failover_to_a_replica_that_purged_unread_events_halts_and_names_the_gtid(db: Db) {
     let pair = Pair::new(db);
     let mut relay = pair.relay();
@@ -285,6 +287,7 @@ fn failover_to_a_replica_that_purged_unread_events_halts_and_names_the_gtid(db: 
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_pipeline_resumes_on_a_mariadb_replica_restored_from_a_backup() {
     let pair = Pair::new(Db::Mariadb);
     let mut relay = pair.relay();
@@ -319,7 +322,8 @@ fn last_of(gtids: &Gtids) -> String {
 }
 
 // The relay compares the last transaction's time on the replica, and this transaction's events have different times.
-over_each!(delivery_resumes_on_a_promoted_semi_synchronous_replica_after_a_long_transaction: mariadb, mysql);
+over_each!(delivery_resumes_on_a_promoted_semi_synchronous_replica_after_a_long_transaction:
+    #[ignore] mariadb, #[ignore] mysql);
 fn delivery_resumes_on_a_promoted_semi_synchronous_replica_after_a_long_transaction(db: Db) {
     let pair = Pair::new(db);
     let (replica, primary) = match db {

@@ -75,7 +75,8 @@ fn a_binlog_purged_past_the_checkpoint_halts_the_pipeline_and_reports_the_oldest
     assert_eq!(relay.saved_mysql().as_ref(), Some(&saved));
     goes_on_by(&bed, &mut relay, "--accept-gap", &["1", "3", "9"]);
 }
-over_each_binlog!(a_binlog_purged_past_the_checkpoint_halts_the_pipeline_and_reports_the_oldest_binlog: gtids, files, mariadb);
+over_each_binlog!(a_binlog_purged_past_the_checkpoint_halts_the_pipeline_and_reports_the_oldest_binlog:
+    gtids, #[ignore] files, #[ignore] mariadb);
 
 /// The last GTID: `uuid:7` for `uuid:1-7`.
 fn last_of(set: &str) -> String {

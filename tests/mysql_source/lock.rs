@@ -113,7 +113,7 @@ impl Bench {
     }
 }
 
-over_each!(the_lock_is_held_while_the_source_waits_for_its_start_position: mariadb, mysql);
+over_each!(the_lock_is_held_while_the_source_waits_for_its_start_position: mariadb, #[ignore] mysql);
 fn the_lock_is_held_while_the_source_waits_for_its_start_position(db: Db) {
     let mut bench = Bench::asking(db);
     let asked = Instant::now();
@@ -135,7 +135,7 @@ fn the_lock_is_held_while_the_source_waits_for_its_start_position(db: Db) {
     assert_eq!(bench.second.published(), 0);
 }
 
-over_each!(losing_the_lock_while_waiting_for_the_start_position_ends_the_session: mariadb, mysql);
+over_each!(losing_the_lock_while_waiting_for_the_start_position_ends_the_session: mariadb, #[ignore] mysql);
 fn losing_the_lock_while_waiting_for_the_start_position_ends_the_session(db: Db) {
     let mut bench = Bench::asking(db);
     let holder = bench.holder();
@@ -147,7 +147,7 @@ fn losing_the_lock_while_waiting_for_the_start_position_ends_the_session(db: Db)
     bench.runtime.block_on(answer.wait_until_receiver_closed());
 }
 
-over_each!(the_source_emits_no_batch_after_the_lock_is_lost: mariadb, mysql);
+over_each!(the_source_emits_no_batch_after_the_lock_is_lost: mariadb, #[ignore] mysql);
 fn the_source_emits_no_batch_after_the_lock_is_lost(db: Db) {
     let mut bench = Bench::asking(db);
     let holder = bench.holder();

@@ -5,7 +5,7 @@ use crate::support::{ANY_OUTBOX, DEAD_LETTERS, Db, ordinary_tables, over_each};
 
 const ROWS: usize = 1000;
 
-over_each!(of_many_rows_in_one_statement_only_the_oversized_row_is_rejected: mariadb, mysql);
+over_each!(of_many_rows_in_one_statement_only_the_oversized_row_is_rejected: #[ignore] mariadb, #[ignore] mysql);
 fn of_many_rows_in_one_statement_only_the_oversized_row_is_rejected(db: Db) {
     let (binlog, compress) = match db {
         Db::Mysql => (Binlog::Gtids, "SET GLOBAL binlog_transaction_compression = ON"),

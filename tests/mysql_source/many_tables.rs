@@ -5,6 +5,7 @@ use crate::support::mysql::binlog::Binlog;
 
 /// MariaDB opens a table's definition to list it in information_schema, and counts how often it does so.
 #[test]
+#[ignore = "make test-all"]
 fn check_opens_no_definition_of_a_table_that_is_not_selected() {
     const TABLES: u64 = 100;
     let (bed, _server) = Binlog::Mariadb.own();

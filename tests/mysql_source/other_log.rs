@@ -37,7 +37,7 @@ fn two_read(binlog: Binlog) -> (OwnServer, MysqlBed, Relay) {
     (server, bed, relay)
 }
 
-over_each_binlog!(a_binlog_reset_halts_until_the_gap_is_accepted);
+over_each_binlog!(a_binlog_reset_halts_until_the_gap_is_accepted: #[ignore] mariadb, #[ignore] gtids, #[ignore] files);
 fn a_binlog_reset_halts_until_the_gap_is_accepted(binlog: Binlog) {
     let (_server, bed, mut relay) = two_read(binlog);
     reset(&bed);
@@ -59,7 +59,7 @@ fn a_binlog_reset_halts_until_the_gap_is_accepted(binlog: Binlog) {
     assert_eq!(audit_log.matches(r#""duplicate":false"#).count(), 5, "{audit_log}");
 }
 
-over_each_binlog!(a_binlog_reset_halts_a_running_pipeline: gtids, files, mariadb);
+over_each_binlog!(a_binlog_reset_halts_a_running_pipeline: #[ignore] gtids, #[ignore] files, #[ignore] mariadb);
 fn a_binlog_reset_halts_a_running_pipeline(binlog: Binlog) {
     let (_server, bed, mut relay) = two_read(binlog);
     relay.start_ready();
@@ -74,7 +74,8 @@ fn a_binlog_reset_halts_a_running_pipeline(binlog: Binlog) {
     assert_eq!(bed.values(2), ["1", "2"]);
 }
 
-over_each_binlog!(the_pipeline_halts_if_the_server_was_rebuilt_with_the_same_id);
+over_each_binlog!(the_pipeline_halts_if_the_server_was_rebuilt_with_the_same_id:
+    #[ignore] mariadb, #[ignore] gtids, #[ignore] files);
 fn the_pipeline_halts_if_the_server_was_rebuilt_with_the_same_id(binlog: Binlog) {
     let (server, bed, mut relay) = two_read(binlog);
     let (rebuilt_bed, rebuilt) = binlog.own();
@@ -95,7 +96,8 @@ fn the_pipeline_halts_if_the_server_was_rebuilt_with_the_same_id(binlog: Binlog)
     assert!(relay.fails().contains(OTHER_LOG), "{}", relay.log());
 }
 
-over_each_binlog!(a_binlog_reset_is_detected_even_if_the_checkpoint_does_not_record_its_last_transaction);
+over_each_binlog!(a_binlog_reset_is_detected_even_if_the_checkpoint_does_not_record_its_last_transaction:
+    #[ignore] mariadb, #[ignore] gtids, #[ignore] files);
 fn a_binlog_reset_is_detected_even_if_the_checkpoint_does_not_record_its_last_transaction(binlog: Binlog) {
     let (_server, bed, mut relay) = two_read(binlog);
     let remove_mark = |relay: &Relay| {
@@ -117,6 +119,7 @@ fn a_binlog_reset_is_detected_even_if_the_checkpoint_does_not_record_its_last_tr
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_binlog_file_position_switches_to_gtids_once_the_server_has_them() {
     let (bed, server) = Binlog::Files.own();
     let mut running = bed.relay(ANY_OUTBOX);
@@ -147,7 +150,8 @@ fn a_binlog_file_position_switches_to_gtids_once_the_server_has_them() {
     }
 }
 
-over_each_binlog!(a_binlog_reset_halts_even_if_the_binlog_file_of_the_checkpoint_is_purged: gtids, mariadb);
+over_each_binlog!(a_binlog_reset_halts_even_if_the_binlog_file_of_the_checkpoint_is_purged:
+    #[ignore] gtids, #[ignore] mariadb);
 fn a_binlog_reset_halts_even_if_the_binlog_file_of_the_checkpoint_is_purged(binlog: Binlog) {
     let (_server, bed, mut relay) = two_read(binlog);
     reset(&bed);

@@ -184,6 +184,7 @@ fn transactions_purged_before_the_first_start_are_not_a_gap(binlog: Binlog) {
 
 /// As after a restore from a backup: another server's GTIDs count as executed, but no binlog file has them.
 #[test]
+#[ignore = "make test-all"]
 fn purged_gtids_from_a_restored_backup_are_not_a_gap() {
     let (bed, _server) = Binlog::Gtids.own();
     let backup = "3e11fa47-71ca-11e1-9e33-c80aa9429562:1-5:8-9";
@@ -295,6 +296,7 @@ fn the_start_setting_applies_again_after_the_state_folder_is_lost(binlog: Binlog
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_position_tracks_tagged_and_non_consecutive_gtids() {
     let (bed, _server) = Binlog::Gtids.own();
     let mut admin = bed.admin();
@@ -349,6 +351,7 @@ fn the_position_tracks_tagged_and_non_consecutive_gtids() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn each_mariadb_gtid_domain_resumes_from_its_own_position() {
     let (bed, _server) = Binlog::Mariadb.own();
     let mut relay = starting(&bed, "latest", "events");
@@ -388,6 +391,7 @@ fn each_mariadb_gtid_domain_resumes_from_its_own_position() {
 
 /// gtid_mode is turned on step by step, and the pipeline is killed right after the last step.
 #[test]
+#[ignore = "make test-all"]
 fn turning_gtids_on_under_a_running_pipeline_delivers_each_event_once() {
     let (bed, _server) = Binlog::Files.own();
     let mut relay = starting(&bed, "latest", "events");
@@ -415,16 +419,24 @@ fn turning_gtids_on_under_a_running_pipeline_delivers_each_event_once() {
     assert_eq!(values(&bed, 5), ["0", "1", "2", "3", "4"]);
 }
 
-over_each_binlog!(each_start_setting_selects_its_position_until_a_checkpoint_exists: gtids, files, mariadb);
-over_each_binlog!(a_start_position_that_the_server_lacks_is_refused_with_the_reason);
-over_each_binlog!(a_start_position_inside_a_binlog_event_is_refused: files, gtids, mariadb);
-over_each_binlog!(transactions_purged_before_the_first_start_are_not_a_gap);
-over_each_binlog!(delivery_continues_from_binlog_file_999999_to_1000000: files, gtids, mariadb);
-over_each_binlog!(the_checkpoint_of_an_idle_outbox_advances_so_old_binlogs_can_be_purged);
-over_each_binlog!(the_start_setting_applies_again_after_the_state_folder_is_lost);
+over_each_binlog!(each_start_setting_selects_its_position_until_a_checkpoint_exists:
+    #[ignore] gtids, #[ignore] files, #[ignore] mariadb);
+over_each_binlog!(a_start_position_that_the_server_lacks_is_refused_with_the_reason:
+    #[ignore] mariadb, #[ignore] gtids, #[ignore] files);
+over_each_binlog!(a_start_position_inside_a_binlog_event_is_refused:
+    #[ignore] files, #[ignore] gtids, #[ignore] mariadb);
+over_each_binlog!(transactions_purged_before_the_first_start_are_not_a_gap:
+    #[ignore] mariadb, #[ignore] gtids, #[ignore] files);
+over_each_binlog!(delivery_continues_from_binlog_file_999999_to_1000000:
+    #[ignore] files, #[ignore] gtids, #[ignore] mariadb);
+over_each_binlog!(the_checkpoint_of_an_idle_outbox_advances_so_old_binlogs_can_be_purged:
+    #[ignore] mariadb, #[ignore] gtids, #[ignore] files);
+over_each_binlog!(the_start_setting_applies_again_after_the_state_folder_is_lost:
+    #[ignore] mariadb, #[ignore] gtids, #[ignore] files);
 
 /// Two pipelines use the same server_id. The first reports the conflict and does not reconnect.
 #[test]
+#[ignore = "make test-all"]
 fn a_pipeline_evicted_by_a_duplicate_server_id_halts_instead_of_reconnecting() {
     for binlog in [Binlog::Gtids, Binlog::Mariadb] {
         let (bed, _server) = binlog.own();

@@ -129,7 +129,8 @@ fn read(from: &mut TcpStream) -> Option<Vec<u8>> {
     Some(packet)
 }
 
-over_each!(a_stream_of_only_heartbeats_reconnects_and_is_not_ready_while_the_log_grows: mariadb, mysql);
+over_each!(a_stream_of_only_heartbeats_reconnects_and_is_not_ready_while_the_log_grows:
+    #[ignore] mariadb, #[ignore] mysql);
 fn a_stream_of_only_heartbeats_reconnects_and_is_not_ready_while_the_log_grows(db: Db) {
     let flavor = db.flavor().expect("a binlog");
     // Use a separate server that no other test writes to: heartbeats come only when the log is idle.

@@ -73,7 +73,7 @@ fn an_outbox_insert_logged_as_a_statement_halts_until_the_gap_is_accepted(db: Db
     assert_eq!(relay.wait_exit(DEADLINE), 0, "{}", relay.log());
     assert_eq!(values(&bed, 3), ["1", "3", "5"]);
 }
-over_each!(an_outbox_insert_logged_as_a_statement_halts_until_the_gap_is_accepted: mysql, mariadb);
+over_each!(an_outbox_insert_logged_as_a_statement_halts_until_the_gap_is_accepted: #[ignore] mysql, #[ignore] mariadb);
 
 /// The forms in which an INSERT of an outbox row can be logged as a statement.
 fn every_form_of_outbox_insert_logged_in_statement_format_halts_the_pipeline(db: Db) {
@@ -101,7 +101,8 @@ fn every_form_of_outbox_insert_logged_in_statement_format_halts_the_pipeline(db:
         relay.wait_halted(&["`INSERT`", &format!("table `{}.outbox`", bed.name)]);
     }
 }
-over_each!(every_form_of_outbox_insert_logged_in_statement_format_halts_the_pipeline: mysql, mariadb);
+over_each!(every_form_of_outbox_insert_logged_in_statement_format_halts_the_pipeline:
+    #[ignore] mysql, #[ignore] mariadb);
 
 fn statements_on_other_tables_are_counted_and_warned_of_once(db: Db) {
     let (bed, mut relay, _server) = own(db, "");
@@ -138,7 +139,7 @@ fn statements_on_other_tables_are_counted_and_warned_of_once(db: Db) {
     );
     assert_eq!(values(&bed, 2), ["1", "2"]);
 }
-over_each!(statements_on_other_tables_are_counted_and_warned_of_once: mysql, mariadb);
+over_each!(statements_on_other_tables_are_counted_and_warned_of_once: #[ignore] mysql, #[ignore] mariadb);
 
 fn rows_of_triggers_procedures_and_functions_arrive(db: Db) {
     let (bed, mut relay, _server) = own(db, "");
@@ -169,7 +170,7 @@ fn rows_of_triggers_procedures_and_functions_arrive(db: Db) {
     assert_eq!(found[..expected.len()], expected.map(|number| number.to_string()));
     assert_eq!(found[expected.len()..], ["70", "70"]);
 }
-over_each!(rows_of_triggers_procedures_and_functions_arrive: mysql, mariadb);
+over_each!(rows_of_triggers_procedures_and_functions_arrive: #[ignore] mysql, #[ignore] mariadb);
 
 /// Transactions that are rolled back in part or in full. Payloads below 100 are kept, and those above are rolled back.
 /// Later transactions in the list also write to MyISAM, which MySQL refuses with GTIDs.
@@ -273,10 +274,11 @@ fn rolled_back_rows_never_arrive(db: Db) {
     assert_eq!(again.wait_exit(DEADLINE), 0, "{}", again.log());
     bed.reader(&["again"]).exactly(18);
 }
-over_each!(rolled_back_rows_never_arrive: mysql + mariadb);
+over_each!(rolled_back_rows_never_arrive: #[ignore] mysql, #[ignore] mariadb);
 
 /// Rows that were handed over before the rollback was seen cannot be recalled, so the relay can only report them.
 #[test]
+#[ignore = "make test-all"]
 fn a_rollback_too_large_to_buffer_halts_until_the_gap_is_accepted() {
     let (bed, mut relay, _server) = own(Db::Mariadb, "");
     let mut app = bed.app();
@@ -356,7 +358,7 @@ fn ddl_and_admin_statements_between_events_do_not_disturb_delivery(db: Db) {
     assert_eq!(relay.skipped("statement_form"), 0, "{}", relay.log());
     assert_eq!(relay.skipped("unknown_event"), 0);
 }
-over_each!(ddl_and_admin_statements_between_events_do_not_disturb_delivery: mysql + mariadb);
+over_each!(ddl_and_admin_statements_between_events_do_not_disturb_delivery: #[ignore] mysql, #[ignore] mariadb);
 
 fn events_get_unique_ids_although_blackhole_repeats_auto_increment_values(db: Db) {
     let (bed, mut relay, _server) = own(db, "");
@@ -398,4 +400,4 @@ fn events_get_unique_ids_although_blackhole_repeats_auto_increment_values(db: Db
     assert_eq!(mapped.wait_exit(DEADLINE), 0, "{}", mapped.log());
     assert_eq!(ids("mapped"), ["1", "1", "1", "1", "2", "1"]);
 }
-over_each!(events_get_unique_ids_although_blackhole_repeats_auto_increment_values: mysql, mariadb);
+over_each!(events_get_unique_ids_although_blackhole_repeats_auto_increment_values: #[ignore] mysql, #[ignore] mariadb);

@@ -73,7 +73,8 @@ fn rows_of_a_prepared_xa_transaction_are_delivered_at_commit_and_dropped_at_roll
     assert_eq!(relay.wait_exit(DEADLINE), 0, "{}", relay.log());
     assert_eq!(values(&bed, 9).len(), 9);
 }
-over_each_binlog!(rows_of_a_prepared_xa_transaction_are_delivered_at_commit_and_dropped_at_rollback: gtids, files, mariadb);
+over_each_binlog!(rows_of_a_prepared_xa_transaction_are_delivered_at_commit_and_dropped_at_rollback:
+    #[ignore] gtids, #[ignore] files, #[ignore] mariadb);
 
 /// The relay stops in each state of four XA transactions. They arrive once, and so do the events between them.
 fn a_pipeline_restart_while_an_xa_transaction_is_prepared_causes_no_loss_or_duplicates(binlog: Binlog) {
@@ -130,7 +131,8 @@ fn a_pipeline_restart_while_an_xa_transaction_is_prepared_causes_no_loss_or_dupl
     assert_eq!(relay.wait_exit(DEADLINE), 0, "{}", relay.log());
     assert_eq!(values(&bed, 10), all);
 }
-over_each_binlog!(a_pipeline_restart_while_an_xa_transaction_is_prepared_causes_no_loss_or_duplicates);
+over_each_binlog!(a_pipeline_restart_while_an_xa_transaction_is_prepared_causes_no_loss_or_duplicates:
+    #[ignore] mariadb, #[ignore] gtids, #[ignore] files);
 
 fn a_server_restart_while_an_xa_transaction_is_prepared_causes_no_loss_or_duplicates(binlog: Binlog) {
     let (bed, server) = binlog.own();
@@ -161,4 +163,5 @@ fn a_server_restart_while_an_xa_transaction_is_prepared_causes_no_loss_or_duplic
     assert_eq!(relay.wait_exit(DEADLINE), 0, "{}", relay.log());
     assert_eq!(values(&bed, 4).len(), 4);
 }
-over_each_binlog!(a_server_restart_while_an_xa_transaction_is_prepared_causes_no_loss_or_duplicates);
+over_each_binlog!(a_server_restart_while_an_xa_transaction_is_prepared_causes_no_loss_or_duplicates:
+    #[ignore] mariadb, #[ignore] gtids, #[ignore] files);

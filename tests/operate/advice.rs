@@ -3,6 +3,7 @@
 use crate::support::{ANY_OUTBOX, Bed, Db, Event, over_each};
 
 #[test]
+#[ignore = "make test-all"]
 fn the_log_suggests_replay_instead_of_dlq_replay_for_a_dead_letter_stored_without_payload() {
     let bed = Bed::new(Db::Postgres);
     let pipeline = ANY_OUTBOX.replace("<source>", "<source>, max_message_bytes: 1024")
@@ -18,6 +19,7 @@ fn the_log_suggests_replay_instead_of_dlq_replay_for_a_dead_letter_stored_withou
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_failed_dry_run_says_that_no_event_was_sent() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(ANY_OUTBOX);
@@ -31,7 +33,8 @@ fn a_failed_dry_run_says_that_no_event_was_sent() {
     );
 }
 
-over_each!(a_halt_at_broken_json_names_the_error_and_tail_pending_shows_the_event: postgres + mysql, mariadb);
+over_each!(a_halt_at_broken_json_names_the_error_and_tail_pending_shows_the_event:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn a_halt_at_broken_json_names_the_error_and_tail_pending_shows_the_event(db: Db) {
     let bed = Bed::new(db);
     let pipeline = ANY_OUTBOX

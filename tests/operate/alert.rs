@@ -44,7 +44,7 @@ fn webhook(answer: &'static str) -> (String, JoinHandle<Value>) {
     (url, server)
 }
 
-over_each!(alerts_are_printed_sent_in_one_post_and_fail_the_command_only_with_fail_on_alert: postgres, mysql);
+over_each!(alerts_are_printed_sent_in_one_post_and_fail_the_command_only_with_fail_on_alert: postgres, #[ignore] mysql);
 fn alerts_are_printed_sent_in_one_post_and_fail_the_command_only_with_fail_on_alert(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(ANY_OUTBOX);

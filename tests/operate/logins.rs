@@ -130,6 +130,7 @@ impl Cluster {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn oauth_tokens_are_renewed_under_load_and_each_refusal_is_reported() {
     let cluster = Cluster::start();
     let provider = &cluster.provider;
@@ -230,7 +231,7 @@ fn with_auth(bed: &Bed, auth: &str) -> (Relay, String) {
     (bed.relay(&pipeline), password)
 }
 
-over_each!(a_password_is_fetched_again_for_each_connection: postgres + mysql, mariadb);
+over_each!(a_password_is_fetched_again_for_each_connection: #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn a_password_is_fetched_again_for_each_connection(db: Db) {
     let server = OwnServer::of(db, "");
     let (bed, folder) = (Bed::on(db, &server), tempfile::tempdir().unwrap());
@@ -274,6 +275,7 @@ fn a_password_is_fetched_again_for_each_connection(db: Db) {
 
 /// No PostgreSQL outside RDS can check such a token, so this test plays the login of RDS: it asks for clear text.
 #[test]
+#[ignore = "make test-all"]
 fn an_rds_iam_login_sends_a_signed_token_with_the_server_address_and_user() {
     use std::io::{Read, Write};
 

@@ -20,6 +20,7 @@ fn both_say(relay: &mut Relay, remedy: &str) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_remedy_names_the_setting_for_logical_decoding_of_each_service() {
     let server = OwnServer::start("pg17", &[("OPTS", "-c wal_level=replica")]);
     let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));
@@ -61,6 +62,7 @@ fn the_remedy_names_the_setting_for_logical_decoding_of_each_service() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_remedy_on_rds_names_its_replication_role() {
     let bed = TestBed::new();
     let mark = format!("ALTER DATABASE {} SET rds.logical_replication = on", bed.name);
@@ -71,6 +73,7 @@ fn the_remedy_on_rds_names_its_replication_role() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_remedies_for_mariadb_on_rds_name_parameter_group_and_retention() {
     let mut server = OwnServer::mysql(Flavor::Mariadb, "");
     let bed = MysqlBed::on(Flavor::Mariadb, &server);

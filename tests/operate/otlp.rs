@@ -123,6 +123,7 @@ fn is_send(span: &Span) -> bool {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn an_event_with_a_sampled_trace_context_gets_a_span_in_that_trace() {
     let bed = TestBed::new();
     let collector = Target::new(|_, _| Answer::Status(200));
@@ -195,6 +196,7 @@ fn an_event_with_a_sampled_trace_context_gets_a_span_in_that_trace() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_span_of_a_refused_event_has_an_error_status_and_type() {
     let bed = TestBed::new();
     let collector = Target::new(|_, _| Answer::Status(200));
@@ -235,6 +237,7 @@ fn the_span_of_a_refused_event_has_an_error_status_and_type() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn an_unreachable_trace_collector_does_not_block_delivery() {
     let bed = TestBed::new();
     let mut relay = to_kafka(&bed);
@@ -254,6 +257,7 @@ fn an_unreachable_trace_collector_does_not_block_delivery() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_collector_that_does_not_answer_does_not_hold_up_a_stop() {
     let bed = TestBed::new();
     let collector = Target::new(|_, _| Answer::Hold);
@@ -286,7 +290,7 @@ fn drain(relay: &mut Relay) {
     assert_eq!(relay.wait_exit(DEADLINE), 0);
 }
 
-over_each!(each_delivery_is_exported_as_an_otlp_log_record: postgres, mysql);
+over_each!(each_delivery_is_exported_as_an_otlp_log_record: #[ignore] postgres, #[ignore] mysql);
 fn each_delivery_is_exported_as_an_otlp_log_record(db: Db) {
     let bed = Bed::new(db);
     let collector = Target::new(|_, _| Answer::Status(200));
@@ -345,6 +349,7 @@ fn each_delivery_is_exported_as_an_otlp_log_record(db: Db) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn failed_attempts_and_replays_are_exported_as_otlp_log_records() {
     let bed = Bed::new(Db::Postgres);
     let collector = Target::new(|_, _| Answer::Status(200));
@@ -416,7 +421,7 @@ fn failed_attempts_and_replays_are_exported_as_otlp_log_records() {
     assert_eq!(found, expected);
 }
 
-over_each!(an_unreachable_log_collector_does_not_block_delivery: postgres, mysql);
+over_each!(an_unreachable_log_collector_does_not_block_delivery: #[ignore] postgres, #[ignore] mysql);
 fn an_unreachable_log_collector_does_not_block_delivery(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(&with_logs());
@@ -468,6 +473,7 @@ fn an_unreachable_log_collector_does_not_block_delivery(db: Db) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn log_records_that_the_collector_refuses_are_counted_as_lost() {
     let bed = Bed::new(Db::Postgres);
     let collector = Target::new(|_, before| Answer::Status(if before == 0 { 400 } else { 200 }));
@@ -491,6 +497,7 @@ fn log_records_that_the_collector_refuses_are_counted_as_lost() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_collector_of_logs_that_does_not_answer_does_not_hold_up_a_stop() {
     let bed = Bed::new(Db::Postgres);
     let collector = Target::new(|_, _| Answer::Hold);
@@ -507,6 +514,7 @@ fn a_collector_of_logs_that_does_not_answer_does_not_hold_up_a_stop() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn run_exits_2_if_otlp_log_export_has_no_collector_configured() {
     let bed = Bed::new(Db::Postgres);
     let relay = bed.relay(&with_logs());
@@ -517,6 +525,7 @@ fn run_exits_2_if_otlp_log_export_has_no_collector_configured() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn trace_and_log_endpoints_are_used_unchanged_and_grpc_is_logged_as_unsupported() {
     let bed = TestBed::new();
     let collector = Target::new(|_, _| Answer::Status(200));

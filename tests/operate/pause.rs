@@ -85,19 +85,19 @@ fn held_back_under_load(bed: &Bed, text: &str) {
         .assert_exact();
 }
 
-over_each!(pausing_and_resuming_under_load_causes_no_loss_or_duplicates);
+over_each!(pausing_and_resuming_under_load_causes_no_loss_or_duplicates: postgres, #[ignore] mysql, #[ignore] mariadb);
 fn pausing_and_resuming_under_load_causes_no_loss_or_duplicates(db: Db) {
     held_back_under_load(&Bed::new(db), ANY_OUTBOX);
 }
 
-over_each!(an_exactly_once_pipeline_pauses_and_resumes_without_loss_or_duplicates: postgres, mysql);
+over_each!(an_exactly_once_pipeline_pauses_and_resumes_without_loss_or_duplicates: postgres, #[ignore] mysql);
 fn an_exactly_once_pipeline_pauses_and_resumes_without_loss_or_duplicates(db: Db) {
     let positions = "  checkpoint: {type: kafka, config: {topic: '<name>.positions', replication_factor: 1}}\n";
     let text = ANY_OUTBOX.replace("id: k1", "id: k1, exactly_once: true") + positions;
     held_back_under_load(&Bed::new(db), &text);
 }
 
-over_each!(a_stop_in_a_pause_ends_cleanly_and_the_next_start_publishes_the_rest: postgres, mysql);
+over_each!(a_stop_in_a_pause_ends_cleanly_and_the_next_start_publishes_the_rest: postgres, #[ignore] mysql);
 fn a_stop_in_a_pause_ends_cleanly_and_the_next_start_publishes_the_rest(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(ANY_OUTBOX);
@@ -126,7 +126,7 @@ fn a_stop_in_a_pause_ends_cleanly_and_the_next_start_publishes_the_rest(db: Db) 
     assert_eq!(payloads, ["1", "2", "3"]);
 }
 
-over_each!(a_pause_longer_than_stall_timeout_closes_the_connection_until_resume: postgres, mysql);
+over_each!(a_pause_longer_than_stall_timeout_closes_the_connection_until_resume: postgres, #[ignore] mysql);
 fn a_pause_longer_than_stall_timeout_closes_the_connection_until_resume(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(&format!("{ANY_OUTBOX}  delivery: {{stall_timeout: 1s}}\n"));

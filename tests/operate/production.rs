@@ -90,7 +90,8 @@ fn the_documented_steps_to_rename_a_pipeline_cause_no_loss_or_duplicates(db: Db)
     relay.run_once();
     assert_eq!(bed.values(2), ["1", "2"]);
 }
-over_each!(the_documented_steps_to_rename_a_pipeline_cause_no_loss_or_duplicates);
+over_each!(the_documented_steps_to_rename_a_pipeline_cause_no_loss_or_duplicates:
+    postgres, #[ignore] mysql, #[ignore] mariadb);
 
 #[test]
 fn the_documented_removal_sends_the_last_events_and_leaves_no_slot() {

@@ -138,7 +138,7 @@ fn beside(relay: &Relay, text: &str) -> String {
     path.to_str().expect("a path of text").to_owned()
 }
 
-over_each!(a_wrong_password_is_reported_with_a_remedy: postgres, mysql, mariadb);
+over_each!(a_wrong_password_is_reported_with_a_remedy: #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn a_wrong_password_is_reported_with_a_remedy(db: Db) {
     let bed = Bed::new(db);
     let (user, said) = match db {
@@ -172,6 +172,7 @@ fn a_wrong_password_is_reported_with_a_remedy(db: Db) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn an_invalidated_slot_is_reported_with_a_remedy() {
     let server = short_of_space();
     let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));
@@ -198,6 +199,7 @@ fn an_invalidated_slot_is_reported_with_a_remedy() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn an_unreachable_broker_is_reported_with_a_remedy() {
     let bed = Bed::new(Db::Postgres);
     let nobody = free_address().to_string();
@@ -215,6 +217,7 @@ fn an_unreachable_broker_is_reported_with_a_remedy() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_missing_topic_is_reported_with_a_remedy() {
     let bed = Bed::new(Db::Postgres);
     let strict = "id: end, client_conf: {allow.auto.create.topics: 'false'}";
@@ -241,6 +244,7 @@ fn a_missing_topic_is_reported_with_a_remedy() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_poison_message_is_reported_with_a_remedy() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(&format!("{}{LETTERS}", to(KAFKA)));
@@ -263,6 +267,7 @@ fn a_poison_message_is_reported_with_a_remedy() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_full_disk_of_a_file_sink_is_reported_with_a_remedy() {
     let bed = Bed::new(Db::Postgres);
     let folder = tempfile::tempdir().expect("a folder");
@@ -288,6 +293,7 @@ fn a_full_disk_of_a_file_sink_is_reported_with_a_remedy() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_full_disk_of_the_state_folder_is_reported_with_a_remedy() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(&to(KAFKA));
@@ -328,6 +334,7 @@ fn assert_target_is_checked(relay: &Relay, target: &Target) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_target_that_answers_500_is_reported_with_a_remedy() {
     let bed = Bed::new(Db::Postgres);
     let target = Target::new(|_, _| Answer::Status(500));
@@ -344,6 +351,7 @@ fn a_target_that_answers_500_is_reported_with_a_remedy() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_slow_target_is_reported_with_a_remedy() {
     let bed = Bed::new(Db::Postgres);
     let target = Target::new(|_, _| Answer::Hold);
@@ -361,6 +369,7 @@ fn a_slow_target_is_reported_with_a_remedy() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_payload_that_breaks_its_schema_is_reported_with_a_remedy() {
     let bed = Bed::new(Db::Postgres);
     let folder = tempfile::tempdir().expect("a folder");
@@ -393,7 +402,7 @@ fn a_payload_that_breaks_its_schema_is_reported_with_a_remedy() {
     checked(&relay.pipeline_file(), "ok    Kafka");
 }
 
-over_each!(a_duplicate_server_id_is_reported_with_a_remedy: mariadb, mysql);
+over_each!(a_duplicate_server_id_is_reported_with_a_remedy: #[ignore] mariadb, #[ignore] mysql);
 fn a_duplicate_server_id_is_reported_with_a_remedy(db: Db) {
     let bed = Bed::new(db);
     let id: u32 = rand::random_range(0x0100_0000..0x1000_0000);
@@ -494,6 +503,7 @@ fn ran_before(bed: &TestBed, statement: &str) -> Relay {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_dropped_slot_is_reported_by_check_and_run() {
     let bed = TestBed::new();
     let mut relay = ran_before(&bed, "SELECT pg_drop_replication_slot('<slot>')");
@@ -501,6 +511,7 @@ fn a_dropped_slot_is_reported_by_check_and_run() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_slot_that_was_moved_forward_is_reported_by_check_and_run() {
     let bed = TestBed::new();
     let mut relay = ran_before(
@@ -511,6 +522,7 @@ fn a_slot_that_was_moved_forward_is_reported_by_check_and_run() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_dropped_publication_is_reported_by_check_and_run() {
     let bed = TestBed::new();
     let mut relay = bed.relay(OUTBOX);
@@ -526,6 +538,7 @@ fn a_dropped_publication_is_reported_by_check_and_run() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_publication_that_lacks_the_outbox_is_reported_by_check_and_run() {
     let bed = TestBed::new();
     bed.run("CREATE TABLE outbox (payload TEXT)");
@@ -540,6 +553,7 @@ fn a_publication_that_lacks_the_outbox_is_reported_by_check_and_run() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_missing_outbox_table_is_reported_by_check_and_run() {
     let bed = TestBed::new();
     let words = ["no table matches `public.outbox`", "create it and start again"];
@@ -547,6 +561,7 @@ fn a_missing_outbox_table_is_reported_by_check_and_run() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_damaged_checkpoint_is_reported_by_check_and_run() {
     let bed = TestBed::new();
     let mut relay = bed.relay(OUTBOX);
@@ -557,6 +572,7 @@ fn a_damaged_checkpoint_is_reported_by_check_and_run() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_role_that_may_not_replicate_is_reported_by_check_and_run() {
     let bed = TestBed::new();
     let mut relay = bed.relay(&OUTBOX.replace("<dsn>", &bed.postgres.app_url));
@@ -564,6 +580,7 @@ fn a_role_that_may_not_replicate_is_reported_by_check_and_run() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_two_phase_slot_is_reported_by_check_and_run() {
     let bed = TestBed::new();
     let create = "SELECT pg_create_logical_replication_slot($1, 'pgoutput', false, true)";
@@ -576,6 +593,7 @@ fn a_two_phase_slot_is_reported_by_check_and_run() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn an_unreachable_database_is_reported_by_check_and_run() {
     let bed = TestBed::new();
     let nobody = free_address();

@@ -28,7 +28,7 @@ fn pipeline(relay: &Relay) -> Value {
     relay.status()["pipelines"][0].take()
 }
 
-over_each!(status_shows_events_positions_and_retained_log: postgres + mysql, mariadb);
+over_each!(status_shows_events_positions_and_retained_log: postgres, mysql, #[ignore] mariadb);
 fn status_shows_events_positions_and_retained_log(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(ANY_OUTBOX);
@@ -91,7 +91,7 @@ fn status_shows_events_positions_and_retained_log(db: Db) {
     assert_eq!(json["pipelines"][0]["states"]["published"], 20);
 }
 
-over_each!(status_shows_the_next_retry_while_a_server_is_unreachable: postgres, mysql);
+over_each!(status_shows_the_next_retry_while_a_server_is_unreachable: postgres, #[ignore] mysql);
 fn status_shows_the_next_retry_while_a_server_is_unreachable(db: Db) {
     let server = OwnServer::of(db, "");
     let bed = Bed::on(db, &server);
@@ -212,7 +212,7 @@ spec:
   sinks: [<sinks>]
 ";
 
-over_each!(status_shows_the_attempts_and_retry_time_of_failing_deliveries: postgres, mysql);
+over_each!(status_shows_the_attempts_and_retry_time_of_failing_deliveries: postgres, #[ignore] mysql);
 fn status_shows_the_attempts_and_retry_time_of_failing_deliveries(db: Db) {
     let bed = Bed::new(db);
     let (target, sink) = refusing("base_delay: 200ms, max_delay: 2s");

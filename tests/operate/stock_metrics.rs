@@ -31,6 +31,7 @@ fn succeeds(relay: &Relay, words: &[&str], options: &[&str]) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn dead_letters_in_a_file_are_counted_over_restarts_replays_and_purges() {
     let bed = Bed::new(Db::Postgres);
     let target = Target::new(|_, _| Answer::Status(422));
@@ -72,6 +73,7 @@ fn two_dead_letters_in_a_topic(bed: &Bed) -> Relay {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn dead_letters_in_a_topic_are_counted() {
     let bed = Bed::new(Db::Postgres);
     wait_stored(&two_dead_letters_in_a_topic(&bed), 2, 0);
@@ -91,7 +93,7 @@ fn replays_and_purges_of_a_topic_are_counted() {
     wait_stored(&relay, 0, 0);
 }
 
-over_each!(the_size_of_an_outbox_table_is_a_metric: postgres + mysql + mariadb);
+over_each!(the_size_of_an_outbox_table_is_a_metric: #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn the_size_of_an_outbox_table_is_a_metric(db: Db) {
     let bed = Bed::new(db);
     let mut app = bed.app();
@@ -116,6 +118,7 @@ fn the_size_of_an_outbox_table_is_a_metric(db: Db) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn network_errors_timeouts_and_retry_delays_of_an_http_sink_are_counted() {
     let bed = Bed::new(Db::Postgres);
     let target = Target::new(|_, before| match before {
@@ -147,6 +150,7 @@ fn network_errors_timeouts_and_retry_delays_of_an_http_sink_are_counted() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn network_errors_of_a_kafka_sink_are_counted() {
     let bed = Bed::new(Db::Postgres);
     let nobody = crate::support::relay::free_address().to_string();

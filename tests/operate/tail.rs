@@ -63,7 +63,8 @@ impl Look {
     }
 }
 
-over_each!(tail_prints_new_events_without_disturbing_the_pipeline_or_leaving_a_slot: postgres + mysql + mongodb, mariadb);
+over_each!(tail_prints_new_events_without_disturbing_the_pipeline_or_leaving_a_slot:
+    postgres, mysql, mongodb, #[ignore] mariadb);
 fn tail_prints_new_events_without_disturbing_the_pipeline_or_leaving_a_slot(db: Db) {
     let bed = Bed::new(db);
     bed.kafka.create_topic(&bed.events(), 1, &[]);
@@ -132,7 +133,7 @@ fn tail_prints_the_records_of_the_chosen_sink_and_refuses_an_unknown_sink() {
     );
 }
 
-over_each!(tail_works_before_the_first_start_and_leaves_nothing_behind);
+over_each!(tail_works_before_the_first_start_and_leaves_nothing_behind: postgres, #[ignore] mysql, #[ignore] mariadb);
 fn tail_works_before_the_first_start_and_leaves_nothing_behind(db: Db) {
     let bed = kept_rows::bed(db);
     let relay = kept_rows::relay(&bed, "", "");

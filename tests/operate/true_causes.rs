@@ -6,6 +6,7 @@ use crate::support::relay::free_address;
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event, eventually, over_each, variable};
 
 #[test]
+#[ignore = "make test-all"]
 fn a_broker_that_wants_a_login_or_tls_is_not_called_dead() {
     for (listener, wanted) in [
         ("SASL", "wants a SASL login"),
@@ -23,6 +24,7 @@ fn a_broker_that_wants_a_login_or_tls_is_not_called_dead() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_broker_without_tls_is_not_called_dead_if_the_login_turns_tls_on() {
     let keys = "brokers: '<brokers>', auth: {type: plain, username: kafka, password: kafka-pw}";
     let file = ANY_OUTBOX.replace(
@@ -34,6 +36,7 @@ fn a_broker_without_tls_is_not_called_dead_if_the_login_turns_tls_on() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_checkpoint_in_kafka_names_the_wanted_login_too() {
     let bed = Bed::new(Db::Postgres);
     let file = ANY_OUTBOX.replace("<brokers>", &variable("TAILPOST_TEST_KAFKA_SASL"));
@@ -43,6 +46,7 @@ fn a_checkpoint_in_kafka_names_the_wanted_login_too() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_source_that_waits_for_a_dead_broker_is_not_blamed() {
     let bed = Bed::new(Db::Postgres);
     let file = ANY_OUTBOX.replace("<brokers>", &free_address().to_string());
@@ -63,7 +67,7 @@ fn a_source_that_waits_for_a_dead_broker_is_not_blamed() {
     );
 }
 
-over_each!(check_of_an_edited_file_knows_its_running_pipeline: postgres, mariadb, mysql);
+over_each!(check_of_an_edited_file_knows_its_running_pipeline: #[ignore] postgres, #[ignore] mariadb, #[ignore] mysql);
 fn check_of_an_edited_file_knows_its_running_pipeline(db: Db) {
     let bed = kept_rows::bed(db);
     let file = kept_rows::pipeline(&bed, "", "");
@@ -76,6 +80,7 @@ fn check_of_an_edited_file_knows_its_running_pipeline(db: Db) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_first_start_does_not_warn_of_rows_that_come_after_its_position() {
     let bed = kept_rows::bed(Db::Postgres);
     bed.admin()

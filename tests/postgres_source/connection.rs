@@ -100,6 +100,7 @@ impl Door {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn each_sslmode_encrypts_and_verifies_certificates_as_specified() {
     let door = Door::open();
     let ca = "sslrootcert=<tls>/ca.crt";
@@ -138,6 +139,7 @@ fn each_sslmode_encrypts_and_verifies_certificates_as_specified() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn each_authentication_method_works_and_a_refused_login_names_its_cause() {
     let door = Door::open();
     let cert = "sslcert=<tls>/client.crt sslkey=<tls>/client.key";
@@ -182,6 +184,7 @@ fn each_authentication_method_works_and_a_refused_login_names_its_cause() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_next_host_in_the_dsn_is_tried_when_one_is_down() {
     let door = Door::open();
     let dsn = format!("host=127.0.0.1,127.0.0.1 port=1,{}", door.port);
@@ -196,6 +199,7 @@ fn the_next_host_in_the_dsn_is_tried_when_one_is_down() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn kafka_logins_work_with_tls_and_each_sasl_mechanism_and_bad_credentials_stop_the_pipeline() {
     let broker = OwnServer::kafka("");
     let bed = TestBed::on(crate::support::server::Postgres::shared(), &broker.brokers());
@@ -279,6 +283,7 @@ fn version_1_certificate(subject: (&str, &str), issuer: (&str, &str)) -> Vec<u8>
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn x509_v1_certificates_are_accepted_or_refused_as_in_libpq() {
     let mut door = Door::open();
     let folder = door.socket_dir.clone();
@@ -307,6 +312,7 @@ fn x509_v1_certificates_are_accepted_or_refused_as_in_libpq() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn role_timeouts_do_not_cancel_slot_creation() {
     let server = OwnServer::start("pg17", &[]);
     let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));

@@ -4,6 +4,7 @@ use crate::support::beds::mysql::MysqlBed;
 use crate::support::{ANY_OUTBOX, DEAD_LETTERS, Db, Emit, TestBed, message, over_each};
 
 #[test]
+#[ignore = "make test-all"]
 fn rows_messages_and_names_arrive_as_utf8() {
     for (encoding, word) in [
         ("LATIN1", "köln"),
@@ -40,6 +41,7 @@ fn rows_messages_and_names_arrive_as_utf8() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn text_not_convertible_to_utf8_invalidates_only_an_event_that_uses_it() {
     for (encoding, hex) in [("WIN1252", "81"), ("SQL_ASCII", "f6"), ("EUC_JP", "f5a1")] {
         let bed = TestBed::in_encoding(encoding);
@@ -73,7 +75,8 @@ fn text_not_convertible_to_utf8_invalidates_only_an_event_that_uses_it() {
     }
 }
 
-over_each!(bytes_invalid_in_their_charset_dead_letter_only_the_event_that_uses_them: mariadb, mysql);
+over_each!(bytes_invalid_in_their_charset_dead_letter_only_the_event_that_uses_them:
+    #[ignore] mariadb, #[ignore] mysql);
 fn bytes_invalid_in_their_charset_dead_letter_only_the_event_that_uses_them(db: Db) {
     let bed = MysqlBed::new(db.flavor().unwrap());
     // Half of a surrogate pair, and bytes that stand for no character.

@@ -151,6 +151,7 @@ fn write_until_the_end(url: &str, connection: u64) -> JoinHandle<u64> {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_promotion_under_load_with_a_synchronised_slot_delivers_each_event_once() {
     let pair = Pair::in_step();
     let bed = &pair.bed;
@@ -225,6 +226,7 @@ fn a_promotion_under_load_with_a_synchronised_slot_delivers_each_event_once() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn after_a_switch_over_the_slot_of_the_former_primary_is_named_and_never_read() {
     let kind = std::env::var("TAILPOST_TEST_PG_FAILOVER_KIND").unwrap_or_else(|_| "pg17".to_owned());
     let pair = Pair::of(OwnServer::start(&kind, &[("OPTS", STANDBY)]), STANDBY);
@@ -255,6 +257,7 @@ fn after_a_switch_over_the_slot_of_the_former_primary_is_named_and_never_read() 
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_promoted_standby_that_waits_for_a_missing_slot_is_named_by_check_and_by_the_start() {
     let pair = Pair::in_step();
     // If the server sends something before it begins to wait, the cause is reported only after this timeout.
@@ -280,6 +283,7 @@ fn a_promoted_standby_that_waits_for_a_missing_slot_is_named_by_check_and_by_the
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn an_unsynchronised_slot_halts_after_a_promotion_until_the_gap_is_accepted() {
     let pair = Pair::of(OwnServer::postgres(""), "");
     let mut relay = pair.bed.relay(
@@ -316,6 +320,7 @@ fn an_unsynchronised_slot_halts_after_a_promotion_until_the_gap_is_accepted() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn events_that_the_new_primary_lacks_halt_until_the_gap_is_accepted() {
     let pair = Pair::in_step();
     let mut relay = pair.started();
@@ -345,6 +350,7 @@ fn events_that_the_new_primary_lacks_halt_until_the_gap_is_accepted() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn an_idle_checkpoint_ahead_of_the_new_primary_is_rewound_without_loss() {
     let pair = Pair::in_step();
     let mut relay = pair.started();
@@ -370,6 +376,7 @@ fn an_idle_checkpoint_ahead_of_the_new_primary_is_rewound_without_loss() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_wait_for_synchronized_standby_slots_is_reported_and_causes_no_reconnect() {
     let kind = std::env::var("TAILPOST_TEST_PG_FAILOVER_KIND").unwrap_or_else(|_| "pg17".to_owned());
     let server = OwnServer::start(&kind, &[]);
@@ -404,6 +411,7 @@ fn a_wait_for_synchronized_standby_slots_is_reported_and_causes_no_reconnect() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_frozen_walsender_is_reported_and_the_pipeline_reconnects() {
     let server = OwnServer::postgres("");
     let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));
@@ -425,6 +433,7 @@ fn a_frozen_walsender_is_reported_and_the_pipeline_reconnects() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_pipeline_waits_while_the_database_address_points_to_a_standby() {
     let primary = OwnServer::postgres("");
     let bed = TestBed::on(primary.addresses(), &variable("TAILPOST_TEST_KAFKA"));

@@ -28,6 +28,7 @@ fn numbers(count: usize) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn rows_of_child_tables_arrive_as_rows_of_the_parent_table() {
     let bed = TestBed::new();
     bed.run(&format!("CREATE TABLE o {COLUMNS}; CREATE SCHEMA chunks; CREATE TABLE chunks.a () INHERITS (o); CREATE TABLE chunks.b (more INT) INHERITS (chunks.a)"));
@@ -55,6 +56,7 @@ fn rows_of_child_tables_arrive_as_rows_of_the_parent_table() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_replaced_outbox_is_added_to_the_publication_and_its_rows_arrive() {
     let bed = TestBed::new();
     let mut relay = started(&bed);
@@ -77,6 +79,7 @@ fn a_replaced_outbox_is_added_to_the_publication_and_its_rows_arrive() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_table_that_is_written_to_while_it_is_added_gives_each_row_once_and_in_order() {
     let bed = TestBed::new();
     let mut relay = started(&bed);
@@ -104,6 +107,7 @@ fn a_table_that_is_written_to_while_it_is_added_gives_each_row_once_and_in_order
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_new_table_loses_no_row_despite_an_open_transaction_and_a_restart() {
     let bed = TestBed::new();
     let mut relay = started(&bed);
@@ -126,6 +130,7 @@ fn a_new_table_loses_no_row_despite_an_open_transaction_and_a_restart() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn with_exactly_once_kills_while_a_table_is_added_cause_no_loss_or_duplicates() {
     let bed = TestBed::new();
     bed.run(&format!("CREATE TABLE o_a {COLUMNS}"));
@@ -152,6 +157,7 @@ fn with_exactly_once_kills_while_a_table_is_added_cause_no_loss_or_duplicates() 
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn existing_rows_of_a_newly_added_table_arrive_in_the_same_format_as_streamed_rows() {
     let bed = TestBed::in_encoding("LATIN1");
     bed.run(
@@ -178,6 +184,7 @@ fn existing_rows_of_a_newly_added_table_arrive_in_the_same_format_as_streamed_ro
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_new_table_is_not_added_to_the_publication_until_it_has_a_replica_identity() {
     let bed = TestBed::new();
     bed.run("CREATE TABLE t_a (id INT PRIMARY KEY)");
@@ -193,6 +200,7 @@ fn a_new_table_is_not_added_to_the_publication_until_it_has_a_replica_identity()
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn unreadable_existing_rows_of_a_new_table_are_reported_and_later_rows_are_delivered() {
     let bed = TestBed::new();
     let mut relay = started(&bed);
@@ -206,6 +214,7 @@ fn unreadable_existing_rows_of_a_new_table_are_reported_and_later_rows_are_deliv
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_forged_table_added_control_message_is_ignored_and_delays_no_row() {
     let bed = TestBed::new();
     let mut relay = started(&bed);

@@ -100,6 +100,7 @@ fn refuses(relay: &mut Relay, texts: &[&str]) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_poolers_fake_backend_pid_is_not_mistaken_for_another_instance() {
     let bed = TestBed::new();
     let mut relay = bed.relay(&shared_checkpoint(OUTBOX).replace("<dsn>", &disguise(&bed, true)));
@@ -108,6 +109,7 @@ fn a_poolers_fake_backend_pid_is_not_mistaken_for_another_instance() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_pooler_that_drops_the_replication_parameter_is_named_in_the_error() {
     let bed = TestBed::new();
     refuses(

@@ -35,6 +35,7 @@ const PARTITIONED: &str = "CREATE TABLE o (id INT, payload TEXT) PARTITION BY RA
 const ONE_EACH: &str = "INSERT INTO o VALUES (1, 'a'), (11, 'b')";
 
 #[test]
+#[ignore = "make test-all"]
 fn partitions_that_are_listed_by_name_are_published() {
     for tables in ["public.o_a, public.o_b", "'public.o_*'", "'o*'"] {
         let bed = TestBed::new();
@@ -51,6 +52,7 @@ fn partitions_that_are_listed_by_name_are_published() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_wildcard_selects_partition_rows_with_or_without_publish_via_partition_root() {
     let bed = TestBed::new();
     let mut app = bed.app();
@@ -76,6 +78,7 @@ fn a_wildcard_selects_partition_rows_with_or_without_publish_via_partition_root(
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn selecting_a_partition_published_via_its_root_halts_and_suggests_the_root_table() {
     let bed = TestBed::new();
     bed.app().batch_execute(PARTITIONED).unwrap();
@@ -97,6 +100,7 @@ fn selecting_a_partition_published_via_its_root_halts_and_suggests_the_root_tabl
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_suggested_sql_fixes_each_publication_that_lacks_a_partitioned_table() {
     for publication in [
         "FOR ALL TABLES",
@@ -125,6 +129,7 @@ fn the_suggested_sql_fixes_each_publication_that_lacks_a_partitioned_table() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_table_that_is_not_there_is_refused_at_the_first_start_and_reported_later() {
     for tables in ["public.missing, public.there", "missing, there", "'*_outbox'"] {
         let bed = TestBed::new();
@@ -167,6 +172,7 @@ fn a_table_that_is_not_there_is_refused_at_the_first_start_and_reported_later() 
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn missing_tables_are_awaited_if_the_publication_will_include_them() {
     let bed = TestBed::new();
     let publish = format!("CREATE PUBLICATION {} FOR ALL TABLES", bed.publication);
@@ -183,6 +189,7 @@ fn missing_tables_are_awaited_if_the_publication_will_include_them() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_relation_that_is_never_logged_is_refused_as_an_outbox() {
     for (made, what, remedy) in [
         (
@@ -206,6 +213,7 @@ fn a_relation_that_is_never_logged_is_refused_as_an_outbox() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn check_fails_if_the_first_start_could_not_create_the_publication() {
     let bed = TestBed::new();
     bed.admin()
@@ -225,6 +233,7 @@ fn check_fails_if_the_first_start_could_not_create_the_publication() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn operations_missing_from_a_publication_are_reported_with_the_sql_to_add_them() {
     let bed = TestBed::new();
     let mut app = bed.app();
@@ -258,6 +267,7 @@ fn operations_missing_from_a_publication_are_reported_with_the_sql_to_add_them()
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn rows_and_columns_that_a_publication_leaves_out_are_reported() {
     let bed = TestBed::new();
     let mut app = bed.app();
@@ -290,6 +300,7 @@ fn rows_and_columns_that_a_publication_leaves_out_are_reported() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_concurrently_created_publication_is_used_only_if_it_has_the_tables() {
     let bed = TestBed::new();
     bed.app().batch_execute("CREATE TABLE a_outbox (payload text)").unwrap();
@@ -323,6 +334,7 @@ fn a_concurrently_created_publication_is_used_only_if_it_has_the_tables() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_publication_that_lacks_a_configured_table_halts_the_pipeline_with_the_sql_to_add_it() {
     let bed = TestBed::new();
     let mut app = bed.app();
@@ -359,6 +371,7 @@ fn a_publication_that_lacks_a_configured_table_halts_the_pipeline_with_the_sql_t
 /// Before PostgreSQL 18, old rows have no generated columns. Later versions refuse UPDATEs if the publication lacks
 /// such a key column.
 #[test]
+#[ignore = "make test-all"]
 fn publishing_a_table_with_a_generated_primary_key_does_not_block_its_updates() {
     let bed = TestBed::new();
     let mut app = bed.app();
@@ -386,6 +399,7 @@ fn publishing_a_table_with_a_generated_primary_key_does_not_block_its_updates() 
 /// A slot keeps an older catalog if other slots exist. So the catalog's age says nothing about a slot that has been
 /// read before.
 #[test]
+#[ignore = "make test-all"]
 fn an_older_unrelated_slot_causes_no_warning_that_the_publication_is_too_new() {
     let bed = TestBed::new();
     let other = unique_name();
@@ -412,6 +426,7 @@ fn an_older_unrelated_slot_causes_no_warning_that_the_publication_is_too_new() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn no_publication_is_created_for_a_table_without_a_replica_identity() {
     for (tables, named) in [
         ("CREATE TABLE t (id INT PRIMARY KEY DEFERRABLE)", r#""t""#),
@@ -432,6 +447,7 @@ fn no_publication_is_created_for_a_table_without_a_replica_identity() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_row_written_while_the_publication_was_missing_halts_in_any_server_locale() {
     for kind in ["pg18", "pg17"] {
         let server = OwnServer::start(kind, &[("OPTS", "-c lc_messages=de_DE.UTF-8")]);
@@ -455,6 +471,7 @@ fn a_row_written_while_the_publication_was_missing_halts_in_any_server_locale() 
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_start_repairs_a_publication_that_blocks_updates_after_an_upgrade_to_postgres_18() {
     let server = OwnServer::start("pg18", &[]);
     let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));

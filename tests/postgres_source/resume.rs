@@ -103,21 +103,25 @@ fn stopped_between(number: usize, stop: impl FnOnce(&mut Relay)) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_kill_before_a_transaction_of_rows_and_a_message_delivers_each_event_once() {
     stopped_between(0, Relay::sigkill);
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_kill_between_a_row_and_a_message_of_one_transaction_delivers_each_event_once() {
     stopped_between(1, Relay::sigkill);
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_kill_between_a_message_and_a_row_of_one_transaction_delivers_each_event_once() {
     stopped_between(2, Relay::sigkill);
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_stop_inside_a_transaction_saves_the_position_and_repeats_nothing() {
     for number in [1, 2] {
         stopped_between(number, |relay| {
@@ -129,6 +133,7 @@ fn a_stop_inside_a_transaction_saves_the_position_and_repeats_nothing() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_crash_between_two_adjacent_transactions_delivers_each_of_them_once() {
     let row = |gate: &str, size: usize| {
         format!("INSERT INTO gated_outbox (gate, pad) VALUES ('{gate}', repeat('x', {size}))")
@@ -183,6 +188,7 @@ fn place(record: &Record) -> (Lsn, Lsn, u32) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_crash_between_rows_that_share_an_lsn_delivers_each_row_once() {
     let (bed, mut relay) = gated_bed();
     // The second row has no topic, so the pipeline halts, and the saved position lies between two rows with the same
@@ -245,6 +251,7 @@ fn killed_inside(count: usize, write: impl FnOnce(&TestBed)) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_kill_inside_a_transaction_of_200_000_messages_repeats_only_unsaved_events() {
     const COUNT: usize = 200_000;
     killed_inside(COUNT, |bed| {
@@ -267,6 +274,7 @@ fn a_kill_inside_a_transaction_of_200_000_messages_repeats_only_unsaved_events()
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_kill_inside_a_copy_of_100_000_rows_repeats_only_unsaved_events() {
     const COUNT: usize = 100_000;
     killed_inside(COUNT, |bed| {
@@ -280,6 +288,7 @@ fn a_kill_inside_a_copy_of_100_000_rows_repeats_only_unsaved_events() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn transactions_that_are_open_or_prepared_over_a_restart_come_when_they_commit() {
     // Use a separate server: creating a slot waits for all open transactions on the server.
     let server = OwnServer::postgres("");
@@ -322,6 +331,7 @@ fn transactions_that_are_open_or_prepared_over_a_restart_come_when_they_commit()
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn without_a_checkpoint_the_pipeline_resumes_at_the_slots_confirmed_position() {
     let bed = TestBed::new();
     let mut relay = bed.relay(crate::support::OUTBOX);

@@ -5,6 +5,7 @@ use crate::support::server::OwnServer;
 use crate::support::{DEADLINE, Emit, OUTBOX, TestBed, eventually, variable};
 
 #[test]
+#[ignore = "make test-all"]
 fn position_set_checks_the_lsn_against_the_standby_that_the_pipeline_would_read() {
     let primary = OwnServer::start("pg17", &[]);
     let bed = TestBed::on(primary.addresses(), &variable("TAILPOST_TEST_KAFKA"));

@@ -38,6 +38,7 @@ pub(crate) fn lose_slot(bed: &TestBed) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn an_invalidated_slot_ends_the_pipeline_until_the_gap_is_accepted() {
     let server = short_of_space();
     let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));
@@ -83,6 +84,7 @@ fn an_invalidated_slot_ends_the_pipeline_until_the_gap_is_accepted() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn with_a_stuck_sink_the_source_disconnects_before_its_slot_is_invalidated() {
     let server = short_of_space();
     let broker = OwnServer::kafka(NO_ELECTION);
@@ -137,6 +139,7 @@ fn get_stuck<'a>(bed: &TestBed, broker: &'a OwnServer) -> Frozen<'a> {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_error_for_a_slot_invalidated_by_the_idle_timeout_suggests_raising_that_timeout() {
     let server = OwnServer::start("pg18", &[("OPTS", "-c idle_replication_slot_timeout=1s")]);
     let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));
@@ -154,6 +157,7 @@ fn the_error_for_a_slot_invalidated_by_the_idle_timeout_suggests_raising_that_ti
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_first_start_on_a_standby_says_what_to_run_on_the_primary() {
     let primary = OwnServer::start("pg17", &[]);
     let bed = TestBed::on(primary.addresses(), &variable("TAILPOST_TEST_KAFKA"));

@@ -27,6 +27,7 @@ fn the_pipeline_starts_on_postgres_19_with_wal_level_replica() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_start_is_retried_while_the_server_is_out_of_resources() {
     let bed = TestBed::new();
     let exhaust = "CREATE FUNCTION exhausted() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN RAISE insufficient_resources; END'; \
@@ -40,6 +41,7 @@ fn the_start_is_retried_while_the_server_is_out_of_resources() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_row_filter_that_turns_an_update_into_an_event_is_reported_with_a_remedy_that_works() {
     let server = OwnServer::start("pg17", &[]);
     let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));
@@ -70,6 +72,7 @@ fn a_row_filter_that_turns_an_update_into_an_event_is_reported_with_a_remedy_tha
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_publication_is_reported_as_too_new_only_if_replication_would_fail() {
     // PostgreSQL 18 warns where older versions fail.
     for kind in ["pg18", "pg17"] {

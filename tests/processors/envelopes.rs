@@ -160,7 +160,7 @@ fn assert_debezium(bed: &Bed, payload: &Value, record: &Record) {
     }
 }
 
-over_each!(the_debezium_envelope_has_a_schema_wrapper_unless_the_schema_is_omitted: postgres + mysql, mariadb);
+over_each!(the_debezium_envelope_has_a_schema_wrapper_unless_the_schema_is_omitted: postgres, mysql, #[ignore] mariadb);
 fn the_debezium_envelope_has_a_schema_wrapper_unless_the_schema_is_omitted(db: Db) {
     for (envelope, is_wrapped) in [("debezium", true), ("{type: debezium, schema: omit}", false)] {
         let bed = new_bed(db);
@@ -212,7 +212,8 @@ fn assert_time(text: &str, record: &Record) {
     );
 }
 
-over_each!(structured_cloudevents_have_their_attributes_in_the_json_value);
+over_each!(structured_cloudevents_have_their_attributes_in_the_json_value:
+    postgres, #[ignore] mysql, #[ignore] mariadb);
 fn structured_cloudevents_have_their_attributes_in_the_json_value(db: Db) {
     let bed = new_bed(db);
     let records = relayed(&bed, "{type: cloudevents, type_prefix: com.acme}", false, write, COUNT);
@@ -264,7 +265,7 @@ fn structured_cloudevents_have_their_attributes_in_the_json_value(db: Db) {
     assert_time(&time, &records[4]);
 }
 
-over_each!(binary_cloudevents_have_their_attributes_in_headers);
+over_each!(binary_cloudevents_have_their_attributes_in_headers: postgres, #[ignore] mysql, #[ignore] mariadb);
 fn binary_cloudevents_have_their_attributes_in_headers(db: Db) {
     for raw in [false, true] {
         let bed = new_bed(db);

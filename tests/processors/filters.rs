@@ -58,7 +58,8 @@ fn write(bed: &Bed) {
 
 const WRITTEN: usize = 9;
 
-over_each!(changes_that_do_not_meet_the_conditions_are_counted_and_not_sent);
+over_each!(changes_that_do_not_meet_the_conditions_are_counted_and_not_sent:
+    postgres, #[ignore] mysql, #[ignore] mariadb);
 fn changes_that_do_not_meet_the_conditions_are_counted_and_not_sent(db: Db) {
     for (filter, expected) in [
         (
@@ -143,7 +144,7 @@ spec:
       config: {id: k1, brokers: '<brokers>', topic: '<name>.${source.table}.${op}.${region}', key: '${source.db}/${source.schema}/${source.name}/${id}'}
 ";
 
-over_each!(sink_templates_can_use_the_table_the_operation_and_columns);
+over_each!(sink_templates_can_use_the_table_the_operation_and_columns: postgres, #[ignore] mysql, #[ignore] mariadb);
 fn sink_templates_can_use_the_table_the_operation_and_columns(db: Db) {
     let bed = Bed::new(db);
     let mut app = bed.app();

@@ -109,7 +109,7 @@ fn said<'a>(letter: &'a Record, name: &str) -> Option<&'a str> {
     letter.header(&format!("tailpost-dlq-{name}"))
 }
 
-over_each!(masked_values_never_leak_and_invalid_events_are_dead_lettered);
+over_each!(masked_values_never_leak_and_invalid_events_are_dead_lettered: postgres, #[ignore] mysql, #[ignore] mariadb);
 fn masked_values_never_leak_and_invalid_events_are_dead_lettered(db: Db) {
     let bed = Bed::new(db);
     let mut relay = started(&bed);

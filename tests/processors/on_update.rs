@@ -90,7 +90,7 @@ const THREE: &str = "INSERT INTO outbox (number, payload) VALUES (1, '1'), (2, '
 const UPDATE: &str = "UPDATE outbox SET payload = '\"updated\"'";
 const FOURTH: &str = "INSERT INTO outbox (number, payload) VALUES (4, '4')";
 
-over_each!(on_update_warn_counts_updates_and_logs_one_warning);
+over_each!(on_update_warn_counts_updates_and_logs_one_warning: #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn on_update_warn_counts_updates_and_logs_one_warning(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay("warn");
@@ -117,7 +117,7 @@ fn on_update_warn_counts_updates_and_logs_one_warning(db: Db) {
     assert_eq!(relay.count_log("the outbox row was updated"), 1);
 }
 
-over_each!(on_update_halt_stops_exactly_at_the_update);
+over_each!(on_update_halt_stops_exactly_at_the_update: #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn on_update_halt_stops_exactly_at_the_update(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay("halt");
@@ -142,6 +142,7 @@ fn on_update_halt_stops_exactly_at_the_update(db: Db) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn on_update_halt_also_stops_at_an_oversized_or_statement_format_update() {
     for statements in [
         "UPDATE outbox SET payload = CONCAT('\"', REPEAT('x', 2000000), '\"')",
@@ -164,6 +165,7 @@ fn on_update_halt_also_stops_at_an_oversized_or_statement_format_update() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn on_update_is_reported_as_having_no_effect_with_an_insert_only_publication() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay("skip");
@@ -186,6 +188,7 @@ fn on_update_is_reported_as_having_no_effect_with_an_insert_only_publication() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn on_update_warn_refuses_a_table_without_a_replica_identity() {
     let bed = TestBed::new();
     bed.app()
@@ -206,6 +209,7 @@ fn on_update_warn_refuses_a_table_without_a_replica_identity() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn history_rows_of_a_system_versioned_outbox_with_custom_period_columns_are_not_published() {
     let bed = kept_rows::bed(Db::Mariadb);
     let mut app = bed.app();

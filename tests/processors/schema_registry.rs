@@ -98,7 +98,7 @@ fn with_paid() -> Registered {
     registered
 }
 
-over_each!(a_payload_is_validated_against_the_schema_of_its_subject);
+over_each!(a_payload_is_validated_against_the_schema_of_its_subject: postgres, #[ignore] mysql, #[ignore] mariadb);
 fn a_payload_is_validated_against_the_schema_of_its_subject(db: Db) {
     let bed = Bed::new(db);
     let registered = with_paid();

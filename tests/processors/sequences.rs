@@ -37,7 +37,8 @@ fn faults(relay: &Relay) -> [u64; 3] {
     ["repeat", "gap", "backwards"].map(count)
 }
 
-over_each!(an_out_of_sequence_number_is_counted_and_handled_by_its_policy);
+over_each!(an_out_of_sequence_number_is_counted_and_handled_by_its_policy:
+    postgres, #[ignore] mysql, #[ignore] mariadb);
 fn an_out_of_sequence_number_is_counted_and_handled_by_its_policy(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(PIPELINE);
@@ -93,7 +94,8 @@ fn survives(bed: &Bed, pipeline: &str, moments: &[&str]) {
     eventually(DEADLINE, "a gap and a repeat", || faults(&relay) == [1, 1, 0]);
 }
 
-over_each!(events_redelivered_after_a_restart_are_not_reported_as_sequence_repeats);
+over_each!(events_redelivered_after_a_restart_are_not_reported_as_sequence_repeats:
+    postgres, #[ignore] mysql, #[ignore] mariadb);
 fn events_redelivered_after_a_restart_are_not_reported_as_sequence_repeats(db: Db) {
     let bed = Bed::new(db);
     survives(
@@ -143,7 +145,8 @@ fn sequence_numbers_are_relearned_if_their_file_is_older_than_the_checkpoint() {
     assert_eq!(faults(&relay), [0; 3]);
 }
 
-over_each!(an_idempotency_key_with_another_payload_is_refused_also_after_a_restart);
+over_each!(an_idempotency_key_with_another_payload_is_refused_also_after_a_restart:
+    postgres, #[ignore] mysql, #[ignore] mariadb);
 fn an_idempotency_key_with_another_payload_is_refused_also_after_a_restart(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(&unique("dead_letter"));

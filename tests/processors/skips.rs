@@ -16,7 +16,7 @@ fn alerts(relay: &Relay, options: &[&str]) -> (i32, String) {
     (ended.code, ended.stdout)
 }
 
-over_each!(skips_by_policy_are_shown_by_reason_and_raise_an_alert);
+over_each!(skips_by_policy_are_shown_by_reason_and_raise_an_alert: postgres, #[ignore] mysql, #[ignore] mariadb);
 fn skips_by_policy_are_shown_by_reason_and_raise_an_alert(db: Db) {
     let bed = Bed::new(db);
     let pipeline = ANY_OUTBOX.replace("topic: '<topic>'", "topic: '<name>.${event_type}'");
@@ -86,7 +86,7 @@ fn each_almost_matching_prefix_and_the_first_non_transactional_message_warn_once
     assert_eq!(relay.count_log("writes non-transactional messages"), 1);
 }
 
-over_each!(a_deltaforge_pipeline_skips_an_outbox_that_its_tables_setting_does_not_list: mysql, mariadb);
+over_each!(a_deltaforge_pipeline_skips_an_outbox_that_its_tables_setting_does_not_list: mysql, #[ignore] mariadb);
 fn a_deltaforge_pipeline_skips_an_outbox_that_its_tables_setting_does_not_list(db: Db) {
     let (bed, other) = (Bed::new(db), Bed::new(db));
     let pipeline = ANY_OUTBOX.replace("tailpost/v1", "deltaforge/v1");

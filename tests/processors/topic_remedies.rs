@@ -49,18 +49,21 @@ fn follow(wrong: &str, remedy: &str, corrected: &str) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn all_events_arrive_after_the_topic_template_is_corrected() {
     let remedy = "correct the processor's `topic`";
     follow(&pipeline(MISSPELT, ""), remedy, &pipeline(RIGHT, ""));
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn in_strict_mode_all_events_arrive_after_the_topic_template_is_corrected() {
     let strict = |topic| pipeline(&format!("{topic}strict: true, "), "");
     follow(&strict(MISSPELT), "correct the processor's `topic`", &strict(RIGHT));
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn all_events_arrive_after_the_route_regex_is_corrected() {
     let route = |regex| {
         let route = format!("route: {{by: event_type, regex: '({regex})', replacement: '<name>.${{1}}'}}, ");
@@ -74,6 +77,7 @@ fn all_events_arrive_after_the_route_regex_is_corrected() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn all_events_arrive_after_the_sink_topic_is_corrected() {
     follow(
         &pipeline("", MISSPELT),
@@ -83,6 +87,7 @@ fn all_events_arrive_after_the_sink_topic_is_corrected() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn all_events_arrive_after_the_missing_topic_setting_is_added() {
     follow(
         &pipeline("", ""),
@@ -92,6 +97,7 @@ fn all_events_arrive_after_the_missing_topic_setting_is_added() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_message_that_is_not_json_is_kept_as_a_dead_letter_and_the_others_arrive() {
     let (bed, broken) = (TestBed::new(), r#"{"event_type": "paid",}"#);
     let mut messages = events();

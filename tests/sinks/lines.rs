@@ -25,7 +25,8 @@ fn lines(text: &str) -> Vec<Value> {
         .collect()
 }
 
-over_each!(the_file_sink_keeps_event_order_and_leaves_no_partial_line_after_a_crash);
+over_each!(the_file_sink_keeps_event_order_and_leaves_no_partial_line_after_a_crash:
+    postgres, #[ignore] mysql, #[ignore] mariadb);
 fn the_file_sink_keeps_event_order_and_leaves_no_partial_line_after_a_crash(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(

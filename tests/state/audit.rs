@@ -69,7 +69,7 @@ fn drain(relay: &mut Relay) {
     assert_eq!(relay.wait_exit(DEADLINE), 0);
 }
 
-over_each!(each_event_gets_an_audit_log_line_and_a_delivery_log_line);
+over_each!(each_event_gets_an_audit_log_line_and_a_delivery_log_line: postgres, #[ignore] mysql, #[ignore] mariadb);
 fn each_event_gets_an_audit_log_line_and_a_delivery_log_line(db: Db) {
     let bed = Bed::new(db);
     bed.kafka.create_topic(&bed.topic("dead"), 1, &[]);
@@ -250,7 +250,8 @@ fn deliveries(bed: &Bed) -> HashMap<String, usize> {
     counts
 }
 
-over_each!(events_resent_after_a_kill_between_ack_and_save_are_marked_as_duplicates);
+over_each!(events_resent_after_a_kill_between_ack_and_save_are_marked_as_duplicates:
+    postgres, #[ignore] mysql, #[ignore] mariadb);
 fn events_resent_after_a_kill_between_ack_and_save_are_marked_as_duplicates(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(&audited());
@@ -283,7 +284,7 @@ fn events_resent_after_a_kill_between_ack_and_save_are_marked_as_duplicates(db: 
     verified(&relay);
 }
 
-over_each!(with_exactly_once_each_event_has_one_audit_line_despite_kills: postgres, mysql);
+over_each!(with_exactly_once_each_event_has_one_audit_line_despite_kills: postgres, #[ignore] mysql);
 fn with_exactly_once_each_event_has_one_audit_line_despite_kills(db: Db) {
     let bed = Bed::new(db);
     let exactly_once = audited().replace("brokers: '<brokers>'", "brokers: '<brokers>', exactly_once: true");
@@ -324,7 +325,7 @@ fn with_exactly_once_each_event_has_one_audit_line_despite_kills(db: Db) {
     assert!(!prepared.exists(), "a clean end leaves nothing to look through");
 }
 
-over_each!(events_resent_after_a_checkpoint_rewind_are_marked_as_duplicates: mariadb, mysql);
+over_each!(events_resent_after_a_checkpoint_rewind_are_marked_as_duplicates: mariadb, #[ignore] mysql);
 fn events_resent_after_a_checkpoint_rewind_are_marked_as_duplicates(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(&audited());
@@ -348,7 +349,7 @@ fn events_resent_after_a_checkpoint_rewind_are_marked_as_duplicates(db: Db) {
     verified(&relay);
 }
 
-over_each!(no_event_counts_as_published_while_the_audit_disk_is_full: postgres, mysql);
+over_each!(no_event_counts_as_published_while_the_audit_disk_is_full: postgres, #[ignore] mysql);
 fn no_event_counts_as_published_while_the_audit_disk_is_full(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(&audited());

@@ -110,7 +110,7 @@ fn refused(ended: &Ended, code: i32, texts: &[&str]) {
     }
 }
 
-over_each!(the_pipeline_continues_at_a_position_that_was_set: postgres + mysql, mariadb);
+over_each!(the_pipeline_continues_at_a_position_that_was_set: postgres, mysql, #[ignore] mariadb);
 fn the_pipeline_continues_at_a_position_that_was_set(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(ANY_OUTBOX);
@@ -193,7 +193,8 @@ fn kept_in_kafka(exactly_once: bool) -> String {
     }
 }
 
-over_each!(moving_the_checkpoint_from_a_file_to_kafka_and_back_causes_no_loss_or_duplicates);
+over_each!(moving_the_checkpoint_from_a_file_to_kafka_and_back_causes_no_loss_or_duplicates:
+    postgres, #[ignore] mysql, #[ignore] mariadb);
 fn moving_the_checkpoint_from_a_file_to_kafka_and_back_causes_no_loss_or_duplicates(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(ANY_OUTBOX);
@@ -323,7 +324,7 @@ fn an_import_fences_a_running_instance_which_continues_at_the_new_position() {
     }
 }
 
-over_each!(a_position_in_a_binlog_file_can_be_set: mariadb, mysql);
+over_each!(a_position_in_a_binlog_file_can_be_set: mariadb, #[ignore] mysql);
 fn a_position_in_a_binlog_file_can_be_set(db: Db) {
     let bed = Bed::new(db);
     let Bed::Mysql(server) = &bed else {

@@ -85,7 +85,7 @@ fn each_checkpoint_save_is_durable_even_if_the_session_turns_synchronous_commit_
     );
 }
 
-over_each!(check_warns_if_the_user_may_not_delete_from_the_table: postgres + mysql, mariadb);
+over_each!(check_warns_if_the_user_may_not_delete_from_the_table: postgres, mysql, #[ignore] mariadb);
 fn check_warns_if_the_user_may_not_delete_from_the_table(db: Db) {
     let bed = Bed::new(db);
     bed.relay(&format!("{ANY_OUTBOX}  checkpoint: {}\n", bed.state_table()))

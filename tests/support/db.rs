@@ -22,30 +22,19 @@ impl Db {
     }
 }
 
-/// Generates tests from a function that takes a [`Db`]: `sentence::postgres`, `sentence::mysql` and
-/// `sentence::mariadb`, or only the listed databases. `all` adds `sentence::mongodb`, for a test without SQL.
+/// Generates tests such as `sentence::postgres` from a function that takes a [`Db`]: `sentence: postgres, #[ignore] mysql`.
 ///
-/// `make test` runs the first one, and those joined to it by `+`: `postgres + mariadb, mysql`. Join databases for which the
-/// behaviour has separate code. `make test-all` runs the rest.
+/// Leave a second database to `make test` only if the behaviour has separate code for it.
 macro_rules! over_each {
-    ($sentence:ident) => {
-        $crate::support::db::over_each!($sentence: postgres, mysql, mariadb);
-    };
-    ($sentence:ident: all) => {
-        $crate::support::db::over_each!($sentence: postgres, mysql, mariadb, mongodb);
-    };
-    ($sentence:ident: $first:ident $(+ $joined:ident)* $(, $rest:ident)*) => {
+    ($sentence:ident: $($(#[$tier:meta])? $db:ident),+) => {
         mod $sentence {
-            $crate::support::db::over_each!(@test $sentence $first);
-            $($crate::support::db::over_each!(@test $sentence $joined);)*
-            $($crate::support::db::over_each!(@test $sentence $rest #[ignore = "make test-all"]);)*
-        }
-    };
-    (@test $sentence:ident $db:ident $(#[$tier:meta])?) => {
-        #[test]
-        $(#[$tier])?
-        fn $db() {
-            super::$sentence($crate::support::db::over_each!(@ $db));
+            $(
+                #[test]
+                $(#[$tier])?
+                fn $db() {
+                    super::$sentence($crate::support::db::over_each!(@ $db));
+                }
+            )+
         }
     };
     (@ postgres) => { $crate::support::Db::Postgres };

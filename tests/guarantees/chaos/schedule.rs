@@ -214,6 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "make test-all"]
     fn the_fault_schedule_repeats_for_the_same_seed_and_differs_for_another() {
         let of = |seed| format!("{:?}", schedule(seed, Duration::from_secs(60), Mode::File));
         assert_eq!(of(1), of(1));
@@ -221,6 +222,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "make test-all"]
     fn a_longer_fault_schedule_starts_with_the_shorter_schedule_of_the_same_seed() {
         let of = |seconds| schedule(7, Duration::from_secs(seconds), Mode::File);
         for ((_, short), (part, long)) in of(60).into_iter().zip(of(600)) {
@@ -229,6 +231,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "make test-all"]
     fn a_ten_minute_schedule_contains_every_kind_of_fault() {
         let events = schedule(3, Duration::from_secs(600), Mode::File);
         let mut faults: Vec<Fault> = events

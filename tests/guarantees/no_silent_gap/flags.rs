@@ -31,7 +31,7 @@ fn an_accept_gap_flag_left_in_a_helm_chart_accepts_no_second_gap() {
     relay.wait_halted(&["give --accept-gap=4 "]);
 }
 
-over_each!(a_recovery_flag_repeated_at_a_restart_skips_no_event: mysql, mariadb);
+over_each!(a_recovery_flag_repeated_at_a_restart_skips_no_event: mysql, #[ignore] mariadb);
 fn a_recovery_flag_repeated_at_a_restart_skips_no_event(db: Db) {
     let bed = Bed::new(db);
     let Bed::Mysql(mysql) = &bed else { unreachable!() };

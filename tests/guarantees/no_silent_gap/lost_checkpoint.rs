@@ -81,7 +81,8 @@ fn a_checkpoint_lost_from_redis_is_recovered_from_the_state_folder() {
     );
 }
 
-over_each!(a_changed_checkpoint_store_resumes_from_the_local_copy_but_halts_with_exactly_once: mysql, mariadb, mongodb);
+over_each!(a_changed_checkpoint_store_resumes_from_the_local_copy_but_halts_with_exactly_once:
+    mysql, #[ignore] mariadb, #[ignore] mongodb);
 fn a_changed_checkpoint_store_resumes_from_the_local_copy_but_halts_with_exactly_once(db: Db) {
     let bed = Bed::new(db);
     let pipeline = at_latest(&bed, ANY_OUTBOX);
@@ -103,7 +104,8 @@ fn a_changed_checkpoint_store_resumes_from_the_local_copy_but_halts_with_exactly
     assert_eq!(bed.values(3), ["1", "2", "3"]);
 }
 
-over_each!(a_new_machine_detects_an_earlier_run_under_another_pipeline_name_or_source_id: mysql, mariadb, mongodb);
+over_each!(a_new_machine_detects_an_earlier_run_under_another_pipeline_name_or_source_id:
+    mysql, #[ignore] mariadb, #[ignore] mongodb);
 fn a_new_machine_detects_an_earlier_run_under_another_pipeline_name_or_source_id(db: Db) {
     let bed = Bed::new(db);
     let pipeline = at_latest(&bed, ANY_OUTBOX) + IN_KAFKA;
@@ -152,7 +154,8 @@ fn a_start_with_dead_letters_but_no_checkpoint_halts_until_the_gap_is_accepted()
     relay.wait_log("a gap was accepted");
 }
 
-over_each!(a_renamed_pipeline_halts_and_the_suggested_import_resumes_without_loss_or_duplicates: mysql, mariadb, mongodb);
+over_each!(a_renamed_pipeline_halts_and_the_suggested_import_resumes_without_loss_or_duplicates:
+    mysql, #[ignore] mariadb, #[ignore] mongodb);
 fn a_renamed_pipeline_halts_and_the_suggested_import_resumes_without_loss_or_duplicates(db: Db) {
     let bed = Bed::new(db);
     let mut relay = bed.relay(ANY_OUTBOX);
@@ -165,7 +168,7 @@ fn a_renamed_pipeline_halts_and_the_suggested_import_resumes_without_loss_or_dup
     assert_eq!(bed.values(3), ["1", "2", "3"]);
 }
 
-over_each!(a_first_start_in_a_binlog_reports_the_date_from_which_events_are_sent: mysql, mariadb);
+over_each!(a_first_start_in_a_binlog_reports_the_date_from_which_events_are_sent: mysql, #[ignore] mariadb);
 fn a_first_start_in_a_binlog_reports_the_date_from_which_events_are_sent(db: Db) {
     let bed = Bed::new(db);
     write(&bed, "outbox", 1..=1);

@@ -23,6 +23,7 @@ fn assert_comes_first(line: &str, first: &str) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn restoring_a_lost_slot_from_the_replay_slot_loses_no_event() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(&format!("{ANY_OUTBOX}  replay: {{keep: 1h}}\n"));
@@ -39,7 +40,8 @@ fn restoring_a_lost_slot_from_the_replay_slot_loses_no_event() {
     assert_eq!(bed.values(4), ["1", "2", "3", "4"]);
 }
 
-over_each!(rows_skipped_with_the_accept_gap_flag_can_be_replayed: postgres, mysql, mariadb);
+over_each!(rows_skipped_with_the_accept_gap_flag_can_be_replayed:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn rows_skipped_with_the_accept_gap_flag_can_be_replayed(db: Db) {
     let server = OwnServer::of(
         db,
@@ -78,6 +80,7 @@ fn rows_skipped_with_the_accept_gap_flag_can_be_replayed(db: Db) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_checkpoint_behind_its_slot_halts_until_the_newer_checkpoint_is_put_back() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(ANY_OUTBOX);
@@ -97,6 +100,7 @@ fn a_checkpoint_behind_its_slot_halts_until_the_newer_checkpoint_is_put_back() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_suggested_fix_for_a_changed_or_dropped_publication_loses_only_events_written_meanwhile() {
     loses_its_publication(&for_table());
     loses_its_publication(&(for_table() + IN_KAFKA));
@@ -136,7 +140,8 @@ fn loses_its_publication(pipeline: &str) {
     assert_arrived(&bed, [1, 2, 4]);
 }
 
-over_each!(after_an_unusable_checkpoint_file_is_deleted_the_pipeline_resumes_from_the_backup_copy: postgres + mysql, mariadb);
+over_each!(after_an_unusable_checkpoint_file_is_deleted_the_pipeline_resumes_from_the_backup_copy:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn after_an_unusable_checkpoint_file_is_deleted_the_pipeline_resumes_from_the_backup_copy(db: Db) {
     let bed = Bed::new(db);
     let pipeline = at_latest(&bed, ANY_OUTBOX);
@@ -156,6 +161,7 @@ fn after_an_unusable_checkpoint_file_is_deleted_the_pipeline_resumes_from_the_ba
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_damaged_checkpoint_in_kafka_can_be_repaired_by_importing_the_local_copy() {
     let bed = Bed::new(Db::Mysql);
     let mut relay = bed.relay(&format!("{ANY_OUTBOX}{IN_KAFKA}"));

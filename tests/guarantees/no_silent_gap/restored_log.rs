@@ -6,7 +6,7 @@ use crate::support::faults::disk_copy::DiskCopy;
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, Bed, Db, over_each};
 
-over_each!(a_database_restore_halts_even_after_the_log_grows_past_the_checkpoint: postgres + mariadb, mysql);
+over_each!(a_database_restore_halts_even_after_the_log_grows_past_the_checkpoint: postgres, mariadb, #[ignore] mysql);
 fn a_database_restore_halts_even_after_the_log_grows_past_the_checkpoint(db: Db) {
     let server = OwnServer::of(db, "");
     let bed = Bed::on(db, &server);
@@ -29,7 +29,7 @@ fn a_database_restore_halts_even_after_the_log_grows_past_the_checkpoint(db: Db)
 }
 
 // The new transactions have GTIDs that the checkpoint has too.
-over_each!(accept_gap_soon_after_a_database_restore_delivers_only_the_events_written_since: mariadb, mysql);
+over_each!(accept_gap_soon_after_a_database_restore_delivers_only_the_events_written_since: mariadb, #[ignore] mysql);
 fn accept_gap_soon_after_a_database_restore_delivers_only_the_events_written_since(db: Db) {
     let server = OwnServer::of(db, "");
     let bed = Bed::on(db, &server);

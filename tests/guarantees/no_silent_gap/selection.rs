@@ -14,7 +14,8 @@ fn has_alert(relay: &Relay) -> bool {
         .contains("left_out")
 }
 
-over_each!(removing_an_outbox_from_the_config_counts_its_skipped_events_and_alerts_until_confirmed: postgres + mysql, mariadb, mongodb);
+over_each!(removing_an_outbox_from_the_config_counts_its_skipped_events_and_alerts_until_confirmed:
+    postgres, mysql, #[ignore] mariadb, #[ignore] mongodb);
 fn removing_an_outbox_from_the_config_counts_its_skipped_events_and_alerts_until_confirmed(db: Db) {
     let bed = bed_with_more_outboxes(db);
     let mut relay = bed.relay(&selecting(&bed, &["outbox"]));
@@ -70,7 +71,8 @@ fn a_standby_that_takes_over_with_fewer_outboxes_configured_alerts_until_a_user_
     assert_arrived(&bed, [1]);
 }
 
-over_each!(switching_to_another_outbox_halts_the_pipeline_and_the_suggested_command_loses_no_event: postgres + mysql, mariadb, mongodb);
+over_each!(switching_to_another_outbox_halts_the_pipeline_and_the_suggested_command_loses_no_event:
+    postgres, mysql, #[ignore] mariadb, #[ignore] mongodb);
 fn switching_to_another_outbox_halts_the_pipeline_and_the_suggested_command_loses_no_event(db: Db) {
     let bed = bed_with_more_outboxes(db);
     let mut relay = bed.relay(&selecting(&bed, &["outbox"]));
@@ -83,7 +85,8 @@ fn switching_to_another_outbox_halts_the_pipeline_and_the_suggested_command_lose
     assert_eq!(bed.values(3), ["1", "2", "3"]);
 }
 
-over_each!(an_old_format_checkpoint_is_resumed_and_then_saved_with_the_list_of_selected_outboxes: postgres + mysql, mariadb);
+over_each!(an_old_format_checkpoint_is_resumed_and_then_saved_with_the_list_of_selected_outboxes:
+    postgres, mysql, #[ignore] mariadb);
 fn an_old_format_checkpoint_is_resumed_and_then_saved_with_the_list_of_selected_outboxes(db: Db) {
     let bed = bed_with_more_outboxes(db);
     let mut relay = bed.relay(&selecting(&bed, &["outbox"]));

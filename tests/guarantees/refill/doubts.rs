@@ -24,7 +24,7 @@ fn assert_waits_for_operator(bed: &Bed, relay: &mut Relay, doubt: &str, records:
 }
 
 // Without the privilege PROCESS, nothing shows which rows were read.
-over_each!(all_rows_are_sent_only_if_the_pipeline_has_left_none_out: mariadb + mysql);
+over_each!(all_rows_are_sent_only_if_the_pipeline_has_left_none_out: mariadb, mysql);
 fn all_rows_are_sent_only_if_the_pipeline_has_left_none_out(db: Db) {
     let server = OwnServer::of(db, "");
     for start in ["latest", "{backfill: {where: 'seq = 7'}}", "{backfill: true}"] {
@@ -68,6 +68,7 @@ fn an_update_of_a_row_that_the_file_leaves_out_halts() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_rows_of_an_accepted_gap_are_not_sent_in_the_next_gap() {
     let server = OwnServer::of(Db::Mariadb, "");
     let bed = kept_rows::with_table(Bed::on(Db::Mariadb, &server));
@@ -82,7 +83,7 @@ fn the_rows_of_an_accepted_gap_are_not_sent_in_the_next_gap() {
     assert_waits_for_operator(&bed, &mut relay, "an accepted gap", 5);
 }
 
-over_each!(rows_whose_later_events_the_clean_up_has_deleted_halt: postgres + mariadb);
+over_each!(rows_whose_later_events_the_clean_up_has_deleted_halt: postgres, mariadb);
 fn rows_whose_later_events_the_clean_up_has_deleted_halt(db: Db) {
     let server = OwnServer::of(db, "");
     let bed = kept_rows::with_table(Bed::on(db, &server));
@@ -106,6 +107,7 @@ fn rows_whose_later_events_the_clean_up_has_deleted_halt(db: Db) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_clean_up_that_has_left_the_file_still_counts() {
     let server = OwnServer::of(Db::Mariadb, "");
     let bed = kept_rows::with_table(Bed::on(Db::Mariadb, &server));
@@ -153,6 +155,7 @@ fn a_time_does_not_show_the_order_of_two_events_of_one_key_unless_the_file_names
 
 /// A new slot waits for the open transactions, and their rows belong to the refill.
 #[test]
+#[ignore = "make test-all"]
 fn a_key_that_gets_its_second_row_after_the_decision_halts() {
     let (bed, _server) = own_bed(Db::Postgres);
     bed.app().run("ALTER TABLE events DROP seq, ADD PRIMARY KEY (id)");
@@ -173,7 +176,7 @@ fn a_key_that_gets_its_second_row_after_the_decision_halts() {
 }
 
 // ALTER TABLE numbers the rows that are there in the order of their storage, which is that of the key on MySQL.
-over_each!(a_counter_that_is_added_in_the_gap_shows_the_order_only_of_later_rows: mariadb + postgres, mysql);
+over_each!(a_counter_that_is_added_in_the_gap_shows_the_order_only_of_later_rows: mariadb, postgres, #[ignore] mysql);
 fn a_counter_that_is_added_in_the_gap_shows_the_order_only_of_later_rows(db: Db) {
     let (bed, _server) = own_bed(db);
     bed.app().run("ALTER TABLE events DROP seq, ADD PRIMARY KEY (id)");

@@ -16,7 +16,7 @@ fn halt_with_flag(relay: &mut Relay, flags: &[&str]) -> String {
     format!("--{}", remedy::between(remedy, " --", " ").unwrap())
 }
 
-over_each!(the_first_remedy_sends_the_counted_rows_of_one_gap: postgres + mariadb, mysql);
+over_each!(the_first_remedy_sends_the_counted_rows_of_one_gap: postgres, mariadb, #[ignore] mysql);
 fn the_first_remedy_sends_the_counted_rows_of_one_gap(db: Db) {
     let (bed, _server) = own_bed(db);
     let mut relay = kept_rows::relay(&bed, "", "");
@@ -39,6 +39,7 @@ fn the_first_remedy_sends_the_counted_rows_of_one_gap(db: Db) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_refill_that_could_do_harm_waits_for_the_operator() {
     type Edit = fn(&Bed, &str) -> String;
     let cases: [(&str, Edit); 3] = [
@@ -67,6 +68,7 @@ fn a_refill_that_could_do_harm_waits_for_the_operator() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn accept_gap_ends_a_refill_that_has_begun() {
     let bed = kept_rows::bed(Db::Postgres);
     let mut relay = kept_rows::relay(&bed, "", "");
@@ -84,6 +86,7 @@ fn accept_gap_ends_a_refill_that_has_begun() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_second_gap_in_one_run_names_the_value_with_which_the_flag_works_again() {
     let bed = kept_rows::bed(Db::Postgres);
     let mut relay = kept_rows::relay(&bed, "", "");
@@ -103,6 +106,7 @@ fn a_second_gap_in_one_run_names_the_value_with_which_the_flag_works_again() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_commands_beside_a_pipeline_in_a_gap_point_to_check_and_verify_finds_an_accepted_gap() {
     let (bed, _server) = own_bed(Db::Mariadb);
     let mut relay = kept_rows::relay(&bed, "", REFILL);
@@ -129,6 +133,7 @@ fn the_commands_beside_a_pipeline_in_a_gap_point_to_check_and_verify_finds_an_ac
 
 /// The application deletes each row at once, so the rest of the binlog has the only copy of an event.
 #[test]
+#[ignore = "make test-all"]
 fn a_refill_of_an_empty_table_reads_the_rest_of_the_binlog() {
     let (bed, _server) = own_bed(Db::Mariadb);
     let mut relay = kept_rows::relay(&bed, "", "");

@@ -37,6 +37,7 @@ fn the_line_names_what_a_table_lacks() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_file_without_the_key_gets_the_line_without_a_warning() {
     let bed = kept_rows::bed(Db::Postgres);
     let output = kept_rows::relay(&bed, "", "").checked(0, &["set `refill: true`"]);
@@ -47,6 +48,7 @@ fn a_file_without_the_key_gets_the_line_without_a_warning() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn one_outbox_in_doubt_keeps_the_others_from_healing() {
     let bed = kept_rows::bed(Db::Postgres);
     bed.app()

@@ -18,7 +18,8 @@ fn wait_for_more_rows(writer: &Writer, rows: u64) {
     reaches(writer.next() + rows, "rows", || writer.next());
 }
 
-over_each!(lost_log_is_refilled_under_load_in_spite_of_kills_and_a_long_transaction: postgres + mysql, mariadb);
+over_each!(lost_log_is_refilled_under_load_in_spite_of_kills_and_a_long_transaction:
+    postgres, mysql, #[ignore] mariadb);
 fn lost_log_is_refilled_under_load_in_spite_of_kills_and_a_long_transaction(db: Db) {
     let (bed, _server) = own_bed(db);
     kept_rows::allow_deletes(&bed);
@@ -140,6 +141,7 @@ fn a_promotion_on_postgres_16_is_refilled() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn after_a_restart_of_the_server_the_last_row_shows_that_it_was_not_restored() {
     let (bed, server) = own_bed(Db::Postgres);
     let mut relay = kept_rows::relay(&bed, "", REFILL);
@@ -169,7 +171,7 @@ fn after_a_restart_of_the_server_the_last_row_shows_that_it_was_not_restored() {
 }
 
 // The application fills the time, as Rails does.
-over_each!(a_counter_shows_the_rows_of_the_gap_among_rows_that_the_file_leaves_out: mariadb + mysql);
+over_each!(a_counter_shows_the_rows_of_the_gap_among_rows_that_the_file_leaves_out: mariadb, mysql);
 fn a_counter_shows_the_rows_of_the_gap_among_rows_that_the_file_leaves_out(db: Db) {
     let (bed, _server) = own_bed(db);
     bed.app()
@@ -186,7 +188,7 @@ fn a_counter_shows_the_rows_of_the_gap_among_rows_that_the_file_leaves_out(db: D
     assert_eq!(bed.committed_reader(&["events"]).all().len(), 12);
 }
 
-over_each!(a_refill_ends_although_the_binlog_expires_meanwhile: mariadb + mysql);
+over_each!(a_refill_ends_although_the_binlog_expires_meanwhile: mariadb, mysql);
 fn a_refill_ends_although_the_binlog_expires_meanwhile(db: Db) {
     let (bed, _server) = own_bed(db);
     let (target, is_open) = target_that_waits();
@@ -223,6 +225,7 @@ fn target_that_waits() -> (Target, Arc<AtomicBool>) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_second_gap_during_a_refill_gives_no_warning_of_equal_ids() {
     let bed = kept_rows::bed(Db::Postgres);
     let (target, is_open) = target_that_waits();
@@ -247,6 +250,7 @@ fn a_second_gap_during_a_refill_gives_no_warning_of_equal_ids() {
 
 /// The event's row gets the time at which its statement began to wait.
 #[test]
+#[ignore = "make test-all"]
 fn no_horizon_passes_the_waiting_statement_of_a_scheduled_event() {
     let (bed, _server) = own_bed(Db::Mysql);
     let mut admin = bed.admin();
@@ -272,6 +276,7 @@ fn no_horizon_passes_the_waiting_statement_of_a_scheduled_event() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn rows_that_get_old_transaction_ids_after_a_restore_are_refilled() {
     let (bed, server) = own_bed(Db::Postgres);
     let mut relay = kept_rows::relay(&bed, "", REFILL);
@@ -303,6 +308,7 @@ fn rows_that_get_old_transaction_ids_after_a_restore_are_refilled() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_purged_binlog_on_another_server_halts() {
     let (bed, _server) = own_bed(Db::Mariadb);
     let mut relay = kept_rows::relay(&bed, "", REFILL);
@@ -315,7 +321,8 @@ fn a_purged_binlog_on_another_server_halts() {
     relay.wait_halted(&["may have been restored", "--refill"]);
 }
 
-over_each!(rows_that_the_application_dates_in_the_past_are_refilled_too: mysql, postgres, mariadb);
+over_each!(rows_that_the_application_dates_in_the_past_are_refilled_too:
+    #[ignore] mysql, #[ignore] postgres, #[ignore] mariadb);
 fn rows_that_the_application_dates_in_the_past_are_refilled_too(db: Db) {
     let (bed, _server) = own_bed(db);
     let mut relay = kept_rows::relay(&bed, "", REFILL);
@@ -359,6 +366,7 @@ fn a_database_from_a_dump_on_the_same_server_halts() {
 
 /// InnoDB gives a fresh list of transactions only to the first of several readers within a tenth of a second.
 #[test]
+#[ignore = "make test-all"]
 fn pipelines_that_start_together_on_one_server_all_get_horizons() {
     let (first, server) = own_bed(Db::Mariadb);
     let beds = [first, kept_rows::with_table(Bed::on(Db::Mariadb, &server))];
@@ -389,7 +397,7 @@ fn no_horizon_passes_a_prepared_transaction() {
     assert_eq!(horizons(&relay), before);
 }
 
-over_each!(a_replica_records_no_horizon: mariadb, mysql);
+over_each!(a_replica_records_no_horizon: mariadb, #[ignore] mysql);
 fn a_replica_records_no_horizon(db: Db) {
     let (bed, _server) = own_bed(db);
     bed.admin().run(match db {
@@ -406,6 +414,7 @@ fn a_replica_records_no_horizon(db: Db) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_gap_during_a_backfill_sends_all_rows() {
     let bed = kept_rows::bed(Db::Postgres);
     kept_rows::insert(&mut bed.app(), 0..3000);
@@ -420,7 +429,7 @@ fn a_gap_during_a_backfill_sends_all_rows() {
     assert_all_arrive(&bed, 3010);
 }
 
-over_each!(a_restored_database_halts_until_an_operator_asks_for_the_refill: postgres + mariadb, mysql);
+over_each!(a_restored_database_halts_until_an_operator_asks_for_the_refill: postgres, mariadb, #[ignore] mysql);
 fn a_restored_database_halts_until_an_operator_asks_for_the_refill(db: Db) {
     let (bed, server) = own_bed(db);
     let mut relay = kept_rows::relay(&bed, "", REFILL);
@@ -453,7 +462,7 @@ fn a_restored_database_halts_until_an_operator_asks_for_the_refill(db: Db) {
     assert_all_arrive(&bed, 70);
 }
 
-over_each!(messages_and_blackhole_tables_halt_even_with_the_flag: postgres + mysql);
+over_each!(messages_and_blackhole_tables_halt_even_with_the_flag: postgres, mysql);
 fn messages_and_blackhole_tables_halt_even_with_the_flag(db: Db) {
     let server = OwnServer::of(db, "");
     let bed = Bed::on(db, &server);

@@ -115,7 +115,8 @@ fn migrations(db: Db) -> Vec<&'static str> {
     statements
 }
 
-over_each!(all_rows_arrive_despite_alters_before_the_first_start_while_stopped_or_while_lagging: mysql + mariadb);
+over_each!(all_rows_arrive_despite_alters_before_the_first_start_while_stopped_or_while_lagging:
+    #[ignore] mysql, #[ignore] mariadb);
 fn all_rows_arrive_despite_alters_before_the_first_start_while_stopped_or_while_lagging(db: Db) {
     let mut outbox = Outbox::new(db);
     let mut relay = outbox.bed.relay(ANY_OUTBOX);
@@ -142,7 +143,7 @@ fn all_rows_arrive_despite_alters_before_the_first_start_while_stopped_or_while_
     );
 }
 
-over_each!(all_rows_arrive_after_alters_and_a_crash_during_a_target_outage: mariadb, mysql);
+over_each!(all_rows_arrive_after_alters_and_a_crash_during_a_target_outage: #[ignore] mariadb, #[ignore] mysql);
 fn all_rows_arrive_after_alters_and_a_crash_during_a_target_outage(db: Db) {
     let mut outbox = Outbox::new(db);
     purge_all(&outbox.bed);
@@ -165,7 +166,8 @@ fn all_rows_arrive_after_alters_and_a_crash_during_a_target_outage(db: Db) {
     outbox.assert_all_published();
 }
 
-over_each!(without_the_create_statement_old_columns_are_derived_by_reversing_later_alters: mariadb, mysql);
+over_each!(without_the_create_statement_old_columns_are_derived_by_reversing_later_alters:
+    #[ignore] mariadb, #[ignore] mysql);
 fn without_the_create_statement_old_columns_are_derived_by_reversing_later_alters(db: Db) {
     let mut outbox = Outbox::new(db);
     outbox.bed.run("ALTER TABLE outbox ADD sent DATETIME AFTER number");
@@ -193,7 +195,8 @@ fn without_the_create_statement_old_columns_are_derived_by_reversing_later_alter
     outbox.assert_all_published();
 }
 
-over_each!(rows_with_unknown_column_names_are_invalid_and_check_suggests_a_later_start: mysql, mariadb);
+over_each!(rows_with_unknown_column_names_are_invalid_and_check_suggests_a_later_start:
+    #[ignore] mysql, #[ignore] mariadb);
 fn rows_with_unknown_column_names_are_invalid_and_check_suggests_a_later_start(db: Db) {
     let mut outbox = Outbox::new(db);
     purge_all(&outbox.bed);
@@ -225,7 +228,7 @@ fn rows_with_unknown_column_names_are_invalid_and_check_suggests_a_later_start(d
     outbox.assert_published([2, 2]);
 }
 
-over_each!(rows_keep_the_right_columns_after_an_alter_that_is_not_in_the_binlog: mariadb, mysql);
+over_each!(rows_keep_the_right_columns_after_an_alter_that_is_not_in_the_binlog: #[ignore] mariadb, #[ignore] mysql);
 fn rows_keep_the_right_columns_after_an_alter_that_is_not_in_the_binlog(db: Db) {
     let mut outbox = Outbox::new(db);
     let unlogged = |statement: &str| format!("SET sql_log_bin = 0; {statement}");
@@ -252,6 +255,7 @@ fn rows_keep_the_right_columns_after_an_alter_that_is_not_in_the_binlog(db: Db) 
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn hidden_columns_of_mariadb_are_left_out() {
     let mut outbox = Outbox::new(Db::Mariadb);
     outbox.write_around(&[
@@ -275,6 +279,7 @@ fn hidden_columns_of_mariadb_are_left_out() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn rows_of_a_mysql_table_with_hidden_columns_are_published() {
     let mut outbox = Outbox::new(Db::Mysql);
     outbox.write_around(&[

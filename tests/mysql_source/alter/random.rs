@@ -67,7 +67,7 @@ fn create(bed: &MysqlBed, table: &str) {
     ));
 }
 
-over_each!(after_random_alters_each_row_has_the_columns_it_was_written_with: mariadb, mysql);
+over_each!(after_random_alters_each_row_has_the_columns_it_was_written_with: #[ignore] mariadb, #[ignore] mysql);
 fn after_random_alters_each_row_has_the_columns_it_was_written_with(db: Db) {
     let Outbox { bed, .. } = &Outbox::new(db);
     create(bed, "t");
@@ -78,7 +78,8 @@ fn after_random_alters_each_row_has_the_columns_it_was_written_with(db: Db) {
     }
 }
 
-over_each!(without_the_create_statement_each_row_is_decoded_correctly_or_dead_lettered: mariadb, mysql);
+over_each!(without_the_create_statement_each_row_is_decoded_correctly_or_dead_lettered:
+    #[ignore] mariadb, #[ignore] mysql);
 fn without_the_create_statement_each_row_is_decoded_correctly_or_dead_lettered(db: Db) {
     let Outbox { bed, .. } = &Outbox::new(db);
     let tables: Vec<_> = (0..15).map(|number| format!("t{number}")).collect();

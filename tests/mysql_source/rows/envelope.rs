@@ -73,7 +73,7 @@ fn insert_update_delete_and_truncate_arrive_with_their_rows_key_and_binlog_posit
     assert_eq!(gtids.len(), 7, "a transaction for each statement: {gtids:?}");
 }
 
-over_each!(insert_update_delete_and_truncate_arrive_with_their_rows_key_and_binlog_position: mysql + mariadb);
+over_each!(insert_update_delete_and_truncate_arrive_with_their_rows_key_and_binlog_position: mysql, mariadb);
 
 fn the_event_timestamp_is_the_commit_time_that_the_server_logged(db: Db) {
     let bed = bed(db);
@@ -106,7 +106,7 @@ fn the_event_timestamp_is_the_commit_time_that_the_server_logged(db: Db) {
     }
 }
 
-over_each!(the_event_timestamp_is_the_commit_time_that_the_server_logged: mysql + mariadb);
+over_each!(the_event_timestamp_is_the_commit_time_that_the_server_logged: mysql, mariadb);
 
 fn the_record_key_is_built_from_the_primary_key_columns(db: Db) {
     let bed = bed(db);
@@ -141,7 +141,7 @@ fn the_record_key_is_built_from_the_primary_key_columns(db: Db) {
     );
 }
 
-over_each!(the_record_key_is_built_from_the_primary_key_columns: mysql, mariadb);
+over_each!(the_record_key_is_built_from_the_primary_key_columns: mysql, #[ignore] mariadb);
 
 /// A functional index adds a hidden column to its table, and so does the key that the server generates for a table
 /// without one.
@@ -216,7 +216,7 @@ fn a_primary_key_update_gives_one_record_with_the_new_key(db: Db) {
     );
 }
 
-over_each!(a_primary_key_update_gives_one_record_with_the_new_key: mysql, mariadb);
+over_each!(a_primary_key_update_gives_one_record_with_the_new_key: mysql, #[ignore] mariadb);
 
 fn dropping_or_truncating_a_partition_emits_no_event(db: Db) {
     let bed = bed(db);
@@ -236,4 +236,4 @@ fn dropping_or_truncating_a_partition_emits_no_event(db: Db) {
     assert_eq!(operations, ["c", "c", "c", "t"]);
 }
 
-over_each!(dropping_or_truncating_a_partition_emits_no_event: mysql, mariadb);
+over_each!(dropping_or_truncating_a_partition_emits_no_event: mysql, #[ignore] mariadb);

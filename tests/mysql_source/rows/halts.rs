@@ -64,7 +64,7 @@ fn an_outbox_row_with_a_partial_row_image_halts_and_is_not_published(db: Db) {
     }
 }
 
-over_each!(an_outbox_row_with_a_partial_row_image_halts_and_is_not_published: mysql, mariadb);
+over_each!(an_outbox_row_with_a_partial_row_image_halts_and_is_not_published: mysql, #[ignore] mariadb);
 
 fn a_partial_row_of_an_ordinary_table_has_only_the_logged_columns(db: Db) {
     let bed = bed(db);
@@ -95,7 +95,7 @@ fn a_partial_row_of_an_ordinary_table_has_only_the_logged_columns(db: Db) {
     assert_eq!(keys(&records), [Some(r#"{"id":1}"#); 3]);
 }
 
-over_each!(a_partial_row_of_an_ordinary_table_has_only_the_logged_columns: mysql, mariadb);
+over_each!(a_partial_row_of_an_ordinary_table_has_only_the_logged_columns: mysql, #[ignore] mariadb);
 
 /// One connection sets `binlog_row_value_options = PARTIAL_JSON`.
 #[test]
@@ -230,4 +230,4 @@ fn events_before_a_halt_are_sent_once_despite_restarts(db: Db) {
     assert_eq!(sent(&bed), ["before", "as a row", "behind"]);
 }
 
-over_each!(events_before_a_halt_are_sent_once_despite_restarts: mysql, mariadb);
+over_each!(events_before_a_halt_are_sent_once_despite_restarts: mysql, #[ignore] mariadb);

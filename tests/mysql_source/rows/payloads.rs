@@ -43,7 +43,7 @@ fn a_json_payload_arrives_as_the_server_prints_it(db: Db) {
     }
 }
 
-over_each!(a_json_payload_arrives_as_the_server_prints_it: mysql + mariadb);
+over_each!(a_json_payload_arrives_as_the_server_prints_it: mysql, mariadb);
 
 /// Text and binary column types of various lengths and character sets. The flag is true for text types.
 const PAYLOADS: [(&str, bool); 12] = [
@@ -103,7 +103,7 @@ fn a_payload_is_byte_for_byte_what_was_written(db: Db) {
     }
 }
 
-over_each!(a_payload_is_byte_for_byte_what_was_written: mysql, mariadb);
+over_each!(a_payload_is_byte_for_byte_what_was_written: mysql, #[ignore] mariadb);
 
 fn text_of_another_charset_is_published_in_utf8(db: Db) {
     let bed = bed(db);
@@ -119,7 +119,7 @@ fn text_of_another_charset_is_published_in_utf8(db: Db) {
     assert_eq!(records[0].header("df-aggregate-id"), Some("заказ"));
 }
 
-over_each!(text_of_another_charset_is_published_in_utf8: mysql, mariadb);
+over_each!(text_of_another_charset_is_published_in_utf8: mysql, #[ignore] mariadb);
 
 fn text_and_blob_payloads_of_10_mb_arrive_whole(db: Db) {
     let _heavy = heavy();
@@ -146,7 +146,7 @@ fn text_and_blob_payloads_of_10_mb_arrive_whole(db: Db) {
     assert!(values(&records) == expected.map(Some));
 }
 
-over_each!(text_and_blob_payloads_of_10_mb_arrive_whole: mysql, mariadb);
+over_each!(text_and_blob_payloads_of_10_mb_arrive_whole: mysql, #[ignore] mariadb);
 
 fn binary_ids_and_keys_become_a_uuid_if_16_bytes_long_and_hex_otherwise(db: Db) {
     let bed = bed(db);
@@ -179,7 +179,7 @@ fn binary_ids_and_keys_become_a_uuid_if_16_bytes_long_and_hex_otherwise(db: Db) 
     assert_eq!(keys(&records), [Some(zero), Some("0100000000000000")]);
 }
 
-over_each!(binary_ids_and_keys_become_a_uuid_if_16_bytes_long_and_hex_otherwise: mysql, mariadb);
+over_each!(binary_ids_and_keys_become_a_uuid_if_16_bytes_long_and_hex_otherwise: mysql, #[ignore] mariadb);
 
 fn non_text_columns_keep_their_exact_values_in_keys_and_headers(db: Db) {
     let pipeline = OUTBOXES.replace(
@@ -221,7 +221,7 @@ fn non_text_columns_keep_their_exact_values_in_keys_and_headers(db: Db) {
     assert_eq!(keys(&records), [Some("18446744073709551615/-0.05")]);
 }
 
-over_each!(non_text_columns_keep_their_exact_values_in_keys_and_headers: mysql, mariadb);
+over_each!(non_text_columns_keep_their_exact_values_in_keys_and_headers: mysql, #[ignore] mariadb);
 
 #[test]
 fn mariadb_uuid_and_inet6_columns_are_published_as_text() {
@@ -261,4 +261,4 @@ fn generated_and_invisible_columns_can_supply_the_key_headers_and_payload(db: Db
     assert_eq!(records[0].key_text(), Some("unseen"));
 }
 
-over_each!(generated_and_invisible_columns_can_supply_the_key_headers_and_payload: mysql, mariadb);
+over_each!(generated_and_invisible_columns_can_supply_the_key_headers_and_payload: mysql, #[ignore] mariadb);

@@ -128,7 +128,7 @@ fn a_row_is_decoded_with_the_columns_it_was_written_with(db: Db) {
     assert_eq!(keys(records), expected_keys, "afterwards");
 }
 
-over_each!(a_row_is_decoded_with_the_columns_it_was_written_with: mysql, mariadb);
+over_each!(a_row_is_decoded_with_the_columns_it_was_written_with: #[ignore] mysql, #[ignore] mariadb);
 
 fn an_update_after_alter_table_has_the_new_columns_in_its_before_and_after_rows(db: Db) {
     let bed = bed(db);
@@ -156,7 +156,8 @@ fn an_update_after_alter_table_has_the_new_columns_in_its_before_and_after_rows(
     );
 }
 
-over_each!(an_update_after_alter_table_has_the_new_columns_in_its_before_and_after_rows: mysql, mariadb);
+over_each!(an_update_after_alter_table_has_the_new_columns_in_its_before_and_after_rows:
+    #[ignore] mysql, #[ignore] mariadb);
 
 /// Like online schema change tools: the new table takes the name of the old one.
 fn a_renamed_table_is_selected_by_its_name_at_the_time_of_each_write(db: Db) {
@@ -182,7 +183,7 @@ fn a_renamed_table_is_selected_by_its_name_at_the_time_of_each_write(db: Db) {
     assert_eq!(bed.values(3), ["renamed", "swapped", "back"]);
 }
 
-over_each!(a_renamed_table_is_selected_by_its_name_at_the_time_of_each_write: mysql, mariadb);
+over_each!(a_renamed_table_is_selected_by_its_name_at_the_time_of_each_write: #[ignore] mysql, #[ignore] mariadb);
 
 /// If the log has no column names, they come from the database and from the DDL in the log.
 fn column_names_missing_from_the_binlog_are_looked_up_in_the_database(db: Db) {
@@ -309,10 +310,11 @@ fn a_row_from_before_an_alteration_has_its_old_columns(bed: &MysqlBed) {
     );
 }
 
-over_each!(column_names_missing_from_the_binlog_are_looked_up_in_the_database: mariadb, mysql);
+over_each!(column_names_missing_from_the_binlog_are_looked_up_in_the_database: #[ignore] mariadb, #[ignore] mysql);
 
 /// In MariaDB's log, UUID, INET4, INET6 and BINARY look the same, even if it names the columns.
 #[test]
+#[ignore = "make test-all"]
 fn mariadb_uuid_inet6_and_binary_columns_are_decoded_by_their_declared_type() {
     let bed = bed(Db::Mariadb);
     let mut live = bed.relay(TABLES);
@@ -353,6 +355,7 @@ fn mariadb_uuid_inet6_and_binary_columns_are_decoded_by_their_declared_type() {
 
 /// The column's type is no longer known. As an id or key, its 16 bytes are still formatted as a UUID.
 #[test]
+#[ignore = "make test-all"]
 fn uuid_ids_and_keys_keep_their_format_after_the_table_is_dropped() {
     let bed = bed(Db::Mariadb);
     run(
@@ -373,6 +376,7 @@ const SECOND: &str = "123e4567-e89b-12d3-a456-426655440001";
 
 /// The row is read after the table was altered.
 #[test]
+#[ignore = "make test-all"]
 fn a_dropped_column_arrives_as_bytes_with_a_warning() {
     let bed = bed(Db::Mariadb);
     run(
@@ -416,6 +420,7 @@ fn a_dropped_column_arrives_as_bytes_with_a_warning() {
 
 /// Another format would be another key, which goes to another partition.
 #[test]
+#[ignore = "make test-all"]
 fn a_key_column_whose_type_is_unknown_after_an_alter_halts_until_the_gap_is_accepted() {
     for (change, behind) in [
         ("ALTER TABLE t RENAME COLUMN id TO ident", "INSERT INTO t VALUES"),
@@ -454,6 +459,7 @@ fn a_key_column_whose_type_is_unknown_after_an_alter_halts_until_the_gap_is_acce
 /// The table can have no later row with another key format. A halt would not help, and no change to the database could
 /// end it.
 #[test]
+#[ignore = "make test-all"]
 fn the_key_of_a_dropped_table_arrives_as_bytes_with_a_warning() {
     for change in ["DROP TABLE t", "RENAME TABLE t TO moved"] {
         let bed = bed(Db::Mariadb);
@@ -484,6 +490,7 @@ fn the_key_of_a_dropped_table_arrives_as_bytes_with_a_warning() {
 
 /// A table that the user may not see must not be treated as dropped.
 #[test]
+#[ignore = "make test-all"]
 fn a_uuid_key_of_a_table_that_the_user_cannot_see_halts_until_access_is_granted() {
     let bed = bed(Db::Mariadb);
     let user = format!("u{}", &bed.name[1..]);
@@ -520,6 +527,7 @@ fn a_uuid_key_of_a_table_that_the_user_cannot_see_halts_until_access_is_granted(
 
 /// In the log, the column looks unchanged.
 #[test]
+#[ignore = "make test-all"]
 fn a_same_width_type_change_halts_once_for_a_key_column_and_warns_for_other_columns() {
     let bed = bed(Db::Mariadb);
     run(&bed, "CREATE TABLE t (id UUID PRIMARY KEY, other UUID)");
@@ -580,4 +588,4 @@ fn a_configured_table_that_does_not_exist_is_reported(db: Db) {
     );
 }
 
-over_each!(a_configured_table_that_does_not_exist_is_reported: mysql, mariadb);
+over_each!(a_configured_table_that_does_not_exist_is_reported: #[ignore] mysql, #[ignore] mariadb);

@@ -118,4 +118,4 @@ fn every_type_arrives_as_the_server_prints_it(db: Db) {
     assert!(faults.is_empty(), "found and expected: {faults:#?}");
 }
 
-over_each!(every_type_arrives_as_the_server_prints_it: mysql + mariadb);
+over_each!(every_type_arrives_as_the_server_prints_it: mysql, mariadb);

@@ -3,7 +3,8 @@
 use super::{pipeline, run_printed_sql};
 use crate::support::{ANY_OUTBOX, Bed, Db, over_each};
 
-over_each!(a_missing_column_is_reported_with_the_key_that_names_it);
+over_each!(a_missing_column_is_reported_with_the_key_that_names_it:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn a_missing_column_is_reported_with_the_key_that_names_it(db: Db) {
     let bed = Bed::new(db);
     bed.app()
@@ -37,7 +38,8 @@ fn a_missing_column_is_reported_with_the_key_that_names_it(db: Db) {
     }
 }
 
-over_each!(an_unknown_column_in_the_topic_template_fails_check_but_only_warns_in_run: mysql, postgres, mariadb);
+over_each!(an_unknown_column_in_the_topic_template_fails_check_but_only_warns_in_run:
+    #[ignore] mysql, #[ignore] postgres, #[ignore] mariadb);
 fn an_unknown_column_in_the_topic_template_fails_check_but_only_warns_in_run(db: Db) {
     let bed = Bed::new(db);
     bed.app().run("CREATE TABLE o (aggregate_id VARCHAR(9), payload TEXT)");
@@ -50,6 +52,7 @@ fn an_unknown_column_in_the_topic_template_fails_check_but_only_warns_in_run(db:
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn an_outbox_table_configured_as_a_plain_table_fails_check_but_the_pipeline_still_starts() {
     let bed = Bed::new(Db::Postgres);
     bed.app().run("CREATE TABLE o (id INT PRIMARY KEY, payload TEXT)");
@@ -63,6 +66,7 @@ fn an_outbox_table_configured_as_a_plain_table_fails_check_but_the_pipeline_stil
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn check_fails_for_a_large_object_payload_column_until_the_suggested_sql_is_run() {
     let bed = Bed::new(Db::Postgres);
     bed.app().run(r#"CREATE TABLE "Event" (aggregate_id TEXT, payload OID); INSERT INTO "Event" VALUES ('1', lo_from_bytea(0, '[99]'))"#);
@@ -73,7 +77,8 @@ fn check_fails_for_a_large_object_payload_column_until_the_suggested_sql_is_run(
     assert!(ended.code == 0 && ended.stdout.contains("value   [99]"), "{ended:?}");
 }
 
-over_each!(check_reports_a_uuid_in_an_oversized_binary_column_and_prints_sql_to_shorten_it: mysql, mariadb);
+over_each!(check_reports_a_uuid_in_an_oversized_binary_column_and_prints_sql_to_shorten_it:
+    #[ignore] mysql, #[ignore] mariadb);
 fn check_reports_a_uuid_in_an_oversized_binary_column_and_prints_sql_to_shorten_it(db: Db) {
     let bed = Bed::new(db);
     bed.app().run(
@@ -85,7 +90,7 @@ fn check_reports_a_uuid_in_an_oversized_binary_column_and_prints_sql_to_shorten_
     relay.checked(0, &["df-event-id: 11111111-2222-3333-4444-555555555500\n"]);
 }
 
-over_each!(check_reports_a_missing_column_even_if_the_outbox_table_stores_no_rows: mysql, mariadb);
+over_each!(check_reports_a_missing_column_even_if_the_outbox_table_stores_no_rows: #[ignore] mysql, #[ignore] mariadb);
 fn check_reports_a_missing_column_even_if_the_outbox_table_stores_no_rows(db: Db) {
     let bed = Bed::new(db);
     bed.relay(&ANY_OUTBOX.replace("<topic>", "${kind}"))
@@ -93,6 +98,7 @@ fn check_reports_a_missing_column_even_if_the_outbox_table_stores_no_rows(db: Db
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn using_the_default_name_of_a_remapped_column_fails_check_in_a_mask_and_warns_in_a_topic() {
     let bed = Bed::new(Db::Postgres);
     bed.app()

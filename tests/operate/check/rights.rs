@@ -34,7 +34,8 @@ impl Drop for NewUser<'_> {
     }
 }
 
-over_each!(running_the_sql_printed_by_one_check_grants_a_new_user_all_needed_privileges: postgres + mysql, mariadb);
+over_each!(running_the_sql_printed_by_one_check_grants_a_new_user_all_needed_privileges:
+    postgres, mysql, #[ignore] mariadb);
 fn running_the_sql_printed_by_one_check_grants_a_new_user_all_needed_privileges(db: Db) {
     let bed = Bed::new(db);
     let user = NewUser::create(&bed);
@@ -49,7 +50,8 @@ fn running_the_sql_printed_by_one_check_grants_a_new_user_all_needed_privileges(
     relay.wait_published(1);
 }
 
-over_each!(check_warns_and_prints_the_grant_if_the_user_cannot_read_the_outbox_rows);
+over_each!(check_warns_and_prints_the_grant_if_the_user_cannot_read_the_outbox_rows:
+    postgres, #[ignore] mysql, #[ignore] mariadb);
 fn check_warns_and_prints_the_grant_if_the_user_cannot_read_the_outbox_rows(db: Db) {
     let bed = Bed::new(db);
     let user = NewUser::create(&bed);

@@ -7,7 +7,7 @@ use crate::support::beds::any::DEAD_LETTERS;
 use crate::support::beds::kept_rows;
 use crate::support::{Bed, Db, over_each};
 
-over_each!(check_shows_the_newest_record_and_fails_for_a_row_that_would_halt: postgres + mysql, mariadb);
+over_each!(check_shows_the_newest_record_and_fails_for_a_row_that_would_halt: postgres, mysql, #[ignore] mariadb);
 fn check_shows_the_newest_record_and_fails_for_a_row_that_would_halt(db: Db) {
     let bed = Bed::new(db);
     bed.app().run(
@@ -44,7 +44,8 @@ fn check_shows_the_newest_record_and_fails_for_a_row_that_would_halt(db: Db) {
     bed.relay(&(file + DEAD_LETTERS)).checked(0, &["becomes a dead letter"]);
 }
 
-over_each!(check_samples_the_newest_rows_of_a_large_table_only_if_an_index_orders_them);
+over_each!(check_samples_the_newest_rows_of_a_large_table_only_if_an_index_orders_them:
+    postgres, #[ignore] mysql, #[ignore] mariadb);
 fn check_samples_the_newest_rows_of_a_large_table_only_if_an_index_orders_them(db: Db) {
     let bed = kept_rows::bed(db);
     kept_rows::insert(&mut bed.app(), 0..12_000);
@@ -68,7 +69,7 @@ fn check_fails_if_the_topic_of_a_row_is_missing_and_auto_creation_is_off() {
         .checked(1, &[&bed.fill("FAIL  topic <name>.e0: does not exist")]);
 }
 
-over_each!(check_and_the_first_start_warn_of_rows_that_will_not_be_sent);
+over_each!(check_and_the_first_start_warn_of_rows_that_will_not_be_sent: postgres, #[ignore] mysql, #[ignore] mariadb);
 fn check_and_the_first_start_warn_of_rows_that_will_not_be_sent(db: Db) {
     const WARNING: &str = "has 3 rows; those from before the start position will not be sent";
     let bed = kept_rows::bed(db);

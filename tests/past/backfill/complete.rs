@@ -6,7 +6,7 @@ use crate::support::server::OwnServer;
 use crate::support::target::{Answer, Target};
 use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, eventually, ordinary_tables, over_each, reaches};
 
-over_each!(a_table_swap_during_a_backfill_loses_no_row: postgres + mysql, mariadb);
+over_each!(a_table_swap_during_a_backfill_loses_no_row: #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn a_table_swap_during_a_backfill_loses_no_row(db: Db) {
     let (bed, target, mut relay) = held(db, "");
     bed.app().run("INSERT INTO ghost SELECT * FROM events");
@@ -19,6 +19,7 @@ fn a_table_swap_during_a_backfill_loses_no_row(db: Db) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_row_count_mismatch_halts_the_backfill_also_after_a_restart() {
     let bed = kept_rows::bed(Db::Postgres);
     kept_rows::insert(&mut bed.app(), 0..10);
@@ -36,6 +37,7 @@ fn a_row_count_mismatch_halts_the_backfill_also_after_a_restart() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_backfill_is_not_reported_complete_if_unacknowledged_rows_were_deleted() {
     let bed = kept_rows::bed(Db::Postgres);
     kept_rows::insert(&mut bed.app(), 0..100);
@@ -54,6 +56,7 @@ fn a_backfill_is_not_reported_complete_if_unacknowledged_rows_were_deleted() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_backfill_loses_no_row_if_the_primary_key_type_is_outside_the_search_path() {
     let bed = kept_rows::bed(Db::Postgres);
     bed.admin()
@@ -69,6 +72,7 @@ fn a_backfill_loses_no_row_if_the_primary_key_type_is_outside_the_search_path() 
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_backfill_delivers_a_json_payload_larger_than_the_sort_buffer() {
     let bed = kept_rows::bed(Db::Mysql);
     let mut app = bed.app();
@@ -79,7 +83,8 @@ fn a_backfill_delivers_a_json_payload_larger_than_the_sort_buffer() {
     bed.values(300);
 }
 
-over_each!(a_backfill_halts_without_select_rights_and_waits_for_a_prepared_transaction: mariadb, mysql);
+over_each!(a_backfill_halts_without_select_rights_and_waits_for_a_prepared_transaction:
+    #[ignore] mariadb, #[ignore] mysql);
 fn a_backfill_halts_without_select_rights_and_waits_for_a_prepared_transaction(db: Db) {
     let server = OwnServer::of(db, "");
     let bed = kept_rows::with_table(Bed::on(db, &server));
@@ -106,6 +111,7 @@ fn a_backfill_halts_without_select_rights_and_waits_for_a_prepared_transaction(d
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn sql_select_limit_does_not_truncate_a_backfill() {
     let server = OwnServer::of(Db::Mariadb, "");
     let bed = kept_rows::with_table(Bed::on(Db::Mariadb, &server));
@@ -120,6 +126,7 @@ fn sql_select_limit_does_not_truncate_a_backfill() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn check_fails_for_row_level_security_and_suggests_bypassrls() {
     let bed = kept_rows::bed(Db::Postgres);
     bed.app()
@@ -130,6 +137,7 @@ fn check_fails_for_row_level_security_and_suggests_bypassrls() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_backfill_resumes_without_saving_masked_primary_key_values_in_the_checkpoint() {
     let bed = Bed::new(Db::Postgres);
     bed.app()
@@ -156,6 +164,7 @@ fn a_backfill_resumes_without_saving_masked_primary_key_values_in_the_checkpoint
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn removing_the_where_filter_during_a_backfill_halts_until_the_backfill_starts_over() {
     let bed = kept_rows::bed(Db::Postgres);
     kept_rows::insert(&mut bed.app(), 0..600);
@@ -178,7 +187,7 @@ fn removing_the_where_filter_during_a_backfill_halts_until_the_backfill_starts_o
     relay.wait_published(600);
 }
 
-over_each!(a_backfill_rejects_a_row_with_a_byte_that_is_invalid_in_its_charset: mysql + mariadb);
+over_each!(a_backfill_rejects_a_row_with_a_byte_that_is_invalid_in_its_charset: #[ignore] mysql, #[ignore] mariadb);
 fn a_backfill_rejects_a_row_with_a_byte_that_is_invalid_in_its_charset(db: Db) {
     let bed = kept_rows::bed(db);
     bed.app().run("ALTER TABLE events MODIFY payload text CHARSET cp1250");

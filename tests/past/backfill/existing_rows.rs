@@ -3,7 +3,8 @@
 use crate::support::beds::kept_rows;
 use crate::support::{Db, over_each};
 
-over_each!(the_existing_rows_setting_decides_whether_a_table_added_to_the_config_is_backfilled: postgres + mysql, mariadb);
+over_each!(the_existing_rows_setting_decides_whether_a_table_added_to_the_config_is_backfilled:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn the_existing_rows_setting_decides_whether_a_table_added_to_the_config_is_backfilled(db: Db) {
     let by_default = if db == Db::Postgres { 21 } else { 1 };
     for (key, records) in [
@@ -43,6 +44,7 @@ fn the_existing_rows_setting_decides_whether_a_table_added_to_the_config_is_back
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_backfilled_table_is_not_copied_when_it_joins_the_publication() {
     let bed = kept_rows::bed(Db::Postgres);
     kept_rows::insert(&mut bed.app(), 0..100);
@@ -63,7 +65,8 @@ fn a_backfilled_table_is_not_copied_when_it_joins_the_publication() {
     kept_rows::account(11, bed.committed_reader(&["events"]).exactly(11)).assert_exact();
 }
 
-over_each!(the_existing_rows_setting_applies_after_a_user_confirms_a_switch_to_another_table: postgres + mariadb, mysql);
+over_each!(the_existing_rows_setting_applies_after_a_user_confirms_a_switch_to_another_table:
+    #[ignore] postgres, #[ignore] mariadb, #[ignore] mysql);
 fn the_existing_rows_setting_applies_after_a_user_confirms_a_switch_to_another_table(db: Db) {
     for (key, records) in [("existing_rows: publish", 4), ("existing_rows: skip", 1)] {
         let bed = kept_rows::bed(db);
@@ -87,6 +90,7 @@ fn the_existing_rows_setting_applies_after_a_user_confirms_a_switch_to_another_t
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn setting_the_position_manually_does_not_cancel_a_pending_or_interrupted_backfill() {
     let bed = kept_rows::bed(Db::Postgres);
     bed.create_like("other", "events");

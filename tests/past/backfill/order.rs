@@ -14,6 +14,7 @@ fn bed_with_key(db: Db, key_type: &str) -> Bed {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_backfill_keeps_the_insert_order_within_a_transaction_despite_a_kill() {
     let bed = bed_with_key(Db::Postgres, "uuid");
     let mut app = bed.app();
@@ -42,6 +43,7 @@ fn a_backfill_keeps_the_insert_order_within_a_transaction_despite_a_kill() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn check_warns_of_the_backfill_order_after_an_update_or_a_multi_page_insert() {
     let insert =
         |rows: u32| format!("INSERT INTO events SELECT gen_random_uuid(), 'k', n FROM generate_series(1, {rows}) n;");
@@ -58,7 +60,8 @@ fn check_warns_of_the_backfill_order_after_an_update_or_a_multi_page_insert() {
     }
 }
 
-over_each!(rows_with_block_allocated_ids_are_ordered_by_time_and_ties_are_reported: postgres + mysql, mariadb);
+over_each!(rows_with_block_allocated_ids_are_ordered_by_time_and_ties_are_reported:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn rows_with_block_allocated_ids_are_ordered_by_time_and_ties_are_reported(db: Db) {
     let bed = bed_with_key(db, "bigint");
     let mut app = bed.app();
@@ -89,7 +92,7 @@ fn rows_with_block_allocated_ids_are_ordered_by_time_and_ties_are_reported(db: D
     assert_eq!(bed.values(14)[7..].concat(), "1345602");
 }
 
-over_each!(check_warns_of_the_backfill_order_if_updates_change_the_time_column: mysql, mariadb);
+over_each!(check_warns_of_the_backfill_order_if_updates_change_the_time_column: #[ignore] mysql, #[ignore] mariadb);
 fn check_warns_of_the_backfill_order_if_updates_change_the_time_column(db: Db) {
     let bed = bed_with_key(db, "char(36)");
     bed.app()

@@ -85,7 +85,8 @@ fn database_reads_per_row_in_a_backfill_or_replay_do_not_grow_with_the_table_siz
     }
 }
 
-over_each!(a_backfill_without_an_index_keeps_the_order_despite_a_kill: postgres, mysql, mariadb);
+over_each!(a_backfill_without_an_index_keeps_the_order_despite_a_kill:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn a_backfill_without_an_index_keeps_the_order_despite_a_kill(db: Db) {
     let bed = Bed::new(db);
     create_events(&bed, 38);

@@ -5,7 +5,8 @@ use crate::support::beds::kept_rows;
 use crate::support::server::OwnServer;
 use crate::support::{Bed, DEADLINE, Db, eventually, over_each};
 
-over_each!(a_cascading_foreign_key_blocks_the_clean_up_unless_cascade_is_enabled: postgres + mysql + mariadb);
+over_each!(a_cascading_foreign_key_blocks_the_clean_up_unless_cascade_is_enabled:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn a_cascading_foreign_key_blocks_the_clean_up_unless_cascade_is_enabled(db: Db) {
     let bed = bed(db);
     let mut app = bed.app();
@@ -26,7 +27,8 @@ fn a_cascading_foreign_key_blocks_the_clean_up_unless_cascade_is_enabled(db: Db)
     kept_rows::wait_rows(&bed, "jobs", 0);
 }
 
-over_each!(the_clean_up_continues_past_a_row_protected_by_a_foreign_key_or_a_trigger: postgres + mysql, mariadb);
+over_each!(the_clean_up_continues_past_a_row_protected_by_a_foreign_key_or_a_trigger:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn the_clean_up_continues_past_a_row_protected_by_a_foreign_key_or_a_trigger(db: Db) {
     let bed = bed(db);
     kept_rows::insert(&mut bed.app(), 0..1200);
@@ -44,6 +46,7 @@ fn the_clean_up_continues_past_a_row_protected_by_a_foreign_key_or_a_trigger(db:
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn cleanup_logs_a_problem_if_a_database_rule_silently_cancels_its_deletes() {
     let bed = bed(Db::Postgres);
     kept_rows::insert(&mut bed.app(), 0..5);
@@ -54,7 +57,7 @@ fn cleanup_logs_a_problem_if_a_database_rule_silently_cancels_its_deletes() {
     relay.wait_log("remove the trigger or rule");
 }
 
-over_each!(the_clean_up_never_makes_the_application_a_deadlock_victim: mysql + mariadb);
+over_each!(the_clean_up_never_makes_the_application_a_deadlock_victim: #[ignore] mysql, #[ignore] mariadb);
 fn the_clean_up_never_makes_the_application_a_deadlock_victim(db: Db) {
     for lock in [
         "SELECT 1 FROM events WHERE seq = ? FOR UPDATE",
@@ -79,6 +82,7 @@ fn the_clean_up_never_makes_the_application_a_deadlock_victim(db: Db) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_table_that_the_user_cannot_see_is_reported_and_cleaned_up_after_the_grant() {
     let server = OwnServer::of(Db::Mariadb, "");
     let bed = kept_rows::with_table(Bed::on(Db::Mariadb, &server));

@@ -17,7 +17,7 @@ fn wait_for_rows_and_kept_rows(bed: &Bed, relay: &Relay, rows: u64, kept: u64) {
     assert_eq!(kept_rows::count(&mut bed.app(), "events"), rows);
 }
 
-over_each!(a_filtered_row_stays_without_an_alert_until_the_file_lets_it_go: postgres + mysql, mariadb);
+over_each!(a_filtered_row_stays_without_an_alert_until_the_file_lets_it_go: postgres, mysql, #[ignore] mariadb);
 fn a_filtered_row_stays_without_an_alert_until_the_file_lets_it_go(db: Db) {
     let bed = bed(db);
     let filter = "processors: [{type: filter, outboxes: true, where: {id: {in: [e0, e3, e6]}}}, ";
@@ -122,7 +122,7 @@ fn stdout_and_core_nats_show_no_delivery() {
     }
 }
 
-over_each!(the_remedy_of_the_alert_sends_only_the_rows_that_the_target_lacks: postgres + mysql, mariadb);
+over_each!(the_remedy_of_the_alert_sends_only_the_rows_that_the_target_lacks: postgres, mysql, #[ignore] mariadb);
 fn the_remedy_of_the_alert_sends_only_the_rows_that_the_target_lacks(db: Db) {
     let bed = bed(db);
     kept_rows::insert(&mut bed.app(), 0..2);

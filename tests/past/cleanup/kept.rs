@@ -17,7 +17,8 @@ fn assert_keeps(bed: &Bed, relay: &Relay, rows: u64) {
     assert_eq!(kept_rows::count(&mut bed.app(), "events"), rows);
 }
 
-over_each!(undelivered_old_rows_raise_an_alert_and_can_be_replayed_and_then_deleted: postgres + mysql, mariadb);
+over_each!(undelivered_old_rows_raise_an_alert_and_can_be_replayed_and_then_deleted:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn undelivered_old_rows_raise_an_alert_and_can_be_replayed_and_then_deleted(db: Db) {
     let bed = bed(db);
     kept_rows::insert(&mut bed.app(), 0..30);
@@ -49,7 +50,8 @@ fn undelivered_old_rows_raise_an_alert_and_can_be_replayed_and_then_deleted(db: 
     );
 }
 
-over_each!(an_unlogged_row_is_not_deleted_even_with_the_key_of_a_delivered_row: postgres + mariadb, mysql);
+over_each!(an_unlogged_row_is_not_deleted_even_with_the_key_of_a_delivered_row:
+    #[ignore] postgres, #[ignore] mariadb, #[ignore] mysql);
 fn an_unlogged_row_is_not_deleted_even_with_the_key_of_a_delivered_row(db: Db) {
     let bed = bed(db);
     let mut relay = kept_rows::relay(&bed, "", AT_ONCE);
@@ -64,6 +66,7 @@ fn an_unlogged_row_is_not_deleted_even_with_the_key_of_a_delivered_row(db: Db) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_rows_of_an_attached_partition_are_neither_published_nor_deleted() {
     let bed = Bed::new(Db::Postgres);
     let mut app = bed.app();
@@ -80,6 +83,7 @@ fn the_rows_of_an_attached_partition_are_neither_published_nor_deleted() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn delete_unpublished_deletes_rows_from_before_the_first_start_but_keeps_rows_missed_later() {
     let bed = bed(Db::Postgres);
     kept_rows::insert(&mut bed.app(), 0..5);
@@ -99,7 +103,7 @@ fn delete_unpublished_deletes_rows_from_before_the_first_start_but_keeps_rows_mi
     assert_keeps(&bed, &relay, 7);
 }
 
-over_each!(the_cleanup_command_refuses_a_table_whose_backfill_has_not_begun: mysql, postgres);
+over_each!(the_cleanup_command_refuses_a_table_whose_backfill_has_not_begun: #[ignore] mysql, #[ignore] postgres);
 fn the_cleanup_command_refuses_a_table_whose_backfill_has_not_begun(db: Db) {
     let bed = bed(db);
     bed.create_like("other", "events");
@@ -117,6 +121,7 @@ fn the_cleanup_command_refuses_a_table_whose_backfill_has_not_begun(db: Db) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn cleanup_keeps_rows_skipped_by_position_set_even_with_delete_unpublished() {
     let bed = bed(Db::Postgres);
     let mut relay = kept_rows::relay(&bed, "", "cleanup: {after: 0s, delete_unpublished: true}");
@@ -134,6 +139,7 @@ fn cleanup_keeps_rows_skipped_by_position_set_even_with_delete_unpublished() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_refused_or_filtered_row_is_not_deleted_if_the_publication_omits_a_needed_column() {
     for (more, processor) in [
         ("", ""),
@@ -157,6 +163,7 @@ fn a_refused_or_filtered_row_is_not_deleted_if_the_publication_omits_a_needed_co
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn an_undelivered_row_can_be_replayed_although_a_dead_letter_has_the_same_id_and_key() {
     let bed = bed(Db::Postgres);
     let insert = "INSERT INTO events (id, aggregate_id, payload) VALUES ('1', 'a',";
@@ -180,6 +187,7 @@ fn an_undelivered_row_can_be_replayed_although_a_dead_letter_has_the_same_id_and
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn another_event_with_the_same_position_and_id_gets_its_own_dead_letter() {
     for is_shared in [false, true] {
         let bed = bed(Db::Postgres);
@@ -212,6 +220,7 @@ fn another_event_with_the_same_position_and_id_gets_its_own_dead_letter() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn after_a_replay_cleanup_spares_newly_kept_rows_and_rows_that_a_sink_has_not_got() {
     let bed = kept_rows::bed(Db::Postgres);
     let target = Target::new(|_, _| Answer::Status(200));
@@ -308,6 +317,7 @@ fn cleanup_trusts_no_replay_with_another_topic_broker_or_placeholder_value() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_replayed_dead_letter_of_one_sink_frees_a_row_that_the_other_sink_has_acknowledged() {
     let bed = kept_rows::bed(Db::Postgres);
     let target = Target::new(|_, earlier| Answer::Status(if earlier == 0 { 400 } else { 200 }));

@@ -53,7 +53,8 @@ fn a_stand_by_empties_the_table(bed: &Bed, pipeline: &str) {
     assert_eq!(second.published(), 0);
 }
 
-over_each!(a_standby_deletes_rows_that_its_predecessor_recorded_as_delivered_in_a_state_table: postgres, mysql, mariadb);
+over_each!(a_standby_deletes_rows_that_its_predecessor_recorded_as_delivered_in_a_state_table:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn a_standby_deletes_rows_that_its_predecessor_recorded_as_delivered_in_a_state_table(db: Db) {
     let server = OwnServer::of(db, "");
     let bed = kept_rows::with_table(Bed::on(db, &server));
@@ -63,6 +64,7 @@ fn a_standby_deletes_rows_that_its_predecessor_recorded_as_delivered_in_a_state_
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_standby_deletes_rows_that_its_predecessor_recorded_as_delivered_in_redis_or_nats() {
     let servers: [&dyn Queue; 2] = [&Redis::start("redis", ""), &Nats::start("")];
     for queue in servers {
@@ -72,6 +74,7 @@ fn a_standby_deletes_rows_that_its_predecessor_recorded_as_delivered_in_redis_or
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_group_member_deletes_rows_that_its_predecessor_recorded_as_delivered_in_kafka() {
     let bed = bed(Db::Postgres);
     let [mut first, mut second] = [("a", LATER), ("b", AT_ONCE)].map(|(name, cleanup)| {
@@ -88,7 +91,8 @@ fn a_group_member_deletes_rows_that_its_predecessor_recorded_as_delivered_in_kaf
     kept_rows::account(500, bed.reader(&["events"]).all()).assert_exact();
 }
 
-over_each!(a_new_instance_deletes_all_delivered_rows_after_kills_around_an_exactly_once_commit: mysql, postgres, mariadb);
+over_each!(a_new_instance_deletes_all_delivered_rows_after_kills_around_an_exactly_once_commit:
+    #[ignore] mysql, #[ignore] postgres, #[ignore] mariadb);
 fn a_new_instance_deletes_all_delivered_rows_after_kills_around_an_exactly_once_commit(db: Db) {
     let bed = bed(db);
     let new_pod = || bed.relay(&kept_rows::exactly_once(&kept_rows::pipeline(&bed, "", AT_ONCE)));
@@ -110,6 +114,7 @@ fn a_new_instance_deletes_all_delivered_rows_after_kills_around_an_exactly_once_
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_new_pod_without_the_checkpoint_file_continues_at_the_slot() {
     let bed = bed(Db::Postgres);
     kept_rows::insert(&mut bed.app(), 0..10);
@@ -123,6 +128,7 @@ fn a_new_pod_without_the_checkpoint_file_continues_at_the_slot() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn delivery_continues_if_the_cleanup_state_cannot_be_written_or_reaches_its_size_limit() {
     let bed = bed(Db::Postgres);
     let mut relay = kept_rows::relay(&bed, "", "cleanup: {after: 1h, max_notes_bytes: 64KiB}");
@@ -168,6 +174,7 @@ fn reading_the_cleanup_state_from_nats_needs_at_most_one_consumer() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_failure_to_remove_old_cleanup_state_is_reported_and_rows_are_still_deleted() {
     let (redis, bed) = (Redis::start("redis", ""), bed(Db::Postgres));
     let _relay = clean_after_four_notes(&bed, &kept_in(&redis, &bed), |relay| {
@@ -178,6 +185,7 @@ fn a_failure_to_remove_old_cleanup_state_is_reported_and_rows_are_still_deleted(
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_cleanup_state_does_not_use_up_the_storage_that_the_target_needs_for_events() {
     let servers: [&dyn Queue; 2] = [
         &Redis::start("redis", "--maxmemory 3mb"),
@@ -201,6 +209,7 @@ fn the_cleanup_state_does_not_use_up_the_storage_that_the_target_needs_for_event
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn undelivered_rows_are_not_deleted_while_the_nats_account_is_full() {
     let (nats, bed) = (limited_nats("max_file: 5KB"), bed(Db::Postgres));
     let mut relay = bed.relay(&kept_in(&nats, &bed).replace("checkpoint: {type: nats}", "errors: {rejected: skip}"));

@@ -35,6 +35,7 @@ fn wait_for_the_scan(bed: &Bed) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn an_old_partition_is_dropped_once_all_its_rows_are_delivered() {
     let bed = partitioned("timestamptz", &["MINVALUE", "'2020-01-01'", "'2021-01-01'", "MAXVALUE"]);
     let (mut app, target) = (bed.app(), Target::new(|_, _| Answer::Hold));
@@ -58,6 +59,7 @@ fn an_old_partition_is_dropped_once_all_its_rows_are_delivered() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn cleanup_does_not_drop_a_partition_that_can_still_receive_rows() {
     let ends_in_los_angeles = "now() AT TIME ZONE 'America/Los_Angeles' + interval '2h'";
     for (time_type, bounds, left) in [
@@ -80,6 +82,7 @@ fn cleanup_does_not_drop_a_partition_that_can_still_receive_rows() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_partition_drop_times_out_on_a_foreign_key_lock_and_succeeds_after_a_restart() {
     let bed = partitioned("timestamptz", &["MINVALUE", "'2020-01-01'", "MAXVALUE"]);
     let (mut app, mut report) = (bed.app(), bed.app());
@@ -97,6 +100,7 @@ fn a_partition_drop_times_out_on_a_foreign_key_lock_and_succeeds_after_a_restart
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_partition_drop_waits_for_the_open_transaction_of_another_role() {
     let bed = partitioned("timestamptz", &["MINVALUE", "'2020-01-01'", "MAXVALUE"]);
     let (mut relay, mut other) = (kept_rows::relay(&bed, "", DROPPING), bed.admin());
@@ -110,6 +114,7 @@ fn a_partition_drop_waits_for_the_open_transaction_of_another_role() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn cleanup_keeps_a_partition_that_a_user_detached_after_a_failed_drop() {
     let bed = partitioned("timestamptz", &["MINVALUE", "'2020-01-01'", "MAXVALUE"]);
     let (mut relay, mut app) = (kept_rows::relay(&bed, "", DROPPING), bed.app());
@@ -132,6 +137,7 @@ fn cleanup_keeps_a_partition_that_a_user_detached_after_a_failed_drop() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn check_fails_if_another_database_role_owns_a_partition() {
     let bed = partitioned("timestamptz", &["MINVALUE", "'2020-01-01'", "MAXVALUE"]);
     bed.admin().run("ALTER TABLE p0 OWNER TO CURRENT_USER");
@@ -139,6 +145,7 @@ fn check_fails_if_another_database_role_owns_a_partition() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_row_that_gets_into_a_detached_partition_after_its_scan_is_not_dropped() {
     let bed = partitioned("timestamptz", &["MINVALUE", "'2020-01-01'", "MAXVALUE"]);
     let (mut app, target) = (bed.app(), Target::new(|_, _| Answer::Hold));

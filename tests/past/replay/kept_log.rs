@@ -6,6 +6,7 @@ use crate::support::server::OwnServer;
 use crate::support::{Bed, DEADLINE, Db, eventually, over_each};
 
 #[test]
+#[ignore = "make test-all"]
 fn a_replay_fails_as_incomplete_if_its_range_starts_before_the_retained_wal_or_rows() {
     let bed = kept_rows::bed(Db::Postgres);
     let mut relay = kept_rows::relay(&bed, "", "");
@@ -29,6 +30,7 @@ fn a_replay_fails_as_incomplete_if_its_range_starts_before_the_retained_wal_or_r
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn local_timestamps_fail_a_replay_until_their_time_zone_is_configured() {
     in_a_local_time("+08:00", "Asia/Shanghai", "have a time in the future");
     in_a_local_time("-10:00", "Pacific/Honolulu", "hours behind their commits");
@@ -65,6 +67,7 @@ fn has_moved(bed: &Bed) -> impl FnMut() -> bool + use<> {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_slot_that_retains_wal_for_replays_advances_in_once_mode_and_with_a_new_publication() {
     let bed = kept_rows::bed(Db::Postgres);
     let keeping = |keep: &str| bed.fill(&kept_rows::pipeline(&bed, "", &format!("replay: {{keep: {keep}}}")));
@@ -90,7 +93,8 @@ fn the_slot_that_retains_wal_for_replays_advances_in_once_mode_and_with_a_new_pu
     );
 }
 
-over_each!(a_replay_range_covers_whole_dates_and_the_repeated_daylight_saving_hour: postgres, mysql, mariadb);
+over_each!(a_replay_range_covers_whole_dates_and_the_repeated_daylight_saving_hour:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn a_replay_range_covers_whole_dates_and_the_repeated_daylight_saving_hour(db: Db) {
     let bed = kept_rows::bed(db);
     let mut app = bed.app();
@@ -116,6 +120,7 @@ fn a_replay_range_covers_whole_dates_and_the_repeated_daylight_saving_hour(db: D
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_replay_fails_as_incomplete_if_rows_in_its_range_were_deleted() {
     let bed = kept_rows::bed(Db::Postgres);
     let mut relay = kept_rows::relay(&bed, "", "cleanup: {after: 0s}");
@@ -138,6 +143,7 @@ fn a_replay_fails_as_incomplete_if_rows_in_its_range_were_deleted() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_replay_fails_as_incomplete_if_it_cannot_find_the_backfilled_rows_in_its_range() {
     let bed = kept_rows::bed(Db::Postgres);
     kept_rows::insert(&mut bed.app(), 0..5);
@@ -154,7 +160,7 @@ fn a_replay_fails_as_incomplete_if_it_cannot_find_the_backfilled_rows_in_its_ran
     incomplete(&relay, &["--since", "1h", "--from", "rows"], "deleted or changed");
 }
 
-over_each!(a_replay_finds_an_xa_transaction_prepared_in_an_earlier_binlog_file: mariadb, mysql);
+over_each!(a_replay_finds_an_xa_transaction_prepared_in_an_earlier_binlog_file: #[ignore] mariadb, #[ignore] mysql);
 fn a_replay_finds_an_xa_transaction_prepared_in_an_earlier_binlog_file(db: Db) {
     let server = OwnServer::of(db, "");
     let bed = kept_rows::with_table(Bed::on(db, &server));
@@ -173,7 +179,8 @@ fn a_replay_finds_an_xa_transaction_prepared_in_an_earlier_binlog_file(db: Db) {
     assert_eq!(count(&replay(&relay, &["--since", &since.to_string(), "--dry-run"])), 5);
 }
 
-over_each!(a_replay_from_the_table_fails_if_a_row_has_a_null_or_placeholder_timestamp);
+over_each!(a_replay_from_the_table_fails_if_a_row_has_a_null_or_placeholder_timestamp:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn a_replay_from_the_table_fails_if_a_row_has_a_null_or_placeholder_timestamp(db: Db) {
     let bed = kept_rows::bed(db);
     bed.app()
@@ -191,7 +198,8 @@ fn a_replay_from_the_table_fails_if_a_row_has_a_null_or_placeholder_timestamp(db
     }
 }
 
-over_each!(a_replay_fails_as_incomplete_if_one_of_two_outbox_tables_was_emptied_or_renamed);
+over_each!(a_replay_fails_as_incomplete_if_one_of_two_outbox_tables_was_emptied_or_renamed:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn a_replay_fails_as_incomplete_if_one_of_two_outbox_tables_was_emptied_or_renamed(db: Db) {
     let bed = kept_rows::bed(db);
     bed.create_like("events2", "events");

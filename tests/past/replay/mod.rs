@@ -79,17 +79,19 @@ fn under_load(db: Db, more: &str, from: &str) {
     assert_eq!(relay.metric("tailpost_restarts_total", &[]), 0.0);
 }
 
-over_each!(a_replay_from_the_log_resends_identical_events_without_affecting_the_live_pipeline: postgres + mysql, mariadb);
+over_each!(a_replay_from_the_log_resends_identical_events_without_affecting_the_live_pipeline:
+    postgres, mysql, #[ignore] mariadb);
 fn a_replay_from_the_log_resends_identical_events_without_affecting_the_live_pipeline(db: Db) {
     under_load(db, if db == Db::Postgres { "replay: {keep: 1h}" } else { "" }, "log");
 }
 
-over_each!(a_replay_from_the_table_resends_identical_events_without_affecting_the_live_pipeline: postgres + mariadb, mysql);
+over_each!(a_replay_from_the_table_resends_identical_events_without_affecting_the_live_pipeline:
+    postgres, mariadb, #[ignore] mysql);
 fn a_replay_from_the_table_resends_identical_events_without_affecting_the_live_pipeline(db: Db) {
     under_load(db, "", "rows");
 }
 
-over_each!(a_replay_keeps_derived_event_ids_and_leaves_out_unpublished_events: postgres + mysql, mariadb);
+over_each!(a_replay_keeps_derived_event_ids_and_leaves_out_unpublished_events: postgres, mysql, #[ignore] mariadb);
 fn a_replay_keeps_derived_event_ids_and_leaves_out_unpublished_events(db: Db) {
     let bed = Bed::new(db);
     bed.kafka.create_topic(&bed.events(), 1, &[]);
@@ -113,7 +115,7 @@ fn a_replay_keeps_derived_event_ids_and_leaves_out_unpublished_events(db: Db) {
     assert_eq!((&events[..2], relay.checkpoint()), (&events[2..], saved));
 }
 
-over_each!(a_replay_from_rows_leaves_out_unpublished_rows: postgres + mysql, mariadb);
+over_each!(a_replay_from_rows_leaves_out_unpublished_rows: postgres, mysql, #[ignore] mariadb);
 fn a_replay_from_rows_leaves_out_unpublished_rows(db: Db) {
     let bed = kept_rows::bed(db);
     let mut relay = kept_rows::relay(&bed, "", "cleanup: {after: 1h}");

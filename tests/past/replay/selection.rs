@@ -5,7 +5,8 @@ use crate::support::beds::kept_rows;
 use crate::support::server::OwnServer;
 use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, eventually, over_each};
 
-over_each!(a_replay_omits_dead_letters_and_by_default_events_before_the_first_start: postgres + mysql, mariadb);
+over_each!(a_replay_omits_dead_letters_and_by_default_events_before_the_first_start:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn a_replay_omits_dead_letters_and_by_default_events_before_the_first_start(db: Db) {
     let bed = kept_rows::bed(db);
     let mut app = bed.app();
@@ -31,6 +32,7 @@ fn a_replay_omits_dead_letters_and_by_default_events_before_the_first_start(db: 
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_where_flag_selects_events_by_a_masked_field_or_a_derived_id() {
     let bed = kept_rows::bed(Db::Postgres);
     bed.app().run("ALTER TABLE events DROP id");
@@ -52,7 +54,8 @@ fn the_where_flag_selects_events_by_a_masked_field_or_a_derived_id() {
     }
 }
 
-over_each!(a_cloud_event_replayed_from_rows_equals_the_original);
+over_each!(a_cloud_event_replayed_from_rows_equals_the_original:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn a_cloud_event_replayed_from_rows_equals_the_original(db: Db) {
     let bed = kept_rows::bed(db);
     let own_time = if db == Db::Postgres {
@@ -71,6 +74,7 @@ fn a_cloud_event_replayed_from_rows_equals_the_original(db: Db) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_replay_finds_all_events_although_a_mariadb_gtid_sequence_number_goes_back() {
     let server = OwnServer::of(Db::Mariadb, "--gtid-strict-mode=0");
     let bed = kept_rows::with_table(Bed::on(Db::Mariadb, &server));
@@ -85,6 +89,7 @@ fn a_replay_finds_all_events_although_a_mariadb_gtid_sequence_number_goes_back()
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_replay_into_a_file_sink_in_use_fails_and_says_to_stop_the_pipeline() {
     let (bed, folder) = (kept_rows::bed(Db::Postgres), tempfile::tempdir().unwrap());
     let file = format!("type: file, config: {{id: f, path: {}/out}}", folder.path().display());
@@ -95,7 +100,8 @@ fn a_replay_into_a_file_sink_in_use_fails_and_says_to_stop_the_pipeline() {
     incomplete(&relay, &["--since", "1h"], "stop the pipeline");
 }
 
-over_each!(a_replay_fails_as_incomplete_if_the_configured_tables_changed_within_its_time_range: postgres + mysql, mariadb);
+over_each!(a_replay_fails_as_incomplete_if_the_configured_tables_changed_within_its_time_range:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn a_replay_fails_as_incomplete_if_the_configured_tables_changed_within_its_time_range(db: Db) {
     let bed = kept_rows::bed(db);
     bed.create_like("other", "events");
@@ -126,6 +132,7 @@ fn a_replay_fails_as_incomplete_if_the_configured_tables_changed_within_its_time
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_replay_fails_and_sends_nothing_if_the_dead_letter_file_is_missing() {
     let bed = kept_rows::bed(Db::Postgres);
     let with_file = |name| {
@@ -148,6 +155,7 @@ fn a_replay_fails_and_sends_nothing_if_the_dead_letter_file_is_missing() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn existing_rows_of_a_table_added_later_are_replayed_only_if_they_were_published() {
     for (start, key, published) in [
         ("", "", 5),

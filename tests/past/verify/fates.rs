@@ -4,7 +4,8 @@ use super::{KEPT_LOG, RANGE, accept_gap, emit, listed, run_named_replay, started
 use crate::support::beds::kept_rows;
 use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, Event, over_each};
 
-over_each!(verify_lists_each_event_of_an_aggregate_as_found_skipped_dead_lettered_or_waiting);
+over_each!(verify_lists_each_event_of_an_aggregate_as_found_skipped_dead_lettered_or_waiting:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn verify_lists_each_event_of_an_aggregate_as_found_skipped_dead_lettered_or_waiting(db: Db) {
     let bed = kept_rows::bed(db);
     bed.app().run("ALTER TABLE events ADD kind varchar(20)");
@@ -51,6 +52,7 @@ fn verify_lists_each_event_of_an_aggregate_as_found_skipped_dead_lettered_or_wai
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn verify_shows_which_bad_event_blocks_a_waiting_message_even_without_retained_wal() {
     let (bed, relay) = started_pipeline(&[], |file| file.replace(KEPT_LOG, ""));
     bed.app().emit(&Event::default().id("poison"));
@@ -65,6 +67,7 @@ fn verify_shows_which_bad_event_blocks_a_waiting_message_even_without_retained_w
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn verify_reports_skipped_and_waiting_events_even_if_it_cannot_read_the_target() {
     let (bed, mut relay) = started_pipeline(&[], |file| {
         file.replace("type: kafka", "type: stdout")
@@ -81,6 +84,7 @@ fn verify_reports_skipped_and_waiting_events_even_if_it_cannot_read_the_target()
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn verify_reports_no_false_mismatch_for_enveloped_events_rebuilt_from_table_rows() {
     let bed = kept_rows::bed(Db::Postgres);
     let mut relay = bed.relay(&kept_rows::pipeline(&bed, "", "").replace(", raw_payload: true", ""));
@@ -93,6 +97,7 @@ fn verify_reports_no_false_mismatch_for_enveloped_events_rebuilt_from_table_rows
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn verify_exits_2_for_invalid_options_and_3_if_it_cannot_run() {
     let bed = Bed::new(Db::Postgres);
     let relay = bed.relay(ANY_OUTBOX);
@@ -112,6 +117,7 @@ fn verify_exits_2_for_invalid_options_and_3_if_it_cannot_run() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn verify_exits_3_for_an_unchecked_sink_a_filter_without_matches_or_an_unpublished_table() {
     let bed = kept_rows::bed(Db::Postgres);
     let sinks = "'<brokers>'}}, {type: stdout, config: {id: second}}";
@@ -131,6 +137,7 @@ fn verify_exits_3_for_an_unchecked_sink_a_filter_without_matches_or_an_unpublish
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn verify_finds_the_events_of_rows_whose_timestamp_is_later_than_their_commit() {
     let bed = kept_rows::bed(Db::Postgres);
     let mut relay = kept_rows::relay(&bed, "", "");
@@ -183,6 +190,7 @@ fn a_given_up_event_is_shown_with_the_command_that_lists_it() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_row_that_the_backfill_left_out_is_not_called_missing_after_its_condition_is_removed() {
     let bed = kept_rows::bed(Db::Postgres);
     kept_rows::insert(&mut bed.app(), 0..3);

@@ -59,12 +59,14 @@ fn find_and_fill_gap(db: Db, from: &str, events: u64) -> u64 {
     first.peak_bytes
 }
 
-over_each!(verify_finds_missing_events_from_the_log_and_its_suggested_replay_delivers_them);
+over_each!(verify_finds_missing_events_from_the_log_and_its_suggested_replay_delivers_them:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn verify_finds_missing_events_from_the_log_and_its_suggested_replay_delivers_them(db: Db) {
     find_and_fill_gap(db, "log", 2_000);
 }
 
-over_each!(verify_finds_missing_events_from_the_table_and_its_suggested_replay_delivers_them: mysql, postgres, mariadb);
+over_each!(verify_finds_missing_events_from_the_table_and_its_suggested_replay_delivers_them:
+    #[ignore] mysql, #[ignore] postgres, #[ignore] mariadb);
 fn verify_finds_missing_events_from_the_table_and_its_suggested_replay_delivers_them(db: Db) {
     find_and_fill_gap(db, "rows", 2_000);
 }
@@ -87,6 +89,7 @@ fn verify_finds_missing_events_among_a_million_using_under_100_mb_of_memory() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_suggested_replay_delivers_many_missing_events_with_duplicate_absent_or_unusual_ids() {
     let (bed, mut relay) = started_pipeline(&[], str::to_owned);
     emit(&bed, &["shared"]);
@@ -106,6 +109,7 @@ fn the_suggested_replay_delivers_many_missing_events_with_duplicate_absent_or_un
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_replay_of_an_unknown_id_sends_the_others_and_exits_1() {
     let (bed, mut relay) = started_pipeline(&[], str::to_owned);
     relay.start_ready();
@@ -130,6 +134,7 @@ fn a_replay_of_an_unknown_id_sends_the_others_and_exits_1() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn verify_matches_changes_of_a_non_outbox_table_to_records_without_an_id_header() {
     let bed = kept_rows::bed(Db::Postgres);
     let pipeline = ordinary_tables("<schema>.events").replace("id: k1,", "id: k1, envelope: {type: debezium},");
@@ -142,7 +147,8 @@ fn verify_matches_changes_of_a_non_outbox_table_to_records_without_an_id_header(
     verify(&relay, &[], 1, &[("found", 2), ("missing", 2)]);
 }
 
-over_each!(rows_cannot_show_that_a_gap_is_complete_unless_the_operator_says_that_none_were_deleted: postgres + mysql, mariadb);
+over_each!(rows_cannot_show_that_a_gap_is_complete_unless_the_operator_says_that_none_were_deleted:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn rows_cannot_show_that_a_gap_is_complete_unless_the_operator_says_that_none_were_deleted(db: Db) {
     let bed = kept_rows::bed(db);
     let mut relay = kept_rows::relay(&bed, "", "cleanup: {after: 7d}");
@@ -173,6 +179,7 @@ fn rows_cannot_show_that_a_gap_is_complete_unless_the_operator_says_that_none_we
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn verify_notices_rows_that_another_job_has_deleted_long_before_the_clean_up_would() {
     let bed = kept_rows::bed(Db::Postgres);
     let mut relay = kept_rows::relay(&bed, "", "cleanup: {after: 7d}");
@@ -184,6 +191,7 @@ fn verify_notices_rows_that_another_job_has_deleted_long_before_the_clean_up_wou
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_replay_by_an_id_that_two_outboxes_have_says_so_and_can_choose_one() {
     let bed = kept_rows::bed(Db::Postgres);
     bed.create_like("more", "events");

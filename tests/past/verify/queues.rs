@@ -31,6 +31,7 @@ fn tell_gap_from_removed_records(queue: &dyn Queue, sink_keys: &str, remove: imp
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn verify_on_jetstream_reports_unsent_events_as_missing_and_deleted_ones_as_unknown() {
     let nats = Nats::start("");
     tell_gap_from_removed_records(&nats, "", |stream| {
@@ -52,6 +53,7 @@ fn verify_redis_stream(sink_keys: &str) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn verify_on_redis_reports_unsent_events_as_missing_and_deleted_ones_as_unknown() {
     verify_redis_stream("");
 }
@@ -63,6 +65,7 @@ fn verify_matches_compact_redis_entries_to_events_by_key_and_value() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn verify_follows_a_subject_transform_and_suggests_no_replay_with_a_per_subject_limit() {
     let (nats, bed) = (Nats::start(""), Bed::new(Db::Postgres));
     let transform = json!({"src": ">", "dest": "eu.>"});
@@ -81,6 +84,7 @@ fn verify_follows_a_subject_transform_and_suggests_no_replay_with_a_per_subject_
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn verify_is_inconclusive_for_indistinguishable_redis_entries_or_a_deleted_stream() {
     let (redis, bed) = (Redis::start("redis", ""), Bed::new(Db::Postgres));
     let stream = redis.create(&bed.name);

@@ -6,7 +6,8 @@ use super::emit;
 use crate::support::verify::{RunningVerify, assert_differences};
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event, over_each};
 
-over_each!(comparing_with_a_live_relay_lists_each_mismatch_and_the_setting_that_fixes_it);
+over_each!(comparing_with_a_live_relay_lists_each_mismatch_and_the_setting_that_fixes_it:
+    postgres, #[ignore] mysql, #[ignore] mariadb);
 fn comparing_with_a_live_relay_lists_each_mismatch_and_the_setting_that_fixes_it(db: Db) {
     let bed = Bed::new(db);
     bed.kafka.create_topic(&bed.events(), 3, &[]);

@@ -153,7 +153,8 @@ pub(crate) fn pipeline_of(bed: &Bed, library: &str, table: &str) -> String {
         .replace("LAYOUT", layout)
 }
 
-over_each!(each_library_layout_gives_the_expected_id_topic_key_and_payload: postgres + mysql, mariadb);
+over_each!(each_library_layout_gives_the_expected_id_topic_key_and_payload:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn each_library_layout_gives_the_expected_id_topic_key_and_payload(db: Db) {
     for library in &libraries(db) {
         let bed = Bed::new(db);
@@ -185,6 +186,7 @@ fn each_library_layout_gives_the_expected_id_topic_key_and_payload(db: Db) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_kill_between_the_messages_of_one_row_causes_no_loss_or_duplicates() {
     let bed = Bed::new(Db::Postgres);
     let (pipeline, _) = libraries(Db::Postgres)[1].prepare(&bed);
@@ -218,6 +220,7 @@ fn a_kill_between_the_messages_of_one_row_causes_no_loss_or_duplicates() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_layout_mismatch_fails_check_for_a_table_and_halts_the_pipeline_for_a_row() {
     let bed = Bed::new(Db::Postgres);
     let (pipeline, second_row) = libraries(Db::Postgres)[2].prepare(&bed);
@@ -234,6 +237,7 @@ fn a_layout_mismatch_fails_check_for_a_table_and_halts_the_pipeline_for_a_row() 
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn one_warning_is_logged_if_all_rows_are_for_other_spring_modulith_listeners() {
     const WARNING: &str = "all rows so far were skipped";
     let bed = Bed::new(Db::Postgres);
@@ -258,7 +262,7 @@ fn one_warning_is_logged_if_all_rows_are_for_other_spring_modulith_listeners() {
     assert_eq!((relay.count_log(WARNING), relay.published()), (0, 1));
 }
 
-over_each!(cleanup_keeps_rows_that_the_outbox_library_delivers_itself: postgres, mysql);
+over_each!(cleanup_keeps_rows_that_the_outbox_library_delivers_itself: #[ignore] postgres, #[ignore] mysql);
 fn cleanup_keeps_rows_that_the_outbox_library_delivers_itself(db: Db) {
     let [masstransit, _, _, wolverine, _, modulith, _, namastack] = libraries(db);
     let outbox_id = match db {
@@ -285,7 +289,8 @@ fn cleanup_keeps_rows_that_the_outbox_library_delivers_itself(db: Db) {
     }
 }
 
-over_each!(a_replay_fails_if_the_outbox_library_has_marked_rows_as_sent);
+over_each!(a_replay_fails_if_the_outbox_library_has_marked_rows_as_sent:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn a_replay_fails_if_the_outbox_library_has_marked_rows_as_sent(db: Db) {
     let dispatch =
         r#"UPDATE "Sales_OutboxData" SET "Dispatched" = TRUE, "Operations" = '[]', "DispatchedAt" = '2026-01-15'"#;
@@ -315,6 +320,7 @@ fn a_replay_fails_if_the_outbox_library_has_marked_rows_as_sent(db: Db) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn an_event_of_nservicebus_for_two_subscribers_is_sent_once_and_an_audit_copy_never() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(&libraries(Db::Postgres)[1].prepare(&bed).0);

@@ -13,6 +13,7 @@ fn masking(pipeline: &str, path: &str) -> String {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn masking_applies_to_the_payload_nested_in_an_eventuate_wrapper() {
     for path in ["payload.totalCents", "payload.payload.totalCents"] {
         let bed = Bed::new(Db::Postgres);
@@ -29,6 +30,7 @@ fn masking_applies_to_the_payload_nested_in_an_eventuate_wrapper() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_scheduled_message_is_dead_lettered_masked_and_can_be_replayed() {
     let bed = Bed::new(Db::Postgres);
     let (pipeline, second_row) = libraries(Db::Postgres)[2].prepare(&bed);
@@ -44,6 +46,7 @@ fn a_scheduled_message_is_dead_lettered_masked_and_can_be_replayed() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn masstransit_keeps_its_envelope_around_the_masked_message() {
     let bed = Bed::new(Db::Postgres);
     let masstransit = &libraries(Db::Postgres)[0];
@@ -60,6 +63,7 @@ fn masstransit_keeps_its_envelope_around_the_masked_message() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn masstransit_with_binary_guids_is_published() {
     let bed = Bed::new(Db::Mysql);
     bed.app().run(
@@ -89,6 +93,7 @@ fn envelope(name: &str, value: &str, message: &str) -> String {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_wolverine_layout_supports_tombstones_group_ids_and_named_brokers() {
     let bed = Bed::new(Db::Postgres);
     bed.app().run(&format!(
@@ -115,6 +120,7 @@ fn the_wolverine_layout_supports_tombstones_group_ids_and_named_brokers() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn masstransit_keeps_the_routing_key_beside_the_exchange() {
     let bed = Bed::new(Db::Postgres);
     let pipeline = libraries(Db::Postgres)[0]
@@ -147,6 +153,7 @@ fn enveloped(bed: &Bed, assignments: &str) -> Relay {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_masstransit_envelope_has_masked_addresses_and_keeps_the_json_types_of_headers() {
     let bed = Bed::new(Db::Postgres);
     enveloped(
@@ -159,6 +166,7 @@ fn the_masstransit_envelope_has_masked_addresses_and_keeps_the_json_types_of_hea
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_masstransit_dead_letter_keeps_its_enqueue_time_and_fifo_group() {
     let bed = Bed::new(Db::Postgres);
     let relay = enveloped(

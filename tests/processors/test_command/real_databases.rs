@@ -212,7 +212,7 @@ fn records_without_positions(lines: &str) -> Vec<String> {
         .collect()
 }
 
-over_each!(the_test_command_predicts_the_same_records_that_a_real_run_publishes: postgres + mysql + mariadb);
+over_each!(the_test_command_predicts_the_same_records_that_a_real_run_publishes: postgres, mysql, mariadb);
 fn the_test_command_predicts_the_same_records_that_a_real_run_publishes(db: Db) {
     let (bed, folder) = (Bed::new(db), tempfile::tempdir().unwrap());
     let Scenario {

@@ -39,7 +39,7 @@ fn bodies(requests: &[Request]) -> Vec<&str> {
     requests.iter().map(Request::text).collect()
 }
 
-over_each!(an_event_is_posted_with_its_headers_and_unchanged_payload);
+over_each!(an_event_is_posted_with_its_headers_and_unchanged_payload: postgres, #[ignore] mysql, #[ignore] mariadb);
 fn an_event_is_posted_with_its_headers_and_unchanged_payload(db: Db) {
     let bed = Bed::new(db);
     let target = Target::new(|_, _| Answer::Status(200));
@@ -75,7 +75,7 @@ fn an_event_is_posted_with_its_headers_and_unchanged_payload(db: Db) {
     );
 }
 
-over_each!(a_retried_event_delays_only_later_events_with_the_same_key);
+over_each!(a_retried_event_delays_only_later_events_with_the_same_key: postgres, #[ignore] mysql, #[ignore] mariadb);
 fn a_retried_event_delays_only_later_events_with_the_same_key(db: Db) {
     let bed = Bed::new(db);
     // Key 1 is refused at least once, and then until the last event of key 2 has arrived, which may happen first.
@@ -129,7 +129,8 @@ fn an_event_is_retried_after_broken_connections_500_and_429_until_accepted() {
     relay.wait_ready();
 }
 
-over_each!(failed_events_are_dead_lettered_with_their_reason_and_later_events_arrive);
+over_each!(failed_events_are_dead_lettered_with_their_reason_and_later_events_arrive:
+    postgres, #[ignore] mysql, #[ignore] mariadb);
 fn failed_events_are_dead_lettered_with_their_reason_and_later_events_arrive(db: Db) {
     let bed = Bed::new(db);
     let target = Target::new(|request, _| match request.text() {
@@ -196,7 +197,8 @@ fn failed_events_are_dead_lettered_with_their_reason_and_later_events_arrive(db:
     assert_eq!(target.requests().len(), 7, "nothing comes again");
 }
 
-over_each!(without_a_dead_letter_store_the_pipeline_halts_at_a_refused_event);
+over_each!(without_a_dead_letter_store_the_pipeline_halts_at_a_refused_event:
+    postgres, #[ignore] mysql, #[ignore] mariadb);
 fn without_a_dead_letter_store_the_pipeline_halts_at_a_refused_event(db: Db) {
     let bed = Bed::new(db);
     let target = Target::new(|request, _| Answer::Status(if request.text() == "2" { 400 } else { 200 }));
@@ -229,7 +231,7 @@ fn a_target_that_always_answers_401_halts_the_pipeline_with_a_remedy() {
     relay.wait_halted(&["answers 401", "correct `auth`, `tls` or `headers` of the sink"]);
 }
 
-over_each!(requests_in_flight_at_a_crash_are_sent_again);
+over_each!(requests_in_flight_at_a_crash_are_sent_again: postgres, #[ignore] mysql, #[ignore] mariadb);
 fn requests_in_flight_at_a_crash_are_sent_again(db: Db) {
     let bed = Bed::new(db);
     let target = Target::new(|request, _| match request.text() {

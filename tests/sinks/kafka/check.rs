@@ -6,6 +6,7 @@ use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, DEADLINE, Emit, TestBed, eventually};
 
 #[test]
+#[ignore = "make test-all"]
 fn invalid_kafka_client_settings_fail_both_check_and_run() {
     let bed = TestBed::new();
     for (conf, cause) in [
@@ -36,6 +37,7 @@ fn invalid_kafka_client_settings_fail_both_check_and_run() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn check_asks_whether_the_checkpoint_topic_can_be_created_and_creates_nothing() {
     let bed = TestBed::new();
     for (keys, code, text) in [
@@ -51,6 +53,7 @@ fn check_asks_whether_the_checkpoint_topic_can_be_created_and_creates_nothing() 
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn check_and_readiness_report_an_unreachable_advertised_broker_address() {
     let nobody = free_address().to_string();
     let mut broker = OwnServer::kafka(&format!("advertised.listeners=PLAINTEXT://{nobody}"));

@@ -47,6 +47,7 @@ fn errors(relay: &Relay) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_record_over_the_request_size_limit_is_dead_lettered_or_halts_as_configured() {
     let broker = OwnServer::kafka(LIMIT);
     let bed = Bed::with(Db::Postgres, None, Some(&broker));
@@ -136,6 +137,7 @@ fn after_an_outage_a_large_event_is_dead_lettered_only_if_the_request_limit_was_
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_request_limit_that_is_learnt_late_restarts_no_sink_whose_records_fit() {
     let proxy = BrokerProxy::new();
     let broker = OwnServer::kafka(&format!("advertised.listeners=PLAINTEXT://{}", proxy.address()));

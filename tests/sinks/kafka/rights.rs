@@ -5,6 +5,7 @@ use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, Event, eventually};
 
 #[test]
+#[ignore = "make test-all"]
 fn without_the_right_to_read_topic_settings_the_broker_enforces_the_size_limit() {
     let broker = OwnServer::kafka(AUTHORIZER);
     let bed = Bed::with(Db::Postgres, None, Some(&broker));

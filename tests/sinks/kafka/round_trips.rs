@@ -13,6 +13,7 @@ const TOPICS: [&str; 12] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k
 
 /// The cases share one broker, because its start takes most of the time.
 #[test]
+#[ignore = "make test-all"]
 fn broker_requests_stay_bounded_with_many_topics_partitions_or_invalid_events() {
     let proxy = BrokerProxy::new();
     let advertised = format!("advertised.listeners=PLAINTEXT://{}", proxy.address());
@@ -150,6 +151,7 @@ fn many_partitions_share_a_bounded_number_of_requests(bed: &Bed, proxy: &BrokerP
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn many_partitions_get_each_event_once_and_in_the_order_of_its_key() {
     for exactly_once in [false, true] {
         let bed = Bed::new(Db::Postgres);
@@ -176,6 +178,7 @@ fn many_partitions_get_each_event_once_and_in_the_order_of_its_key() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn max_in_flight_in_client_conf_causes_a_warning() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = relay_with_slot(&bed, "max.in.flight: 2");

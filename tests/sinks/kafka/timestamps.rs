@@ -20,6 +20,7 @@ fn assert_replaced(record: &Record, original_ms: i64, sent_after_ms: i64) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn an_event_older_than_half_the_retention_is_timestamped_with_the_send_time() {
     let bed = MysqlBed::new(Flavor::Mariadb);
     bed.kafka
@@ -46,6 +47,7 @@ fn an_event_older_than_half_the_retention_is_timestamped_with_the_send_time() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn timestamps_that_the_broker_refuses_are_replaced_and_their_field_is_logged() {
     let bed = TestBed::new();
     let settings = [("retention.ms", "-1"), ("message.timestamp.before.max.ms", "3600000")];
@@ -70,6 +72,7 @@ fn timestamps_that_the_broker_refuses_are_replaced_and_their_field_is_logged() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn an_old_dead_letter_and_its_replay_are_timestamped_with_the_send_time() {
     let bed = MysqlBed::new(Flavor::Mariadb);
     bed.kafka

@@ -51,6 +51,7 @@ fn values(bed: &Bed, topic: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn an_event_for_an_unknown_topic_is_dead_lettered_and_the_others_arrive() {
     let broker = strict_broker();
     for more in ["", ", exactly_once: true"] {
@@ -73,6 +74,7 @@ fn an_event_for_an_unknown_topic_is_dead_lettered_and_the_others_arrive() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_dead_letter_whose_own_topic_does_not_exist_waits_for_it() {
     let broker = strict_broker();
     let bed = bed(&broker);
@@ -91,6 +93,7 @@ fn a_dead_letter_whose_own_topic_does_not_exist_waits_for_it() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn with_policy_skip_or_halt_an_event_waits_for_its_unknown_topic() {
     let broker = strict_broker();
     for errors in [
@@ -115,6 +118,7 @@ fn with_policy_skip_or_halt_an_event_waits_for_its_unknown_topic() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn an_event_whose_topic_name_collides_by_dot_or_underscore_is_dead_lettered() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(&pipeline(", create_topics: {partitions: 1, replication_factor: 1}", ""));

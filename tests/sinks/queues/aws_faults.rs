@@ -15,6 +15,7 @@ use crate::support::{ANY_OUTBOX, Bed, Db};
 const ROLE: &str = "arn:aws:iam::123456789012:role/relay";
 
 #[test]
+#[ignore = "make test-all"]
 fn a_request_level_aws_error_is_shown_in_the_status_and_retried_without_dead_lettering() {
     for service in ["sqs", "sns"] {
         let (bed, aws) = (Bed::new(Db::Postgres), AwsMock::start(service));
@@ -49,6 +50,7 @@ fn a_request_level_aws_error_is_shown_in_the_status_and_retried_without_dead_let
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn check_names_the_queue_lookup_permission_and_refuses_a_url_as_queue_name() {
     let (bed, aws) = (Bed::new(Db::Postgres), AwsMock::start("sqs"));
     let mut relay = aws.relay(&bed);
@@ -106,6 +108,7 @@ fn is_signed_by(request: &Request, key: &str) -> bool {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_failing_sts_is_waited_for_without_a_fallback_to_other_credentials() {
     let (bed, aws, token) = (
         Bed::new(Db::Postgres),
@@ -131,6 +134,7 @@ fn a_failing_sts_is_waited_for_without_a_fallback_to_other_credentials() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn an_aws_profile_uses_its_own_credentials_or_fails_without_a_fallback() {
     let (bed, aws, folder) = (
         Bed::new(Db::Postgres),
@@ -160,6 +164,7 @@ fn an_aws_profile_uses_its_own_credentials_or_fails_without_a_fallback() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn auth_tokens_for_many_connections_share_one_aws_credentials_request() {
     let services = Target::new(|request, _| credentials(request, false));
     let server = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -183,6 +188,7 @@ fn auth_tokens_for_many_connections_share_one_aws_credentials_request() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn an_emptied_profile_file_causes_no_fallback_to_other_credentials() {
     let (bed, aws, file) = (
         Bed::new(Db::Postgres),

@@ -36,7 +36,7 @@ macro_rules! of_target {
             }
 
             #[test]
-            $(#[$tier])?
+            #[ignore = "make test-all"]
             fn faults_of_the_target_lose_nothing() {
                 a_target_that_crashes_freezes_and_refuses_loses_nothing(&$queue, Db::Postgres, Duration::ZERO);
             }

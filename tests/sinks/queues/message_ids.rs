@@ -78,7 +78,8 @@ fn every_event_of_tables_that_number_from_one_arrives(db: Db, queue: &dyn Queue)
     assert_eq!(ids(&queue.read(&topic)), expected(&bed, &all));
 }
 
-over_each!(jetstream_stores_every_event_of_tables_with_overlapping_ids);
+over_each!(jetstream_stores_every_event_of_tables_with_overlapping_ids:
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn jetstream_stores_every_event_of_tables_with_overlapping_ids(db: Db) {
     every_event_of_tables_that_number_from_one_arrives(db, &Nats::start(""));
 }
@@ -92,6 +93,7 @@ fn fifo_queues_and_topics_store_every_event_of_tables_with_overlapping_ids() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn message_ids_stay_the_same_after_adding_an_outbox_and_in_a_replay() {
     let (bed, nats) = (bed(Db::Postgres), Nats::start(""));
     let (topic, again) = (nats.create("orders"), nats.create("again"));
@@ -123,6 +125,7 @@ fn message_ids_stay_the_same_after_adding_an_outbox_and_in_a_replay() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_replayed_dead_letter_has_the_id_of_its_first_delivery() {
     let (bed, nats) = (bed(Db::Postgres), Nats::start(""));
     let pipeline = selecting(&nats, "orders", "tables: ['t_*']", DEAD_LETTERS)
@@ -145,6 +148,7 @@ fn a_replayed_dead_letter_has_the_id_of_its_first_delivery() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn events_dropped_as_duplicates_are_counted_and_warn_only_if_never_sent_before() {
     const WARNING: &str = "dropped an event as a repeat at its first sending";
     let dropped = |relay: &Relay| relay.metric("tailpost_events_dropped_as_repeats_total", &[]);
@@ -190,6 +194,7 @@ fn events_dropped_as_duplicates_are_counted_and_warn_only_if_never_sent_before()
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn an_id_reused_after_a_clean_stop_or_an_accepted_gap_warns_of_a_dropped_event() {
     let (bed, nats) = (bed(Db::Postgres), Nats::start(""));
     let mut relay = relay(
@@ -217,6 +222,7 @@ fn an_id_reused_after_a_clean_stop_or_an_accepted_gap_warns_of_a_dropped_event()
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_row_with_a_reused_id_dropped_as_a_duplicate_after_a_kill_is_not_cleaned_up() {
     let (bed, nats) = (bed(Db::Postgres), Nats::start(""));
     let mut relay = relay(

@@ -20,6 +20,7 @@ fn with_account(limits: &str) -> Nats {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn check_and_run_warn_of_a_stream_that_can_discard_acknowledged_messages() {
     let nats = Nats::start("");
     for (settings, warning) in [
@@ -36,6 +37,7 @@ fn check_and_run_warn_of_a_stream_that_can_discard_acknowledged_messages() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn check_refuses_an_in_memory_checkpoint_bucket_with_a_ttl() {
     let (bed, nats) = (Bed::new(Db::Postgres), Nats::start(""));
     let mut bucket = json!({"subjects": ["$KV.tailpost.>"], "max_msgs_per_subject": 1, "storage": "memory"});
@@ -45,6 +47,7 @@ fn check_refuses_an_in_memory_checkpoint_bucket_with_a_ttl() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn delivery_waits_while_the_account_storage_is_full() {
     let (bed, nats) = (Bed::new(Db::Postgres), with_account("max_file: 100KB"));
     let mut relay = relay(
@@ -67,6 +70,7 @@ fn delivery_waits_while_the_account_storage_is_full() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_kv_bucket_is_created_even_if_the_account_requires_a_size_limit() {
     let (bed, nats) = (
         Bed::new(Db::Postgres),
@@ -81,6 +85,7 @@ fn the_kv_bucket_is_created_even_if_the_account_requires_a_size_limit() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_message_that_is_larger_than_its_stream_is_refused() {
     let (bed, nats) = (Bed::new(Db::Postgres), Nats::start(""));
     nats.create_with("orders", json!({"max_bytes": 2000, "discard": "new"}));
@@ -95,6 +100,7 @@ fn a_message_that_is_larger_than_its_stream_is_refused() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_subject_with_a_subscriber_but_no_stream_is_reported_as_the_likely_cause() {
     let (bed, nats) = (Bed::new(Db::Postgres), Nats::start(""));
     let _listener = nats.subscribe("orders");
@@ -116,6 +122,7 @@ fn a_subject_with_a_subscriber_but_no_stream_is_reported_as_the_likely_cause() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_publish_only_user_fails_over_when_the_only_configured_server_crashes() {
     let (bed, servers) = (Bed::new(Db::Postgres), Nats::cluster(&users(&["orders"])));
     servers[0].create_with("orders", json!({"num_replicas": 3}));
@@ -149,6 +156,7 @@ fn a_publish_only_user_fails_over_when_the_only_configured_server_crashes() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn delivery_through_a_leaf_node_waits_while_the_hub_is_down() {
     let (bed, address) = (Bed::new(Db::Postgres), crate::support::relay::free_address());
     let hub = Nats::start(&format!("server_name: hub\nleafnodes {{ listen: \"{address}\" }}"));
@@ -167,6 +175,7 @@ fn delivery_through_a_leaf_node_waits_while_the_hub_is_down() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn core_nats_does_not_count_a_message_mapped_to_a_forbidden_subject_as_published() {
     let nats = Nats::start(&format!("mappings: {{old: closed}}\n{}", users(&["open"])));
     let bed = Bed::new(Db::Postgres);
@@ -184,6 +193,7 @@ fn core_nats_does_not_count_a_message_mapped_to_a_forbidden_subject_as_published
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_sink_switches_to_another_server_if_the_first_cannot_reach_the_stream() {
     let (bed, [alone, other]) = (
         Bed::new(Db::Postgres),
@@ -200,6 +210,7 @@ fn the_sink_switches_to_another_server_if_the_first_cannot_reach_the_stream() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_dead_letter_that_does_not_fit_at_first_leaves_no_chunks_behind() {
     let (bed, nats) = (Bed::new(Db::Postgres), Nats::start(""));
     nats.create_with("orders", json!({"max_msg_size": 1000}));
@@ -238,6 +249,7 @@ fn a_dead_letter_that_does_not_fit_at_first_leaves_no_chunks_behind() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn dead_lettering_waits_while_the_store_is_full_and_resumes_after_a_purge() {
     let (bed, nats) = (Bed::new(Db::Postgres), Nats::start(""));
     nats.create_with("orders", json!({"max_msg_size": 1000}));

@@ -69,6 +69,7 @@ fn deliver_a_bad_event_and_repeats(nats: &Nats) -> Vec<Record> {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn batches_of_one_key_keep_their_order_despite_a_bad_event_a_reused_id_and_duplicates() {
     let nats = Nats::start("");
     nats.create_with("orders", json!({"max_msg_size": 2000}));
@@ -121,6 +122,7 @@ fn batches_of_one_key_survive_kills_and_changes_of_the_stream_leader() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_full_stream_also_delays_later_events_of_the_same_key_for_other_streams() {
     let (bed, nats) = (Bed::new(Db::Postgres), Nats::start(""));
     nats.create_with(
@@ -252,6 +254,7 @@ fn mirrors_and_republished_copies_get_all_events_of_a_busy_key_by_default() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_publish_only_user_delivers_a_backlog_of_one_key_in_order_without_batching() {
     let (bed, nats) = (Bed::new(Db::Postgres), Nats::start(&users(&["orders"])));
     nats.create("orders");
@@ -264,6 +267,7 @@ fn a_publish_only_user_delivers_a_backlog_of_one_key_in_order_without_batching()
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_batch_to_core_nats_continues_past_an_oversized_event_and_stops_at_a_forbidden_subject() {
     let (bed, nats) = (
         Bed::new(Db::Postgres),

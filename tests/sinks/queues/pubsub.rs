@@ -32,6 +32,7 @@ fn each_request_has_one_ordering_key_and_kills_lose_nothing() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn ordering_decides_the_ordering_key_and_with_none_all_keys_share_a_request() {
     let long = "k".repeat(1000);
     let hash =
@@ -158,6 +159,7 @@ fn an_error_that_is_not_about_the_event_is_waited_for_and_uses_up_no_attempt() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_permission_that_is_taken_away_under_load_is_waited_for() {
     let (bed, mock) = (Bed::new(Db::Postgres), PubsubMock::start());
     let allow = |is_allowed: bool| mock.state().error = (!is_allowed).then_some(DENIED);

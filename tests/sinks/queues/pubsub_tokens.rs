@@ -58,6 +58,7 @@ fn each_source_gives_a_token_and_a_revoked_one_is_replaced() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_token_is_renewed_before_its_end_and_a_passing_refusal_is_waited_for() {
     let (bed, mock) = (Bed::new(Db::Postgres), PubsubMock::start());
     mock.state().token_seconds = 6;

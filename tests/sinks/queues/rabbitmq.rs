@@ -9,6 +9,7 @@ use crate::support::queues::{QUICK, Queue, pipeline, relay};
 use crate::support::{Bed, DEAD_LETTERS, Db};
 
 #[test]
+#[ignore = "make test-all"]
 fn messages_are_routed_confirmed_and_never_dropped_silently() {
     let rabbitmq = Rabbitmq::start();
     exchange_and_routing_key_come_from_the_event(&rabbitmq);

@@ -12,7 +12,8 @@ use crate::support::{Bed, DEADLINE, Db, eventually, heavy, over_each};
 const EXACTLY_ONCE: &str = ", exactly_once: true";
 const RESTART: &str = "  restart: {base_delay: 100ms, max_delay: 1s}\n";
 
-over_each!(each_event_arrives_once_despite_kills_a_take_over_and_a_fail_over);
+over_each!(each_event_arrives_once_despite_kills_a_take_over_and_a_fail_over:
+    postgres, #[ignore] mysql, #[ignore] mariadb);
 fn each_event_arrives_once_despite_kills_a_take_over_and_a_fail_over(db: Db) {
     const KILLS: u64 = 20;
     const SHARE: u64 = 1000;

@@ -12,6 +12,7 @@ use crate::support::relay::Relay;
 use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, eventually};
 
 #[test]
+#[ignore = "make test-all"]
 fn delivery_waits_while_the_server_is_at_maxclients() {
     let (bed, redis) = (
         Bed::new(Db::Postgres),
@@ -34,6 +35,7 @@ fn delivery_waits_while_the_server_is_at_maxclients() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn delivery_to_a_redis_at_maxmemory_succeeds_by_trimming_entries_older_than_max_age() {
     let (bed, redis) = (Bed::new(Db::Postgres), Redis::start("redis", "--appendonly no"));
     let mut relay = relay(&bed, &redis, "orders", &format!("{QUICK}, max_age: 1h"), "");
@@ -66,6 +68,7 @@ fn started_through(sentinel: &Redis, bed: &Bed) -> Relay {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_planned_fail_over_and_back_loses_nothing() {
     let (bed, old) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
     let (new, sentinel) = (Redis::replica_of(&old), Redis::sentinel_of(&old));
@@ -103,6 +106,7 @@ fn a_planned_fail_over_and_back_loses_nothing() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_cluster_node_is_trusted_with_a_certificate_for_the_configured_host() {
     // The certificate is for localhost and 127.0.0.1.
     let options = "--cluster-enabled yes --tls-cluster yes --bind 127.0.0.1 127.0.0.2 --cluster-announce-ip 127.0.0.2";
@@ -120,6 +124,7 @@ fn a_cluster_node_is_trusted_with_a_certificate_for_the_configured_host() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_write_is_not_acknowledged_while_a_replica_lacks_it_or_no_sentinel_answers() {
     let (bed, primary) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
     let (replica, sentinel) = (Redis::replica_of(&primary), Redis::sentinel_of(&primary));
@@ -161,6 +166,7 @@ fn a_write_is_not_acknowledged_while_a_replica_lacks_it_or_no_sentinel_answers()
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_stream_denied_by_acl_is_reported_and_blocks_only_its_own_events() {
     let (bed, redis) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
     redis.run::<()>(&["ACL", "SETUSER", "default", "resetkeys", "~open"]);
@@ -175,6 +181,7 @@ fn a_stream_denied_by_acl_is_reported_and_blocks_only_its_own_events() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_certificate_that_is_no_longer_trusted_raises_the_denied_alert() {
     let (bed, redis, ca) = (
         Bed::new(Db::Postgres),
@@ -279,6 +286,7 @@ fn fail_over_to_a_returned_replica(has_caught_up: bool) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_fail_over_to_a_replica_that_has_not_caught_up_is_reported() {
     fail_over_to_a_returned_replica(false);
 }
@@ -290,6 +298,7 @@ fn a_fail_over_to_a_replica_that_has_caught_up_reports_no_loss() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_promotion_of_a_replica_that_has_just_lost_its_data_is_reported() {
     let (bed, old) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
     let (new, sentinel) = (Redis::replica_of(&old), Redis::sentinel_of(&old));
@@ -310,6 +319,7 @@ fn the_promotion_of_a_replica_that_has_just_lost_its_data_is_reported() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn possible_data_loss_is_reported_if_redis_failed_over_and_back_while_tailpost_was_down() {
     let (bed, primary) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
     let (replica, sentinel) = (Redis::replica_of(&primary), Redis::sentinel_of(&primary));
@@ -338,6 +348,7 @@ fn possible_data_loss_is_reported_if_redis_failed_over_and_back_while_tailpost_w
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn delivery_alerts_and_waits_while_the_redis_info_or_wait_permission_is_revoked() {
     let (bed, primary) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
     let (_replica, sentinel) = (Redis::replica_of(&primary), Redis::sentinel_of(&primary));
@@ -355,6 +366,7 @@ fn delivery_alerts_and_waits_while_the_redis_info_or_wait_permission_is_revoked(
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_clean_up_keeps_rows_through_a_restart_until_a_stopped_replica_has_their_events() {
     let (bed, primary) = (kept_rows::bed(Db::Postgres), Redis::start("redis", ""));
     let (replica, sentinel) = (Redis::replica_of(&primary), Redis::sentinel_of(&primary));

@@ -20,6 +20,7 @@ fn allow_orders(nats: &Nats, allows: bool) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn nats_with_jetstream_loses_nothing_while_access_is_denied() {
     let (bed, nats) = (Bed::new(Db::Postgres), Nats::start(&users(&["orders"])));
     let keys = format!("{AS_RELAY}{ONE_ATTEMPT}, stream: orders");
@@ -32,6 +33,7 @@ fn nats_with_jetstream_loses_nothing_while_access_is_denied() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn core_nats_loses_nothing_while_access_is_denied() {
     let (bed, nats) = (Bed::new(Db::Postgres), Nats::start(&users(&["orders"])));
     let (keys, mut subscriber) = (
@@ -50,6 +52,7 @@ fn core_nats_loses_nothing_while_access_is_denied() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_documented_nats_permissions_suffice_for_check_and_the_state_stores() {
     let rows = include_str!("../../../docs/connect/queues.md")
         .lines()
@@ -123,11 +126,13 @@ fn redis_with(keys: &str, rights: &[&str]) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn redis_loses_nothing_while_access_is_denied() {
     redis_with(ONE_ATTEMPT, &[]);
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn redis_exactly_once_loses_nothing_while_access_is_denied() {
     redis_with(
         ", exactly_once: true",
@@ -147,11 +152,13 @@ fn aws(service: &'static str, code: &'static str) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn sqs_loses_nothing_while_access_is_denied() {
     aws("sqs", "AccessDenied");
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn sns_loses_nothing_while_access_is_denied() {
     aws("sns", "AuthorizationError");
 }

@@ -22,18 +22,20 @@ fn saved(relay: &Relay) -> Value {
     json(relay, &["position", "show"])["position"].take()
 }
 
-over_each!(a_stand_by_resumes_from_a_checkpoint_in_a_table: postgres + mysql, mariadb);
+over_each!(a_stand_by_resumes_from_a_checkpoint_in_a_table: #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn a_stand_by_resumes_from_a_checkpoint_in_a_table(db: Db) {
     let bed = Bed::new(db);
     a_stand_by_continues(&bed, &Redis::start("redis", ""), &bed.state_table());
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_stand_by_resumes_from_a_checkpoint_in_redis() {
     a_stand_by_continues(&Bed::new(Db::Mysql), &Redis::start("redis", ""), "{type: redis}");
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_stand_by_resumes_from_a_checkpoint_in_nats() {
     a_stand_by_continues(&Bed::new(Db::Mysql), &Nats::start(""), "{type: nats}");
 }
@@ -101,7 +103,8 @@ fn a_stand_by_continues(bed: &Bed, queue: &dyn Queue, store: &str) {
     second.wait_log("this instance is fenced");
 }
 
-over_each!(saving_a_checkpoint_in_the_source_database_does_not_trigger_another_save: postgres + mariadb, mysql);
+over_each!(saving_a_checkpoint_in_the_source_database_does_not_trigger_another_save:
+    #[ignore] postgres, #[ignore] mariadb, #[ignore] mysql);
 fn saving_a_checkpoint_in_the_source_database_does_not_trigger_another_save(db: Db) {
     // Other tests would advance a shared server's log.
     let (server, redis) = (OwnServer::of(db, ""), Redis::start("redis", ""));
@@ -141,6 +144,7 @@ fn saving_a_checkpoint_in_the_source_database_does_not_trigger_another_save(db: 
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_replay_counts_an_event_as_published_even_if_its_outcome_cannot_be_stored() {
     let (bed, redis) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
     let mut relay = relay(&bed, &redis, "orders", "", "  dead_letter: {type: redis}\n");
@@ -162,6 +166,7 @@ fn a_replay_counts_an_event_as_published_even_if_its_outcome_cannot_be_stored() 
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn dead_letters_in_quick_succession_share_a_connection_to_their_store() {
     const LETTERS: u64 = 20;
     let (bed, redis) = (Bed::new(Db::Postgres), Redis::start("redis", ""));

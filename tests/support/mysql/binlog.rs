@@ -56,23 +56,17 @@ impl Binlog {
     }
 }
 
-/// Generates one test for each kind of [`Binlog`] from a function. `make test` runs the first, and `make test-all` the
-/// rest.
+/// Like [`over_each`](crate::support::over_each), for a function that takes a kind of [`Binlog`].
 macro_rules! over_each_binlog {
-    ($sentence:ident) => {
-        $crate::support::mysql::binlog::over_each_binlog!($sentence: mariadb, gtids, files);
-    };
-    ($sentence:ident: $first:ident $(, $rest:ident)*) => {
+    ($sentence:ident: $($(#[$tier:meta])? $kind:ident),+) => {
         mod $sentence {
-            $crate::support::mysql::binlog::over_each_binlog!(@test $sentence $first);
-            $($crate::support::mysql::binlog::over_each_binlog!(@test $sentence $rest #[ignore = "make test-all"]);)*
-        }
-    };
-    (@test $sentence:ident $kind:ident $(#[$tier:meta])?) => {
-        #[test]
-        $(#[$tier])?
-        fn $kind() {
-            super::$sentence($crate::support::mysql::binlog::over_each_binlog!(@ $kind));
+            $(
+                #[test]
+                $(#[$tier])?
+                fn $kind() {
+                    super::$sentence($crate::support::mysql::binlog::over_each_binlog!(@ $kind));
+                }
+            )+
         }
     };
     (@ gtids) => { $crate::support::mysql::binlog::Binlog::Gtids };

@@ -54,22 +54,26 @@ impl Servers {
     }
 }
 
-over_each!(after_random_operator_actions_each_event_arrives_or_is_in_a_reported_gap: postgres, mariadb, mysql);
+over_each!(after_random_operator_actions_each_event_arrives_or_is_in_a_reported_gap:
+    #[ignore] postgres, #[ignore] mariadb, #[ignore] mysql);
 fn after_random_operator_actions_each_event_arrives_or_is_in_a_reported_gap(db: Db) {
     play_seeds(db, play);
 }
 
-over_each!(after_random_operator_actions_each_deleted_row_was_delivered: postgres, mariadb, mysql);
+over_each!(after_random_operator_actions_each_deleted_row_was_delivered:
+    #[ignore] postgres, #[ignore] mariadb, #[ignore] mysql);
 fn after_random_operator_actions_each_deleted_row_was_delivered(db: Db) {
     play_seeds(db, tables::play);
 }
 
-over_each!(two_filtered_pipelines_delete_only_rows_that_one_of_them_has_delivered: postgres, mariadb, mysql);
+over_each!(two_filtered_pipelines_delete_only_rows_that_one_of_them_has_delivered:
+    #[ignore] postgres, #[ignore] mariadb, #[ignore] mysql);
 fn two_filtered_pipelines_delete_only_rows_that_one_of_them_has_delivered(db: Db) {
     play_seeds(db, split_table::play);
 }
 
-over_each!(an_unattended_refill_sends_only_events_of_the_gap_and_repeats_in_their_order: postgres, mariadb, mysql);
+over_each!(an_unattended_refill_sends_only_events_of_the_gap_and_repeats_in_their_order:
+    #[ignore] postgres, #[ignore] mariadb, #[ignore] mysql);
 fn an_unattended_refill_sends_only_events_of_the_gap_and_repeats_in_their_order(db: Db) {
     play_seeds(db, refills::play);
 }
