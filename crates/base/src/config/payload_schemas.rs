@@ -10,7 +10,7 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use jsonschema::{ValidationError, Validator};
+use jsonschema::{ValidationError, ValidationOptions, Validator};
 use serde_json::Value;
 use thiserror::Error;
 
@@ -108,10 +108,7 @@ impl PayloadSchemas {
     /// Fails if the text is not a valid JSON Schema, or refers to an external schema.
     pub fn add(&mut self, event_type: &str, version: &str, text: &[u8]) -> Result<(), SchemaFault> {
         let schema: Value = serde_json::from_slice(text).map_err(SchemaFault::NotJson)?;
-        let validator = jsonschema::options()
-            .offline()
-            .build(&schema)
-            .map_err(|err| invalid_schema_fault(&err))?;
+        let validator = compile_schema(jsonschema::options().offline(), &schema)?;
         let versions = self.by_type.entry(event_type.to_owned()).or_default();
         versions.insert(version.to_owned(), Arc::new(validator));
         Ok(())
@@ -122,9 +119,15 @@ impl PayloadSchemas {
     }
 }
 
+/// `build` is generic, so each crate that calls it gets its own copy of the compiler, which has a megabyte.
+#[inline(never)]
+pub fn compile_schema(options: ValidationOptions<'_>, schema: &Value) -> Result<Validator, SchemaFault> {
+    options.build(schema).map_err(|error| invalid_schema_fault(&error))
+}
+
 /// Builds the error for an invalid JSON Schema. A schema is not secret, so the library's message is shown, cut to a
 /// maximum length.
-pub fn invalid_schema_fault(err: &ValidationError<'_>) -> SchemaFault {
+fn invalid_schema_fault(err: &ValidationError<'_>) -> SchemaFault {
     const MAX_CHARACTERS: usize = 300;
     let place = match err.instance_path().as_str() {
         "" => String::new(),

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use reqsign_core::{Context, HttpSend, ProvideCredential};
 use reqsign_google::{
     Credential, ServiceAccountTokenCredentialProvider, StaticCredentialProvider, Token, VmMetadataCredentialProvider,
@@ -52,48 +53,50 @@ impl GoogleTokens {
     }
 
     /// A valid token. The last one stays in use while its source fails.
-    pub async fn token(&self) -> Result<Arc<str>, DeliveryError> {
-        let last = || {
-            self.memory
-                .with_private_cache(|last: &mut Option<CachedToken>| last.clone())
-        };
-        let fresh = || last().filter(|token| SystemTime::now() < token.renew_at);
-        if let Some(token) = fresh() {
-            return Ok(token.text);
-        }
-        let _permit = self.renewing.acquire().await;
-        if let Some(token) = fresh() {
-            return Ok(token.text);
-        }
-        let fetched = Box::pin(self.fetch_token()).await;
-        let (text, ends_at) = match (fetched, last().filter(|token| SystemTime::now() < token.ends_at)) {
-            (Ok(new), _) => {
-                let end = new.expires_at.and_then(|end| u64::try_from(end.as_second()).ok());
-                let end = end.map_or(SystemTime::now() + USUAL_LIFE, |end| {
-                    UNIX_EPOCH + Duration::from_secs(end)
-                });
-                (new.access_token.into(), end)
+    pub fn token(&self) -> BoxFuture<'_, Result<Arc<str>, DeliveryError>> {
+        Box::pin(async move {
+            let last = || {
+                self.memory
+                    .with_private_cache(|last: &mut Option<CachedToken>| last.clone())
+            };
+            let fresh = || last().filter(|token| SystemTime::now() < token.renew_at);
+            if let Some(token) = fresh() {
+                return Ok(token.text);
             }
-            (Err(error), Some(last)) => {
-                tracing::warn!(error, "cannot renew the Google token; the last one is still valid");
-                (last.text, last.ends_at)
+            let _permit = self.renewing.acquire().await;
+            if let Some(token) = fresh() {
+                return Ok(token.text);
             }
-            // A service that hands out tokens may be away for a moment, so this is no reason to stop.
-            (Err(why), None) => {
-                return Err(DeliveryError::unavailable(format!(
-                    "got no Google token {why}. Remedy: mend that source, or name a service account's file in \
+            let fetched = Box::pin(self.fetch_token()).await;
+            let (text, ends_at) = match (fetched, last().filter(|token| SystemTime::now() < token.ends_at)) {
+                (Ok(new), _) => {
+                    let end = new.expires_at.and_then(|end| u64::try_from(end.as_second()).ok());
+                    let end = end.map_or(SystemTime::now() + USUAL_LIFE, |end| {
+                        UNIX_EPOCH + Duration::from_secs(end)
+                    });
+                    (new.access_token.into(), end)
+                }
+                (Err(error), Some(last)) => {
+                    tracing::warn!(error, "cannot renew the Google token; the last one is still valid");
+                    (last.text, last.ends_at)
+                }
+                // A service that hands out tokens may be away for a moment, so this is no reason to stop.
+                (Err(why), None) => {
+                    return Err(DeliveryError::unavailable(format!(
+                        "got no Google token {why}. Remedy: mend that source, or name a service account's file in \
                      `credentials_file`. For an emulator, set PUBSUB_EMULATOR_HOST"
-                )));
-            }
-        };
-        let life = ends_at.duration_since(SystemTime::now()).unwrap_or_default();
-        let token = CachedToken {
-            text: Arc::clone(&text),
-            renew_at: ends_at - AHEAD.min(life / 2),
-            ends_at,
-        };
-        self.memory.with_private_cache(|last| *last = Some(token));
-        Ok(text)
+                    )));
+                }
+            };
+            let life = ends_at.duration_since(SystemTime::now()).unwrap_or_default();
+            let token = CachedToken {
+                text: Arc::clone(&text),
+                renew_at: ends_at - AHEAD.min(life / 2),
+                ends_at,
+            };
+            self.memory.with_private_cache(|last| *last = Some(token));
+            Ok(text)
+        })
     }
 
     /// Makes the next request fetch a new token, because a server has refused this one.

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tailpost_base::config::{MongodbDsn, MysqlDsn, MysqlHost, PasswordSource, PostgresDsn};
 use tailpost_base::model::report::error_text::one_line_excerpt;
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -77,11 +78,13 @@ pub(crate) async fn resolve_mysql_password<'a>(
 }
 
 /// `None` if the DSN has no key `auth`.
-pub async fn fetch_mongodb_password(dsn: &MongodbDsn) -> Result<Option<String>, PasswordError> {
-    let Some((source, user)) = dsn.auth.as_ref().zip(dsn.user.as_ref()) else {
-        return Ok(None);
-    };
-    Box::pin(fetch_password(source, &dsn.servers, user)).await.map(Some)
+pub fn fetch_mongodb_password(dsn: &MongodbDsn) -> BoxFuture<'_, Result<Option<String>, PasswordError>> {
+    Box::pin(async move {
+        let Some((source, user)) = dsn.auth.as_ref().zip(dsn.user.as_ref()) else {
+            return Ok(None);
+        };
+        Box::pin(fetch_password(source, &dsn.servers, user)).await.map(Some)
+    })
 }
 
 async fn fetch_password(source: &PasswordSource, address: &str, user: &str) -> Result<String, PasswordError> {

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use futures_util::future::BoxFuture;
 use tailpost_base::config::Pipeline;
 use tailpost_base::model::delivery::DeliveryError;
 use tailpost_base::model::report::leftover::{Leftover, LeftoverKind, ReasonToKeep};
@@ -33,52 +34,56 @@ pub enum StoreRemovalError {
 }
 
 impl StoreRemoval {
-    pub async fn run(&mut self) -> Result<(), StoreRemovalError> {
-        match self {
-            // SQLite deletes its side files by itself.
-            Self::File(path) if !path.try_exists()? => {}
-            Self::File(path) => fs::remove_file(path)?,
-            Self::KafkaCheckpoint(store) => store.delete_checkpoint().await?,
-            Self::SharedCheckpoint(state) => state.delete_checkpoint().await?,
-            Self::Notes(notes) => {
-                for id in notes.list_ids().await? {
-                    notes.remove(id).await?;
-                }
-                if let NoteStorage::Folder(folder) = &**notes
-                    && fs::read_dir(folder)?.next().is_none()
-                {
-                    fs::remove_dir(folder)?;
+    pub fn run(&mut self) -> BoxFuture<'_, Result<(), StoreRemovalError>> {
+        Box::pin(async move {
+            match self {
+                // SQLite deletes its side files by itself.
+                Self::File(path) if !path.try_exists()? => {}
+                Self::File(path) => fs::remove_file(path)?,
+                Self::KafkaCheckpoint(store) => store.delete_checkpoint().await?,
+                Self::SharedCheckpoint(state) => state.delete_checkpoint().await?,
+                Self::Notes(notes) => {
+                    for id in notes.list_ids().await? {
+                        notes.remove(id).await?;
+                    }
+                    if let NoteStorage::Folder(folder) = &**notes
+                        && fs::read_dir(folder)?.next().is_none()
+                    {
+                        fs::remove_dir(folder)?;
+                    }
                 }
             }
-        }
-        Ok(())
+            Ok(())
+        })
     }
 }
 
-pub async fn find_delivered_row_stores(
-    pipeline: &Pipeline,
-    state_dir: &Path,
-) -> Result<Vec<Leftover<StoreRemoval>>, DeliveryError> {
-    let mut found = Vec::new();
-    for mut notes in NoteStorage::all_for_pipeline(pipeline, state_dir) {
-        let has_notes = match notes.list_ids().await {
-            // A pipeline without a clean-up needs no right to read notes.
-            Err(_) if pipeline.cleanup.is_none() => false,
-            ids => !ids?.is_empty(),
-        };
-        let place = match &notes {
-            NoteStorage::Folder(folder) if folder.is_dir() => format!("`{}`", folder.display()),
-            NoteStorage::Shared(state) if has_notes => state.storage_config().to_string(),
-            NoteStorage::Topic(topic) if has_notes => format!("Kafka topic `{}`", topic.name()),
-            _ => continue,
-        };
-        found.push(Leftover::new(
-            LeftoverKind::Notes,
-            format!("the clean-up's notes in {place}"),
-            Ok(StoreRemoval::Notes(Box::new(notes))),
-        ));
-    }
-    Ok(found)
+pub fn find_delivered_row_stores<'a>(
+    pipeline: &'a Pipeline,
+    state_dir: &'a Path,
+) -> BoxFuture<'a, Result<Vec<Leftover<StoreRemoval>>, DeliveryError>> {
+    Box::pin(async move {
+        let mut found = Vec::new();
+        for mut notes in NoteStorage::all_for_pipeline(pipeline, state_dir) {
+            let has_notes = match notes.list_ids().await {
+                // A pipeline without a clean-up needs no right to read notes.
+                Err(_) if pipeline.cleanup.is_none() => false,
+                ids => !ids?.is_empty(),
+            };
+            let place = match &notes {
+                NoteStorage::Folder(folder) if folder.is_dir() => format!("`{}`", folder.display()),
+                NoteStorage::Shared(state) if has_notes => state.storage_config().to_string(),
+                NoteStorage::Topic(topic) if has_notes => format!("Kafka topic `{}`", topic.name()),
+                _ => continue,
+            };
+            found.push(Leftover::new(
+                LeftoverKind::Notes,
+                format!("the clean-up's notes in {place}"),
+                Ok(StoreRemoval::Notes(Box::new(notes))),
+            ));
+        }
+        Ok(found)
+    })
 }
 
 /// `None` if the pipeline keeps its checkpoint in a file.

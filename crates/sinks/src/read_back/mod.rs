@@ -11,6 +11,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::{BoxFuture, LocalBoxFuture};
 use jetstream::JetstreamReader;
 use kafka::KafkaReader;
 pub use newest_records::{NewerIf, NewestRecordsByKey};
@@ -117,28 +118,31 @@ enum AnyReader {
 
 impl TargetReader {
     /// Connects to the target of the pipeline's leading sink. Fails for a kind of target that cannot be read.
-    pub async fn connect(pipeline: &Pipeline, purpose: ReadPurpose) -> Result<Self, DeliveryError> {
-        let unreadable = |target: &str| {
-            let text = format!("tailpost cannot read records back from {target}, only from Kafka, JetStream and Redis");
-            Err(DeliveryError::fatal(text))
-        };
-        Ok(Self(match &pipeline.sink {
-            SinkConfig::Kafka(kafka) => AnyReader::Kafka(Box::new(block_in_place(|| {
-                KafkaReader::connect(kafka, pipeline, purpose)
-            })?)),
-            SinkConfig::Queue(queue) => match &queue.target {
-                QueueTarget::Nats(nats) if nats.jetstream => {
-                    AnyReader::Jetstream(Box::new(JetstreamReader::connect(nats).await?))
-                }
-                QueueTarget::Redis(redis) => AnyReader::Redis(Box::new(RedisReader::new(redis))),
-                QueueTarget::Nats(_) => return unreadable("NATS without JetStream"),
-                QueueTarget::Rabbitmq(_) => return unreadable("RabbitMQ"),
-                QueueTarget::Aws(_) => return unreadable("SQS or SNS"),
-                QueueTarget::Pubsub(_) => return unreadable("Pub/Sub"),
-            },
-            SinkConfig::Http(_) => return unreadable("an HTTP target"),
-            SinkConfig::File(_) | SinkConfig::Stdout(_) => return unreadable("a file or stdout"),
-        }))
+    pub fn connect(pipeline: &Pipeline, purpose: ReadPurpose) -> BoxFuture<'_, Result<Self, DeliveryError>> {
+        Box::pin(async move {
+            let unreadable = |target: &str| {
+                let text =
+                    format!("tailpost cannot read records back from {target}, only from Kafka, JetStream and Redis");
+                Err(DeliveryError::fatal(text))
+            };
+            Ok(Self(match &pipeline.sink {
+                SinkConfig::Kafka(kafka) => AnyReader::Kafka(Box::new(block_in_place(|| {
+                    KafkaReader::connect(kafka, pipeline, purpose)
+                })?)),
+                SinkConfig::Queue(queue) => match &queue.target {
+                    QueueTarget::Nats(nats) if nats.jetstream => {
+                        AnyReader::Jetstream(Box::new(JetstreamReader::connect(nats).await?))
+                    }
+                    QueueTarget::Redis(redis) => AnyReader::Redis(Box::new(RedisReader::new(redis))),
+                    QueueTarget::Nats(_) => return unreadable("NATS without JetStream"),
+                    QueueTarget::Rabbitmq(_) => return unreadable("RabbitMQ"),
+                    QueueTarget::Aws(_) => return unreadable("SQS or SNS"),
+                    QueueTarget::Pubsub(_) => return unreadable("Pub/Sub"),
+                },
+                SinkConfig::Http(_) => return unreadable("an HTTP target"),
+                SinkConfig::File(_) | SinkConfig::Stdout(_) => return unreadable("a file or stdout"),
+            }))
+        })
     }
 
     /// Gives a record the form in which it would be read back after the sink has sent it.
@@ -204,15 +208,17 @@ impl TargetReader {
 
     /// Reads the topics to their present end. A further call continues there. `take` may also get the records of other
     /// topics that are stored together with these.
-    pub async fn read_to_end(
-        &mut self,
-        topics: &StartTimeByTopic,
-        take: RecordCallback<'_>,
-    ) -> UnverifiableRangesByTopic {
-        match &mut self.0 {
-            AnyReader::Kafka(reader) => block_in_place(|| reader.read_to_end(topics, take)),
-            AnyReader::Jetstream(reader) => Box::pin(reader.read_to_end(topics, take)).await,
-            AnyReader::Redis(reader) => Box::pin(reader.read_to_end(topics, take)).await,
-        }
+    pub fn read_to_end<'a>(
+        &'a mut self,
+        topics: &'a StartTimeByTopic,
+        take: RecordCallback<'a>,
+    ) -> LocalBoxFuture<'a, UnverifiableRangesByTopic> {
+        Box::pin(async move {
+            match &mut self.0 {
+                AnyReader::Kafka(reader) => block_in_place(|| reader.read_to_end(topics, take)),
+                AnyReader::Jetstream(reader) => Box::pin(reader.read_to_end(topics, take)).await,
+                AnyReader::Redis(reader) => Box::pin(reader.read_to_end(topics, take)).await,
+            }
+        })
     }
 }

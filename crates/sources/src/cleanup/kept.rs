@@ -3,6 +3,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use futures_util::future::BoxFuture;
 use jiff::Timestamp;
 use tailpost_base::model::batch::LogBatch;
 use tailpost_base::model::position::{Position, ReaderIdentity};
@@ -260,14 +261,16 @@ pub struct KeptRowSet(Mutex<RowsNotMarkedDelivered>);
 
 impl KeptRowSet {
     /// The set also has the rows that the pipeline has still to publish.
-    pub async fn read(mut context: CleanupContext) -> Result<Self, SourceError> {
-        (context.cleanup.after, context.cleanup.drop_partitions) = (std::time::Duration::ZERO, false);
-        // Nothing is deleted here.
-        (context.cleanup.cascade, context.cleanup.on_replica) = (true, true);
-        let mut manual_cleanup = ManualCleanup::scan_old_rows(context, |_| true, drop).await?;
-        manual_cleanup.count_rows_not_marked_delivered().await?;
-        manual_cleanup.connection.close().await;
-        Ok(Self(Mutex::new(manual_cleanup.rows)))
+    pub fn read(mut context: CleanupContext) -> BoxFuture<'static, Result<Self, SourceError>> {
+        Box::pin(async move {
+            (context.cleanup.after, context.cleanup.drop_partitions) = (std::time::Duration::ZERO, false);
+            // Nothing is deleted here.
+            (context.cleanup.cascade, context.cleanup.on_replica) = (true, true);
+            let mut manual_cleanup = ManualCleanup::scan_old_rows(context, |_| true, drop).await?;
+            manual_cleanup.count_rows_not_marked_delivered().await?;
+            manual_cleanup.connection.close().await;
+            Ok(Self(Mutex::new(manual_cleanup.rows)))
+        })
     }
 
     fn lock_rows(&self) -> MutexGuard<'_, RowsNotMarkedDelivered> {

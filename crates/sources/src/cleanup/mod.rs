@@ -84,7 +84,7 @@ impl CleanupContext {
         let replayed = ReplayedRowsFile::new(state_dir, pipeline);
         let listing = replayed.clone().list_partly_delivered_rows(rows);
         let keeping = async {
-            tokio::join!(Box::pin(keeping), listing);
+            tokio::join!(keeping, listing);
         };
         Some((
             Self {
@@ -124,11 +124,16 @@ impl CleanupContext {
         })
     }
 
-    pub async fn confirm_schemas_of_replays(&mut self, sinks: &mut [ReplayedSink]) -> Result<(), SourceError> {
-        for sink in sinks {
-            sink.are_schemas_confirmed = self.are_schemas_still_registered(&sink.schemas.0).await?;
-        }
-        Ok(())
+    pub fn confirm_schemas_of_replays<'a>(
+        &'a mut self,
+        sinks: &'a mut [ReplayedSink],
+    ) -> BoxFuture<'a, Result<(), SourceError>> {
+        Box::pin(async move {
+            for sink in sinks {
+                sink.are_schemas_confirmed = self.are_schemas_still_registered(&sink.schemas.0).await?;
+            }
+            Ok(())
+        })
     }
 
     /// False also if the stored stamps are damaged.
@@ -218,30 +223,32 @@ impl OutboxCleaner {
     }
 
     /// Cleans up from time to time, while the pipeline is ready. A failure never affects the delivery. Never returns.
-    pub async fn run(mut self) {
-        loop {
-            if let Some(reason) = self.context.status.reason_to_keep_delivered_rows() {
-                self.failure = Some(reason);
-                self.report_failure();
-                sleep(self.pause).await;
-                continue;
-            }
-            if self.delivered_position().is_none() {
-                if matches!(self.context.status.state(), State::StandBy { .. }) {
-                    self.context.status.replace_undeleted_row_counts(None);
+    pub fn run(mut self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            loop {
+                if let Some(reason) = self.context.status.reason_to_keep_delivered_rows() {
+                    self.failure = Some(reason);
+                    self.report_failure();
+                    sleep(self.pause).await;
+                    continue;
                 }
-                sleep(SHORTEST_PAUSE).await;
-                continue;
+                if self.delivered_position().is_none() {
+                    if matches!(self.context.status.state(), State::StandBy { .. }) {
+                        self.context.status.replace_undeleted_row_counts(None);
+                    }
+                    sleep(SHORTEST_PAUSE).await;
+                    continue;
+                }
+                self.adjust_delete_rate();
+                let has_more = Box::pin(self.run_cleanup_pass())
+                    .await
+                    .inspect_err(|error| self.remember_failure(error));
+                self.report_failure();
+                if !matches!(has_more, Ok(true)) {
+                    sleep(self.pause).await;
+                }
             }
-            self.adjust_delete_rate();
-            let has_more = Box::pin(self.run_cleanup_pass())
-                .await
-                .inspect_err(|error| self.remember_failure(error));
-            self.report_failure();
-            if !matches!(has_more, Ok(true)) {
-                sleep(self.pause).await;
-            }
-        }
+        })
     }
 
     /// Deletes twice as fast as events come, because a round also reads and waits.

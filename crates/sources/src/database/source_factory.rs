@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use tailpost_base::config::SourceConfig;
 use tailpost_io::stores::checkpoints::lock::CheckpointLock;
 
@@ -36,13 +37,19 @@ impl SourceFactory {
     }
 
     /// Runs the source until its connection ends, and goes on after a gap that it may refill.
-    pub async fn run(&self, options: SourceOptions, log: &mut LogChannel) -> Result<(), SourceError> {
-        let mut lock = None;
-        let result = self.run_connections(options, &mut lock, log).await;
-        if let Some(lock) = lock {
-            lock.release().await;
-        }
-        result
+    pub fn run<'a>(
+        &'a self,
+        options: SourceOptions,
+        log: &'a mut LogChannel,
+    ) -> BoxFuture<'a, Result<(), SourceError>> {
+        Box::pin(async move {
+            let mut lock = None;
+            let result = self.run_connections(options, &mut lock, log).await;
+            if let Some(lock) = lock {
+                lock.release().await;
+            }
+            result
+        })
     }
 
     /// `lock` is for a source whose server has no lock.

@@ -8,6 +8,7 @@ pub(crate) mod tokens;
 use bytes::Bytes;
 use credential_search::CredentialSearch;
 pub use credential_search::force_credential_renewal;
+use futures_util::future::BoxFuture;
 use reqsign_aws_v4::RequestSigner;
 use reqsign_core::SignRequest;
 use reqwest::Url;
@@ -38,24 +39,26 @@ impl AwsClient {
     ///
     /// # Errors
     /// There is no region, or a certificate file cannot be used.
-    pub async fn connect(config: &AwsConfig, service: &str) -> Result<Self, DeliveryError> {
-        let search = Box::pin(CredentialSearch::new(
-            &config.identity,
-            config.tls.clone(),
-            config.connect_timeout,
-        ))
-        .await?;
-        let endpoint = match config.endpoint.clone() {
-            Some(endpoint) => endpoint,
-            None => endpoint::resolve_service_url(service, &search.region, |name| {
-                endpoint::env_or_profile_setting(&search.profile, name)
-            })?,
-        };
-        Ok(Self {
-            signer: RequestSigner::new(service, &search.region),
-            region: search.region.clone(),
-            endpoint,
-            search,
+    pub fn connect<'a>(config: &'a AwsConfig, service: &'a str) -> BoxFuture<'a, Result<Self, DeliveryError>> {
+        Box::pin(async move {
+            let search = Box::pin(CredentialSearch::new(
+                &config.identity,
+                config.tls.clone(),
+                config.connect_timeout,
+            ))
+            .await?;
+            let endpoint = match config.endpoint.clone() {
+                Some(endpoint) => endpoint,
+                None => endpoint::resolve_service_url(service, &search.region, |name| {
+                    endpoint::env_or_profile_setting(&search.profile, name)
+                })?,
+            };
+            Ok(Self {
+                signer: RequestSigner::new(service, &search.region),
+                region: search.region.clone(),
+                endpoint,
+                search,
+            })
         })
     }
 
@@ -65,28 +68,34 @@ impl AwsClient {
     }
 
     /// Sends a signed POST to the endpoint, and returns the answer's status and body.
-    pub async fn post(&self, headers: &[(&str, &str)], body: Vec<u8>) -> Result<(u16, Bytes), AwsFailure> {
-        let request = self
-            .build_signed_request(headers, &body)
-            .await
-            .map_err(AwsFailure::Unsent)?;
-        let request = self.search.http.post(self.endpoint.clone()).headers(request.headers);
-        let answer = async { http_client::read_status_and_capped_body(request.body(body).send().await?).await };
-        let (status, body) = answer.await.map_err(|error| {
-            let (origin, is_unsent) = (self.endpoint.origin().ascii_serialization(), error.is_connect());
-            let why = error_chain(&error.without_url());
-            if is_unsent {
-                AwsFailure::Unsent(DeliveryError::unavailable(format!(
-                    "cannot connect to {origin} ({why}), expected a connection. Remedy: check the network, and \
+    pub fn post<'a>(
+        &'a self,
+        headers: &'a [(&'a str, &'a str)],
+        body: Vec<u8>,
+    ) -> BoxFuture<'a, Result<(u16, Bytes), AwsFailure>> {
+        Box::pin(async move {
+            let request = self
+                .build_signed_request(headers, &body)
+                .await
+                .map_err(AwsFailure::Unsent)?;
+            let request = self.search.http.post(self.endpoint.clone()).headers(request.headers);
+            let answer = async { http_client::read_status_and_capped_body(request.body(body).send().await?).await };
+            let (status, body) = answer.await.map_err(|error| {
+                let (origin, is_unsent) = (self.endpoint.origin().ascii_serialization(), error.is_connect());
+                let why = error_chain(&error.without_url());
+                if is_unsent {
+                    AwsFailure::Unsent(DeliveryError::unavailable(format!(
+                        "cannot connect to {origin} ({why}), expected a connection. Remedy: check the network, and \
                      `region` and `endpoint` of the sink"
-                )))
-            } else {
-                AwsFailure::Cut(format!(
-                    "the connection to {origin} broke ({why}); tailpost connects again"
-                ))
-            }
-        })?;
-        Ok((status.as_u16(), body))
+                    )))
+                } else {
+                    AwsFailure::Cut(format!(
+                        "the connection to {origin} broke ({why}); tailpost connects again"
+                    ))
+                }
+            })?;
+            Ok((status.as_u16(), body))
+        })
     }
 
     async fn build_signed_request(

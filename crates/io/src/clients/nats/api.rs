@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use async_nats::Request;
+use futures_util::future::BoxFuture;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -74,45 +75,62 @@ pub struct StreamMessage {
 
 impl NatsConnection {
     /// The streams that take messages for this subject, which may have wildcards.
-    pub async fn find_streams_for_subject(&self, subject: &str) -> Result<Vec<String>, DeliveryError> {
-        let (streams, _) = self
-            .call_jetstream_api("STREAM.NAMES", json!({"subject": subject}), "streams")
-            .await?;
-        Ok(streams.unwrap_or_default())
+    pub fn find_streams_for_subject<'a>(
+        &'a self,
+        subject: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<String>, DeliveryError>> {
+        Box::pin(async move {
+            let (streams, _) = self
+                .call_jetstream_api("STREAM.NAMES", json!({"subject": subject}), "streams")
+                .await?;
+            Ok(streams.unwrap_or_default())
+        })
     }
 
     /// `None` if the stream does not exist.
-    pub async fn fetch_stream_settings(&self, name: &str) -> Result<Option<StreamSettings>, DeliveryError> {
-        let (settings, answer) = self
-            .call_jetstream_api(&format!("STREAM.INFO.{name}"), json!({}), "config")
-            .await?;
-        let is_in_cluster = answer["cluster"]["name"].is_string();
-        Ok(settings.map(|settings| StreamSettings {
-            is_in_cluster,
-            ..settings
-        }))
+    pub fn fetch_stream_settings<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<Option<StreamSettings>, DeliveryError>> {
+        Box::pin(async move {
+            let (settings, answer) = self
+                .call_jetstream_api(&format!("STREAM.INFO.{name}"), json!({}), "config")
+                .await?;
+            let is_in_cluster = answer["cluster"]["name"].is_string();
+            Ok(settings.map(|settings| StreamSettings {
+                is_in_cluster,
+                ..settings
+            }))
+        })
     }
 
     /// `None` if the stream does not exist.
-    pub async fn fetch_stream_state(&self, name: &str) -> Result<Option<StreamState>, DeliveryError> {
-        let (state, answer) = self
-            .call_jetstream_api(&format!("STREAM.INFO.{name}"), json!({}), "state")
-            .await?;
-        let created = answer["created"].as_str().unwrap_or_default().to_owned();
-        Ok(state.map(|state| StreamState { created, ..state }))
+    pub fn fetch_stream_state<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<Option<StreamState>, DeliveryError>> {
+        Box::pin(async move {
+            let (state, answer) = self
+                .call_jetstream_api(&format!("STREAM.INFO.{name}"), json!({}), "state")
+                .await?;
+            let created = answer["created"].as_str().unwrap_or_default().to_owned();
+            Ok(state.map(|state| StreamState { created, ..state }))
+        })
     }
 
     /// The first message with this sequence number or a higher one; `None` if the stream has no such message.
-    pub async fn fetch_message_at_or_after(
-        &self,
-        stream: &str,
+    pub fn fetch_message_at_or_after<'a>(
+        &'a self,
+        stream: &'a str,
         sequence: u64,
-    ) -> Result<Option<StreamMessage>, DeliveryError> {
-        let request = json!({"seq": sequence, "next_by_subj": ">"});
-        Ok(self
-            .call_jetstream_api(&format!("STREAM.MSG.GET.{stream}"), request, "message")
-            .await?
-            .0)
+    ) -> BoxFuture<'a, Result<Option<StreamMessage>, DeliveryError>> {
+        Box::pin(async move {
+            let request = json!({"seq": sequence, "next_by_subj": ">"});
+            Ok(self
+                .call_jetstream_api(&format!("STREAM.MSG.GET.{stream}"), request, "message")
+                .await?
+                .0)
+        })
     }
 
     /// Returns one field of the answer, and the whole answer.

@@ -14,6 +14,7 @@ use std::time::Duration;
 pub use api::{ApiError, StreamMessage, StreamSettings};
 use async_nats::{Client, ConnectError, ConnectErrorKind, ConnectOptions, Event, ServerError, ServerInfo};
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 pub use publisher::{CoreNatsPublisher, encode_headers};
 use secrecy::ExposeSecret;
@@ -46,8 +47,10 @@ impl NatsConnection {
     ///
     /// # Errors
     /// No server answers, or the login is refused.
-    pub async fn connect(config: &NatsConfig) -> Result<Self, DeliveryError> {
-        connect_to_any_server(config, |address| Box::pin(Self::connect_to(config, address))).await
+    pub fn connect(config: &NatsConfig) -> BoxFuture<'_, Result<Self, DeliveryError>> {
+        Box::pin(
+            async move { connect_to_any_server(config, |address| Box::pin(Self::connect_to(config, address))).await },
+        )
     }
 
     async fn connect_to(config: &NatsConfig, address: HostPort) -> Result<Self, DeliveryError> {

@@ -10,6 +10,7 @@ use async_nats::{HeaderMap, ServerInfo};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use rustls::pki_types::ServerName;
 use secrecy::ExposeSecret;
 use serde_json::{Value, json};
@@ -40,17 +41,19 @@ pub struct CoreNatsPublisher {
 }
 
 impl CoreNatsPublisher {
-    pub async fn connect(config: &NatsConfig) -> Result<Self, DeliveryError> {
-        let name = &format!("NATS {}", config.servers);
-        connect_to_any_server(config, |address| async move {
-            let connected = timeout(
-                config.servers.connect_timeout,
-                Box::pin(Self::connect_to(config, &address, name)),
-            )
-            .await;
-            connected.map_err(|_| unreachable_error(name, &"no answer within `connect_timeout`"))?
+    pub fn connect(config: &NatsConfig) -> BoxFuture<'_, Result<Self, DeliveryError>> {
+        Box::pin(async move {
+            let name = &format!("NATS {}", config.servers);
+            connect_to_any_server(config, |address| async move {
+                let connected = timeout(
+                    config.servers.connect_timeout,
+                    Box::pin(Self::connect_to(config, &address, name)),
+                )
+                .await;
+                connected.map_err(|_| unreachable_error(name, &"no answer within `connect_timeout`"))?
+            })
+            .await
         })
-        .await
     }
 
     async fn connect_to(config: &NatsConfig, address: &HostPort, name: &str) -> Result<Self, DeliveryError> {

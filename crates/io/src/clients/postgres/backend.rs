@@ -5,6 +5,7 @@
 use std::io;
 
 use bytes::{Buf, Bytes, BytesMut};
+use futures_util::future::BoxFuture;
 use postgres_protocol::message::backend::{self, DataRowBody, Message};
 use postgres_protocol::message::frontend;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -41,42 +42,47 @@ impl BackendConnection {
     }
 
     /// Runs one statement with the simple query protocol and returns its rows.
-    pub async fn query(&mut self, statement: &str) -> Result<Vec<PostgresTextRow>, PostgresClientError> {
-        let mut out = BytesMut::new();
-        frontend::query(statement, &mut out).map_err(write_failed_error)?;
-        self.send(&mut out).await?;
-        let mut rows = Vec::new();
-        let mut failed = None;
-        loop {
-            let message = match self.read_frame().await {
-                // A fatal error ends the connection, and it names the cause. A pooler's late refusal comes this way.
-                Err(_) if failed.is_some() => break,
-                message => message?,
-            };
-            match message {
-                Message::DataRow(body) => rows.push(parse_text_row(&body)?),
-                Message::ErrorResponse(body) => failed = Some(parse_error_response(&body)?),
-                // PostgreSQL 18 only warns of a missing publication, and skips the rows.
-                Message::NoticeResponse(body) => match parse_error_fields(body.fields())? {
-                    notice if notice.is_missing_publication() => failed = Some(notice),
-                    notice => log_notice(&notice),
-                },
-                Message::ReadyForQuery(_) => break,
-                Message::RowDescription(_)
-                | Message::CommandComplete(_)
-                | Message::ParameterStatus(_)
-                | Message::EmptyQueryResponse => {}
-                other => return Err(unexpected_message_error(&other, "the result of a statement")),
+    pub fn query<'a>(
+        &'a mut self,
+        statement: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<PostgresTextRow>, PostgresClientError>> {
+        Box::pin(async move {
+            let mut out = BytesMut::new();
+            frontend::query(statement, &mut out).map_err(write_failed_error)?;
+            self.send(&mut out).await?;
+            let mut rows = Vec::new();
+            let mut failed = None;
+            loop {
+                let message = match self.read_frame().await {
+                    // A fatal error ends the connection, and it names the cause. A pooler's late refusal comes this way.
+                    Err(_) if failed.is_some() => break,
+                    message => message?,
+                };
+                match message {
+                    Message::DataRow(body) => rows.push(parse_text_row(&body)?),
+                    Message::ErrorResponse(body) => failed = Some(parse_error_response(&body)?),
+                    // PostgreSQL 18 only warns of a missing publication, and skips the rows.
+                    Message::NoticeResponse(body) => match parse_error_fields(body.fields())? {
+                        notice if notice.is_missing_publication() => failed = Some(notice),
+                        notice => log_notice(&notice),
+                    },
+                    Message::ReadyForQuery(_) => break,
+                    Message::RowDescription(_)
+                    | Message::CommandComplete(_)
+                    | Message::ParameterStatus(_)
+                    | Message::EmptyQueryResponse => {}
+                    other => return Err(unexpected_message_error(&other, "the result of a statement")),
+                }
             }
-        }
-        match failed {
-            // The error names only the statement's first word, which is the command.
-            Some(error) => Err(PostgresClientError::from_server_error(
-                format!("run {}", statement.split(' ').next().unwrap_or_default()),
-                error,
-            )),
-            None => Ok(rows),
-        }
+            match failed {
+                // The error names only the statement's first word, which is the command.
+                Some(error) => Err(PostgresClientError::from_server_error(
+                    format!("run {}", statement.split(' ').next().unwrap_or_default()),
+                    error,
+                )),
+                None => Ok(rows),
+            }
+        })
     }
 
     pub async fn send(&mut self, out: &mut BytesMut) -> Result<(), PostgresClientError> {

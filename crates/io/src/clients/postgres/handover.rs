@@ -8,6 +8,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::{Buf, Bytes};
+use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_postgres::config::SslMode;
 use tokio_postgres::tls::NoTlsStream;
@@ -19,18 +20,22 @@ use crate::clients::transport::Transport;
 /// AuthenticationOk and ReadyForQuery.
 const WELCOME: &[u8] = b"R\0\0\0\x08\0\0\0\0Z\0\0\0\x05I";
 
-pub async fn into_tokio_postgres(
+type ConnectionTask = Connection<AuthenticatedSocket, NoTlsStream>;
+
+pub fn into_tokio_postgres(
     backend: BackendConnection,
-) -> Result<(Client, Connection<AuthenticatedSocket, NoTlsStream>), tokio_postgres::Error> {
-    let socket = AuthenticatedSocket {
-        unread: [WELCOME, &backend.buffer].concat().into(),
-        transport: backend.transport,
-        is_welcomed: false,
-    };
-    // The socket already handles TLS. The dummy user name keeps the library from asking the operating system for one.
-    let mut config = Config::new();
-    config.user("tailpost").ssl_mode(SslMode::Disable);
-    config.connect_raw(socket, NoTls).await
+) -> BoxFuture<'static, Result<(Client, ConnectionTask), tokio_postgres::Error>> {
+    Box::pin(async move {
+        let socket = AuthenticatedSocket {
+            unread: [WELCOME, &backend.buffer].concat().into(),
+            transport: backend.transport,
+            is_welcomed: false,
+        };
+        // The socket already handles TLS. The dummy user name keeps the library from asking the operating system for one.
+        let mut config = Config::new();
+        config.user("tailpost").ssl_mode(SslMode::Disable);
+        config.connect_raw(socket, NoTls).await
+    })
 }
 
 pub struct AuthenticatedSocket {

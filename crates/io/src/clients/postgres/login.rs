@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use fallible_iterator::FallibleIterator;
+use futures_util::future::BoxFuture;
 use postgres_protocol::authentication::md5_hash;
 use postgres_protocol::message::backend::{AuthenticationSaslBody, Message};
 use postgres_protocol::message::frontend;
@@ -59,33 +60,35 @@ pub fn application_name(dsn: &PostgresDsn) -> &str {
 ///
 /// # Errors
 /// The server is unreachable, which is retried, or refuses the log-in, which needs an operator.
-pub async fn connect(
-    dsn: &PostgresDsn,
-    endpoint: &PostgresEndpoint,
-    tls: &Arc<ClientConfig>,
+pub fn connect<'a>(
+    dsn: &'a PostgresDsn,
+    endpoint: &'a PostgresEndpoint,
+    tls: &'a Arc<ClientConfig>,
     kind: ConnectionKind,
-) -> Result<BackendConnection, PostgresClientError> {
-    let with_password = password::resolve_postgres_password(dsn, &endpoint.host, endpoint.port).await?;
-    let dsn = &*with_password;
-    let given = dsn.config.get_connect_timeout().filter(|limit| !limit.is_zero());
-    let limit = given.copied().unwrap_or(DEFAULT_CONNECT_TIMEOUT);
-    let connecting = connect_with_tls_fallback(dsn, |mode| async move {
-        let mut backend = BackendConnection::new(open_transport(dsn, endpoint, tls, mode).await?);
-        match (log_in(&mut backend, dsn, kind).await, &dsn.auth) {
-            (Ok(()), _) => Ok(backend),
-            // RDS checks tokens with PAM, whose refusal has the same code as one by pg_hba.conf.
-            (Err(PostgresClientError::Server { source, .. }), Some(auth))
-                if source.code == "28P01" || source.message.contains("PAM") =>
-            {
-                Err(PasswordError::force_renewal_after_rejection(auth, &source.message).into())
+) -> BoxFuture<'a, Result<BackendConnection, PostgresClientError>> {
+    Box::pin(async move {
+        let with_password = password::resolve_postgres_password(dsn, &endpoint.host, endpoint.port).await?;
+        let dsn = &*with_password;
+        let given = dsn.config.get_connect_timeout().filter(|limit| !limit.is_zero());
+        let limit = given.copied().unwrap_or(DEFAULT_CONNECT_TIMEOUT);
+        let connecting = connect_with_tls_fallback(dsn, |mode| async move {
+            let mut backend = BackendConnection::new(open_transport(dsn, endpoint, tls, mode).await?);
+            match (log_in(&mut backend, dsn, kind).await, &dsn.auth) {
+                (Ok(()), _) => Ok(backend),
+                // RDS checks tokens with PAM, whose refusal has the same code as one by pg_hba.conf.
+                (Err(PostgresClientError::Server { source, .. }), Some(auth))
+                    if source.code == "28P01" || source.message.contains("PAM") =>
+                {
+                    Err(PasswordError::force_renewal_after_rejection(auth, &source.message).into())
+                }
+                (Err(error), _) => Err(add_address_to_error(error, endpoint.address(), kind)),
             }
-            (Err(error), _) => Err(add_address_to_error(error, endpoint.address(), kind)),
-        }
-    });
-    timeout(limit, Box::pin(connecting)).await.unwrap_or_else(|_| {
-        Err(PostgresClientError::ConnectTimeout {
-            address: endpoint.address(),
-            timeout: limit,
+        });
+        timeout(limit, Box::pin(connecting)).await.unwrap_or_else(|_| {
+            Err(PostgresClientError::ConnectTimeout {
+                address: endpoint.address(),
+                timeout: limit,
+            })
         })
     })
 }

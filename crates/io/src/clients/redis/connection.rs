@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Buf;
+use futures_util::future::BoxFuture;
 use redis::{Cmd, Pipeline, Value};
 use rustls::ClientConfig;
 use secrecy::{ExposeSecret, SecretString};
@@ -93,24 +94,26 @@ impl RedisConnection {
     ///
     /// # Errors
     /// The first command that failed, or a broken connection.
-    pub async fn run_commands(&mut self, commands: &Pipeline) -> Result<Vec<Value>, RedisFailure> {
-        let sent = self
-            .socket
-            .send(&commands.get_packed_pipeline()[..], commands.len())
-            .await;
-        sent.map_err(|error| self.broken_connection_error(error))?;
-        let mut answers = Vec::new();
-        let received = self
-            .socket
-            .receive_pending_replies(|answer| answers.push(answer.decode()))
-            .await;
-        received.map_err(|error| self.broken_connection_error(error))?;
-        let answers: Result<Vec<Value>, _> = answers.into_iter().collect();
-        let answers = answers.map_err(|error| self.broken_connection_error(error))?;
-        match answers.iter().find_map(|answer| self.failure_from_reply(answer)) {
-            Some(failure) => Err(failure),
-            None => Ok(answers),
-        }
+    pub fn run_commands<'a>(&'a mut self, commands: &'a Pipeline) -> BoxFuture<'a, Result<Vec<Value>, RedisFailure>> {
+        Box::pin(async move {
+            let sent = self
+                .socket
+                .send(&commands.get_packed_pipeline()[..], commands.len())
+                .await;
+            sent.map_err(|error| self.broken_connection_error(error))?;
+            let mut answers = Vec::new();
+            let received = self
+                .socket
+                .receive_pending_replies(|answer| answers.push(answer.decode()))
+                .await;
+            received.map_err(|error| self.broken_connection_error(error))?;
+            let answers: Result<Vec<Value>, _> = answers.into_iter().collect();
+            let answers = answers.map_err(|error| self.broken_connection_error(error))?;
+            match answers.iter().find_map(|answer| self.failure_from_reply(answer)) {
+                Some(failure) => Err(failure),
+                None => Ok(answers),
+            }
+        })
     }
 
     pub async fn run_command(&mut self, command: &Cmd) -> Result<Value, RedisFailure> {
@@ -239,16 +242,18 @@ impl RedisConnection {
     }
 
     /// Waits until this connection's writes have arrived where `wait` asks, and would outlast a planned fail-over.
-    pub async fn wait_for_durability(&mut self, wait: RedisDurability) -> Result<(), RedisFailure> {
-        if let Some(sentinels) = self.sentinels.clone() {
-            // A fail-over may begin right after the sentinels have answered, so the replicas must have the writes first.
-            let info = self.wait_for_connected_replicas(&sentinels).await?;
-            let is_on_all_replicas = sentinels.check_write_survives_failover(&self.address, &info).await?;
-            self.wait_for_replicas_and_fsync(wait).await?;
-            sentinels.track_write_replication(&self.address, &info, is_on_all_replicas, wait);
-            return Ok(());
-        }
-        self.wait_for_replicas_and_fsync(wait).await
+    pub fn wait_for_durability(&mut self, wait: RedisDurability) -> BoxFuture<'_, Result<(), RedisFailure>> {
+        Box::pin(async move {
+            if let Some(sentinels) = self.sentinels.clone() {
+                // A fail-over may begin right after the sentinels have answered, so the replicas must have the writes first.
+                let info = self.wait_for_connected_replicas(&sentinels).await?;
+                let is_on_all_replicas = sentinels.check_write_survives_failover(&self.address, &info).await?;
+                self.wait_for_replicas_and_fsync(wait).await?;
+                sentinels.track_write_replication(&self.address, &info, is_on_all_replicas, wait);
+                return Ok(());
+            }
+            self.wait_for_replicas_and_fsync(wait).await
+        })
     }
 
     /// A user who never had the rights for this does not wait, and `check` warns of that.

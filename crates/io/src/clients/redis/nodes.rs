@@ -3,6 +3,7 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use futures_util::future::select_ok;
 use rand::seq::SliceRandom;
 use redis::Value;
@@ -16,6 +17,8 @@ use super::failure::RedisFailure;
 use super::sentinels::Sentinels;
 use crate::clients::known_servers::{known_addresses, set_announced_servers};
 use crate::clients::tls;
+
+type SlotRanges = Vec<RangeInclusive<u16>>;
 
 const SLOTS: u16 = 16_384;
 /// The most nodes of a cluster that are asked beside the configured ones.
@@ -53,35 +56,37 @@ impl RedisNodes {
     ///
     /// # Errors
     /// No server answers, or the login is refused.
-    pub async fn connect_to_primary_of_key(
-        &self,
-        key: &str,
-    ) -> Result<(RedisConnection, Vec<RangeInclusive<u16>>), RedisFailure> {
-        let servers = &self.config.servers;
-        let tls = tls::tls_config_for_queue_servers(servers)?;
-        let login = RedisLogin {
-            tls: tls.as_ref(),
-            username: servers.username.as_deref(),
-            password: servers.password.as_ref(),
-            database: &servers.path,
-            timeout: servers.connect_timeout,
-        };
-        let addresses = known_addresses(servers);
-        // Ask all at once and take the first answer, so that a frozen server delays nothing.
-        let questions = addresses
-            .iter()
-            .map(|address| Box::pin(self.ask_for_primary_of_key(address, login, key)));
-        let Ok(answer) = timeout(2 * servers.connect_timeout, select_ok(questions)).await else {
-            let text = format!("no server of Redis {servers} says which is the primary. Remedy: start the servers");
-            return Err(DeliveryError::unavailable(text).into());
-        };
-        let ((mut address, slots), _) = answer?;
-        if let Some(sentinels) = &self.sentinels {
-            address = sentinels.find_new_primary(&address).await?.unwrap_or(address);
-        }
-        let mut connection = RedisConnection::connect(&address, login).await?;
-        connection.sentinels = self.sentinels.clone();
-        Ok((connection, slots))
+    pub fn connect_to_primary_of_key<'a>(
+        &'a self,
+        key: &'a str,
+    ) -> BoxFuture<'a, Result<(RedisConnection, SlotRanges), RedisFailure>> {
+        Box::pin(async move {
+            let servers = &self.config.servers;
+            let tls = tls::tls_config_for_queue_servers(servers)?;
+            let login = RedisLogin {
+                tls: tls.as_ref(),
+                username: servers.username.as_deref(),
+                password: servers.password.as_ref(),
+                database: &servers.path,
+                timeout: servers.connect_timeout,
+            };
+            let addresses = known_addresses(servers);
+            // Ask all at once and take the first answer, so that a frozen server delays nothing.
+            let questions = addresses
+                .iter()
+                .map(|address| Box::pin(self.ask_for_primary_of_key(address, login, key)));
+            let Ok(answer) = timeout(2 * servers.connect_timeout, select_ok(questions)).await else {
+                let text = format!("no server of Redis {servers} says which is the primary. Remedy: start the servers");
+                return Err(DeliveryError::unavailable(text).into());
+            };
+            let ((mut address, slots), _) = answer?;
+            if let Some(sentinels) = &self.sentinels {
+                address = sentinels.find_new_primary(&address).await?.unwrap_or(address);
+            }
+            let mut connection = RedisConnection::connect(&address, login).await?;
+            connection.sentinels = self.sentinels.clone();
+            Ok((connection, slots))
+        })
     }
 
     /// Asks one server for the key's primary.

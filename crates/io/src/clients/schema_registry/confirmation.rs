@@ -5,6 +5,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use hashlink::LruCache;
 use tailpost_base::config::{Pipeline, SchemaFormat, SchemaRegistry};
 use tailpost_base::model::receipt::SchemaStamp;
@@ -57,30 +58,32 @@ impl SchemaIdConfirmer {
     }
 
     /// Whether the registry of one of the pipeline's encodings has this schema under this id.
-    pub async fn is_still_registered(
-        &mut self,
+    pub fn is_still_registered<'a>(
+        &'a mut self,
         stamp: SchemaStamp,
-        status: &PipelineStatus,
-    ) -> Result<bool, RegistryError> {
-        if let Some(is_registered) = self.is_registered.get(&stamp) {
-            return Ok(*is_registered);
-        }
-        let mut is_registered = false;
-        for encoding in &mut self.encodings {
-            is_registered = is_registered || encoding.confirm_id_or_stop_using_it(&stamp, status).await?;
-        }
-        if !is_registered && self.logged_losses.insert(stamp.clone(), ()).is_none() {
-            tracing::warn!(
-                id = stamp.id,
-                subject = one_line_excerpt(stamp.subject.as_bytes()),
-                "published records have a schema id that no registry of the file's encodings confirms, so they may be \
+        status: &'a PipelineStatus,
+    ) -> BoxFuture<'a, Result<bool, RegistryError>> {
+        Box::pin(async move {
+            if let Some(is_registered) = self.is_registered.get(&stamp) {
+                return Ok(*is_registered);
+            }
+            let mut is_registered = false;
+            for encoding in &mut self.encodings {
+                is_registered = is_registered || encoding.confirm_id_or_stop_using_it(&stamp, status).await?;
+            }
+            if !is_registered && self.logged_losses.insert(stamp.clone(), ()).is_none() {
+                tracing::warn!(
+                    id = stamp.id,
+                    subject = one_line_excerpt(stamp.subject.as_bytes()),
+                    "published records have a schema id that no registry of the file's encodings confirms, so they may be \
                  unreadable, and the clean-up keeps their rows. Remedy: restore the registry with its old ids, or send \
                  the rows again with `tailpost replay --kept`, and replayed dead letters with `tailpost dlq replay \
                  --all --again`"
-            );
-        }
-        self.is_registered.insert(stamp, is_registered);
-        Ok(is_registered)
+                );
+            }
+            self.is_registered.insert(stamp, is_registered);
+            Ok(is_registered)
+        })
     }
 }
 

@@ -1,5 +1,6 @@
 //! The operations of a registry's API that find or register a schema.
 
+use futures_util::future::BoxFuture;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::json;
@@ -63,24 +64,29 @@ pub(super) fn version_or_latest(number: u32) -> SchemaVersion {
 
 impl RegistryClient {
     /// Checks that the registry answers, allows reading, and supports the format.
-    pub async fn check_format_is_supported(&self, format: SchemaFormat) -> Result<(), RegistryError> {
-        match self
-            .request_json::<Vec<String>>(&["schemas", "types"], RegistryRequestKind::Read)
-            .await?
-        {
-            Some(types) if types.iter().any(|found| found == schema_type_name(format)) => Ok(()),
-            Some(types) => Err(RegistryError::UnsupportedFormat {
-                url: self.config.url.to_string(),
-                format,
-                types: types.join(", "),
-            }),
-            None => Err(self.not_a_registry_error(reqwest::StatusCode::NOT_FOUND)),
-        }
+    pub fn check_format_is_supported(&self, format: SchemaFormat) -> BoxFuture<'_, Result<(), RegistryError>> {
+        Box::pin(async move {
+            match self
+                .request_json::<Vec<String>>(&["schemas", "types"], RegistryRequestKind::Read)
+                .await?
+            {
+                Some(types) if types.iter().any(|found| found == schema_type_name(format)) => Ok(()),
+                Some(types) => Err(RegistryError::UnsupportedFormat {
+                    url: self.config.url.to_string(),
+                    format,
+                    types: types.join(", "),
+                }),
+                None => Err(self.not_a_registry_error(reqwest::StatusCode::NOT_FOUND)),
+            }
+        })
     }
 
     /// Asks the registry once, and makes the answer known to the whole pipeline.
-    pub async fn fetch_and_cache_answer(&self, query: &SchemaQuery) -> Result<RegistryAnswer, RegistryError> {
-        self.fetch_compile_and_cache(query, true).await
+    pub fn fetch_and_cache_answer<'a>(
+        &'a self,
+        query: &'a SchemaQuery,
+    ) -> BoxFuture<'a, Result<RegistryAnswer, RegistryError>> {
+        Box::pin(async move { self.fetch_compile_and_cache(query, true).await })
     }
 
     /// Registers nothing and halts for no rule, because no event may need this schema again.
@@ -254,29 +260,31 @@ impl RegistryClient {
     }
 
     /// `subject` selects the context, if it names one.
-    pub async fn fetch_schema_by_id(
-        &self,
+    pub fn fetch_schema_by_id<'a>(
+        &'a self,
         id: RegistrySchemaId,
-        subject: &str,
+        subject: &'a str,
         format: SchemaFormat,
-    ) -> Result<RegistryAnswer, RegistryError> {
-        // An id has 31 bits. A registry would answer a larger number as it answers a wrong URL.
-        if i32::try_from(id.0).is_err() {
-            return Ok(RegistryAnswer::Missing);
-        }
-        let Some(schema) = self.fetch_stored_schema_by_id(id.0, subject).await? else {
-            return Ok(RegistryAnswer::Missing);
-        };
-        let name = SchemaName {
-            id,
-            ..SchemaName::made_up(UNKNOWN_VERSION)
-        };
-        Ok(schema.compile(
-            format,
-            SchemaPurpose::Encoding,
-            name,
-            &self.fetch_references(&schema).await?,
-        ))
+    ) -> BoxFuture<'a, Result<RegistryAnswer, RegistryError>> {
+        Box::pin(async move {
+            // An id has 31 bits. A registry would answer a larger number as it answers a wrong URL.
+            if i32::try_from(id.0).is_err() {
+                return Ok(RegistryAnswer::Missing);
+            }
+            let Some(schema) = self.fetch_stored_schema_by_id(id.0, subject).await? else {
+                return Ok(RegistryAnswer::Missing);
+            };
+            let name = SchemaName {
+                id,
+                ..SchemaName::made_up(UNKNOWN_VERSION)
+            };
+            Ok(schema.compile(
+                format,
+                SchemaPurpose::Encoding,
+                name,
+                &self.fetch_references(&schema).await?,
+            ))
+        })
     }
 
     /// `None` if the registry lacks the id, or has deleted it permanently. Each context has its own ids, and `subject`

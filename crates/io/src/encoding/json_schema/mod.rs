@@ -10,7 +10,7 @@ use jsonschema::{Retrieve, Uri, ValidationError, Validator};
 use repair::JsonSchemaRepair;
 use reqwest::Url;
 use serde_json::Value;
-use tailpost_base::config::payload_schemas::invalid_schema_fault;
+use tailpost_base::config::payload_schemas::compile_schema;
 use tailpost_base::json::is_number_or_boolean;
 
 use super::input::ValueMismatch;
@@ -150,9 +150,7 @@ fn compile_with_repair(schema: &SchemaDefinition, repair: JsonSchemaRepair) -> R
     let mut root = parse_schema_text(schema)?;
     let options =
         jsonschema::options().with_retriever(ReferencedSchemas::collect_and_repair(schema, &mut root, repair)?);
-    options
-        .build(&root)
-        .map_err(|error| UnusableSchema(invalid_schema_fault(&error).to_string()))
+    compile_schema(options, &root).map_err(|fault| UnusableSchema(fault.to_string()))
 }
 
 fn parse_schema_text(schema: &SchemaDefinition) -> Result<Value, UnusableSchema> {

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use tailpost_base::config::{CheckpointConfig, CheckpointTopic, KafkaConfig, Pipeline, SharedStorage};
 use tailpost_base::model::position::Position;
 
@@ -47,20 +48,22 @@ impl<'p> CheckpointLocation<'p> {
     }
 
     /// Reads the last committed position without shutting out a running instance.
-    pub async fn read_saved_position(
-        &self,
-        pipeline: &Pipeline,
-        state_dir: &Path,
-    ) -> Result<Option<Position>, CheckpointError> {
-        let owner = CheckpointOwner::from_pipeline(pipeline);
-        match self {
-            Self::File => Ok(FileStore::peek_position(state_dir, &owner.pipeline, &owner.source)?),
-            Self::Topic(cluster, topic) => {
-                let store = kafka_store(cluster, topic, owner, WrittenBy::Operator);
-                store.peek_position().await
+    pub fn read_saved_position<'a>(
+        &'a self,
+        pipeline: &'a Pipeline,
+        state_dir: &'a Path,
+    ) -> BoxFuture<'a, Result<Option<Position>, CheckpointError>> {
+        Box::pin(async move {
+            let owner = CheckpointOwner::from_pipeline(pipeline);
+            match self {
+                Self::File => Ok(FileStore::peek_position(state_dir, &owner.pipeline, &owner.source)?),
+                Self::Topic(cluster, topic) => {
+                    let store = kafka_store(cluster, topic, owner, WrittenBy::Operator);
+                    store.peek_position().await
+                }
+                Self::Shared(place) => Ok(SharedCheckpointStore::new(place, owner).peek_position().await?),
             }
-            Self::Shared(place) => Ok(SharedCheckpointStore::new(place, owner).peek_position().await?),
-        }
+        })
     }
 }
 
@@ -74,7 +77,12 @@ pub(crate) fn kafka_store(
 }
 
 /// [`CheckpointLocation::read_saved_position`] for the store that the pipeline file names.
-pub async fn read_saved_position(pipeline: &Pipeline, state_dir: &Path) -> Result<Option<Position>, CheckpointError> {
-    let location = CheckpointLocation::from_pipeline(pipeline);
-    location.read_saved_position(pipeline, state_dir).await
+pub fn read_saved_position<'a>(
+    pipeline: &'a Pipeline,
+    state_dir: &'a Path,
+) -> BoxFuture<'a, Result<Option<Position>, CheckpointError>> {
+    Box::pin(async move {
+        let location = CheckpointLocation::from_pipeline(pipeline);
+        location.read_saved_position(pipeline, state_dir).await
+    })
 }

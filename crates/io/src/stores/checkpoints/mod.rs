@@ -17,6 +17,7 @@ pub use checkpoint_owner::CheckpointOwner;
 pub use document::{Document, DocumentError};
 use file::FileStore;
 pub use file::FileStoreError;
+use futures_util::future::BoxFuture;
 pub use kafka::KafkaStoreError;
 use kafka::{KafkaStore, WrittenBy};
 pub use location::{CheckpointLocation, read_saved_position};
@@ -80,27 +81,32 @@ pub fn check_checkpoint_store(pipeline: &Pipeline, state_dir: &Path) -> Option<F
 ///
 /// # Errors
 /// The store cannot be read, or a start would refuse the checkpoint.
-pub async fn peek_checkpoint(pipeline: &Pipeline, state_dir: &Path) -> Result<Option<Document>, CheckpointError> {
-    let (name, checkpoint_owner) = (&pipeline.name, CheckpointOwner::from_pipeline(pipeline));
-    let document = match CheckpointLocation::from_pipeline(pipeline) {
-        CheckpointLocation::Topic(cluster, topic) => {
-            kafka::read_uncommitted_checkpoint(cluster, &topic, &checkpoint_owner).await?
+pub fn peek_checkpoint<'a>(
+    pipeline: &'a Pipeline,
+    state_dir: &'a Path,
+) -> BoxFuture<'a, Result<Option<Document>, CheckpointError>> {
+    Box::pin(async move {
+        let (name, checkpoint_owner) = (&pipeline.name, CheckpointOwner::from_pipeline(pipeline));
+        let document = match CheckpointLocation::from_pipeline(pipeline) {
+            CheckpointLocation::Topic(cluster, topic) => {
+                kafka::read_uncommitted_checkpoint(cluster, &topic, &checkpoint_owner).await?
+            }
+            CheckpointLocation::Shared(place) => {
+                SharedCheckpointStore::new(place, checkpoint_owner.clone())
+                    .read_document()
+                    .await?
+            }
+            CheckpointLocation::File => file::read_checkpoint_file(
+                &StateFileKind::Checkpoint.path(state_dir, name),
+                name,
+                pipeline.source.id(),
+            )?,
+        };
+        if pipeline.checkpoint != CheckpointConfig::File {
+            FileStore::check_no_leftover_file(state_dir, name)?;
         }
-        CheckpointLocation::Shared(place) => {
-            SharedCheckpointStore::new(place, checkpoint_owner.clone())
-                .read_document()
-                .await?
-        }
-        CheckpointLocation::File => file::read_checkpoint_file(
-            &StateFileKind::Checkpoint.path(state_dir, name),
-            name,
-            pipeline.source.id(),
-        )?,
-    };
-    if pipeline.checkpoint != CheckpointConfig::File {
-        FileStore::check_no_leftover_file(state_dir, name)?;
-    }
-    Ok(document)
+        Ok(document)
+    })
 }
 
 /// Remembers that a loaded checkpoint had `gap_accepted` set by an operator, so that the gap is reported exactly once.
@@ -238,12 +244,17 @@ impl AnyCheckpointStore {
     ///
     /// # Errors
     /// The checkpoint cannot be saved.
-    pub async fn save_manual_position(&mut self, position: &Position) -> Result<(), CheckpointError> {
-        match self {
-            Self::File(store) => Ok(store.save_manual_position(position).await?),
-            Self::Kafka(store) => Ok(store.save_manual_position(position).await?),
-            Self::Shared(store) => Ok(store.save_manual_position(position).await?),
-        }
+    pub fn save_manual_position<'a>(
+        &'a mut self,
+        position: &'a Position,
+    ) -> BoxFuture<'a, Result<(), CheckpointError>> {
+        Box::pin(async move {
+            match self {
+                Self::File(store) => Ok(store.save_manual_position(position).await?),
+                Self::Kafka(store) => Ok(store.save_manual_position(position).await?),
+                Self::Shared(store) => Ok(store.save_manual_position(position).await?),
+            }
+        })
     }
 }
 

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use futures_util::future::BoxFuture;
 use tailpost_base::config::{KafkaConfig, Pipeline};
 use tailpost_base::model::delivery::DeliveryError;
 
@@ -114,69 +115,84 @@ impl<'p> OpenedDeadLetterStore<'p> {
     }
 
     /// Records the outcome of a replay for a dead letter that is not kept in a topic.
-    pub async fn record_replay_outcome(
-        &mut self,
+    pub fn record_replay_outcome<'a>(
+        &'a mut self,
         id: DeadLetterId,
         now: SystemTime,
-        outcome: &str,
-    ) -> Result<(), DeadLetterAccessError> {
-        match (self, id) {
-            (Self::File { store, .. }, DeadLetterId::Row(id)) => Ok(store.record_replay(id, now, outcome)?),
-            (Self::Shared(store), DeadLetterId::Row(id)) => store
-                .record_replay(id, now, outcome)
-                .await
-                .map_err(DeadLetterAccessError::Shared),
-            // Dead letters in a topic are marked by a record that is sent through the sink.
-            _ => Ok(()),
-        }
+        outcome: &'a str,
+    ) -> BoxFuture<'a, Result<(), DeadLetterAccessError>> {
+        Box::pin(async move {
+            match (self, id) {
+                (Self::File { store, .. }, DeadLetterId::Row(id)) => Ok(store.record_replay(id, now, outcome)?),
+                (Self::Shared(store), DeadLetterId::Row(id)) => store
+                    .record_replay(id, now, outcome)
+                    .await
+                    .map_err(DeadLetterAccessError::Shared),
+                // Dead letters in a topic are marked by a record that is sent through the sink.
+                _ => Ok(()),
+            }
+        })
     }
 
     /// Deletes dead letters that are not kept in a topic.
-    pub async fn delete_dead_letters(&mut self, letters: &[ListedDeadLetter]) -> Result<(), DeadLetterAccessError> {
-        let number = |listed: &ListedDeadLetter| match listed.id {
-            DeadLetterId::Row(id) => Some(id),
-            DeadLetterId::Record { .. } => None,
-        };
-        let ids: Vec<i64> = letters.iter().filter_map(number).collect();
-        match self {
-            Self::File { store, .. } => Ok(store.remove(&ids)?),
-            Self::Shared(store) => store.remove(&ids).await.map_err(DeadLetterAccessError::Shared),
-            Self::Topic { .. } => Ok(()),
-        }
+    pub fn delete_dead_letters<'a>(
+        &'a mut self,
+        letters: &'a [ListedDeadLetter],
+    ) -> BoxFuture<'a, Result<(), DeadLetterAccessError>> {
+        Box::pin(async move {
+            let number = |listed: &ListedDeadLetter| match listed.id {
+                DeadLetterId::Row(id) => Some(id),
+                DeadLetterId::Record { .. } => None,
+            };
+            let ids: Vec<i64> = letters.iter().filter_map(number).collect();
+            match self {
+                Self::File { store, .. } => Ok(store.remove(&ids)?),
+                Self::Shared(store) => store.remove(&ids).await.map_err(DeadLetterAccessError::Shared),
+                Self::Topic { .. } => Ok(()),
+            }
+        })
     }
 }
 
-pub async fn read_unreplayed_from_store(
-    pipeline: &Pipeline,
-    sink: &str,
-    state_dir: &Path,
-) -> Result<Vec<ListedDeadLetter>, DeadLetterAccessError> {
-    match DeadLetterLocation::from_pipeline(pipeline, state_dir) {
-        None => return Ok(Vec::new()),
-        Some(DeadLetterLocation::File(file)) if !file.path.exists() => {
-            return Err(DeadLetterAccessError::FileElsewhere {
-                path: file.path.display().to_string(),
-            });
+pub fn read_unreplayed_from_store<'a>(
+    pipeline: &'a Pipeline,
+    sink: &'a str,
+    state_dir: &'a Path,
+) -> BoxFuture<'a, Result<Vec<ListedDeadLetter>, DeadLetterAccessError>> {
+    Box::pin(async move {
+        match DeadLetterLocation::from_pipeline(pipeline, state_dir) {
+            None => return Ok(Vec::new()),
+            Some(DeadLetterLocation::File(file)) if !file.path.exists() => {
+                return Err(DeadLetterAccessError::FileElsewhere {
+                    path: file.path.display().to_string(),
+                });
+            }
+            Some(_) => {}
         }
-        Some(_) => {}
-    }
-    let (owner, sink) = (pipeline.name.clone(), sink.to_owned());
-    let mut store = OpenedDeadLetterStore::open(pipeline, &owner, state_dir)?;
-    let is_own =
-        move |_, letter: &StoredDeadLetter| letter.pipeline == owner && (letter.sink == sink || letter.sink.is_empty());
-    let letters = match store.read_dead_letters(is_own).await {
-        Err(DeadLetterAccessError::Topic(DeadLetterTopicError::Missing { .. })) => Vec::new(),
-        read => read?.letters,
-    };
-    Ok(letters.into_iter().filter(|listed| !listed.is_replayed()).collect())
+        let (owner, sink) = (pipeline.name.clone(), sink.to_owned());
+        let mut store = OpenedDeadLetterStore::open(pipeline, &owner, state_dir)?;
+        let is_own = move |_, letter: &StoredDeadLetter| {
+            letter.pipeline == owner && (letter.sink == sink || letter.sink.is_empty())
+        };
+        let letters = match store.read_dead_letters(is_own).await {
+            Err(DeadLetterAccessError::Topic(DeadLetterTopicError::Missing { .. })) => Vec::new(),
+            read => read?.letters,
+        };
+        Ok(letters.into_iter().filter(|listed| !listed.is_replayed()).collect())
+    })
 }
 
 /// Deletes the pipeline's dead letters, unless they are in a topic.
-pub async fn delete_all_dead_letters(pipeline: &Pipeline, state_dir: &Path) -> Result<(), DeadLetterAccessError> {
-    let owner = pipeline.name.clone();
-    let mut store = OpenedDeadLetterStore::open(pipeline, &owner, state_dir)?;
-    let own = store
-        .read_dead_letters(move |_, letter| letter.pipeline == owner)
-        .await?;
-    store.delete_dead_letters(&own.letters).await
+pub fn delete_all_dead_letters<'a>(
+    pipeline: &'a Pipeline,
+    state_dir: &'a Path,
+) -> BoxFuture<'a, Result<(), DeadLetterAccessError>> {
+    Box::pin(async move {
+        let owner = pipeline.name.clone();
+        let mut store = OpenedDeadLetterStore::open(pipeline, &owner, state_dir)?;
+        let own = store
+            .read_dead_letters(move |_, letter| letter.pipeline == owner)
+            .await?;
+        store.delete_dead_letters(&own.letters).await
+    })
 }

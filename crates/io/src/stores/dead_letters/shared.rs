@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use futures_util::future::BoxFuture;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -66,25 +67,27 @@ impl SharedDeadLetters {
     }
 
     /// Stores dead letters. An event that comes again after a restart replaces its earlier dead letter.
-    pub async fn insert(&mut self, letters: Vec<StoredDeadLetter>) -> Result<(), DeliveryError> {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let orders = u64::try_from(now.as_micros()).unwrap_or(0)..;
-        let mut documents = BTreeMap::new();
-        for (letter, order) in letters.into_iter().zip(orders) {
-            if let Some(id) = self.find_usable_id(&letter).await? {
-                documents.insert(id, (order, to_json_string(&DeadLetterDocument::new(letter, order))));
+    pub fn insert(&mut self, letters: Vec<StoredDeadLetter>) -> BoxFuture<'_, Result<(), DeliveryError>> {
+        Box::pin(async move {
+            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+            let orders = u64::try_from(now.as_micros()).unwrap_or(0)..;
+            let mut documents = BTreeMap::new();
+            for (letter, order) in letters.into_iter().zip(orders) {
+                if let Some(id) = self.find_usable_id(&letter).await? {
+                    documents.insert(id, (order, to_json_string(&DeadLetterDocument::new(letter, order))));
+                }
             }
-        }
-        // In this order, a store that fills up has the first ones, and those can be acknowledged.
-        let in_order: BTreeMap<_, _> = documents
-            .into_iter()
-            .map(|(id, (order, text))| (order, (id, text)))
-            .collect();
-        let documents = Vec::from_iter(in_order.into_values());
-        for documents in documents.chunks(AT_ONCE) {
-            self.0.put_documents(DocumentCollection::DeadLetters, documents).await?;
-        }
-        Ok(())
+            // In this order, a store that fills up has the first ones, and those can be acknowledged.
+            let in_order: BTreeMap<_, _> = documents
+                .into_iter()
+                .map(|(id, (order, text))| (order, (id, text)))
+                .collect();
+            let documents = Vec::from_iter(in_order.into_values());
+            for documents in documents.chunks(AT_ONCE) {
+                self.0.put_documents(DocumentCollection::DeadLetters, documents).await?;
+            }
+            Ok(())
+        })
     }
 
     /// The dead letter's own id, or the next one that no other event has. A damaged document may be replaced.
@@ -107,17 +110,19 @@ impl SharedDeadLetters {
         }
     }
 
-    pub async fn count(&mut self) -> Result<DeadLetterCounts, DeliveryError> {
-        let replayed: HashSet<i64> = self
-            .0
-            .list_document_ids(DocumentCollection::Replayed)
-            .await?
-            .into_iter()
-            .collect();
-        let all = self.0.list_document_ids(DocumentCollection::DeadLetters).await?;
-        let replayed = all.iter().filter(|id| replayed.contains(id)).count() as u64;
-        let open = all.len() as u64 - replayed;
-        Ok(DeadLetterCounts { open, replayed })
+    pub fn count(&mut self) -> BoxFuture<'_, Result<DeadLetterCounts, DeliveryError>> {
+        Box::pin(async move {
+            let replayed: HashSet<i64> = self
+                .0
+                .list_document_ids(DocumentCollection::Replayed)
+                .await?
+                .into_iter()
+                .collect();
+            let all = self.0.list_document_ids(DocumentCollection::DeadLetters).await?;
+            let replayed = all.iter().filter(|id| replayed.contains(id)).count() as u64;
+            let open = all.len() as u64 - replayed;
+            Ok(DeadLetterCounts { open, replayed })
+        })
     }
 
     /// The dead letters that are `wanted`, in the order in which they were stored.
@@ -181,17 +186,19 @@ impl SharedDeadLetters {
         self.0.remove_documents(other, &[id]).await
     }
 
-    pub async fn remove(&mut self, ids: &[i64]) -> Result<(), DeliveryError> {
-        for ids in ids.chunks(AT_ONCE) {
-            for collection in [
-                DocumentCollection::DeadLetters,
-                DocumentCollection::Replayed,
-                DocumentCollection::FailedReplays,
-            ] {
-                self.0.remove_documents(collection, ids).await?;
+    pub fn remove<'a>(&'a mut self, ids: &'a [i64]) -> BoxFuture<'a, Result<(), DeliveryError>> {
+        Box::pin(async move {
+            for ids in ids.chunks(AT_ONCE) {
+                for collection in [
+                    DocumentCollection::DeadLetters,
+                    DocumentCollection::Replayed,
+                    DocumentCollection::FailedReplays,
+                ] {
+                    self.0.remove_documents(collection, ids).await?;
+                }
             }
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     async fn read_document<T: DeserializeOwned>(

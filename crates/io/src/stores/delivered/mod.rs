@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 pub use checkpoint::StoreWithNotes;
+use futures_util::future::BoxFuture;
 pub use note::{DeliveryNote, NoteId, NoteSection};
 use store_task::{DeliveryNoteStoreTask, NoteRequest};
 use tailpost_base::config::{CheckpointConfig, CleanupConfig, CommitPolicy, Pipeline};
@@ -103,7 +104,7 @@ impl DeliveryNotes {
         state_dir: &Path,
         status: &Arc<PipelineStatus>,
         partly_delivered: mpsc::Sender<Arc<DeliveryReceipt>>,
-    ) -> (Arc<Self>, impl Future<Output = ()> + use<>) {
+    ) -> (Arc<Self>, BoxFuture<'static, ()>) {
         let (requests, received) = mpsc::channel(8);
         let notes = Arc::new(Self {
             signatures: match pipeline.commit_policy {
@@ -123,7 +124,7 @@ impl DeliveryNotes {
             status: Arc::clone(status),
             warned: None,
         };
-        (notes, keeper.run(received))
+        (notes, Box::pin(keeper.run(received)))
     }
 
     /// The notes of a replay to one sink. They stay in memory until [`Self::take_unwritten`] is called.
@@ -201,15 +202,17 @@ impl DeliveryNotes {
     }
 
     /// Waits a short time for the notes so far to be stored.
-    pub async fn flush(&self) {
-        let (done, flushed) = oneshot::channel();
-        if !self.lock_unwritten_notes().may_advance_checkpoint()
-            && self.requests.try_send(NoteRequest::Flush(done)).is_ok()
-            && !self.is_slow.load(Ordering::Relaxed)
-            && timeout(PATIENCE, flushed).await.is_err()
-        {
-            self.is_slow.store(true, Ordering::Relaxed);
-        }
+    pub fn flush(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let (done, flushed) = oneshot::channel();
+            if !self.lock_unwritten_notes().may_advance_checkpoint()
+                && self.requests.try_send(NoteRequest::Flush(done)).is_ok()
+                && !self.is_slow.load(Ordering::Relaxed)
+                && timeout(PATIENCE, flushed).await.is_err()
+            {
+                self.is_slow.store(true, Ordering::Relaxed);
+            }
+        })
     }
 
     /// Starts to store the rows that the commit of `position` delivers. They count only if a session begins at that
@@ -255,19 +258,27 @@ impl DeliveryNotes {
     }
 
     /// Stores the notes so far, and lists all notes, the earliest first.
-    pub async fn flush_and_list_ids(&self) -> Result<Vec<NoteId>, DeliveryError> {
-        self.request_from_store_task(NoteRequest::List).await
+    pub fn flush_and_list_ids(&self) -> BoxFuture<'_, Result<Vec<NoteId>, DeliveryError>> {
+        Box::pin(async move { self.request_from_store_task(NoteRequest::List).await })
     }
 
-    pub async fn read(&self, id: NoteId) -> Result<DeliveryNote, DeliveryError> {
-        self.request_from_store_task(|answer| NoteRequest::Read(id, answer))
-            .await?
+    pub fn read(&self, id: NoteId) -> BoxFuture<'_, Result<DeliveryNote, DeliveryError>> {
+        Box::pin(async move {
+            self.request_from_store_task(|answer| NoteRequest::Read(id, answer))
+                .await?
+        })
     }
 
     /// Replaces a note that was read by those of its rows that still need it.
-    pub async fn replace_with_remaining_rows(&self, id: NoteId, rest: DeliveryNote) -> Result<(), DeliveryError> {
-        self.request_from_store_task(|answer| NoteRequest::Replace(id, rest, answer))
-            .await?
+    pub fn replace_with_remaining_rows(
+        &self,
+        id: NoteId,
+        rest: DeliveryNote,
+    ) -> BoxFuture<'_, Result<(), DeliveryError>> {
+        Box::pin(async move {
+            self.request_from_store_task(|answer| NoteRequest::Replace(id, rest, answer))
+                .await?
+        })
     }
 
     async fn request_from_store_task<T>(
@@ -284,30 +295,32 @@ impl DeliveryNotes {
 }
 
 /// The warning of `tailpost check` if the notes cannot be kept beside the checkpoint.
-pub async fn check_delivered_row_store(pipeline: &Pipeline) -> Option<Finding> {
-    pipeline.cleanup.as_ref()?;
-    if let CheckpointConfig::Shared(place) = &pipeline.checkpoint {
-        let mut state = SharedStoreClient::new(place, &pipeline.name);
-        // The checkpoint's own line reports a store that is away.
-        state.read_checkpoint().await.ok()?;
-        // No note has the number 0.
-        let error = state
-            .list_document_ids(DocumentCollection::DeliveredRows)
+pub fn check_delivered_row_store(pipeline: &Pipeline) -> BoxFuture<'_, Option<Finding>> {
+    Box::pin(async move {
+        pipeline.cleanup.as_ref()?;
+        if let CheckpointConfig::Shared(place) = &pipeline.checkpoint {
+            let mut state = SharedStoreClient::new(place, &pipeline.name);
+            // The checkpoint's own line reports a store that is away.
+            state.read_checkpoint().await.ok()?;
+            // No note has the number 0.
+            let error = state
+                .list_document_ids(DocumentCollection::DeliveredRows)
+                .await
+                .and(state.remove_documents(DocumentCollection::DeliveredRows, &[0]).await)
+                .err()?;
+            return Some(Finding::warning(
+                "clean-up",
+                format!("the notes of delivered rows cannot be listed or removed: {error}"),
+            ));
+        }
+        let error = topic::DeliveryNoteTopic::from_pipeline(pipeline)?
+            .check_usable()
             .await
-            .and(state.remove_documents(DocumentCollection::DeliveredRows, &[0]).await)
             .err()?;
-        return Some(Finding::warning(
-            "clean-up",
-            format!("the notes of delivered rows cannot be listed or removed: {error}"),
-        ));
-    }
-    let error = topic::DeliveryNoteTopic::from_pipeline(pipeline)?
-        .check_usable()
-        .await
-        .err()?;
-    let text =
-        format!("the notes of delivered rows go to the state folder, where no other machine finds them: {error}");
-    Some(Finding::warning("clean-up", text))
+        let text =
+            format!("the notes of delivered rows go to the state folder, where no other machine finds them: {error}");
+        Some(Finding::warning("clean-up", text))
+    })
 }
 
 #[cfg(test)]

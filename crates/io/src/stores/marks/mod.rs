@@ -13,6 +13,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 pub use copy::StoreWithLocalCopy;
+use futures_util::future::BoxFuture;
 pub use notes::OneLineStateFile;
 pub use presence::PipelinePresence;
 pub use schema_ids::SchemaIdNote;
@@ -110,10 +111,12 @@ pub struct EarlierRunSearch {
 impl EarlierRunSearch {
     /// Finds the marks of all pipelines in the state folder, and in the stores that the pipeline file can reach. Changes
     /// nothing.
-    pub async fn find_earlier_runs(&self) -> FoundMarks {
-        let mut marks = servers::find_earlier_runs_in_stores(&self.pipeline, &self.state_dir).await;
-        folder::find_earlier_runs_in_state_folder(self, &mut marks);
-        marks
+    pub fn find_earlier_runs(&self) -> BoxFuture<'_, FoundMarks> {
+        Box::pin(async move {
+            let mut marks = servers::find_earlier_runs_in_stores(&self.pipeline, &self.state_dir).await;
+            folder::find_earlier_runs_in_state_folder(self, &mut marks);
+            marks
+        })
     }
 
     /// Whether this is the name of another pipeline that the command was given.
@@ -122,9 +125,11 @@ impl EarlierRunSearch {
     }
 
     /// Reads the checkpoint without shutting out the instance that saves it.
-    pub async fn peek_position(&self) -> Result<Option<Position>, CheckpointError> {
-        let document = checkpoints::peek_checkpoint(&self.pipeline, &self.state_dir).await?;
-        Ok(document.map(|document| document.position))
+    pub fn peek_position(&self) -> BoxFuture<'_, Result<Option<Position>, CheckpointError>> {
+        Box::pin(async move {
+            let document = checkpoints::peek_checkpoint(&self.pipeline, &self.state_dir).await?;
+            Ok(document.map(|document| document.position))
+        })
     }
 
     /// The recovery flags of the last run with this state folder.

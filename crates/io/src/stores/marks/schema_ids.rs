@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use hashlink::LinkedHashMap;
 use serde::{Deserialize, Serialize};
 use tailpost_base::config::{Pipeline, SchemaRegistry};
@@ -74,11 +75,13 @@ impl SchemaIdNote {
     }
 
     /// Never returns.
-    pub async fn compare_and_save_periodically(mut self) {
-        loop {
-            tokio::time::sleep(COMPARE_EVERY).await;
-            self.compare_and_save();
-        }
+    pub fn compare_and_save_periodically(mut self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            loop {
+                tokio::time::sleep(COMPARE_EVERY).await;
+                self.compare_and_save();
+            }
+        })
     }
 
     fn compare_and_save(&mut self) {

@@ -13,6 +13,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 pub use redis::RedisCheckpoint;
 use tailpost_base::config::{CheckpointConfig, DeadLetterStorage, Pipeline, SharedStorage};
 use tailpost_base::model::delivery::{DeliveryError, DeliveryErrorKind};
@@ -148,34 +149,36 @@ pub struct SharedStoreClient {
 /// Defines a method of [`SharedStoreClient`] that calls the server's method of the same name.
 macro_rules! operation {
     ($name:ident($($argument:ident: $Type:ty),*) -> $Output:ty) => {
-        pub(crate) async fn $name(&mut self, $($argument: $Type),*) -> Result<$Output, DeliveryError> {
-            // A server closes idle connections, so a connection that was kept gets a second try.
-            let mut may_repeat = self.server.is_some();
-            loop {
-                let kept = self.server.take();
-                let operation = async {
-                    let mut server = match kept {
-                        Some(server) => server,
-                        None => Box::new(Box::pin(AnySharedStoreBackend::connect(&self.place, &self.pipeline)).await?),
+        pub(crate) fn $name<'a>(&'a mut self, $($argument: $Type),*) -> BoxFuture<'a, Result<$Output, DeliveryError>> {
+            Box::pin(async move {
+                // A server closes idle connections, so a connection that was kept gets a second try.
+                let mut may_repeat = self.server.is_some();
+                loop {
+                    let kept = self.server.take();
+                    let operation = async {
+                        let mut server = match kept {
+                            Some(server) => server,
+                            None => Box::new(Box::pin(AnySharedStoreBackend::connect(&self.place, &self.pipeline)).await?),
+                        };
+                        let output = match &mut *server {
+                            AnySharedStoreBackend::Postgres(server) => Box::pin(server.$name($($argument),*)).await,
+                            AnySharedStoreBackend::Mysql(server) => Box::pin(server.$name($($argument),*)).await,
+                            AnySharedStoreBackend::Redis(server) => Box::pin(server.$name($($argument),*)).await,
+                            AnySharedStoreBackend::Nats(server) => Box::pin(server.$name($($argument),*)).await,
+                        };
+                        Ok::<_, DeliveryError>((output?, server))
                     };
-                    let output = match &mut *server {
-                        AnySharedStoreBackend::Postgres(server) => Box::pin(server.$name($($argument),*)).await,
-                        AnySharedStoreBackend::Mysql(server) => Box::pin(server.$name($($argument),*)).await,
-                        AnySharedStoreBackend::Redis(server) => Box::pin(server.$name($($argument),*)).await,
-                        AnySharedStoreBackend::Nats(server) => Box::pin(server.$name($($argument),*)).await,
-                    };
-                    Ok::<_, DeliveryError>((output?, server))
-                };
-                match timeout(OPERATION, operation).await {
-                    Ok(Ok((output, server))) => {
-                        self.server = Some(server);
-                        return Ok(output);
+                    match timeout(OPERATION, operation).await {
+                        Ok(Ok((output, server))) => {
+                            self.server = Some(server);
+                            return Ok(output);
+                        }
+                        Ok(Err(_)) if std::mem::take(&mut may_repeat) => {}
+                        Ok(Err(error)) => return Err(self.error_with_store_name(error)),
+                        Err(_) => return Err(self.error_with_store_name(DeliveryError::unavailable(format!("no answer within {OPERATION:?}")))),
                     }
-                    Ok(Err(_)) if std::mem::take(&mut may_repeat) => {}
-                    Ok(Err(error)) => return Err(self.error_with_store_name(error)),
-                    Err(_) => return Err(self.error_with_store_name(DeliveryError::unavailable(format!("no answer within {OPERATION:?}")))),
                 }
-            }
+            })
         }
     };
 }
@@ -195,15 +198,15 @@ impl SharedStoreClient {
 
     operation!(check_write_permission() -> ());
     operation!(check_retention_settings(content: StoreContent) -> Vec<Finding>);
-    operation!(claim_checkpoint(owner: &str) -> Option<String>);
+    operation!(claim_checkpoint(owner: &'a str) -> Option<String>);
     operation!(read_checkpoint() -> Option<String>);
     operation!(read_other_pipelines_checkpoints() -> Vec<String>);
-    operation!(save_checkpoint_if_owner(owner: &str, document: &str) -> bool);
+    operation!(save_checkpoint_if_owner(owner: &'a str, document: &'a str) -> bool);
     operation!(delete_checkpoint() -> ());
-    operation!(put_documents(collection: DocumentCollection, documents: &[(i64, String)]) -> ());
+    operation!(put_documents(collection: DocumentCollection, documents: &'a [(i64, String)]) -> ());
     operation!(read_document(collection: DocumentCollection, id: i64) -> Option<String>);
     operation!(list_document_ids(collection: DocumentCollection) -> Vec<i64>);
-    operation!(remove_documents(collection: DocumentCollection, ids: &[i64]) -> ());
+    operation!(remove_documents(collection: DocumentCollection, ids: &'a [i64]) -> ());
     operation!(free_bytes(collection: DocumentCollection) -> Option<u64>);
 
     fn error_with_store_name(&self, error: DeliveryError) -> DeliveryError {
@@ -254,34 +257,36 @@ fn configured_shared_stores(pipeline: &Pipeline) -> Vec<(StoreContent, SharedSto
 }
 
 /// Checks that the pipeline's shared stores can be read and written, without changing or creating anything.
-pub async fn check_shared_stores(pipeline: &Pipeline) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    for (content, mut state) in configured_shared_stores(pipeline) {
-        let checking = async {
-            // Nobody is the owner under this name, so the save changes nothing.
-            state.save_checkpoint_if_owner("check", "").await?;
-            state.check_write_permission().await?;
-            state.check_retention_settings(content).await
-        };
-        match checking.await {
-            Ok(risks) => {
-                findings.push(Finding::good(
-                    content.name(),
-                    format!("in {}, which accepts the login", state.place),
-                ));
-                // The only risk of a state table is a missing right to delete.
-                for risk in risks {
-                    findings.push(with_grant_statements(risk, &state.place).await);
+pub fn check_shared_stores(pipeline: &Pipeline) -> BoxFuture<'_, Vec<Finding>> {
+    Box::pin(async move {
+        let mut findings = Vec::new();
+        for (content, mut state) in configured_shared_stores(pipeline) {
+            let checking = async {
+                // Nobody is the owner under this name, so the save changes nothing.
+                state.save_checkpoint_if_owner("check", "").await?;
+                state.check_write_permission().await?;
+                state.check_retention_settings(content).await
+            };
+            match checking.await {
+                Ok(risks) => {
+                    findings.push(Finding::good(
+                        content.name(),
+                        format!("in {}, which accepts the login", state.place),
+                    ));
+                    // The only risk of a state table is a missing right to delete.
+                    for risk in risks {
+                        findings.push(with_grant_statements(risk, &state.place).await);
+                    }
                 }
+                Err(error) if error.needs_grant => {
+                    let finding = Finding::bad(content.name(), error.text);
+                    findings.push(with_grant_statements(finding, &state.place).await);
+                }
+                Err(error) => findings.push(Finding::bad(content.name(), error.text)),
             }
-            Err(error) if error.needs_grant => {
-                let finding = Finding::bad(content.name(), error.text);
-                findings.push(with_grant_statements(finding, &state.place).await);
-            }
-            Err(error) => findings.push(Finding::bad(content.name(), error.text)),
         }
-    }
-    findings
+        findings
+    })
 }
 
 /// Completes a remedy that asks for rights on a state table with its SQL.
@@ -298,15 +303,17 @@ async fn with_grant_statements(mut finding: Finding, place: &SharedStorage) -> F
 }
 
 /// Logs the settings under which a store forgets. Only NATS has such settings of its own.
-pub async fn warn_of_data_loss_settings(pipeline: Pipeline) {
-    for (content, mut state) in configured_shared_stores(&pipeline) {
-        if matches!(*state.place, SharedStorage::Nats { .. }) {
-            state
-                .check_retention_settings(content)
-                .await
-                .iter()
-                .flatten()
-                .for_each(Finding::log);
+pub fn warn_of_data_loss_settings(pipeline: Pipeline) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        for (content, mut state) in configured_shared_stores(&pipeline) {
+            if matches!(*state.place, SharedStorage::Nats { .. }) {
+                state
+                    .check_retention_settings(content)
+                    .await
+                    .iter()
+                    .flatten()
+                    .for_each(Finding::log);
+            }
         }
-    }
+    })
 }

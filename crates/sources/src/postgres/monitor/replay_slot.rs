@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use jiff::Timestamp;
 use tailpost_base::config;
 use tailpost_base::model::position::Lsn;
@@ -91,48 +92,52 @@ pub struct ReplaySlot {
 
 impl ReplaySlot {
     /// Advances the slot from time to time, while this instance reads the pipeline's slot. Never returns.
-    pub async fn advance_periodically(self) {
-        let pause = (self.keep / 20).clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
-        let mut warned = None;
-        loop {
-            if self.status.state() == State::Streaming {
-                self.advance_once(&mut warned).await;
-                sleep(pause).await;
-            } else {
-                sleep(SHORTEST_PAUSE).await;
+    pub fn advance_periodically(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let pause = (self.keep / 20).clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
+            let mut warned = None;
+            loop {
+                if self.status.state() == State::Streaming {
+                    self.advance_once(&mut warned).await;
+                    sleep(pause).await;
+                } else {
+                    sleep(SHORTEST_PAUSE).await;
+                }
             }
-        }
+        })
     }
 
     /// Advances the slot once. `warned` is the time of the last warning about a failure that still lasts.
-    pub async fn advance_once(&self, warned: &mut Option<Instant>) {
-        let advancing = async {
-            let (reached, _) = UsableServerSearch::new(&self.config)?.connect_to_next().await?;
-            let control = &reached.control;
-            let advanced = match reached.slot.and_then(|slot| slot.confirmed) {
-                Some(published) => advance_slot(control, self, published).await,
-                None => Ok(()),
+    pub fn advance_once<'a>(&'a self, warned: &'a mut Option<Instant>) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let advancing = async {
+                let (reached, _) = UsableServerSearch::new(&self.config)?.connect_to_next().await?;
+                let control = &reached.control;
+                let advanced = match reached.slot.and_then(|slot| slot.confirmed) {
+                    Some(published) => advance_slot(control, self, published).await,
+                    None => Ok(()),
+                };
+                let slot = control.query_slot(&self.config.replay_slot_name()).await?;
+                self.status
+                    .set_replay_retained_bytes(query_retained_bytes(control, slot.as_ref()).await?);
+                advanced
             };
-            let slot = control.query_slot(&self.config.replay_slot_name()).await?;
-            self.status
-                .set_replay_retained_bytes(query_retained_bytes(control, slot.as_ref()).await?);
-            advanced
-        };
-        let advanced = Box::pin(advancing).await.map_err(SourceError::from);
-        let denial = advanced.as_ref().err().filter(|error| error.fault().is_access_denied);
-        let denial = denial.map(|error| format!("cannot advance the slot for replays: {}", error_chain(error)));
-        self.status.set_access_denied(RequiredAccess::ReplaySlot, denial);
-        match advanced {
-            Ok(()) => *warned = None,
-            Err(_) if warned.is_some_and(|at| at.elapsed() < REMINDER) => {}
-            Err(error) => {
-                *warned = Some(Instant::now());
-                tracing::warn!(
-                    error = error_chain(&error),
-                    "cannot advance the slot for replays, so the server keeps more log"
-                );
+            let advanced = Box::pin(advancing).await.map_err(SourceError::from);
+            let denial = advanced.as_ref().err().filter(|error| error.fault().is_access_denied);
+            let denial = denial.map(|error| format!("cannot advance the slot for replays: {}", error_chain(error)));
+            self.status.set_access_denied(RequiredAccess::ReplaySlot, denial);
+            match advanced {
+                Ok(()) => *warned = None,
+                Err(_) if warned.is_some_and(|at| at.elapsed() < REMINDER) => {}
+                Err(error) => {
+                    *warned = Some(Instant::now());
+                    tracing::warn!(
+                        error = error_chain(&error),
+                        "cannot advance the slot for replays, so the server keeps more log"
+                    );
+                }
             }
-        }
+        })
     }
 }
 

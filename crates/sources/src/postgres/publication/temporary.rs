@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use tailpost_base::config;
 use tailpost_base::model::report::error_text::error_chain;
 
@@ -76,12 +77,14 @@ impl TemporaryPublication {
     }
 
     /// Uses a new connection, because the first one may be lost by now.
-    pub async fn remove(self) {
-        let name = &self.config.publication;
-        let dropping = async { drop_publication(&connect(&self.config).await?, name).await };
-        if let Err(error) = dropping.await {
-            tracing::warn!(error = %error_chain(&error), "a publication stays behind. Remedy: run DROP PUBLICATION {name}");
-        }
+    pub fn remove(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let name = &self.config.publication;
+            let dropping = async { drop_publication(&connect(&self.config).await?, name).await };
+            if let Err(error) = dropping.await {
+                tracing::warn!(error = %error_chain(&error), "a publication stays behind. Remedy: run DROP PUBLICATION {name}");
+            }
+        })
     }
 }
 

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use futures_util::future::BoxFuture;
 use rustls::ClientConfig;
 use tailpost_base::config::{MysqlDsn, MysqlHost};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -62,23 +63,31 @@ impl MysqlClient {
     ///
     /// # Errors
     /// A failed connection can be retried. A refused login needs the operator.
-    pub async fn connect(dsn: &MysqlDsn, host: &MysqlHost, tls: &Arc<ClientConfig>) -> Result<Self, MysqlClientError> {
-        let given = dsn.connect_timeout.filter(|limit| !limit.is_zero());
-        let limit = given.unwrap_or(DEFAULT_CONNECT_TIMEOUT);
-        let dsn = password::resolve_mysql_password(dsn, host).await?;
-        match (
-            timeout(limit, Self::connect_without_timeout(&dsn, host, tls)).await,
-            &dsn.auth,
-        ) {
-            (Ok(Err(MysqlClientError::Server { source, .. })), Some(auth)) if source.code == MYSQL_ACCESS_DENIED => {
-                Err(PasswordError::force_renewal_after_rejection(auth, &source.message).into())
+    pub fn connect<'a>(
+        dsn: &'a MysqlDsn,
+        host: &'a MysqlHost,
+        tls: &'a Arc<ClientConfig>,
+    ) -> BoxFuture<'a, Result<Self, MysqlClientError>> {
+        Box::pin(async move {
+            let given = dsn.connect_timeout.filter(|limit| !limit.is_zero());
+            let limit = given.unwrap_or(DEFAULT_CONNECT_TIMEOUT);
+            let dsn = password::resolve_mysql_password(dsn, host).await?;
+            match (
+                timeout(limit, Self::connect_without_timeout(&dsn, host, tls)).await,
+                &dsn.auth,
+            ) {
+                (Ok(Err(MysqlClientError::Server { source, .. })), Some(auth))
+                    if source.code == MYSQL_ACCESS_DENIED =>
+                {
+                    Err(PasswordError::force_renewal_after_rejection(auth, &source.message).into())
+                }
+                (Ok(result), _) => result,
+                (Err(_), _) => Err(MysqlClientError::ConnectTimeout {
+                    address: host.to_string(),
+                    timeout: limit,
+                }),
             }
-            (Ok(result), _) => result,
-            (Err(_), _) => Err(MysqlClientError::ConnectTimeout {
-                address: host.to_string(),
-                timeout: limit,
-            }),
-        }
+        })
     }
 
     async fn connect_without_timeout(
@@ -121,12 +130,12 @@ impl MysqlClient {
     ///
     /// # Errors
     /// Returns the server's error, or a connection failure. After a connection failure the client is unusable.
-    pub async fn query(
-        &mut self,
+    pub fn query<'a>(
+        &'a mut self,
         action: &'static str,
-        statement: &str,
-    ) -> Result<Vec<MysqlTextRow>, MysqlClientError> {
-        Ok(self.query_with_timeout(action, statement).await?.1)
+        statement: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<MysqlTextRow>, MysqlClientError>> {
+        Box::pin(async move { Ok(self.query_with_timeout(action, statement).await?.1) })
     }
 
     /// Like [`Self::query`], but returns each row as a map from lower-case column name to value. NULL values are left

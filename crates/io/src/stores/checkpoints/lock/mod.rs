@@ -9,6 +9,7 @@ mod lease;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tailpost_base::config::Pipeline;
 use tailpost_base::model::delivery::DeliveryError;
 use tokio::sync::watch;
@@ -74,13 +75,15 @@ impl CheckpointLock {
     }
 
     /// Whether a living instance has the lock. It takes the lock for a moment if none has.
-    pub async fn is_held_by_other(mut self) -> Result<bool, DeliveryError> {
-        let waited = timeout(SILENCE * 3 / 2, self.wait_for(|state| matches!(state, LockState::Own))).await;
-        self.release().await;
-        match waited {
-            Ok(LockState::Failed(error)) => Err(error),
-            waited => Ok(waited.is_err()),
-        }
+    pub fn is_held_by_other(mut self) -> BoxFuture<'static, Result<bool, DeliveryError>> {
+        Box::pin(async move {
+            let waited = timeout(SILENCE * 3 / 2, self.wait_for(|state| matches!(state, LockState::Own))).await;
+            self.release().await;
+            match waited {
+                Ok(LockState::Failed(error)) => Err(error),
+                waited => Ok(waited.is_err()),
+            }
+        })
     }
 
     pub async fn release(mut self) {
