@@ -4,6 +4,7 @@ mod commands;
 mod layers;
 mod links;
 mod remedies;
+mod server_tests;
 mod surface;
 mod tree;
 mod troubleshooting;

@@ -8,7 +8,7 @@ use super::{assert_ended, json_output};
 use crate::support::beds::kept_rows;
 use crate::support::cli::{program, tailpost_in};
 use crate::support::relay::Relay;
-use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, eventually};
+use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, EditText, eventually};
 
 #[test]
 fn commands_accept_a_pipeline_file_or_a_pipeline_name_and_can_print_json() {
@@ -110,7 +110,7 @@ spec:
             "fail"
         );
         assert_ended(&run("dlq list order"), 2, "(found `orders`)");
-        write("invalid.yaml", &ORDERS.replace("sinks", "sink"));
+        write("invalid.yaml", &ORDERS.edit("sinks", "sink"));
         assert_ended(
             &run("remove orders --yes"),
             2,
@@ -126,7 +126,7 @@ fn check_does_not_warn_of_an_aggregate_type_column_that_no_record_needs() {
     bed.app().run("ALTER TABLE events ADD aggregatetype text");
     for (header, is_needed) in [("kind", true), ("null", false)] {
         let keys = format!("header_names: {{aggregate_type: {header}}}, raw_payload");
-        let relay = bed.relay(&kept_rows::pipeline(&bed, "", "").replace("raw_payload", &keys));
+        let relay = bed.relay(&kept_rows::pipeline(&bed, "", "").edit("raw_payload", &keys));
         let ended = relay.command(&["check"], &[]);
         assert_eq!(
             ended.stdout.contains("no column `aggregate_type`"),
@@ -156,7 +156,7 @@ fn interrupt_command(relay: &Relay, words: &[&str], has_begun: impl FnMut() -> b
 fn an_interrupted_dead_letter_replay_or_cleanup_prints_how_much_it_has_done() {
     let bed = kept_rows::bed(Db::Postgres);
     let pipeline = kept_rows::pipeline(&bed, "", "cleanup: {after: 0s, rows_per_second: 1}") + DEAD_LETTERS;
-    let mut relay = bed.relay(&pipeline.replace("<topic>", "${no_such_column}"));
+    let mut relay = bed.relay(&pipeline.edit("<topic>", "${no_such_column}"));
     relay.run_once();
     kept_rows::insert(&mut bed.app(), 0..100);
     relay.run_once();
@@ -176,8 +176,7 @@ fn an_interrupted_dead_letter_replay_or_cleanup_prints_how_much_it_has_done() {
 fn tail_and_replay_give_the_events_of_a_pipeline_with_a_quorum() {
     let bed = kept_rows::bed(Db::Postgres);
     let pipeline = kept_rows::pipeline(&bed, "", "commit_policy: {mode: quorum, quorum: 2}");
-    let mut relay =
-        bed.relay(&pipeline.replace("'<brokers>'}}", "'<brokers>'}}, {type: stdout, config: {id: second}}"));
+    let mut relay = bed.relay(&pipeline.edit("'<brokers>'}}", "'<brokers>'}}, {type: stdout, config: {id: second}}"));
     relay.run_once();
     kept_rows::insert(&mut bed.app(), 0..3);
     assert_ended(&relay.command(&["tail"], &["--pending"]), 0, "\"e2\"");

@@ -6,7 +6,7 @@ use crate::support::cli::Ended;
 use crate::support::faults::remedy::run_command;
 use crate::support::relay::Relay;
 use crate::support::target::{Answer, Target};
-use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, Event, eventually, over_each};
+use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, EditText, Event, eventually, over_each};
 
 fn give_up(relay: &Relay, options: &[&str]) -> Ended {
     relay.command(&["give-up", "--stopped"], options)
@@ -25,7 +25,7 @@ over_each!(give_up_skips_a_blocking_event_and_keeps_it_replayable_without_a_dead
 /// One transaction has two events without a topic between two good ones.
 fn give_up_skips_a_blocking_event_and_keeps_it_replayable_without_a_dead_letter_store(db: Db) {
     let bed = Bed::new(db);
-    let mut relay = bed.relay(&ANY_OUTBOX.replace("<topic>", "<name>.${event_type}"));
+    let mut relay = bed.relay(&ANY_OUTBOX.edit("<topic>", "<name>.${event_type}"));
     relay.run_once();
     let events = [("1", "events"), ("2", "no:topic"), ("3", "no:topic"), ("4", "events")];
     bed.app()
@@ -43,7 +43,7 @@ fn give_up_skips_a_blocking_event_and_keeps_it_replayable_without_a_dead_letter_
     assert_eq!(bed.values(2), ["1", "4"]);
     assert!(relay.log().contains("given-up events wait"));
     run_command(
-        &relay.log().replace("--given-up --all", "--given-up --all --dry-run"),
+        &relay.log().edit("--given-up --all", "--given-up --all --dry-run"),
         "tailpost dlq replay",
     );
     assert_ended(
@@ -70,7 +70,7 @@ fn give_up_skips_a_blocking_event_and_keeps_it_replayable_without_a_dead_letter_
     let replayed = relay.command(&["dlq", "replay"], &["--all", "--given-up", "--json"]);
     assert_eq!(json_output(&replayed, 0)["published"], 1);
     assert_eq!(bed.values(3), ["1", "4", "3"]);
-    relay.rewrite(&bed.fill(&ANY_OUTBOX.replace("name: <name>", "name: <name>.new")));
+    relay.rewrite(&bed.fill(&ANY_OUTBOX.edit("name: <name>", "name: <name>.new")));
     assert_ended(
         &relay.command(&["dlq", "list"], &["--pipeline", &bed.name]),
         0,
@@ -157,7 +157,7 @@ fn an_event_that_was_given_up_while_stopped_raises_the_alert_until_it_is_purged(
 #[test]
 fn another_machine_keeps_the_row_of_an_event_that_was_given_up_into_a_local_file() {
     let bed = kept_rows::bed(Db::Postgres);
-    let file = kept_rows::pipeline(&bed, "", "cleanup: {after: 0s}").replace("<topic>", "<name>.${id}") + IN_A_TOPIC;
+    let file = kept_rows::pipeline(&bed, "", "cleanup: {after: 0s}").edit("<topic>", "<name>.${id}") + IN_A_TOPIC;
     let mut relay = bed.relay(&file);
     relay.run_once();
     bed.app()
@@ -174,7 +174,7 @@ fn another_machine_keeps_the_row_of_an_event_that_was_given_up_into_a_local_file
 fn the_halt_for_a_failed_mask_says_that_giving_up_loses_the_value() {
     let bed = kept_rows::bed(Db::Postgres);
     let mask = "processors: [{type: mask, rules: [{path: payload.lat, action: round, digits: 1}]}, ";
-    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "", "").replace("processors: [", mask));
+    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "", "").edit("processors: [", mask));
     relay.run_once();
     bed.app()
         .run(r#"INSERT INTO events (id, payload) VALUES ('e1', '{"lat": "north"}')"#);

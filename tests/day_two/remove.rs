@@ -10,7 +10,7 @@ use crate::support::queues::nats::Nats;
 use crate::support::queues::redis::Redis;
 use crate::support::queues::{self, Queue};
 use crate::support::relay::Relay;
-use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, Event, eventually, over_each};
+use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, EditText, Event, eventually, over_each};
 
 fn remove(relay: &Relay, options: &[&str]) -> Ended {
     relay.command(&["remove", "--yes"], options)
@@ -32,7 +32,7 @@ fn server_objects(bed: &Bed) -> String {
     let names = "SELECT coalesce(string_agg(name, ' ' ORDER BY name), '') FROM (SELECT pubname::text FROM pg_publication \
                  UNION ALL SELECT slot_name FROM pg_replication_slots WHERE database = current_database() \
                  AND NOT temporary) AS objects (name)";
-    bed.admin().text(names).replace(&format!("{}_", bed.name), "")
+    bed.admin().text(names).edit_if_present(&format!("{}_", bed.name), "")
 }
 
 fn state_files(relay: &Relay) -> Vec<String> {
@@ -52,10 +52,10 @@ fn relay_that_has_run(bed: &Bed, pipeline: &str) -> Relay {
 pub(super) fn second_pipeline(bed: &Bed) -> String {
     bed.fill(
         &ANY_OUTBOX
-            .replace("name: <name>", "name: <name>.eu")
-            .replace("<outbox>", "prefixes: [other]"),
+            .edit("name: <name>", "name: <name>.eu")
+            .edit("<outbox>", "prefixes: [other]"),
     )
-    .replace("_slot", "_second")
+    .edit("_slot", "_second")
 }
 
 fn assert_removal_allows_a_first_start(relay: &mut Relay) {
@@ -161,7 +161,7 @@ fn after_a_pipeline_rename_on_mysql_remove_does_not_ask_the_old_name_to_send_eve
     let bed = Bed::new(Db::Mysql);
     let mut relay = relay_that_has_run(&bed, ANY_OUTBOX);
     let position = relay.command(&["position", "export"], &[]).stdout;
-    relay.rewrite(&bed.fill(&ANY_OUTBOX.replace("name: <name>", "name: <name>.new")));
+    relay.rewrite(&bed.fill(&ANY_OUTBOX.edit("name: <name>", "name: <name>.new")));
     let (file, state_dir) = (relay.pipeline_file(), relay.state_dir());
     let import = [
         "position",
@@ -182,7 +182,7 @@ fn after_a_pipeline_rename_on_mysql_remove_does_not_ask_the_old_name_to_send_eve
 fn after_a_pipeline_rename_remove_drops_the_slot_only_when_given_the_new_name() {
     let bed = Bed::new(Db::Postgres);
     let old = relay_that_has_run(&bed, ANY_OUTBOX);
-    let renamed = bed.fill(&ANY_OUTBOX.replace("name: <name>", "name: <name>.new"));
+    let renamed = bed.fill(&ANY_OUTBOX.edit("name: <name>", "name: <name>.new"));
     let (elsewhere, state_dir) = (bed.relay(&renamed), old.state_dir());
     let file = elsewhere.pipeline_file();
     let import = [
@@ -218,7 +218,7 @@ fn after_a_pipeline_rename_remove_drops_the_slot_only_when_given_the_new_name() 
 fn remove_keeps_the_checkpoint_of_a_same_named_pipeline_on_another_database() {
     let (production, staging) = (Bed::new(Db::Postgres), Bed::new(Db::Postgres));
     let mut relay = relay_that_has_run(&production, ANY_OUTBOX);
-    relay.rewrite(&staging.fill(&ANY_OUTBOX.replace("<name>", &production.name)));
+    relay.rewrite(&staging.fill(&ANY_OUTBOX.edit("<name>", &production.name)));
     assert_ended(
         &remove(&relay, &["--force"]),
         1,
@@ -329,7 +329,7 @@ fn remove_fails_after_a_table_was_dropped_from_the_pipeline_config_or_the_public
     let bed = Bed::new(Db::Postgres);
     bed.app()
         .run("CREATE TABLE a (payload json); CREATE TABLE b (payload json)");
-    let file = |tables: &str| bed.fill(&ANY_OUTBOX.replace("<outbox>", &format!("tables: [{tables}]")));
+    let file = |tables: &str| bed.fill(&ANY_OUTBOX.edit("<outbox>", &format!("tables: [{tables}]")));
     let relay = relay_that_has_run(&bed, &file("public.a, public.b"));
     fs::write(relay.pipeline_file(), file("public.a")).unwrap();
     assert_refused_without_a_statement(&relay, "no longer selects");
@@ -369,7 +369,7 @@ fn remove_refuses_until_the_existing_rows_of_a_new_table_are_published() {
     let file = kept_rows::pipeline(&bed, "", "");
     let mut relay = bed.relay(&file);
     relay.run_once();
-    let wider = file.replace("<schema>.events]", "<schema>.events, <schema>.other]") + "  existing_rows: publish\n";
+    let wider = file.edit("<schema>.events]", "<schema>.events, <schema>.other]") + "  existing_rows: publish\n";
     relay.rewrite(&bed.fill(&wider));
     assert_ended(&remove(&relay, &[]), 1, "the backfill is not complete");
     relay.run_once();
@@ -382,7 +382,7 @@ fn remove_refuses_until_the_existing_rows_of_a_new_table_are_published() {
 fn remove_recognises_its_own_slot_right_after_the_selection_is_replaced() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = relay_that_has_run(&bed, ANY_OUTBOX);
-    relay.rewrite(&bed.fill(&ANY_OUTBOX.replace("<outbox>", "prefixes: [other]")));
+    relay.rewrite(&bed.fill(&ANY_OUTBOX.edit("<outbox>", "prefixes: [other]")));
     assert_eq!(
         relay
             .command(&["position", "set"], &["--selection", "--accept-gap"])
@@ -496,7 +496,7 @@ fn the_purge_that_remove_prints_still_finds_a_pipeline_that_was_removed_by_name(
     let ended = tailpost_reading("", arguments);
     // Without a terminal, `--yes` answers the purge's question.
     run_command(
-        &ended.stdout.replace("needs it: ", "`").replace('\n', " --yes`"),
+        &ended.stdout.edit("needs it: ", "`").replace('\n', " --yes`"),
         "tailpost dlq purge",
     );
 }

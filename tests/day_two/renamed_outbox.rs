@@ -3,13 +3,13 @@
 use super::assert_ended;
 use crate::support::beds::kept_rows;
 use crate::support::relay::Relay;
-use crate::support::{Bed, Db, over_each};
+use crate::support::{Bed, Db, EditText, over_each};
 
 const SHORT_LIVED_ROW: &str =
     "INSERT INTO moved (id, aggregate_id, payload) VALUES ('e1', '1', '1'); DELETE FROM moved WHERE id = 'e1'";
 
 fn pipeline(bed: &Bed, further_tables: &str) -> String {
-    kept_rows::pipeline(bed, "", "").replace("<schema>.events", &format!("'<schema>.events*'{further_tables}"))
+    kept_rows::pipeline(bed, "", "").edit("<schema>.events", &format!("'<schema>.events*'{further_tables}"))
 }
 
 /// The pipeline has run before and after `events2` became `moved`. Then that table got a row.
@@ -153,7 +153,7 @@ fn each_accept_gap_gives_up_only_the_narrower_file_or_one_renamed_outbox() {
 #[ignore = "make test-all"]
 fn a_renamed_pipeline_still_halts_at_a_row_in_a_renamed_outbox() {
     let (bed, mut relay) = stopped_pipeline_with_row_in_renamed_outbox(Db::Postgres);
-    relay.rewrite(&bed.fill(&pipeline(&bed, "").replace("name: <name>", "name: <name>2")));
+    relay.rewrite(&bed.fill(&pipeline(&bed, "").edit("name: <name>", "name: <name>2")));
     let ended = relay.command(&["run"], &["--once", "--http", "off", "--from-slot"]);
     assert_ended(&ended, 1, "add `public.moved` to");
     assert!(!ended.stderr.contains("Afterwards"), "{}", ended.stderr);

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::support::cli::{Ended, tailpost};
 use crate::support::relay::Relay;
 use crate::support::target::{Answer, Target};
-use crate::support::{Bed, DEADLINE, Db, Event};
+use crate::support::{Bed, DEADLINE, Db, EditText, Event};
 
 const PIPELINE: &str = "
 apiVersion: tailpost/v1
@@ -62,7 +62,7 @@ fn taken(text: &str, event_type: &str, key: &str) -> Event {
 impl DeadLettered {
     fn in_file() -> Self {
         let target = Target::new(|request, _| Answer::Status(if request.text().contains("bad") { 422 } else { 200 }));
-        Self::with(&HTTP_PIPELINE.replace("<url>", &target.url()), Some(target))
+        Self::with(&HTTP_PIPELINE.edit("<url>", &target.url()), Some(target))
     }
 
     fn in_topic() -> Self {
@@ -274,7 +274,7 @@ fn letters_are_shown_counted_and_exported(dead_lettered: &DeadLettered) {
             .starts_with("dead letters 3\n")
     );
 
-    let unknown = ids[3].replace(|digit: char| digit.is_ascii_digit() && digit != '0', "9") + "99";
+    let unknown = str::replace(&ids[3], |digit: char| digit.is_ascii_digit() && digit != '0', "9") + "99";
     fails(
         &dead_lettered.run("show", &[&unknown]),
         1,
@@ -368,7 +368,7 @@ fn dead_letters_in_a_topic_are_replayed_in_order_and_only_once() {
 #[test]
 fn dlq_replay_does_not_fence_a_running_exactly_once_pipeline() {
     let checkpoint = "  checkpoint: {type: kafka, config: {topic: '<name>.positions', replication_factor: 1}}\n";
-    let pipeline = PIPELINE.replace("id: k1", "id: k1, exactly_once: true") + checkpoint;
+    let pipeline = PIPELINE.edit("id: k1", "id: k1, exactly_once: true") + checkpoint;
     letters_are_sent_again_in_their_order_and_not_twice(&mut DeadLettered::with(&pipeline, None));
 }
 
@@ -454,7 +454,7 @@ fn dlq_purge_of_a_topic_deletes_all_or_up_to_a_time_and_refuses_other_filters() 
 fn dlq_commands_report_a_missing_store_or_an_unreachable_server() {
     let bed = Bed::new(Db::Postgres);
     let target = Target::new(|_, _| Answer::Status(200));
-    let http = HTTP_PIPELINE.replace("<url>", &target.url());
+    let http = HTTP_PIPELINE.edit("<url>", &target.url());
     let none = http
         .lines()
         .filter(|line| !line.contains("dead_letter"))
@@ -470,7 +470,7 @@ fn dlq_commands_report_a_missing_store_or_an_unreachable_server() {
         1,
         "there is no topic",
     );
-    let away = bed.fill(&PIPELINE.replace("<brokers>", "127.0.0.1:1"));
+    let away = bed.fill(&PIPELINE.edit("<brokers>", "127.0.0.1:1"));
     fails(&dlq(&bed.relay(&away), "list", &[]), 1, "no Kafka broker answers");
 }
 

@@ -9,7 +9,7 @@ use crate::support::queues::Queue;
 use crate::support::queues::nats::Nats;
 use crate::support::queues::redis::Redis;
 use crate::support::relay::Relay;
-use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, Event, eventually};
+use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, EditText, Event, eventually};
 
 /// A pipeline that has stored dead letters, because its events have no type.
 struct Owner {
@@ -50,7 +50,7 @@ impl Owner {
 }
 
 fn pipeline(dead_letter: &str) -> String {
-    ANY_OUTBOX.replace("<topic>", "${event_type}") + &format!("  dead_letter: {dead_letter}\n")
+    ANY_OUTBOX.edit("<topic>", "${event_type}") + &format!("  dead_letter: {dead_letter}\n")
 }
 
 /// `foreign` is a part of the message about the ID of another pipeline's dead letter.
@@ -85,7 +85,7 @@ fn each_pipeline_has_its_own_dead_letters(pipeline: &str, foreign: &str) {
     let (old, file) = (first.bed.name.clone(), first.relay.pipeline_file());
     let renamed = fs::read_to_string(file)
         .unwrap()
-        .replace(&format!("{{name: {old}}}"), "{name: renamed}");
+        .edit(&format!("{{name: {old}}}"), "{name: renamed}");
     first.relay.rewrite(&renamed);
     assert!(first.listed("id", &[]).is_empty());
     assert_eq!(first.listed("event_id", &["--pipeline", &old]), ["a1", "a2"]);
@@ -145,7 +145,7 @@ fn pipelines_sharing_any_remote_store_see_only_their_own_dead_letters() {
     for ((kind, keys), more) in [(redis.sink(), ""), (nats.sink(), ", jetstream: false")] {
         let sink = format!("{kind}, config: {{id: k1, {keys}{more}}}");
         let pipeline = pipeline(&format!("{{type: {kind}}}"));
-        let pipeline = pipeline.replace("kafka, config: {id: k1, brokers: '<brokers>'}", &sink);
+        let pipeline = pipeline.edit("kafka, config: {id: k1, brokers: '<brokers>'}", &sink);
         each_pipeline_has_its_own_dead_letters(&pipeline, HAS_NONE);
     }
 }
@@ -176,11 +176,11 @@ fn purging_a_shared_topic_stops_at_a_dead_letter_of_another_pipeline_by_default(
 #[test]
 #[ignore = "make test-all"]
 fn the_replay_of_one_dead_letter_fails_if_its_sink_was_renamed() {
-    let mut owner = Owner::new(&(ANY_OUTBOX.replace("<topic>", "${event_type}") + DEAD_LETTERS));
+    let mut owner = Owner::new(&(ANY_OUTBOX.edit("<topic>", "${event_type}") + DEAD_LETTERS));
     owner.park("a1");
     let id = &owner.listed("id", &[])[0];
     let mended = owner.bed.fill(&format!("{ANY_OUTBOX}{DEAD_LETTERS}"));
-    owner.relay.rewrite(&mended.replace("id: k1", "id: renamed"));
+    owner.relay.rewrite(&mended.edit("id: k1", "id: renamed"));
     let refused = owner.dlq("replay", &[id]);
     assert!(
         refused.code == 1 && refused.stderr.contains("has the id `k1`"),

@@ -7,7 +7,9 @@ use crate::support::cli::Ended;
 use crate::support::kafka::Record;
 use crate::support::relay::Relay;
 use crate::support::target::{Answer, Target};
-use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, Event, eventually, ordinary_tables, over_each};
+use crate::support::{
+    ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, EditText, Event, eventually, ordinary_tables, over_each,
+};
 
 const IN_TOPIC: &str = "  dead_letter: {type: kafka, config: {topic: '<name>.dead'}}\n";
 
@@ -58,8 +60,8 @@ fn a_replay_equals_a_first_delivery(bed: &Bed, outbox: &str, store: &str, write:
         )
     };
     let file = |topic: &str| {
-        let pipeline = MENDED.replace("topic: '<topic>', ", "").replace("<outbox>", outbox);
-        bed.fill(&(pipeline.replace("brokers: '<brokers>'}}]", &sinks(topic)) + store))
+        let pipeline = MENDED.edit("topic: '<topic>', ", "").edit("<outbox>", outbox);
+        bed.fill(&(pipeline.edit("brokers: '<brokers>'}}]", &sinks(topic)) + store))
     };
     let mut relay = bed.relay(&file(""));
     relay.start_ready();
@@ -78,7 +80,7 @@ fn a_replay_equals_a_first_delivery(bed: &Bed, outbox: &str, store: &str, write:
     relay.stop();
 
     replay(&relay, &sink, 1, "0 published, 3 failed, 0 left out");
-    relay.rewrite(&file(", topic: '<topic>'").replace("[aggregate_id]", "[aggregate_type, aggregate_id]"));
+    relay.rewrite(&file(", topic: '<topic>'").edit("[aggregate_id]", "[aggregate_type, aggregate_id]"));
     replay(
         &relay,
         &["--sink", "k1", "--dry-run"],
@@ -93,7 +95,7 @@ fn a_replay_equals_a_first_delivery(bed: &Bed, outbox: &str, store: &str, write:
     }
 
     // The event without a key remains a dead letter, with the reason from the last attempt.
-    relay.rewrite(&file(", topic: '<topic>'").replace("[aggregate_id]", "[event_type]"));
+    relay.rewrite(&file(", topic: '<topic>'").edit("[aggregate_id]", "[event_type]"));
     replay(&relay, &sink, 1, "0 published, 1 failed, 0 left out");
     let left = relay
         .command(&["dlq", "export"], &["--sink", "k1", "--replayed", "no"])
@@ -138,7 +140,7 @@ fn a_replayed_dead_letter_of_a_postgres_row_gives_the_same_record_as_a_normal_de
 #[ignore = "make test-all"]
 fn a_replay_to_another_topic_sends_the_unprocessed_event_only_with_the_as_is_flag() {
     let bed = Bed::new(Db::Postgres);
-    let mut relay = bed.relay(&(ANY_OUTBOX.replace("<topic>", "<name>.${aggregate_type}") + DEAD_LETTERS));
+    let mut relay = bed.relay(&(ANY_OUTBOX.edit("<topic>", "<name>.${aggregate_type}") + DEAD_LETTERS));
     relay.start_ready();
     let event = Event::of("[1, 2]").key("a");
     bed.app().emit(&event);
@@ -149,7 +151,7 @@ fn a_replay_to_another_topic_sends_the_unprocessed_event_only_with_the_as_is_fla
     assert_eq!(bed.values(2), ["[1, 2]", &event.message()]);
 
     let filter = "processors:\n    - {type: filter, outboxes: true, where: {aggregate_id: {in: [b]}}}";
-    relay.rewrite(&bed.fill(&(ANY_OUTBOX.replace("processors:", filter) + DEAD_LETTERS)));
+    relay.rewrite(&bed.fill(&(ANY_OUTBOX.edit("processors:", filter) + DEAD_LETTERS)));
     replay(
         &relay,
         &["--all", "--again"],
@@ -164,7 +166,7 @@ fn a_change_of_an_ordinary_table_is_replayed_in_its_envelope() {
     let bed = Bed::new(Db::Postgres);
     bed.app().run("CREATE TABLE orders (id int PRIMARY KEY, region text)");
     let mended = ordinary_tables("public.orders") + DEAD_LETTERS;
-    let mut relay = bed.relay(&mended.replace("<topic>", "<name>.${after.region}"));
+    let mut relay = bed.relay(&mended.edit("<topic>", "<name>.${after.region}"));
     relay.start_ready();
     bed.app().run("INSERT INTO orders VALUES (1, NULL); DELETE FROM orders");
     relay.wait_settled(2);
@@ -199,7 +201,7 @@ fn dlq_replay_validates_events_against_a_schema_registered_after_they_failed() {
         registry.url()
     );
     let bed = Bed::new(Db::Postgres);
-    let mut relay = bed.relay(&(ANY_OUTBOX.replace("processors:", &validate) + DEAD_LETTERS));
+    let mut relay = bed.relay(&(ANY_OUTBOX.edit("processors:", &validate) + DEAD_LETTERS));
     relay.start_ready();
     bed.app().emit_all(&[Event::of("1"), Event::of("true")]).unwrap();
     relay.wait_settled(2);

@@ -6,7 +6,7 @@ use crate::support::cli::{Ended, tailpost};
 use crate::support::relay::Relay;
 use crate::support::server::{NO_ELECTION, OwnServer};
 use crate::support::target::{Answer, Target};
-use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, Event, eventually, found, over_each};
+use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, EditText, Event, eventually, found, over_each};
 
 const TO_HTTP: &str = "
 apiVersion: tailpost/v1
@@ -20,9 +20,9 @@ spec:
 
 fn to_http(target: &Target, processor: &str, retry: &str) -> String {
     TO_HTTP
-        .replace("<url>", &target.url())
-        .replace("<processor>", processor)
-        .replace("<retry>", retry)
+        .edit("<url>", &target.url())
+        .edit("<processor>", processor)
+        .edit("<retry>", retry)
 }
 
 fn started(bed: &Bed, pipeline: &str) -> Relay {
@@ -218,7 +218,7 @@ fn is_given_up_at_kafka(sink: &str, more: &str) {
     for topic in [&there, &dead] {
         bed.kafka.create_topic(topic, 1, &[]);
     }
-    let pipeline = ANY_OUTBOX.replace("'<topic>'", "'<name>.${event_type}'").replace(
+    let pipeline = ANY_OUTBOX.edit("'<topic>'", "'<name>.${event_type}'").edit(
         "id: k1",
         &format!("id: k1, client_conf: {{allow.auto.create.topics: 'false'}}{sink}"),
     );

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::support::relay::Relay;
 use crate::support::target::{Answer, Request, Target};
-use crate::support::{Bed, DEADLINE, Db, Event, eventually};
+use crate::support::{Bed, DEADLINE, Db, EditText, Event, eventually};
 
 const TO_KAFKA: &str = "
 apiVersion: tailpost/v1
@@ -72,7 +72,7 @@ fn count(body: &Value) -> u64 {
 fn a_failed_notification_is_merged_into_the_next_and_delays_no_event() {
     let bed = Bed::new(Db::Postgres);
     let webhook = Target::new(|_, _| Answer::Status(503));
-    let mut relay = started(&bed, &TO_KAFKA.replace("<notify>", &notify(&webhook)));
+    let mut relay = started(&bed, &TO_KAFKA.edit("<notify>", &notify(&webhook)));
     let mut app = bed.app();
     app.emit(&invalid(0));
     let first = &webhook.wait(1)[0];
@@ -123,8 +123,8 @@ fn each_dead_letter_in_a_file_is_reported_once_by_the_end_of_the_run() {
     let bed = Bed::new(Db::Postgres);
     let target = Target::new(|_, _| Answer::Status(400));
     let webhook = Target::new(|_, _| Answer::Status(200));
-    let pipeline = TO_HTTP.replace("<url>", &target.url());
-    let mut relay = started(&bed, &pipeline.replace("<notify>", &notify(&webhook)));
+    let pipeline = TO_HTTP.edit("<url>", &target.url());
+    let mut relay = started(&bed, &pipeline.edit("<notify>", &notify(&webhook)));
     let mut app = bed.app();
     let event = |number: usize| invalid(number).aggregate_type("Order");
     app.emit(&event(0));

@@ -4,7 +4,7 @@
 use crate::support::beds::mysql::MysqlBed;
 use crate::support::mysql::{Engine, Script};
 use crate::support::relay::Relay;
-use crate::support::{Bed, DEADLINE, Db, Event, TestBed, over_each};
+use crate::support::{Bed, DEADLINE, Db, EditText, Event, TestBed, over_each};
 
 const COUNT: usize = 1000;
 
@@ -25,11 +25,11 @@ fn pipeline(bed: &Bed, policy: &str, client_conf: &str) -> String {
     let pipeline = match bed.db() {
         Db::Postgres => PIPELINE.to_owned(),
         // Also select the table for events that lack a field.
-        _ => PIPELINE.replace("<outbox>", "tables: ['<name>.*']"),
+        _ => PIPELINE.edit("<outbox>", "tables: ['<name>.*']"),
     };
     bed.fill(&pipeline)
-        .replace("<policy>", policy)
-        .replace("<client_conf>", client_conf)
+        .edit("<policy>", policy)
+        .edit("<client_conf>", client_conf)
 }
 
 fn good(number: usize) -> Event {
@@ -178,8 +178,8 @@ fn an_oversized_change_is_rejected_only_if_it_is_selected() {
             bed.publication
         ))
         .unwrap();
-    let pipeline = PIPELINE.replace("<outbox>", "prefixes: [outbox], tables: [o]");
-    let pipeline = pipeline.replace("<policy>", "skip").replace("<client_conf>", "");
+    let pipeline = PIPELINE.edit("<outbox>", "prefixes: [outbox], tables: [o]");
+    let pipeline = pipeline.edit("<policy>", "skip").edit("<client_conf>", "");
     let mut relay = bed.relay(&pipeline);
     relay.start();
     relay.wait_ready();
@@ -211,7 +211,7 @@ fn rows_over_the_source_size_limit_are_rejected_only_if_they_are_selected_events
     bed.remake_outbox(Engine::Innodb);
     let mut app = bed.app();
     app.run("CREATE TABLE other LIKE outbox").unwrap();
-    let pipeline = PIPELINE.replace("<policy>", "skip").replace("<client_conf>", "");
+    let pipeline = PIPELINE.edit("<policy>", "skip").edit("<client_conf>", "");
     let mut relay = bed.relay(&pipeline);
     relay.start();
     relay.wait_ready();
@@ -225,7 +225,7 @@ fn rows_over_the_source_size_limit_are_rejected_only_if_they_are_selected_events
         "INSERT INTO other (event_type, payload) VALUES ('events', <large>)",
         "INSERT INTO outbox (event_type, payload) VALUES ('events', '4')",
     ] {
-        app.query_drop(statement.replace("<large>", large)).unwrap();
+        app.query_drop(statement.edit_if_present("<large>", large)).unwrap();
     }
     relay.wait_published(4);
     let reasons = ["rejected", "outbox_update"];

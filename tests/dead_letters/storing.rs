@@ -10,7 +10,7 @@ use crate::support::kafka::Record;
 use crate::support::kafka::acl::{self, AUTHORIZER};
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::{Bed, DEADLINE, Db, Event, eventually, over_each};
+use crate::support::{Bed, DEADLINE, Db, EditText, Event, eventually, over_each};
 
 const PIPELINE: &str = "
 apiVersion: tailpost/v1
@@ -82,14 +82,14 @@ fn write(bed: &Bed, events: &[Event]) {
 
 fn pipeline(bed: &Bed, oversized: &str, client_conf: &str) -> String {
     bed.fill(PIPELINE)
-        .replace("<oversized>", oversized)
-        .replace("<client_conf>", client_conf)
+        .edit("<oversized>", oversized)
+        .edit("<client_conf>", client_conf)
 }
 
 /// Changes a pipeline to write records, dead letters and position in one transaction.
 fn transactional(bed: &Bed, pipeline: &str) -> String {
     let checkpoint = "  checkpoint: {type: kafka, config: {topic: '<name>.positions', replication_factor: 1}}\n";
-    pipeline.replace("id: k1", "id: k1, exactly_once: true") + &bed.fill(checkpoint)
+    pipeline.edit("id: k1", "id: k1, exactly_once: true") + &bed.fill(checkpoint)
 }
 
 /// The records' numbers in the order of their first delivery, and the number of repeated deliveries.
@@ -249,16 +249,14 @@ fn changes_of_non_outbox_tables_are_dead_lettered_as_full_change_events(db: Db) 
     let bed = Bed::new(db);
     bed.app()
         .run("CREATE TABLE orders (id INT PRIMARY KEY, region VARCHAR(20))");
-    let pipeline = PIPELINE
-        .replace("outbox: {<outbox>}", "tables: [<schema>.orders]")
-        .replace(
-            "brokers: '<brokers>'",
-            "brokers: '<brokers>', topic: '<name>.${after.region}'",
-        );
+    let pipeline = PIPELINE.edit("outbox: {<outbox>}", "tables: [<schema>.orders]").edit(
+        "brokers: '<brokers>'",
+        "brokers: '<brokers>', topic: '<name>.${after.region}'",
+    );
     let pipeline = bed
         .fill(&pipeline)
-        .replace("<oversized>", "halt")
-        .replace("<client_conf>", "");
+        .edit("<oversized>", "halt")
+        .edit("<client_conf>", "");
     let mut relay = started(&bed, [ROOMY, ROOMY], &pipeline);
     bed.app().run(
         "INSERT INTO orders VALUES (1, 'events');
@@ -388,7 +386,7 @@ fn a_record_that_the_broker_refuses_is_found_and_dead_lettered() {
 fn a_partition_that_is_missing_is_dead_lettered(exactly_once: bool) {
     let bed = Bed::new(Db::Postgres);
     let named = "strict: true, columns: {partition: aggregate_id}";
-    let mut pipeline = pipeline(&bed, "halt", GATHERING).replace("strict: true", named);
+    let mut pipeline = pipeline(&bed, "halt", GATHERING).edit("strict: true", named);
     if exactly_once {
         pipeline = transactional(&bed, &pipeline);
     }
@@ -638,7 +636,8 @@ fn delivery_waits_for_write_permission_on_the_dead_letter_topic() {
 fn killed_around_dead_letters(bed: &Bed, pipeline: &str, points: &[&str]) -> usize {
     const COUNT: usize = 300;
     let mut relay = started(bed, [TOPIC_LIMIT, ROOMY], pipeline);
-    // PostgreSQL keeps no log for a slot that does not exist yet.
+    // The later starts must go on from a position before the events.
+    eventually(DEADLINE, "the first checkpoint", || relay.position().is_some());
     relay.sigkill();
     let is_dead = |number: usize| number.is_multiple_of(3);
     let event = |number: usize| match number {

@@ -8,6 +8,7 @@ use std::env;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::support::EditText;
 use crate::support::TestBed;
 use crate::support::beds::mysql::MysqlBed;
 use crate::support::beds::topics::Plot;
@@ -122,7 +123,7 @@ fn moved(sample: &Sample, pipeline: &str) -> String {
             "brokers" => "'<brokers>'".to_owned(),
             "server_id" => continue,
             "replacement" | "topic" => format!("'<name>.{}'", value.trim_matches('\'')),
-            "tables" => value.replace(&format!("{}.", sample.home), "<schema>."),
+            "tables" => value.edit(&format!("{}.", sample.home), "<schema>."),
             // The test's broker needs no login.
             "client_conf" => break,
             _ => {
@@ -167,12 +168,12 @@ fn assert_published(plot: &Plot, mut relay: Relay, sample: &Sample, write: impl 
 }
 
 fn runs_on_postgres(sample: &Sample) {
-    let pipeline = moved(sample, &converted(sample)).replace("<schema>.", &format!("{}.", sample.home));
+    let pipeline = moved(sample, &converted(sample)).edit_if_present("<schema>.", &format!("{}.", sample.home));
     let bed = TestBed::new();
     let run = |statements: &[&str]| {
         let mut app = bed.app();
         for statement in statements {
-            app.batch_execute(&statement.replace("<id>", ID))
+            app.batch_execute(&statement.edit_if_present("<id>", ID))
                 .unwrap_or_else(|error| panic!("{statement}: {error:?}"));
         }
     };
@@ -188,11 +189,11 @@ fn runs_on_mysql(flavor: Flavor, sample: &Sample) {
     let bed = MysqlBed::new(flavor);
     // Read only new events: the shared server's log is long.
     let pipeline =
-        moved(sample, &converted(sample)).replacen("      outbox:\n", "      start: <start>\n      outbox:\n", 1);
+        moved(sample, &converted(sample)).edit_first("      outbox:\n", "      start: <start>\n      outbox:\n");
     let run = |statements: &[&str]| {
         let mut app = bed.app();
         for statement in statements {
-            app.query_drop(statement.replace("<id>", ID))
+            app.query_drop(statement.edit_if_present("<id>", ID))
                 .unwrap_or_else(|error| panic!("{statement}: {error:?}"));
         }
     };
@@ -528,7 +529,7 @@ mod without_servers {
         assert_eq!(run(["--check".as_ref(), &file]).code, 0);
         let text = fs::read_to_string(&file)
             .unwrap()
-            .replace("slot: orders_outbox", "slot: other");
+            .edit("slot: orders_outbox", "slot: other");
         fs::write(&file, text).unwrap();
         let checked = run(["--check".as_ref(), &file]);
         assert_eq!(checked.code, 1, "{}", checked.stderr);

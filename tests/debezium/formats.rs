@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use crate::support::beds::any::ANY_OUTBOX;
 use crate::support::cli::tailpost_reading;
 use crate::support::kafka::Record;
-use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, eventually};
+use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, EditText, eventually};
 
 #[derive(Deserialize)]
 struct GoldenCase {
@@ -72,7 +72,7 @@ impl GoldenCase {
     /// Removes the documented differences, and the parts that belong to one run. `index` counts the case's records.
     fn comparable(&self, index: usize, mut record: TextRecord) -> TextRecord {
         let name = self.name();
-        record.value = record.value.map(|value| value.replace("src1", name));
+        record.value = record.value.map(|value| value.edit_if_present("src1", name));
         if self.is_cloudevents() {
             record
                 .headers
@@ -99,7 +99,7 @@ fn as_text(bed: &Bed, record: &Record) -> TextRecord {
     let text = |bytes: &Option<Vec<u8>>| bytes.clone().map(|bytes| String::from_utf8(bytes).unwrap());
     let headers = record.headers.iter().filter(|(name, _)| !name.starts_with("tailpost-"));
     TextRecord {
-        topic: record.topic.replace(&bed.topic(""), ""),
+        topic: record.topic.edit(&bed.topic(""), ""),
         key: text(&record.key),
         value: text(&record.value),
         headers: headers.map(|(name, value)| (name.clone(), text(value))).collect(),
@@ -122,8 +122,8 @@ fn build_pipeline(bed: &Bed, cases: &[GoldenCase]) -> String {
     outbox.extend(messages.first().map(|case| format!(", prefixes: [{}]", case.name())));
     let processors = Vec::from_iter(cases.iter().map(|case| case.convert_to_processor(bed))).join("\n    - ");
     ANY_OUTBOX
-        .replace("<outbox>", &outbox)
-        .replace("{type: outbox, topic: '<topic>', raw_payload: true}", &processors)
+        .edit("<outbox>", &outbox)
+        .edit("{type: outbox, topic: '<topic>', raw_payload: true}", &processors)
 }
 
 fn assert_records_match_debezium(db: Db, origin: RowOrigin) {
@@ -138,9 +138,9 @@ fn assert_records_match_debezium(db: Db, origin: RowOrigin) {
     let pipeline = build_pipeline(&bed, &cases) + DEAD_LETTERS;
     let mut relay = bed.relay(&match origin {
         RowOrigin::Log => pipeline.clone(),
-        RowOrigin::Backfill if db == Db::Postgres => pipeline.replace("<source>", "<source>, start: {backfill: true}"),
-        RowOrigin::Backfill => pipeline.replace("<source>", "id: src1, dsn: '<dsn>', start: {backfill: true}"),
-        RowOrigin::DeadLetters => pipeline.replace("<routedByValue>.*", "<routedByValue>nothing"),
+        RowOrigin::Backfill if db == Db::Postgres => pipeline.edit("<source>", "<source>, start: {backfill: true}"),
+        RowOrigin::Backfill => pipeline.edit("<source>", "id: src1, dsn: '<dsn>', start: {backfill: true}"),
+        RowOrigin::DeadLetters => pipeline.edit("<routedByValue>.*", "<routedByValue>nothing"),
     });
     if origin == RowOrigin::Backfill {
         insert_rows();

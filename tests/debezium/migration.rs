@@ -18,7 +18,7 @@ use crate::support::kafka::connect::Connect;
 use crate::support::mysql::Flavor;
 use crate::support::relay::Relay;
 use crate::support::verify::{RunningVerify, assert_differences};
-use crate::support::{DEADLINE, TestBed, eventually, variable};
+use crate::support::{DEADLINE, EditText, TestBed, eventually, variable};
 
 const DDL: &str =
     "id char(36) PRIMARY KEY, aggregatetype varchar(255), aggregateid varchar(255), type varchar(255), payload text";
@@ -147,7 +147,7 @@ fn converted(connect: &Connect, password: &str) -> String {
         worker.as_os_str(),
     ]);
     assert!(ended.stdout.contains("apiVersion"), "{}", ended.stderr);
-    ended.stdout.replace("${DATABASE_PASSWORD}", password)
+    ended.stdout.edit_if_present("${DATABASE_PASSWORD}", password)
 }
 
 /// A slot is also active while it is created, but gets no events of that time.
@@ -269,7 +269,7 @@ fn the_pipeline_continues_at_an_imported_debezium_offset_under_load() {
             }
         })
         .collect();
-    let relay = bed.relay(&lines.join("\n").replace("<own dsn>", &dsn));
+    let relay = bed.relay(&lines.join("\n").edit("<own dsn>", &dsn));
     import_offsets(&relay, &offsets);
     go_on(&bed, relay, load);
 }
@@ -278,7 +278,7 @@ fn the_pipeline_continues_at_an_imported_debezium_offset_under_load() {
 /// difference, and exactly one in `part` once the text `setting` is replaced by `changed`.
 fn rehearse_beside_debezium(placement: &str, setting: &str, changed: &str, part: &str) {
     let bed = TestBed::new();
-    let columns = DDL.replace("payload text", "payload jsonb, at timestamptz");
+    let columns = DDL.edit("payload text", "payload jsonb, at timestamptz");
     bed.app()
         .batch_execute(&format!("CREATE TABLE outbox ({columns})"))
         .unwrap();
@@ -298,7 +298,7 @@ fn rehearse_beside_debezium(placement: &str, setting: &str, changed: &str, part:
 
     let (pipeline, holder) = (converted(&connect, &bed.password()), bed.active_pid());
     assert!(pipeline.contains(setting), "{pipeline}");
-    let files = [bed.relay(&pipeline), bed.relay(&pipeline.replace(setting, changed))];
+    let files = [bed.relay(&pipeline), bed.relay(&pipeline.edit(setting, changed))];
     let [mut same, mut other] = files
         .each_ref()
         .map(|file| RunningVerify::follow(file, &["--events", "50", "--show-values"]));
@@ -336,12 +336,12 @@ fn verify_finds_a_timestamptz_header_equal_to_debezium_output_until_a_setting_is
 #[ignore = "fetches Debezium: make test-debezium"]
 fn avro_keys_of_apicurios_converter_keep_their_bytes_and_partitions() {
     const EVENTS: usize = 40;
-    let url = variable("TAILPOST_TEST_REGISTRY").replace("/ccompat/v7", "/registry/v2");
+    let url = variable("TAILPOST_TEST_REGISTRY").edit("/ccompat/v7", "/registry/v2");
     for (key_type, key, expands) in [("text", "'ü😀' || n", false), ("bigint NOT NULL", "n * 1000", true)] {
         let bed = TestBed::new();
         let columns = DDL
-            .replace("payload text", "payload jsonb")
-            .replace("aggregateid varchar(255)", &format!("aggregateid {key_type}"));
+            .edit("payload text", "payload jsonb")
+            .edit("aggregateid varchar(255)", &format!("aggregateid {key_type}"));
         bed.app()
             .batch_execute(&format!("CREATE TABLE outbox ({columns})"))
             .unwrap();
@@ -415,7 +415,7 @@ fn start_mongodb_connector(bed: &MongodbBed, options: &[(&str, &str)]) -> (Conne
         );
         !bed.reader(&["probe"]).all().is_empty()
     });
-    let pipeline = converted(&connect, "").replace("${MONGODB_PASSWORD}", "tailpost-pw");
+    let pipeline = converted(&connect, "").edit("${MONGODB_PASSWORD}", "tailpost-pw");
     (connect, pipeline)
 }
 

@@ -8,6 +8,7 @@ use postgres::config::Host;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
+use crate::support::EditText;
 use crate::support::TestBed;
 use crate::support::beds::any::ANY_OUTBOX;
 use crate::support::beds::mysql::MysqlBed;
@@ -534,10 +535,10 @@ fn the_example_of_the_migration_guide_delivers_events() {
     let guide = include_str!("../../docs/migrate/debezium.md");
     let (_, example) = guide.rsplit_once("```yaml\n").expect("an example");
     let (example, _) = example.split_once("```").expect("its end");
-    let example = example.replace("\"${aggregatetype}", "\"<name>.${aggregatetype}");
+    let example = example.edit("\"${aggregatetype}", "\"<name>.${aggregatetype}");
     let lines: Vec<&str> = example.lines().collect();
     let bed = TestBed::new();
-    let pipeline = ANY_OUTBOX.replace("<outbox>", "tables: [public.outbox]").replace(
+    let pipeline = ANY_OUTBOX.edit("<outbox>", "tables: [public.outbox]").edit(
         "{type: outbox, topic: '<topic>', raw_payload: true}",
         &lines.join("\n      "),
     );
@@ -581,7 +582,7 @@ fn headers_are_read_from_an_hstore_and_from_trace_properties() {
          CREATE TABLE o (id bigint PRIMARY KEY, aggregatetype text, aggregateid text, type text, payload text, meta hstore, span text)",
     )
     .unwrap();
-    let pipeline = ANY_OUTBOX.replace("<outbox>", "tables: [public.o]").replace(
+    let pipeline = ANY_OUTBOX.edit("<outbox>", "tables: [public.o]").edit(
         "topic: '<topic>', raw_payload: true",
         "topic: '<topic>', raw_payload: true, on_null: keep, columns: {aggregate_id: aggregateid, headers: meta, trace: span}, \
          header_names: {event_id: id, aggregate_type: null, aggregate_id: null, event_type: null}",

@@ -4,13 +4,13 @@ use serde_json::{Value, json};
 
 use crate::support::beds::mysql::MysqlBed;
 use crate::support::beds::topics::Plot;
-use crate::support::{ANY_OUTBOX, Db, Emit, OUTBOX, TestBed, message, over_each};
+use crate::support::{ANY_OUTBOX, Db, EditText, Emit, OUTBOX, TestBed, message, over_each};
 
 fn with_envelope(pipeline: &str) -> String {
     let sink = "brokers: '<brokers>', envelope: {type: debezium, schema: omit}";
     pipeline
-        .replace(", raw_payload: true", "")
-        .replace("brokers: '<brokers>'", sink)
+        .edit(", raw_payload: true", "")
+        .edit("brokers: '<brokers>'", sink)
 }
 
 fn sources(plot: &Plot, count: usize) -> Vec<Value> {

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::support::kafka::confluent::read_with_confluent_deserializers;
 use crate::support::registry::{RegisteredSchema, SchemaType, TestRegistry};
-use crate::support::{ANY_OUTBOX, Bed, Db, Event};
+use crate::support::{ANY_OUTBOX, Bed, Db, EditText, Event};
 
 const SAMPLE_FILES: [(&str, SchemaType); 4] = [
     ("avro-types.yaml", SchemaType::Avro),
@@ -70,7 +70,7 @@ impl SampleFile {
 
     fn publish_events(&self, registry: &TestRegistry, bed: &Bed) {
         bed.kafka.create_topic(&bed.events(), 1, &[]);
-        let pipeline = ANY_OUTBOX.replace("id: k1", &format!("id: k1, {}", self.sink_keys));
+        let pipeline = ANY_OUTBOX.edit("id: k1", &format!("id: k1, {}", self.sink_keys));
         let mut relay = bed.relay(&format!("{pipeline}  schema_registry: {{url: '{}'}}\n", registry.url()));
         relay.start_ready();
         let mut app = bed.app();

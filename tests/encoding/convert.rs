@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use crate::support::EditText;
 use crate::support::cli::tailpost_reading;
 
 const CONNECTOR: &str = "connector.class=io.debezium.connector.postgresql.PostgresConnector
@@ -48,8 +49,8 @@ fn each_registry_converter_gives_a_fixed_key_version_and_the_payloads_input() {
     for (options, format) in [
         (CONFLUENT.to_owned(), "avro"),
         (APICURIO.to_owned(), "avro"),
-        (CONFLUENT.replace("avro.Avro", "protobuf.Protobuf"), "protobuf"),
-        (CONFLUENT.replace("avro.Avro", "json.JsonSchema"), "json_schema"),
+        (CONFLUENT.edit("avro.Avro", "protobuf.Protobuf"), "protobuf"),
+        (CONFLUENT.edit("avro.Avro", "json.JsonSchema"), "json_schema"),
         (
             "output.key.format=JSON_SR output.data.format=JSON_SR".to_owned(),
             "json_schema",
@@ -170,7 +171,7 @@ fn debezium_servers_formats_share_their_registry_settings() {
     let source = String::from_iter(CONNECTOR.lines().map(|line| format!("debezium.source.{line}\n")));
     let formats = "debezium.sink.type=kafka\ndebezium.format.key=avro\ndebezium.format.value=protobuf\n\
         debezium.format.schema.registry.url=https://r\n";
-    let (spec, _) = convert_file(&(source.replace("source.transforms", "transforms") + formats), 0);
+    let (spec, _) = convert_file(&(source.edit("source.transforms", "transforms") + formats), 0);
     assert_eq!(spec["schema_registry"]["url"], "https://r");
     assert_eq!(
         spec["sinks"][0]["config"]["encoding"]["message"],

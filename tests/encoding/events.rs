@@ -10,7 +10,7 @@ use crate::support::queues::{self, Queue};
 use crate::support::registry::{RegisteredSchema, SchemaType, TestRegistry};
 use crate::support::relay::Relay;
 use crate::support::target::{Answer, Target};
-use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, Event, eventually, over_each};
+use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, EditText, Event, eventually, over_each};
 
 const PIPELINE: &str = "
 apiVersion: tailpost/v1
@@ -30,8 +30,8 @@ const TAG_A: &[u8] = b"\x02\x02a\x00";
 
 fn pipeline(registry: &TestRegistry, encoding: &str) -> String {
     PIPELINE
-        .replace("<registry>", &registry.url())
-        .replace("<encoding>", encoding)
+        .edit("<registry>", &registry.url())
+        .edit("<encoding>", encoding)
 }
 
 fn tagged(tag: impl Into<Value>) -> Event {
@@ -104,7 +104,7 @@ fn tombstones_null_keys_and_table_changes_need_no_schema() {
         &registry,
         "topic: '<topic>', encoding: {type: avro, version: '${v}'}, key_encoding: avro",
     );
-    let mut relay = bed.relay(&file.replace("<source>", "<source>, tables: [public.orders]"));
+    let mut relay = bed.relay(&file.edit("<source>", "<source>, tables: [public.orders]"));
     relay.start_ready();
     bed.app().emit(&Event::of("null"));
     bed.app().run("INSERT INTO orders VALUES (1)");
@@ -188,7 +188,7 @@ fn only_the_sink_with_an_encoding_gets_encoded_values_and_their_content_type() {
          encoding: {{type: avro, subject: <name>, version: '${{id}}'}}}}}}, ",
         target.url()
     );
-    let mut relay = bed.relay(&(pipeline(&registry, "encoding: json").replace("sinks: [", &http) + DEAD_LETTERS));
+    let mut relay = bed.relay(&(pipeline(&registry, "encoding: json").edit("sinks: [", &http) + DEAD_LETTERS));
     relay.run_once();
     bed.app().emit(&tagged("a").id("1"));
     relay.run_once();
@@ -234,7 +234,7 @@ spec:
   processors: [{type: outbox, topic: '<topic>'}]
   sinks: [{type: kafka, config: {id: k, brokers: '<brokers>', encoding: {type: avro, schema_registry_url: '<registry>'}}}]
 ";
-    let mut relay = bed.relay(&file.replace("<registry>", &registry.url()));
+    let mut relay = bed.relay(&file.edit("<registry>", &registry.url()));
     relay.start_ready();
     bed.app().emit(&Event::of(r#"{"n": 7}"#).key("k"));
     relay.wait_published(1);
@@ -255,8 +255,8 @@ fn assert_right_row_is_kept_and_replayed(policy: &str, mistake: (&str, &str)) {
         "cleanup: {{after: 0s}}\n  schema_registry: {{url: '{}'}}\n{policy}",
         registry.url()
     );
-    let file = kept_rows::pipeline(&bed, "", &spec).replace("id: k1", "id: k1, encoding: {type: avro}");
-    let mut relay = bed.relay(&file.replace(mistake.0, mistake.1));
+    let file = kept_rows::pipeline(&bed, "", &spec).edit("id: k1", "id: k1, encoding: {type: avro}");
+    let mut relay = bed.relay(&file.edit(mistake.0, mistake.1));
     relay.start_ready();
     bed.app()
         .run(r#"INSERT INTO events (id, payload) VALUES ('right', '{"tags": [7]}'), ('value', '{"other": 1}')"#);
@@ -289,15 +289,15 @@ fn the_clean_up_keeps_a_row_whose_masked_value_does_not_fit() {
 #[ignore = "make test-all"]
 fn a_replay_by_id_sends_the_original_of_a_dead_letter_that_a_mask_has_broken() {
     assert_original_is_replayed_by_id(MASK_TAGS);
-    assert_original_is_replayed_by_id(&MASK_TAGS.replace("action: remove", "action: round, digits: 1"));
+    assert_original_is_replayed_by_id(&MASK_TAGS.edit("action: remove", "action: round, digits: 1"));
 }
 
 fn assert_original_is_replayed_by_id(mask: &str) {
     let (bed, registry) = (kept_rows::bed(Db::Postgres), TestRegistry::shared());
     let schema = register_tags(&registry, &bed.fill("<topic>-value"), "int");
     let spec = format!("schema_registry: {{url: '{}'}}\n{DEAD_LETTERS}", registry.url());
-    let file = kept_rows::pipeline(&bed, "", &spec).replace("id: k1", "id: k1, encoding: {type: avro}");
-    let mut relay = bed.relay(&file.replace("processors: [", mask));
+    let file = kept_rows::pipeline(&bed, "", &spec).edit("id: k1", "id: k1, encoding: {type: avro}");
+    let mut relay = bed.relay(&file.edit("processors: [", mask));
     relay.run_once();
     bed.app()
         .run(r#"INSERT INTO events (id, payload) VALUES ('e1', '{"tags": [7]}')"#);

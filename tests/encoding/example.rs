@@ -1,7 +1,7 @@
 //! Runs the example `orders-avro` with its ready-made pipeline file.
 
 use crate::support::registry::{SchemaType, TestRegistry};
-use crate::support::{Bed, Db};
+use crate::support::{Bed, Db, EditText};
 
 const PLACED: &str = include_str!("../../examples/orders-avro/OrderPlaced.avsc");
 const PAID: &str = include_str!("../../examples/orders-avro/OrderPaid.avsc");
@@ -15,13 +15,13 @@ fn the_avro_example_sends_two_events_and_replays_the_third_by_a_new_version() {
         |name: &str, text: &str| registry.register(&format!("{}-shop.{name}", bed.events()), SchemaType::Avro, text);
     let (placed, paid) = (register("OrderPlaced", PLACED), register("OrderPaid", PAID));
     let pipeline = include_str!("../../pipelines/avro-postgres.yaml")
-        .replace("orders_avro_slot", "<slot>")
-        .replace("orders_avro_pub", "<publication>")
-        .replace("name: orders-avro", "name: <name>")
-        .replace("topic: orders", "topic: <topic>")
-        .replace("${POSTGRES_DSN}", &own.postgres.admin_url)
-        .replace("${KAFKA_BROKERS}", "<brokers>")
-        .replace("${SCHEMA_REGISTRY_URL}", &registry.url());
+        .edit("orders_avro_slot", "<slot>")
+        .edit("orders_avro_pub", "<publication>")
+        .edit("name: orders-avro", "name: <name>")
+        .edit("topic: orders", "topic: <topic>")
+        .edit("${POSTGRES_DSN}", &own.postgres.admin_url)
+        .edit("${KAFKA_BROKERS}", "<brokers>")
+        .edit("${SCHEMA_REGISTRY_URL}", &registry.url());
     let (mut relay, mut app) = (bed.relay(&pipeline), bed.app());
     app.run("DROP TABLE IF EXISTS outbox");
     app.run(include_str!("../../examples/orders-avro/schema.sql"));
@@ -29,7 +29,7 @@ fn the_avro_example_sends_two_events_and_replays_the_third_by_a_new_version() {
     app.run(include_str!("../../examples/orders-avro/app.sql"));
     relay.run_once();
 
-    let with_voucher = register("OrderPaid", &PAID.replace(r#""invoice""#, r#""invoice", "voucher""#));
+    let with_voucher = register("OrderPaid", &PAID.edit(r#""invoice""#, r#""invoice", "voucher""#));
     let ended = relay.command(&["dlq", "replay"], &["--all"]);
     assert_eq!(ended.code, 0, "{ended:?}");
     assert_eq!(

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use crate::support::kafka::confluent::{DecodedRecord, read_with_confluent_deserializers};
 use crate::support::load::{Load, Plan};
 use crate::support::registry::{SchemaType, TestRegistry};
-use crate::support::{Bed, DEADLINE, Db, Event, eventually, heavy};
+use crate::support::{Bed, DEADLINE, Db, EditText, Event, eventually, heavy};
 
 const PIPELINE: &str = "
 apiVersion: tailpost/v1
@@ -57,8 +57,8 @@ fn assert_exactly_once_through_faults(db: Db, schema_type: SchemaType) {
     let register = |round| registry.register(&format!("{topic}-value"), schema_type, &load_schema(schema_type, round));
     let mut schema_ids = BTreeSet::from([register(0).id]);
     registry.register(&format!("{topic}-key"), SchemaType::Avro, r#""string""#);
-    let pipeline = PIPELINE.replace("<registry>", &registry.url());
-    let mut relay = bed.relay(&pipeline.replace("<format>", schema_type.label()));
+    let pipeline = PIPELINE.edit("<registry>", &registry.url());
+    let mut relay = bed.relay(&pipeline.edit("<format>", schema_type.label()));
     relay.start_ready();
     let plan = Plan {
         connections: 4,

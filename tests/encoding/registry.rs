@@ -13,7 +13,7 @@ use crate::support::beds::any::DEAD_LETTERS;
 use crate::support::beds::kept_rows;
 use crate::support::registry::{SchemaType, TestRegistry};
 use crate::support::target::{Answer, Target};
-use crate::support::{Bed, DEADLINE, Db, Event, eventually, variable};
+use crate::support::{Bed, DEADLINE, Db, EditText, Event, eventually, variable};
 
 /// `registry` and `encoding` are the keys of these two sections.
 pub(super) fn pipeline_to(target: &Target, registry: &str, encoding: &str) -> String {
@@ -206,7 +206,7 @@ fn a_protobuf_text_is_found_in_a_subject_whose_name_has_punctuation() {
     registry.register(&subject, SchemaType::Protobuf, SCHEMA);
     let (target, encoding) = (accepting_target(), format!("subject: '{subject}', schema: '{SCHEMA}'"));
     let file = pipeline_to(&target, &format!("url: '{}'", registry.url()), &encoding);
-    bed.relay(&file.replace("type: avro", "type: protobuf"))
+    bed.relay(&file.edit("type: avro", "type: protobuf"))
         .checked(0, &["Protobuf, version 1"]);
 }
 
@@ -215,7 +215,7 @@ fn check_fetches_the_subjects_and_tries_the_newest_rows_but_registers_nothing() 
     let (bed, registry) = (kept_rows::bed(Db::Postgres), TestRegistry::shared());
     let encodings = r#"id: k1, encoding: avro, key_encoding: {type: avro, schema: '"string"', register: true}"#;
     let file = kept_rows::pipeline(&bed, "", &format!("schema_registry: {{url: '{}'}}", registry.url()));
-    let relay = bed.relay(&file.replace("id: k1", encodings).replace("<topic>", "<name>"));
+    let relay = bed.relay(&file.edit("id: k1", encodings).edit("<topic>", "<name>"));
     relay.checked(1, &["-value: the registry lacks version `latest`"]);
 
     kept_rows::insert(&mut bed.app(), 0..2);

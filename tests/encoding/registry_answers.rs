@@ -6,11 +6,11 @@ use super::registry::{accepting_target, pipeline_to};
 use super::registry_changes::serve_answers;
 use crate::support::relay::Relay;
 use crate::support::target::{Answer, Target};
-use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, Event, eventually};
+use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, EditText, Event, eventually};
 
 fn started(bed: &Bed, target: &Target, url: &str, encoding: &str) -> Relay {
     let keys = format!("url: '{url}', refresh_interval: 100ms");
-    let file = pipeline_to(target, &keys, encoding).replace("type: avro, type:", "type:");
+    let file = pipeline_to(target, &keys, encoding).edit_if_present("type: avro, type:", "type:");
     let mut relay = bed.relay(&(file + DEAD_LETTERS));
     relay.start();
     relay.wait_log("streaming");

@@ -11,7 +11,7 @@ use crate::support::beds::kept_rows;
 use crate::support::registry::{SchemaType, TestRegistry};
 use crate::support::relay::Relay;
 use crate::support::target::{Answer, Target};
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event, eventually};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, eventually};
 
 const ID_CHANGED: &str = "has lost or replaced id";
 const SUBJECT_A: &str = "/subjects/a/versions/latest";
@@ -45,7 +45,7 @@ fn relay_with_clean_up(bed: &Bed, url: &str, encoding: &str) -> Relay {
         registry_keys(url, "1h")
     );
     let sink = format!("id: k1, encoding: {{type: avro, {encoding}}}");
-    bed.relay(&kept_rows::pipeline(bed, "", &spec).replace("id: k1", &sink))
+    bed.relay(&kept_rows::pipeline(bed, "", &spec).edit("id: k1", &sink))
 }
 
 fn wait_for_more_requests(registry: &Target, path: &str, more: usize) {
@@ -308,7 +308,7 @@ fn a_new_encryption_rule_halts_the_pipeline_without_a_record_or_a_dead_letter() 
     relay.wait_halted(&["`pii`"]);
     assert_eq!(target.requests().len(), published);
 
-    let with_missing_key_schema = pipeline_to(&target, &keys, "subject: a").replace(
+    let with_missing_key_schema = pipeline_to(&target, &keys, "subject: a").edit(
         &format!("http, config: {{url: '{}'", target.url()),
         "stdout, config: {topic: t, key_encoding: avro",
     );
@@ -402,8 +402,8 @@ fn the_clean_up_keeps_a_row_whose_schema_id_in_a_slower_optional_sink_is_lost() 
     );
     let keys = format!("id: slow, required: false, url: '{}'", target.url());
     let optional =
-        "'<brokers>'}}, {type: http, config: {<keys>, encoding: {type: avro, subject: a}}}".replace("<keys>", &keys);
-    let pipeline = kept_rows::pipeline(&bed, "", &spec).replace("'<brokers>'}}", &optional);
+        "'<brokers>'}}, {type: http, config: {<keys>, encoding: {type: avro, subject: a}}}".edit("<keys>", &keys);
+    let pipeline = kept_rows::pipeline(&bed, "", &spec).edit("'<brokers>'}}", &optional);
     let mut relay = bed.relay(&pipeline);
     relay.start_ready();
     bed.app().run("INSERT INTO events (id, payload) VALUES ('e1', '1')");
@@ -486,7 +486,7 @@ fn a_key_schema_that_gets_another_id_between_two_runs_gives_one_warning() {
     };
     let old = register("");
     let file = format!("{ANY_OUTBOX}  schema_registry: {{url: '{}'}}\n", registry.url());
-    let mut relay = bed.relay(&file.replace(
+    let mut relay = bed.relay(&file.edit(
         "id: k1",
         "id: k1, key_encoding: {type: avro, subject: <name>, version: 1}",
     ));

@@ -6,12 +6,12 @@ use crate::support::beds::kept_rows::skip_the_log;
 use crate::support::registry::{SchemaType, TestRegistry};
 use crate::support::relay::Relay;
 use crate::support::verify::{RunningVerify, assert_differences};
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event};
 
 const ENCODINGS: &str = "encoding: {type: avro}, key_encoding: {type: avro},";
 
 fn pipeline(registry: &TestRegistry, encodings: &str) -> String {
-    let pipeline = ANY_OUTBOX.replace("id: k1,", &format!("id: k1, {encodings}"));
+    let pipeline = ANY_OUTBOX.edit("id: k1,", &format!("id: k1, {encodings}"));
     format!("{pipeline}  schema_registry: {{url: '{}'}}\n", registry.url())
 }
 
@@ -51,7 +51,7 @@ fn assert_fates(relay: &Relay, code: i32, fates: [&str; 5]) {
 /// The fates are those of a file with a further mask, and of a file that cannot read the records' schemas.
 fn verify_across_encodings(outbox_keys: &str, with_mask: [&str; 5], with_other_format: (i32, [&str; 5])) {
     let (bed, registry) = bed_with_first_versions();
-    let file = |text: &str| bed.fill(&text.replace("raw_payload: true", outbox_keys)) + "  replay: {keep: 2h}\n";
+    let file = |text: &str| bed.fill(&text.edit("raw_payload: true", outbox_keys)) + "  replay: {keep: 2h}\n";
     let (mut relay, encoded) = (bed.relay(&file(ANY_OUTBOX)), file(&pipeline(&registry, ENCODINGS)));
     let emit = |payload: &str| {
         bed.app().emit(&Event::of(payload).key("k"));
@@ -71,14 +71,14 @@ fn verify_across_encodings(outbox_keys: &str, with_mask: [&str; 5], with_other_f
     assert_fates(&relay, 1, ["found", "found", "found", "found", "missing"]);
 
     let mask = "processors:\n    - {type: mask, rules: [{path: payload.n, action: remove}]}";
-    relay.rewrite(&encoded.replace("processors:", mask));
+    relay.rewrite(&encoded.edit("processors:", mask));
     assert_fates(&relay, 1, with_mask);
     registry.register(
         &bed.events(),
         SchemaType::JsonSchema,
         r##"{"$schema": "http://json-schema.org/draft-07/schema#"}"##,
     );
-    relay.rewrite(&encoded.replacen("type: avro", "type: json_schema, subject: '${topic}'", 1));
+    relay.rewrite(&encoded.edit_first("type: avro", "type: json_schema, subject: '${topic}'"));
     assert_fates(&relay, with_other_format.0, with_other_format.1);
     relay.rewrite(&(encoded + "  errors: {invalid: skip}\n"));
     assert_fates(&relay, 3, ["found", "found", "found", "found", "cannot_know"]);
@@ -116,7 +116,7 @@ fn a_rehearsal_accepts_an_earlier_latest_but_not_another_fixed_version() {
         r#"["null", "string"]"#,
     );
     let [mut live, latest, second] = ["avro, version: 1", "avro", "avro, version: 2"]
-        .map(|choice| bed.relay(&pipeline(&registry, &ENCODINGS.replace("avro", choice))));
+        .map(|choice| bed.relay(&pipeline(&registry, &ENCODINGS.edit("avro", choice))));
     live.start_ready();
     let [mut same, mut other] = [&latest, &second].map(|file| RunningVerify::follow(file, &["--events", "1"]));
     bed.app().emit(&Event::of(r#"{"n": 1}"#).key("k"));

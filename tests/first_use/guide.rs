@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::newcomer::{Newcomer, summary};
 use crate::support::beds::app::Door;
 use crate::support::relay::free_address;
-use crate::support::{Bed, DEADLINE, Db, cli, over_each};
+use crate::support::{Bed, DEADLINE, Db, EditText, cli, over_each};
 
 const YOUR_OUTBOX: &str = include_str!("../../docs/your-outbox.md");
 const APPLICATION: &str = include_str!("../../docs/application.md");
@@ -23,18 +23,18 @@ pub(super) fn snippets<const N: usize>(page: &str) -> [String; N] {
 /// Replaces the page's addresses, role and database by the test's own.
 pub(super) fn with_own_names(page: &str, user: &Newcomer) -> String {
     let page = page
-        .replace("postgres://tailpost:choose-one@localhost:5432/shop", &user.dsn)
-        .replace("mysql://tailpost:choose-one@localhost:3306/shop", &user.dsn)
-        .replace("localhost:9092", "<brokers>")
-        .replace("shop-", &format!("{}-", user.bed.name.replace('_', "-")))
-        .replace("shop", "<name>");
+        .edit_if_present("postgres://tailpost:choose-one@localhost:5432/shop", &user.dsn)
+        .edit_if_present("mysql://tailpost:choose-one@localhost:3306/shop", &user.dsn)
+        .edit_if_present("localhost:9092", "<brokers>")
+        .edit_if_present("shop-", &format!("{}-", user.bed.name.replace('_', "-")))
+        .edit_if_present("shop", "<name>");
     let role = regex::Regex::new(r#"((?:ROLE|USER|TO) "?)tailpost"#).unwrap();
     user.bed.fill(&role.replace_all(&page, "$1<name>"))
 }
 
 /// In the script, `tailpost run` ends at the end of the log.
 pub(super) fn run_in_shell(user: &Newcomer, script: &str) {
-    let script = script.replace(
+    let script = script.edit_if_present(
         "tailpost run",
         &format!("tailpost run --once --http {}", free_address()),
     );
@@ -53,13 +53,13 @@ fn following_the_outbox_setup_guide_delivers_a_record_to_kafka(db: Db) {
     let [table, role, init, file, sql, run, event, mysql_role, mysql_init] =
         snippets(&with_own_names(YOUR_OUTBOX, &user));
     let mysql_table = table
-        .replace(
+        .edit(
             "uuid PRIMARY KEY DEFAULT gen_random_uuid()",
             "char(36) DEFAULT (uuid()) PRIMARY KEY",
         )
-        .replace("bigint GENERATED ALWAYS AS IDENTITY", "serial")
-        .replace("jsonb", "json")
-        .replace("timestamptz", "timestamp");
+        .edit("bigint GENERATED ALWAYS AS IDENTITY", "serial")
+        .edit("jsonb", "json")
+        .edit("timestamptz", "timestamp");
     let (table, role, init) = if db == Db::Postgres {
         (table, role, init)
     } else {
@@ -75,7 +75,7 @@ fn following_the_outbox_setup_guide_delivers_a_record_to_kafka(db: Db) {
         assert_eq!(parse(&user.read("pipeline.yaml")), parse(&file));
         let printed = user
             .read("setup.sql")
-            .replace(", publish_generated_columns = stored", "");
+            .edit_if_present(", publish_generated_columns = stored", "");
         assert_eq!(masked(printed.split_once('\n').unwrap().1.trim()), masked(&sql));
     } else {
         let sql = user.read("setup.sql");
@@ -107,7 +107,7 @@ fn the_outbox_created_by_init_delivers_a_valid_event_and_rejects_invalid_writes(
     let user = Newcomer::with_tables(db, ORDERS);
     let [call, insert, ..] = snippets::<8>(APPLICATION);
     let emit = if db == Db::Postgres { call } else { insert };
-    let record = user.first_record(&[], &[emit.replace("COMMIT", "ROLLBACK"), emit.clone()].concat());
+    let record = user.first_record(&[], &[emit.edit("COMMIT", "ROLLBACK"), emit.clone()].concat());
     assert_eq!(summary(&record), "outbox.event.Order 42 Paid");
     assert_eq!(record["headers"]["tenant"], "eu");
     assert!(user.read("records").contains(PAYLOAD.trim_matches('\'')));
@@ -120,7 +120,7 @@ fn the_outbox_created_by_init_delivers_a_valid_event_and_rejects_invalid_writes(
         ("'42'", "''"),
         (r#"'{"tenant": "eu"}'"#, "'[]'"),
     ] {
-        assert!(user.bed.app().try_run(&emit.replace(good, bad)).is_err(), "{bad:.20}");
+        assert!(user.bed.app().try_run(&emit.edit(good, bad)).is_err(), "{bad:.20}");
     }
     assert!(user.init(&["--new-outbox"]).stderr.contains("needs no SQL"));
 }
@@ -142,7 +142,7 @@ fn only_a_role_with_the_documented_grant_can_write_outbox_events() {
         .admin()
         .run(&user.bed.fill("GRANT USAGE ON SCHEMA outbox TO <name>"));
     assert!(other.try_run(EMIT).is_err());
-    user.bed.admin().run(&grant.replace("billing", &user.bed.name));
+    user.bed.admin().run(&grant.edit("billing", &user.bed.name));
     other.run(EMIT);
     user.bed.app().run(BYPASS);
     user.bed.admin().run(&revoke);

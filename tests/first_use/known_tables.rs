@@ -3,14 +3,14 @@
 use serde_json::json;
 
 use super::newcomer::{Newcomer, summary};
-use crate::support::{Db, over_each};
+use crate::support::{Db, EditText, over_each};
 
 /// Reads a file of tests/data. `DB` in its name stands for the database.
 fn script(db: Db, file: &str) -> String {
-    let file = file.replace("DB", if db == Db::Postgres { "postgres" } else { "mysql" });
+    let file = file.edit("DB", if db == Db::Postgres { "postgres" } else { "mysql" });
     let text = std::fs::read_to_string(format!("{}/tests/data/{file}", env!("CARGO_MANIFEST_DIR"))).unwrap();
     if db == Db::Mariadb {
-        text.replace("_0900_ai_ci", "_general_ci")
+        text.edit_if_present("_0900_ai_ci", "_general_ci")
     } else {
         text
     }

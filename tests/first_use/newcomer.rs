@@ -7,7 +7,7 @@ use tempfile::TempDir;
 
 use crate::support::cli::{Ended, tailpost_in};
 use crate::support::relay::Relay;
-use crate::support::{Bed, Db};
+use crate::support::{Bed, Db, EditText};
 
 pub const PASSWORD: &str = "choose-one";
 
@@ -51,9 +51,9 @@ impl Newcomer {
         let form = self
             .bed
             .fill(form)
-            .replace("USER", &self.bed.name)
-            .replace("PASSWORD", PASSWORD);
-        self.dsn = form.replace("PLACE", usual.split_once('@').unwrap().1);
+            .edit("USER", &self.bed.name)
+            .edit("PASSWORD", PASSWORD);
+        self.dsn = form.edit("PLACE", usual.split_once('@').unwrap().1);
     }
 
     pub fn path(&self, file: &str) -> String {

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::newcomer::{Newcomer, PASSWORD, summary};
 use crate::support::queues::{Queue, nats::Nats, rabbitmq::Rabbitmq, redis::Redis};
 use crate::support::target::{Answer, Target};
-use crate::support::{Db, over_each};
+use crate::support::{Db, EditText, over_each};
 
 const TABLE: &str = "CREATE TABLE outbox (id serial, exchange text, routing_key text NOT NULL, payload json)";
 const EVENT: &str = "INSERT INTO outbox VALUES (1, 'shop', 'orders', '[1]')";
@@ -49,7 +49,7 @@ fn init_turns_each_kind_of_target_url_into_a_sink_config_with_secrets_as_variabl
         ),
         ("stdout", json!({"type": "stdout"})),
     ] {
-        let ended = user.init(&["--to", &target.replace("SECRET", PASSWORD)]);
+        let ended = user.init(&["--to", &target.edit_if_present("SECRET", PASSWORD)]);
         let file: Value = serde_yaml::from_str(&ended.stdout).unwrap();
         let sink = &file["spec"]["sinks"][0];
         let mut found = sink["config"].clone();
@@ -72,7 +72,7 @@ fn a_generated_http_pipeline_delivers_using_the_database_password_from_pgpasswor
     );
     let relay = user.set_up(&["--to", &target.url()]);
     let relay = relay
-        .env("DATABASE_URL", &user.dsn.replace(PASSWORD, ""))
+        .env("DATABASE_URL", &user.dsn.edit(PASSWORD, ""))
         .env("PGPASSWORD", PASSWORD);
     user.check_and_relay(relay, EVENT);
     let request = &target.wait(1)[0];

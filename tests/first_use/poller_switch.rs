@@ -11,7 +11,7 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use super::guide::{run_in_shell, snippets, with_own_names};
 use super::newcomer::Newcomer;
 use crate::support::beds::app::Door;
-use crate::support::{DEADLINE, Db, eventually, over_each};
+use crate::support::{DEADLINE, Db, EditText, eventually, over_each};
 
 const PAGE: &str = include_str!("../../docs/migrate/poller.md");
 const KEYS: u64 = 20;
@@ -82,9 +82,9 @@ fn following_the_poller_guide_loses_no_event_and_keeps_key_value_and_partition(d
     );
     let (door, topic, brokers) = (&user.bed.door, &user.bed.events(), &user.bed.kafka.brokers);
     user.bed.kafka.create_topic(topic, 6, &[]);
-    let page = with_own_names(PAGE, &user).replace("--for 10m", "--events 50 --wait 15s");
+    let page = with_own_names(PAGE, &user).edit("--for 10m", "--events 50 --wait 15s");
     let [init, rehearse, run, verify] = snippets(&page).map(|script| format!("export DSN='{}'\n{script}", user.dsn));
-    let init = init.replace(
+    let init = init.edit(
         &format!("kafka://{brokers}"),
         &format!("'kafka://{brokers}?partitioner=consistent_random'"),
     );

@@ -2,7 +2,7 @@
 
 use super::guide::snippets;
 use super::newcomer::Newcomer;
-use crate::support::{ANY_OUTBOX, Bed, Db, over_each};
+use crate::support::{ANY_OUTBOX, Bed, Db, EditText, over_each};
 
 const PAGE: &str = include_str!("../../docs/operate/tenants.md");
 
@@ -19,11 +19,7 @@ fn one_pipeline_serves_many_tenants_and_check_warns_if_their_ids_are_alike(db: D
             "CREATE SCHEMA {tenant}; CREATE TABLE {tenant}.outbox (id serial PRIMARY KEY, aggregate_id text, payload text)"
         ));
     };
-    let [guide] = snippets(
-        &PAGE
-            .replace("tenant_*", "<name>_*")
-            .replace("shop.events", "<name>.events"),
-    );
+    let [guide] = snippets(&PAGE.edit("tenant_*", "<name>_*").edit("shop.events", "<name>.events"));
     let guide: serde_json::Value = serde_yaml::from_str(&bed.fill(&guide)).unwrap();
     let mut file: serde_json::Value = serde_yaml::from_str(&bed.fill(ANY_OUTBOX)).unwrap();
     file["spec"]["source"]["config"]["outbox"] = guide["spec"]["source"]["config"]["outbox"].clone();
@@ -64,14 +60,9 @@ fn a_backfill_warns_until_a_grant_covers_all_tenants_of_its_pattern(db: Db) {
     user.bed.admin().run(&user.bed.fill("GRANT SELECT ON outbox TO <name>"));
     let mut relay = user.set_up(&[]);
     assert!(!relay.checked(0, &[]).contains(WARNING));
-    relay.rewrite(
-        &user
-            .init(&[])
-            .stdout
-            .replace(&user.bed.fill("<name>.outbox]"), "outbox]"),
-    );
+    relay.rewrite(&user.init(&[]).stdout.edit(&user.bed.fill("<name>.outbox]"), "outbox]"));
     assert!(relay.command(&["check"], &[]).stdout.contains(WARNING));
-    relay.rewrite(&user.init(&[]).stdout.replace(".outbox]", "*.outbox]"));
+    relay.rewrite(&user.init(&[]).stdout.edit(".outbox]", "*.outbox]"));
     let grant = user.bed.fill("GRANT SELECT ON `<name>%`.*");
     relay.checked(0, &[WARNING, &grant]);
     relay.run_once();

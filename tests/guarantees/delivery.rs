@@ -8,7 +8,7 @@ use crate::support::beds::app::{App, Door};
 use crate::support::beds::mysql::MysqlBed;
 use crate::support::mysql::{Engine, Flavor, Script};
 use crate::support::server::OwnServer;
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Emit, Event, TestBed, over_each, variable};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Emit, Event, TestBed, over_each, variable};
 
 /// A pipeline file in DeltaForge's format, with one outbox.
 const EXAMPLE: &str = r#"apiVersion: deltaforge/v1
@@ -47,7 +47,7 @@ fn the_example_deltaforge_pipeline_file_runs_unchanged() {
 
 #[test]
 fn the_example_runs_with_api_version_tailpost_v1() {
-    the_example_runs(&EXAMPLE.replace("apiVersion: deltaforge/v1", "apiVersion: tailpost/v1"));
+    the_example_runs(&EXAMPLE.edit("apiVersion: deltaforge/v1", "apiVersion: tailpost/v1"));
 }
 
 /// The example has a fixed slot name, so the test has its own server. Its topic names are fixed too, so each test run
@@ -193,7 +193,7 @@ over_each!(the_example_of_two_outboxes_runs_with_api_version_tailpost_v1: mysql,
 fn the_example_of_two_outboxes_runs_with_api_version_tailpost_v1(db: Db) {
     the_example_of_two_outboxes_runs(
         db,
-        &TWO_OUTBOXES.replace("apiVersion: deltaforge/v1", "apiVersion: tailpost/v1"),
+        &TWO_OUTBOXES.edit("apiVersion: deltaforge/v1", "apiVersion: tailpost/v1"),
     );
 }
 
@@ -323,7 +323,7 @@ fn assert_two_outboxes_arrived(bed: &MysqlBed, app: &mut App, order: &str, commi
 over_each!(an_event_arrives_whole_and_a_rolled_back_event_never_arrives: postgres, mysql, mongodb, #[ignore] mariadb);
 fn an_event_arrives_whole_and_a_rolled_back_event_never_arrives(db: Db) {
     let bed = Bed::new(db);
-    let mut relay = bed.relay(&ANY_OUTBOX.replace("'<topic>'", "'<name>.${event_type}', default_topic: '<topic>'"));
+    let mut relay = bed.relay(&ANY_OUTBOX.edit("'<topic>'", "'<name>.${event_type}', default_topic: '<topic>'"));
     relay.start();
     relay.wait_ready();
     let mut app = bed.app();

@@ -9,14 +9,14 @@ use crate::support::kafka::acl::{self, AUTHORIZER};
 use crate::support::queues::record;
 use crate::support::server::OwnServer;
 use crate::support::target::{Answer, Target};
-use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, Event, eventually, over_each};
+use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, EditText, Event, eventually, over_each};
 
 fn kafka_with(keys: &str, dead_letters: &str) {
     let broker = OwnServer::kafka(AUTHORIZER);
     let (bed, brokers) = (Bed::with(Db::Postgres, None, Some(&broker)), broker.brokers());
     bed.kafka.create_topic(&bed.events(), 3, &[]);
     acl::allow_write(&brokers, &bed.events());
-    let mut relay = bed.relay(&(ANY_OUTBOX.replace("id: k1", &format!("id: k1{keys}")) + dead_letters));
+    let mut relay = bed.relay(&(ANY_OUTBOX.edit("id: k1", &format!("id: k1{keys}")) + dead_letters));
     let events = outlast_denial(&bed, &mut relay, "uthoriz", |allows| {
         acl::deny_write(&brokers, &bed.events(), !allows);
         if allows {
@@ -107,7 +107,7 @@ fn a_password_file_may_be_rotated_before_or_after_the_database_password(db: Db) 
     };
     let mut relay = bed.relay(
         &bed.fill(ANY_OUTBOX)
-            .replace(&first, &format!("${{file:{}}}", file.display())),
+            .edit(&first, &format!("${{file:{}}}", file.display())),
     );
     fs::write(&file, first).unwrap();
     relay.start_with(&["--watch"]);
@@ -145,7 +145,7 @@ fn a_renewed_client_certificate_for_kafka_is_used_without_a_restart() {
         format!("ssl.ca.location: {tls}/ca.crt, ssl.certificate.location: {own}/crt, ssl.key.location: {own}/key");
     let address = broker.variable("TAILPOST_TEST_KAFKA_SSL");
     let sink = format!("'{address}', client_conf: {{security.protocol: SSL, {files}}}");
-    let mut relay = bed.relay(&ANY_OUTBOX.replace("'<brokers>'", &sink));
+    let mut relay = bed.relay(&ANY_OUTBOX.edit("'<brokers>'", &sink));
     install("client");
     relay.start_ready();
     bed.app().emit(&Event::of("1"));
@@ -163,8 +163,8 @@ fn the_clean_up_uses_a_rotated_database_password_without_a_restart() {
     let bed = Bed::on(Db::Postgres, &server);
     bed.admin()
         .run("CREATE TABLE outbox (id int PRIMARY KEY, payload json); ALTER TABLE outbox OWNER TO repl");
-    let file = bed.fill(&ANY_OUTBOX.replace("<outbox>", "tables: [outbox]")) + "  cleanup: {after: 1s}\n";
-    let mut relay = bed.relay(&file.replace("repl-pw", &format!("${{file:{}}}", password.path().display())));
+    let file = bed.fill(&ANY_OUTBOX.edit("<outbox>", "tables: [outbox]")) + "  cleanup: {after: 1s}\n";
+    let mut relay = bed.relay(&file.edit("repl-pw", &format!("${{file:{}}}", password.path().display())));
     fs::write(&password, "repl-pw").unwrap();
     relay.start_ready();
     bed.admin().run("ALTER ROLE repl PASSWORD 'second'");
@@ -191,11 +191,11 @@ fn a_group_member_logs_in_after_its_kafka_password_is_corrected_in_the_file() {
         "'{}', exactly_once: true, client_conf: {{{login}}}",
         broker.variable("TAILPOST_TEST_KAFKA_SASL")
     );
-    let file = bed.fill(&ANY_OUTBOX.replace("'<brokers>'", &sink));
+    let file = bed.fill(&ANY_OUTBOX.edit("'<brokers>'", &sink));
     let mut relay = bed.relay(&file);
     relay.expect_error("group");
     relay.start_with(&["--group", "shop", "--watch"]);
     relay.wait_not_ready("group shop");
-    relay.rewrite(&file.replace("outdated", "kafka-pw"));
+    relay.rewrite(&file.edit("outdated", "kafka-pw"));
     relay.wait_log(": streaming");
 }

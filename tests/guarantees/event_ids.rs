@@ -8,7 +8,7 @@ use crate::support::beds::topics::Plot;
 use crate::support::kafka::Record;
 use crate::support::mysql::binlog::Binlog;
 use crate::support::relay::Relay;
-use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, Db, Event, over_each};
+use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, Db, EditText, Event, over_each};
 
 /// Replaces the bed's outbox by a table with these keys and options, whose `id` counts.
 fn counting_outbox(bed: &MysqlBed, keys_and_options: &str) {
@@ -41,7 +41,7 @@ fn succeeds(relay: &Relay, words: &[&str], options: &[&str]) {
 }
 
 fn with_columns(pipeline: &str, columns: &str) -> String {
-    pipeline.replace("raw_payload: true", &format!("raw_payload: true, columns: {columns}"))
+    pipeline.edit("raw_payload: true", &format!("raw_payload: true, columns: {columns}"))
 }
 
 over_each!(an_auto_increment_column_is_the_event_id_unless_its_counter_can_restart: mysql, mariadb);
@@ -94,7 +94,7 @@ fn a_blackhole_event_keeps_its_id_in_each_kind_of_replay(db: Db) {
     );
     assert_eq!(ids(&bed, "again", 2), first);
 
-    let unroutable = ANY_OUTBOX.replace("<topic>", "${event_type}");
+    let unroutable = ANY_OUTBOX.edit("<topic>", "${event_type}");
     let mut parking = bed.relay(&format!("{unroutable}{DEAD_LETTERS}"));
     parking.run_once();
     succeeds(&parking, &["dlq", "replay"], &["--all", "--to", &bed.topic("revived")]);
@@ -131,7 +131,7 @@ fn duplicate_event_ids_warn_once_and_event_id_null_makes_ids_unique(db: Db) {
     };
     assert_eq!(publish(ANY_OUTBOX, &["a", "b"]), 0);
     assert_eq!(publish(ANY_OUTBOX, &["a", "b", "a", "b"]), 1);
-    let mended = with_columns(ANY_OUTBOX, "{event_id: null}").replace("<topic>", "<name>.mended");
+    let mended = with_columns(ANY_OUTBOX, "{event_id: null}").edit("<topic>", "<name>.mended");
     assert_eq!(publish(&mended, &["a", "a"]), 0);
     let ids = BTreeSet::from_iter(ids(&bed, "mended", 2));
     assert!(ids.len() == 2 && !ids.contains("a"), "{ids:?}");
@@ -147,7 +147,7 @@ fn event_id_null_keeps_the_ids_of_a_backfill_and_refuses_a_replay_from_rows() {
     relay.run_once();
     let first = ids(&bed, "events", 2);
     assert!(first[0] != first[1] && first[0].starts_with("backfill-"), "{first:?}");
-    let again = pipeline.replace("<topic>", "<name>.again").replace(
+    let again = pipeline.edit("<topic>", "<name>.again").edit(
         "<source>",
         "id: s, dsn: '<dsn>', slot: <slot>_2, publication: <publication>",
     );

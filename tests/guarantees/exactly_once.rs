@@ -13,7 +13,7 @@ use crate::support::kafka::positions::Positions;
 use crate::support::load::{Load, Plan};
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::{Bed, DEADLINE, Db, Event, eventually, found, heavy, over_each, reaches};
+use crate::support::{Bed, DEADLINE, Db, EditText, Event, eventually, found, heavy, over_each, reaches};
 
 /// Time to finish a large load, even on a busy machine.
 const LONG: Duration = Duration::from_secs(180);
@@ -34,7 +34,7 @@ spec:
 <spec>";
 
 fn pipeline(more: &str, spec: &str) -> String {
-    EXACTLY_ONCE.replace("<more>", more).replace("<spec>", spec)
+    EXACTLY_ONCE.edit("<more>", more).edit("<spec>", spec)
 }
 
 fn event(payload: impl Into<String>) -> Event {
@@ -64,7 +64,7 @@ fn sigkill_in_the_middle_of_transactions_causes_no_loss_or_duplicates(db: Db) {
     let _alone = heavy();
     let bed = Bed::new(db);
     bed.kafka.create_topic(&bed.events(), 4, &[]);
-    let mut relay = bed.relay(&pipeline("", "").replace("<name>.${event_type}", "<topic>"));
+    let mut relay = bed.relay(&pipeline("", "").edit("<name>.${event_type}", "<topic>"));
     let plan = Plan {
         connections: 4,
         keys: 100,
@@ -107,7 +107,7 @@ fn a_kafka_transaction_that_a_kill_interrupted_stays_invisible() {
         "",
         "  delivery: {transaction_interval: 30s, max_in_flight_events: 100000}",
     )
-    .replace("<name>.${event_type}", "<topic>");
+    .edit("<name>.${event_type}", "<topic>");
     let mut relay = bed.relay(&text);
     relay.start();
     relay.wait_ready();
@@ -304,7 +304,7 @@ fn over_a_failing_broker(db: Db, fail: impl Fn(&OwnServer)) {
     let broker = OwnServer::kafka("");
     let bed = Bed::with(db, None, Some(&broker));
     bed.kafka.create_topic(&bed.events(), 4, &[]);
-    let mut relay = bed.relay(&pipeline("", "").replace("<name>.${event_type}", "<topic>"));
+    let mut relay = bed.relay(&pipeline("", "").edit("<name>.${event_type}", "<topic>"));
     relay.start();
     relay.wait_ready();
     let plan = Plan {
@@ -477,7 +477,7 @@ fn a_broker_that_is_down_at_startup_is_reported_and_delivery_begins_once_it_is_u
 #[test]
 fn without_exactly_once_another_machine_resumes_from_the_checkpoint_in_kafka() {
     let bed = Bed::new(Db::Mysql);
-    let text = pipeline("", "").replace(", exactly_once: true", "");
+    let text = pipeline("", "").edit(", exactly_once: true", "");
     let mut first: Relay = bed.relay(&text);
     first.start();
     first.wait_ready();

@@ -4,7 +4,7 @@
 use crate::support::load::{Committed, Load, Plan};
 use crate::support::relay::Relay;
 use crate::support::relay::runs::{Start, assert_ids_stay, assert_saved_is_not_repeated};
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, eventually, over_each};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, eventually, over_each};
 
 /// Failpoints, each with the number of the hit that kills. The first hits occur during the start, later ones under
 /// load.
@@ -72,7 +72,7 @@ over_each!(with_exactly_once_a_kill_between_send_commit_and_ack_repeats_nothing:
     postgres, #[ignore] mysql, #[ignore] mongodb);
 fn with_exactly_once_a_kill_between_send_commit_and_ack_repeats_nothing(db: Db) {
     let bed = Bed::new(db);
-    let exactly_once = ANY_OUTBOX.replace("brokers: '<brokers>'", "brokers: '<brokers>', exactly_once: true");
+    let exactly_once = ANY_OUTBOX.edit("brokers: '<brokers>'", "brokers: '<brokers>', exactly_once: true");
     let pipeline = format!("{exactly_once}  checkpoint: {{type: kafka, config: {{topic: '<name>.positions'}}}}\n");
     let committed = killed_at_each(&bed, &pipeline, COMMITTING, |_, _| {});
     let mut reader = bed.committed_reader(&["events"]);

@@ -11,7 +11,7 @@ use crate::support::load::{Load, Plan};
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::target::{Answer, Target};
-use crate::support::{Bed, DEADLINE, Db, Event, eventually, heavy, over_each};
+use crate::support::{Bed, DEADLINE, Db, EditText, Event, eventually, heavy, over_each};
 
 const PIPELINE: &str = "
 apiVersion: tailpost/v1
@@ -29,8 +29,10 @@ pub const IN_KAFKA: &str = "  checkpoint: {type: kafka, config: {topic: <name>.c
 /// A pipeline that reads the bed's outbox. On PostgreSQL it has its own slot.
 pub fn pipeline(bed: &Bed, name: &str, rest: &[&str]) -> String {
     let text = bed.fill(&(PIPELINE.to_owned() + &rest.concat()));
-    let text = text.replace("_slot", "_slot_NAME").replace("_pub", "_pub_NAME");
-    text.replace("NAME", name)
+    let text = text
+        .edit_if_present("_slot", "_slot_NAME")
+        .edit_if_present("_pub", "_pub_NAME");
+    text.edit("NAME", name)
 }
 
 pub struct Machine {
@@ -99,7 +101,7 @@ fn kafka_pipelines(bed: &Bed, count: usize) -> Vec<(String, String)> {
     let file = |number: usize| {
         let name = format!("p{number}");
         bed.kafka.create_topic(&bed.topic(&name), 1, &[]);
-        let sink = TO_KAFKA.replace("false", &number.is_multiple_of(2).to_string());
+        let sink = TO_KAFKA.edit("false", &number.is_multiple_of(2).to_string());
         let text = pipeline(bed, &name, &[&sink, IN_KAFKA]);
         (name, text)
     };
@@ -189,7 +191,7 @@ fn a_pipeline_is_assigned_to_a_machine_with_its_file_and_stays_there_on_failure(
     second.start();
     wait_spread(&[&first, &second], 2);
 
-    let failing = pipeline(&bed, "failing", &[TO_KAFKA, IN_KAFKA]).replace("tailpost-pw", "wrong");
+    let failing = pipeline(&bed, "failing", &[TO_KAFKA, IN_KAFKA]).edit("tailpost-pw", "wrong");
     second.relay.expect_error("pipeline failed");
     second.relay.write_file("failing", &failing);
     eventually(DEADLINE, "the failure", || {
@@ -327,7 +329,7 @@ fn in_a_group_check_warns_of_local_state_and_run_refuses_unsupported_pipelines()
 
     machine.relay.write_file(
         "b",
-        &pipeline(&bed, "b", &[&TO_KAFKA.replace("<brokers>", "127.0.0.1:1"), IN_KAFKA]),
+        &pipeline(&bed, "b", &[&TO_KAFKA.edit("<brokers>", "127.0.0.1:1"), IN_KAFKA]),
     );
     answer("run", &[], 2, &["several Kafka clusters", "--group-brokers"]);
     machine.relay.write_file("b", &pipeline(&bed, "b", &[TO_KAFKA]));

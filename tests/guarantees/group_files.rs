@@ -6,15 +6,15 @@ use crate::guarantees::group::{IN_KAFKA, Machine, TO_KAFKA, pipeline, wait_sprea
 use crate::support::cli::tailpost;
 use crate::support::kafka::acl::{self, AUTHORIZER};
 use crate::support::server::OwnServer;
-use crate::support::{Bed, DEADLINE, Db, eventually};
+use crate::support::{Bed, DEADLINE, Db, EditText, eventually};
 
 const STARTS: &str = "starting a pipeline from its file";
 const DIFFERS: &str = "the files of pipeline";
 
 /// A file whose pipeline selects these prefixes, and delivers exactly once.
 fn file(bed: &Bed, name: &str, prefixes: &str) -> String {
-    let text = pipeline(bed, name, &[&TO_KAFKA.replace("false", "true"), IN_KAFKA]);
-    text.replace("prefixes: [outbox]", &format!("prefixes: [{prefixes}]"))
+    let text = pipeline(bed, name, &[&TO_KAFKA.edit("false", "true"), IN_KAFKA]);
+    text.edit("prefixes: [outbox]", &format!("prefixes: [{prefixes}]"))
 }
 
 fn create_topics(bed: &Bed, pipelines: &[&str]) {

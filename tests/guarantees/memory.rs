@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event, eventually, heavy, over_each};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, eventually, heavy, over_each};
 
 /// The limit for resident memory without the program's code. The code is left out because a development build has
 /// several times as much as a release, and more with each dependency.
@@ -128,8 +128,8 @@ fn pipelines_with_the_same_kafka_settings_share_the_client_that_looks_topics_up(
     let bed = Bed::new(Db::Mysql);
     let mut relay = bed.relay("").with_folder();
     for (name, conf) in [("a", "one"), ("b", "one"), ("c", "one"), ("d", "other")] {
-        let text = ANY_OUTBOX.replace("name: <name>", &format!("name: <name>-{name}"));
-        let text = text.replace("brokers:", &format!("client_conf: {{client.id: {conf}}}, brokers:"));
+        let text = ANY_OUTBOX.edit("name: <name>", &format!("name: <name>-{name}"));
+        let text = text.edit("brokers:", &format!("client_conf: {{client.id: {conf}}}, brokers:"));
         relay.write_file(name, &bed.fill(&text));
     }
     relay.start_ready();
@@ -147,7 +147,7 @@ fn pipelines_with_the_same_kafka_settings_share_the_client_that_looks_topics_up(
 #[test]
 fn an_idle_pipeline_keeps_one_kafka_client() {
     let bed = Bed::new(Db::Postgres);
-    let mut relay = bed.relay(&ANY_OUTBOX.replace("'<topic>'", "'<name>.${event_type}'"));
+    let mut relay = bed.relay(&ANY_OUTBOX.edit("'<topic>'", "'<name>.${event_type}'"));
     relay.start();
     relay.wait_ready();
     let one_client = |relay: &Relay| eventually(DEADLINE, "one client is left", || relay.threads("rdk:main") == 1);

@@ -7,7 +7,7 @@ use crate::support::load::{Load, Plan};
 use crate::support::relay::Relay;
 use crate::support::server::{OwnServer, Postgres};
 use crate::support::{
-    ANY_OUTBOX, Bed, DEADLINE, Db, Emit, Event, OUTBOX, TestBed, eventually, heavy, message, over_each,
+    ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Emit, Event, OUTBOX, TestBed, eventually, heavy, message, over_each,
 };
 
 const PLAN: Plan = Plan {
@@ -121,7 +121,7 @@ fn a_long_broker_freeze_and_a_broker_crash_lose_no_event(db: Db) {
     bed.kafka.create_topic(&bed.events(), 4, &[]);
     // Shorten the timeout, which is a minute by default, so that requests time out again and again.
     let impatient = "brokers: '<brokers>', client_conf: {socket.timeout.ms: 2000}";
-    let mut relay = bed.relay(&ANY_OUTBOX.replace("brokers: '<brokers>'", impatient));
+    let mut relay = bed.relay(&ANY_OUTBOX.edit("brokers: '<brokers>'", impatient));
     relay.start();
     relay.wait_ready();
     let load = Load::start_held(&bed, PLAN);
@@ -188,8 +188,8 @@ fn delivery_waits_for_a_broker_that_is_down_at_the_start_and_for_a_missing_topic
     relay.wait_ready();
 
     let with = "brokers: '<brokers>', create_topics: {partitions: 3, replication_factor: 1}";
-    let more = OUTBOX.replace("brokers: '<brokers>'", with);
-    let more = more.replace("<topic>", &bed.topic("more"));
+    let more = OUTBOX.edit("brokers: '<brokers>'", with);
+    let more = more.edit("<topic>", &bed.topic("more"));
     relay.sigterm();
     assert_eq!(relay.wait_exit(DEADLINE), 0);
     relay.rewrite(&bed.fill(&more));
@@ -223,8 +223,8 @@ fn nameless_for_a_moment(more: &str, trouble: &str) {
     }
     // The metadata client asks about the second topic. It learned its brokers when it asked about the first.
     let by_key = ANY_OUTBOX
-        .replace("topic: '<topic>'", "topic: '<name>.${event_type}'")
-        .replace("brokers: '<brokers>'", &format!("brokers: '{}'{more}", proxy.address()));
+        .edit("topic: '<topic>'", "topic: '<name>.${event_type}'")
+        .edit("brokers: '<brokers>'", &format!("brokers: '{}'{more}", proxy.address()));
     let mut relay = bed.relay(&by_key);
     relay.start();
     relay.wait_ready();
@@ -251,8 +251,8 @@ fn topics_created_during_delivery_get_each_event_once() {
     let bed = Bed::new(Db::Postgres);
     let made = "brokers: '<brokers>', create_topics: {partitions: 6, replication_factor: 1}";
     let pipeline = ANY_OUTBOX
-        .replace("topic: '<topic>'", "topic: '<name>.${event_type}'")
-        .replace("brokers: '<brokers>'", made);
+        .edit("topic: '<topic>'", "topic: '<name>.${event_type}'")
+        .edit("brokers: '<brokers>'", made);
     let mut relay = bed.relay(&pipeline);
     relay.start();
     relay.wait_ready();
@@ -298,7 +298,7 @@ fn refused_before_one_that_is_taken(more: &str) -> (Vec<u64>, f64) {
         "brokers: '{}', client_conf: {{batch.num.messages: 1, sticky.partitioning.linger.ms: 900000}}{more}",
         proxy.address()
     );
-    let mut relay = bed.relay(&ANY_OUTBOX.replace("brokers: '<brokers>'", &brokers));
+    let mut relay = bed.relay(&ANY_OUTBOX.edit("brokers: '<brokers>'", &brokers));
     relay.start();
     relay.wait_ready();
     proxy.refuse_first(&bed.events());

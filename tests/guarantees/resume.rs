@@ -9,7 +9,7 @@ use crate::support::beds::topics::Plot;
 use crate::support::kafka::Record;
 use crate::support::relay::Relay;
 use crate::support::relay::event_position::Place;
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event, eventually, found, heavy, over_each, reaches};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, eventually, found, heavy, over_each, reaches};
 
 /// A pipeline that sends each event to the topic in its field `gate`. A missing topic blocks the sink just before that
 /// event.
@@ -170,7 +170,7 @@ pub(crate) fn half(number: usize, count: usize) -> &'static str {
 /// `pipeline` has `<delivery>` in place of the delivery's options.
 pub(crate) fn killed_inside_a_large_transaction(bed: &Bed, pipeline: &str, count: usize, write: impl FnOnce()) {
     let _alone = heavy();
-    let mut relay = bed.relay(&pipeline.replace("<delivery>", "max_in_flight_events: 300"));
+    let mut relay = bed.relay(&pipeline.edit("<delivery>", "max_in_flight_events: 300"));
     bed.kafka.create_topic(&bed.topic("a"), 4, &[]);
     relay.start();
     relay.wait_ready();
@@ -191,7 +191,7 @@ pub(crate) fn killed_inside_a_large_transaction(bed: &Bed, pipeline: &str, count
     assert!(before < count, "all {count} came before it was killed");
     bed.kafka.create_topic(&bed.topic("b"), 4, &[]);
     let mut reader = bed.reader(&["a", "b"]);
-    relay.rewrite(&bed.fill(&pipeline.replace("<delivery>", "drain_timeout: 1s")));
+    relay.rewrite(&bed.fill(&pipeline.edit("<delivery>", "drain_timeout: 1s")));
     relay.start();
     let number = |record: &Record| -> usize { record.value_text().unwrap().parse().unwrap() };
     let (mut seen, mut looked_at) = (HashSet::new(), 0);
@@ -221,7 +221,7 @@ over_each!(a_kill_inside_a_transaction_of_50_000_rows_repeats_only_unsaved_event
 fn a_kill_inside_a_transaction_of_50_000_rows_repeats_only_unsaved_events(db: Db) {
     let bed = Bed::new(db);
     const COUNT: usize = 50_000;
-    let gated = ANY_OUTBOX.replace("'<topic>'", "'<name>.${event_type}'").replace(
+    let gated = ANY_OUTBOX.edit("'<topic>'", "'<name>.${event_type}'").edit(
         "brokers: '<brokers>'",
         "brokers: '<brokers>', client_conf: {allow.auto.create.topics: false}",
     );

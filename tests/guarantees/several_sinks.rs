@@ -14,7 +14,7 @@ use crate::support::kafka::acl;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::target::{Answer, Target};
-use crate::support::{Bed, DEADLINE, Db, Event, eventually, over_each, reaches};
+use crate::support::{Bed, DEADLINE, Db, EditText, Event, eventually, over_each, reaches};
 
 /// A pipeline with a file, an HTTP target and a topic. A position is saved only when all three have the events before
 /// it.
@@ -38,10 +38,10 @@ fn relay(bed: &Bed, target: &Target, keys: [&str; 3], more: &str) -> Relay {
 
 fn relay_of(pipeline: &str, bed: &Bed, target: &Target, keys: [&str; 3]) -> Relay {
     let pipeline = pipeline
-        .replace("<url>", &target.url())
-        .replace("<lines>", keys[0])
-        .replace("<target>", keys[1])
-        .replace("<topic-sink>", keys[2]);
+        .edit("<url>", &target.url())
+        .edit("<lines>", keys[0])
+        .edit("<target>", keys[1])
+        .edit("<topic-sink>", keys[2]);
     bed.kafka.create_topic(&bed.events(), 1, &[]);
     let mut relay = bed.relay(&pipeline);
     relay.start();
@@ -209,7 +209,7 @@ fn delivery_continues_with_a_quorum_of_sinks_and_waits_without_one() {
 
     // Now all three sinks are required. The HTTP target lacks the new events, so no position after them is saved.
     let text = fs::read_to_string(relay.pipeline_file()).expect("the pipeline");
-    relay.rewrite(&text.replace("quorum: 2", "quorum: 3"));
+    relay.rewrite(&text.edit("quorum: 2", "quorum: 3"));
     relay.start();
     relay.wait_ready();
     emit(&bed, 4..=6);
@@ -252,7 +252,7 @@ fn a_dead_letter_names_its_sink_and_is_replayed_only_to_that_sink() {
     let bed = Bed::new(Db::Postgres);
     let target = Target::new(|request, _| Answer::Status(if request.text() == "2" { 422 } else { 200 }));
     let dead_letter = "  dead_letter: {type: sqlite, config: {path: dead.sqlite}}\n";
-    let strict = format!("{PIPELINE}{dead_letter}").replace("raw_payload: true", "raw_payload: true, strict: true");
+    let strict = format!("{PIPELINE}{dead_letter}").edit("raw_payload: true", "raw_payload: true, strict: true");
     let mut relay = relay_of(&strict, &bed, &target, ["", "", ""]);
     let event = |payload: &str| Event::of(payload).key("k").event_type("placed");
     for payload in ["1", "2", "3"] {
@@ -286,7 +286,7 @@ fn records_that_one_sink_refuses_mid_batch_are_dead_lettered_and_reach_the_other
     let target = Target::new(|_, _| Answer::Status(200));
     acl::create_with_hidden_setting(&bed.kafka, &bed.topic("small"), ("max.message.bytes", "200000"));
     let dead_letter = "  dead_letter: {type: sqlite, config: {path: dead.sqlite}}\n";
-    let pipeline = format!("{PIPELINE}{dead_letter}").replace("<topic>", &bed.topic("small"));
+    let pipeline = format!("{PIPELINE}{dead_letter}").edit("<topic>", &bed.topic("small"));
     let mut relay = relay_of(&pipeline, &bed, &target, ["", ", concurrency: 50", ""]);
     let event = |number: u32| match number {
         700 | 720 => Event::of(format!("\"{}\"", number.to_string().repeat(70_000))).key("k"),

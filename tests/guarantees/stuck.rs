@@ -7,7 +7,7 @@ use crate::support::beds::mysql::MysqlBed;
 use crate::support::load::{Load, Plan};
 use crate::support::relay::Relay;
 use crate::support::server::{NO_ELECTION, OwnServer, Postgres};
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event, TestBed, eventually, heavy, over_each};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, TestBed, eventually, heavy, over_each};
 
 const PLAN: Plan = Plan {
     connections: 2,
@@ -38,7 +38,7 @@ fn the_source_stays_connected_while_a_broker_is_frozen_beyond_wal_sender_timeout
     let timeout_s = 5;
     let impatient = format!("<dsn>?options=-c%20wal_sender_timeout%3D{timeout_s}s");
     let source = format!("id: src1, dsn: '{impatient}', slot: <slot>, publication: <publication>");
-    let mut relay = bed.relay(&with_room(500, "").replace("<source>", &source));
+    let mut relay = bed.relay(&with_room(500, "").edit("<source>", &source));
     relay.start();
     relay.wait_ready();
     let walsender = bed.active_pid().expect("the slot is in use");

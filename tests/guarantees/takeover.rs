@@ -12,7 +12,7 @@ use crate::support::kafka::positions::Positions;
 use crate::support::load::{Committed, Load, Plan};
 use crate::support::relay::Relay;
 use crate::support::relay::runs::{Start, assert_saved_is_not_repeated};
-use crate::support::{Bed, DEADLINE, Db, eventually, heavy, over_each};
+use crate::support::{Bed, DEADLINE, Db, EditText, eventually, heavy, over_each};
 
 /// The longest take-over if the server must first notice that the instance is silent, which takes 10 s.
 const MISSED: Duration = Duration::from_secs(40);
@@ -81,7 +81,7 @@ impl Trial {
             Mode::AtLeastOnce => "",
             Mode::ExactlyOnce => ", exactly_once: true",
         };
-        self.bed.fill(&PIPELINE.replace("<more>", more))
+        self.bed.fill(&PIPELINE.edit("<more>", more))
     }
 
     /// An instance with a state folder of its own.
@@ -273,10 +273,10 @@ fn an_instance_cut_off_from_the_database_is_replaced_and_then_stands_by(db: Db) 
     let (mut trial, load) = Trial::new(db, Mode::AtLeastOnce);
     let address = server_of(&trial.bed);
     let way = Proxy::start(&address);
-    let through_proxy = trial.pipeline().replace(&address, &way.address());
+    let through_proxy = trial.pipeline().edit(&address, &way.address());
     let mut first = trial
         .bed
-        .relay(&through_proxy.replace("authSource=", "directConnection=true&authSource="));
+        .relay(&through_proxy.edit_if_present("authSource=", "directConnection=true&authSource="));
     let mut second = trial.instance();
     first.start();
     first.wait_ready();

@@ -5,6 +5,7 @@ use std::fs;
 use mongodb::bson::doc;
 
 use super::{PIPELINE, write};
+use crate::support::EditText;
 use crate::support::beds::mongodb::MongodbBed;
 use crate::support::cli::{tailpost, tailpost_in};
 
@@ -63,7 +64,7 @@ fn position_set_moves_the_checkpoint_back() {
 fn the_options_of_an_application_in_the_dsn_do_no_harm() {
     let bed = MongodbBed::new();
     let options = "&readPreference=secondary&compressors=zstd,snappy&socketTimeoutMS=5000&timeoutMS=1&uuidRepresentation=standard";
-    let mut relay = bed.relay(&bed.fill(PIPELINE).replace(&bed.url, &format!("{}{options}", bed.url)));
+    let mut relay = bed.relay(&bed.fill(PIPELINE).edit(&bed.url, &format!("{}{options}", bed.url)));
     write(&bed, 1..=1);
     relay.run_once();
     assert_eq!(bed.values(1), ["1"]);
@@ -88,7 +89,7 @@ tests:
     fs::write(&tests, TESTS).unwrap();
     fs::write(
         folder.path().join("orders.yaml"),
-        MongodbBed::new().fill(PIPELINE).replace("[outbox]", "[shop.outbox]"),
+        MongodbBed::new().fill(PIPELINE).edit("[outbox]", "[shop.outbox]"),
     )
     .unwrap();
     let ended = tailpost(["test".as_ref(), tests.as_os_str()]);

@@ -6,6 +6,7 @@ use mongodb::bson::{Binary, Bson, DateTime, Decimal128, Uuid, doc};
 
 use super::{PIPELINE, assert_arrived, numbered, write};
 use crate::support::DEAD_LETTERS;
+use crate::support::EditText;
 use crate::support::beds::mongodb::MongodbBed;
 
 const ID: &str = "6955b900a1b2c3d4e5f60718";
@@ -56,7 +57,7 @@ fn columns_take_paths_and_a_pattern_selects_later_collections_of_several_databas
     let (bed, other) = (MongodbBed::new(), MongodbBed::new());
     let columns = "columns: {event_id: meta.id, aggregate_id: meta.order.id, payload: body.data}, raw_payload";
     let tables = format!("[<name>.out*, {}.outbox]", other.name);
-    let mut relay = bed.relay(&PIPELINE.replace("raw_payload", columns).replace("[outbox]", &tables));
+    let mut relay = bed.relay(&PIPELINE.edit("raw_payload", columns).edit("[outbox]", &tables));
     relay.start_ready();
     let event = |id: &str| [doc! {"meta": {"id": id, "order": {"id": 7}}, "body": {"data": {"n": 1}}}];
     bed.app().insert("orders", event("not selected"));
@@ -93,8 +94,8 @@ fn a_document_above_the_limit_becomes_a_dead_letter_and_the_stream_goes_on() {
     bed.app().insert("outbox", [doc! {"payload": "x".repeat(16_000_000)}]);
     write(&bed, 1..=1);
     let mut relay = bed.relay(
-        &(PIPELINE.replace("<source>", "<source>, max_message_bytes: 4096")
-            + &DEAD_LETTERS.replace("path:", "oversized: stub, path:")),
+        &(PIPELINE.edit("<source>", "<source>, max_message_bytes: 4096")
+            + &DEAD_LETTERS.edit("path:", "oversized: stub, path:")),
     );
     relay.run_once();
     assert_arrived(&bed, 1..=1);
@@ -105,7 +106,7 @@ fn a_document_above_the_limit_becomes_a_dead_letter_and_the_stream_goes_on() {
 fn a_dead_letter_is_replayed_with_its_id() {
     let bed = MongodbBed::new();
     bed.app().insert("outbox", [doc! {"_id": "e-1", "payload": {"n": 1}}]);
-    let mut relay = bed.relay(&(PIPELINE.replace("<topic>", "${event_type}") + DEAD_LETTERS));
+    let mut relay = bed.relay(&(PIPELINE.edit("<topic>", "${event_type}") + DEAD_LETTERS));
     relay.run_once();
     let ended = relay.command(&["dlq", "replay"], &["--all", "--to", &bed.events()]);
     assert_eq!(ended.code, 0, "{ended:?}");

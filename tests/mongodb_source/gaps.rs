@@ -7,7 +7,7 @@ use super::{PIPELINE, assert_arrived, assert_halts, numbered, run_once_with, wit
 use crate::support::beds::mongodb::{MongodbBed, address_of};
 use crate::support::faults::disk_copy::DiskCopy;
 use crate::support::server::OwnServer;
-use crate::support::{DEADLINE, eventually};
+use crate::support::{DEADLINE, EditText, eventually};
 
 const ROLLED_OVER: &str = "the oplog no longer has cluster time";
 const OTHER_HISTORY: &str = "another replica set than the checkpoint's, or was restored";
@@ -188,7 +188,7 @@ fn an_alert_says_that_a_stuck_pipeline_is_running_out_of_oplog() {
     // The server drops no entry before its next checkpoint.
     let server = OwnServer::mongodb(&[("OPTS", "--oplogSize 1 --syncdelay 600")]);
     let bed = MongodbBed::on(&server);
-    let mut relay = bed.relay(&PIPELINE.replace("id: k1", "id: k1, client_conf: {allow.auto.create.topics: false}"));
+    let mut relay = bed.relay(&PIPELINE.edit("id: k1", "id: k1, client_conf: {allow.auto.create.topics: false}"));
     relay.start_ready();
     write(&bed, 1..=1);
     bed.app().write_elsewhere(2);
@@ -212,7 +212,7 @@ fn another_replica_set_halts_with_and_without_a_published_event() {
         relay.run_once();
         there.insert("outbox", [numbered(90)]);
         there.write_elsewhere(1);
-        relay.rewrite(&bed.fill(PIPELINE).replace(&bed.url, &elsewhere));
+        relay.rewrite(&bed.fill(PIPELINE).edit(&bed.url, &elsewhere));
         assert_halts(&mut relay, &[OTHER_HISTORY]);
         write(&bed, number..=number);
     }
@@ -278,7 +278,7 @@ fn a_misspelt_name_a_view_and_a_start_in_the_future_are_reported() {
     let bed = MongodbBed::new();
     bed.app().run(doc! {"create": "recent", "viewOn": "outbox"});
     for (name, text) in [("outbx", "no collection matches"), ("recent", "is a view")] {
-        let mut relay = bed.relay(&PIPELINE.replace("[outbox]", &format!("[{name}]")));
+        let mut relay = bed.relay(&PIPELINE.edit("[outbox]", &format!("[{name}]")));
         assert!(relay.command(&["check"], &[]).stdout.contains(text));
         relay.expect_error(text);
         relay.start();

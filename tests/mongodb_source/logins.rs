@@ -3,6 +3,7 @@
 use mongodb::bson::doc;
 
 use super::{PIPELINE, assert_arrived, with_start, write};
+use crate::support::EditText;
 use crate::support::beds::mongodb::MongodbBed;
 use crate::support::server::OwnServer;
 use crate::support::variable;
@@ -13,13 +14,8 @@ const LOGIN: &str = "tailpost:tailpost-pw";
 #[ignore = "make test-all"]
 fn the_role_read_is_enough_and_check_names_what_a_user_lacks() {
     let bed = MongodbBed::new();
-    let as_user = |login: &str, pipeline: &str| {
-        bed.relay(
-            &bed.fill(pipeline)
-                .replace(LOGIN, login)
-                .replace("?authSource=admin", ""),
-        )
-    };
+    let as_user =
+        |login: &str, pipeline: &str| bed.relay(&bed.fill(pipeline).edit(LOGIN, login).edit("?authSource=admin", ""));
     let mut admin = bed.admin();
     admin.run(doc! {"createUser": "reader", "pwd": "p@ss", "roles": ["read"]});
     admin.run(doc! {"createUser": "nobody", "pwd": "secret", "roles": []});
@@ -54,11 +50,11 @@ fn a_client_certificate_logs_in_over_tls_and_a_foreign_server_is_refused() {
         format!("tls=true&tlsCAFile={tls}/ca.crt&tlsCertificateKeyFile={tls}/client.pem&authMechanism=MONGODB-X509");
     let pipeline = bed
         .fill(PIPELINE)
-        .replace(&format!("{LOGIN}@"), "")
-        .replace("authSource=admin", &options);
+        .edit(&format!("{LOGIN}@"), "")
+        .edit("authSource=admin", &options);
     write(&bed, 1..=1);
     bed.relay(&pipeline).run_once();
     assert_arrived(&bed, 1..=1);
-    bed.relay(&pipeline.replace("/ca.crt", "/other-ca.crt"))
+    bed.relay(&pipeline.edit("/ca.crt", "/other-ca.crt"))
         .checked(1, &["certificate"]);
 }

@@ -15,6 +15,7 @@ use std::ops::RangeInclusive;
 use mongodb::bson::{Document, doc};
 
 use crate::support::DEADLINE;
+use crate::support::EditText;
 use crate::support::beds::mongodb::MongodbBed;
 use crate::support::relay::Relay;
 
@@ -30,7 +31,7 @@ spec:
 ";
 
 fn with_start(start: &str) -> String {
-    PIPELINE.replace("<source>", &format!("id: src1, dsn: '<dsn>', start: {start}"))
+    PIPELINE.edit("<source>", &format!("id: src1, dsn: '<dsn>', start: {start}"))
 }
 
 /// An event whose payload is its number.

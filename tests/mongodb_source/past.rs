@@ -6,7 +6,7 @@ use super::{PIPELINE, assert_arrived, with_start, write};
 use crate::support::beds::mongodb::MongodbBed;
 use crate::support::load::{Load, Plan};
 use crate::support::target::{Answer, Target};
-use crate::support::{DEADLINE, eventually, heavy};
+use crate::support::{DEADLINE, EditText, eventually, heavy};
 
 #[test]
 #[ignore = "make test-all"]
@@ -47,8 +47,9 @@ fn the_count_of_a_backfill_is_saved_even_if_the_target_takes_nothing() {
     write(&bed, 1..=3);
     let target = Target::new(|_, _| Answer::Status(503));
     let sink = format!("{{type: http, config: {{id: t, url: '{}'}}}}", target.url());
-    let pipeline =
-        with_start("{backfill: true}").replace("{type: kafka, config: {id: k1, brokers: '<brokers>'}}", &sink);
+    let pipeline = with_start("{backfill: true}")
+        .edit("topic: '<topic>', ", "")
+        .edit("{type: kafka, config: {id: k1, brokers: '<brokers>'}}", &sink);
     let mut relay = bed.relay(&pipeline);
     relay.start();
     eventually(DEADLINE, "the count in the checkpoint", || {

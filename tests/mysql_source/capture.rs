@@ -7,12 +7,12 @@ use crate::support::mysql::binlog::insert;
 use crate::support::mysql::{Flavor, Script, connect, replicate};
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::{ANY_OUTBOX, DEADLINE, Db, eventually, ordinary_tables, over_each};
+use crate::support::{ANY_OUTBOX, DEADLINE, Db, EditText, eventually, ordinary_tables, over_each};
 
 const COLUMNS: &str = "(aggregate_id VARCHAR(9), payload INT)";
 
 fn outboxes(bed: &MysqlBed, tables: &str) -> Relay {
-    bed.relay(&ANY_OUTBOX.replace("<outbox>", &format!("tables: [{tables}]")))
+    bed.relay(&ANY_OUTBOX.edit("<outbox>", &format!("tables: [{tables}]")))
 }
 
 /// `check`, the start, `/readyz` and the alert all have these texts.
@@ -38,7 +38,7 @@ fn readiness_fails_on_a_replica_that_does_not_log_updates_or_filters_out_the_out
     });
     let pipeline = bed
         .fill(ANY_OUTBOX)
-        .replace(&bed.database.mysql.url, &bed.dsn_of(&replica));
+        .edit(&bed.database.mysql.url, &bed.dsn_of(&replica));
     let table = bed.fill("<name>.outbox");
     assert_not_captured(&mut bed.relay(&pipeline), &["log_replica_updates", &table]);
 
@@ -93,8 +93,8 @@ fn table_names_are_case_sensitive_only_if_they_are_on_the_server(db: Db) {
     let tables = "tables: [Shop.OutboxEvent, 'SHOP.Ärger_*']";
     let mut relay = bed.relay(
         &ANY_OUTBOX
-            .replace("<outbox>", tables)
-            .replace("raw_payload", &format!("{tables}, raw_payload")),
+            .edit("<outbox>", tables)
+            .edit("raw_payload", &format!("{tables}, raw_payload")),
     );
     relay.start_ready();
     assert_eq!(bed.values(2), ["1", "2"]);
@@ -149,7 +149,7 @@ fn check_warns_if_foreign_key_cascades_are_not_written_to_the_binlog(db: Db) {
 fn check_does_not_report_a_table_as_missing_during_an_alter() {
     let server = OwnServer::mysql(Flavor::Mariadb, "");
     let bed = MysqlBed::on(Flavor::Mariadb, &server);
-    let relay = bed.relay(&ANY_OUTBOX.replace(
+    let relay = bed.relay(&ANY_OUTBOX.edit(
         "kafka, config: {id: k1, brokers: '<brokers>'}",
         "stdout, config: {id: k1}",
     ));

@@ -7,7 +7,7 @@ use crate::support::mysql::binlog::{Binlog, insert};
 use crate::support::mysql::{Flavor, Script};
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::{ANY_OUTBOX, DEADLINE, Db, over_each};
+use crate::support::{ANY_OUTBOX, DEADLINE, Db, EditText, over_each};
 
 /// Runs `check`, which must exit with this code, and returns its output.
 fn check(bed: &MysqlBed, relay: &Relay, code: i32) -> String {
@@ -108,9 +108,9 @@ fn check_reports_each_server_setting_that_would_lose_events_and_how_to_fix_it(db
     }
     // Without an outbox, whole rows are not needed.
     let tables = ANY_OUTBOX
-        .replace("outbox: {<outbox>}", "tables: [<name>.outbox]")
-        .replace("brokers: '<brokers>'", "brokers: '<brokers>', topic: '<topic>'")
-        .replace(
+        .edit("outbox: {<outbox>}", "tables: [<name>.outbox]")
+        .edit("brokers: '<brokers>'", "brokers: '<brokers>', topic: '<topic>'")
+        .edit(
             "  processors:\n    - {type: outbox, topic: '<topic>', raw_payload: true}\n",
             "",
         );
@@ -143,8 +143,8 @@ fn check_reports_each_server_setting_that_would_lose_events_and_how_to_fix_it(db
         .database
         .mysql
         .url
-        .replace("tailpost:tailpost-pw", "reader_user:reader-pw");
-    let reader = bed.relay(&ANY_OUTBOX.replace("<source>", &format!("id: src1, dsn: '{user}', start: <start>")));
+        .edit("tailpost:tailpost-pw", "reader_user:reader-pw");
+    let reader = bed.relay(&ANY_OUTBOX.edit("<source>", &format!("id: src1, dsn: '{user}', start: <start>")));
     assert_says(&check(&bed, &reader, 1), "FAIL  ", &["1227", "GRANT "]);
 }
 over_each!(check_reports_each_server_setting_that_would_lose_events_and_how_to_fix_it:
@@ -164,8 +164,8 @@ fn mysql_check_warns_without_gtids_and_fails_partial_json_for_ordinary_tables() 
     assert_says(&said, "warn  binlog_row_value_options: PARTIAL_JSON", &["SET GLOBAL"]);
     assert_says(&said, "ok    binlog_transaction_compression: ON", &[]);
     let tables = ANY_OUTBOX
-        .replace("<outbox>}", "<outbox>}, tables: [orders]")
-        .replace("brokers: '<brokers>'", "brokers: '<brokers>', topic: '<topic>'");
+        .edit("<outbox>}", "<outbox>}, tables: [orders]")
+        .edit("brokers: '<brokers>'", "brokers: '<brokers>', topic: '<topic>'");
     assert_says(
         &check(&bed, &bed.relay(&tables), 1),
         "FAIL  binlog_row_value_options: ",
@@ -223,7 +223,7 @@ fn relay_as(bed: &MysqlBed, login: &str) -> Relay {
     let port = mysql_async::Opts::from_url(url).unwrap().tcp_port();
     bed.relay(
         &bed.fill(ANY_OUTBOX)
-            .replace(url, &format!("mysql://{login}@127.0.0.1:{port}")),
+            .edit(url, &format!("mysql://{login}@127.0.0.1:{port}")),
     )
 }
 

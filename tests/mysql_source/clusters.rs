@@ -6,7 +6,7 @@ use crate::support::mysql::binlog::{Binlog, insert};
 use crate::support::mysql::{Flavor, Script, connect};
 use crate::support::relay::free_address;
 use crate::support::server::OwnServer;
-use crate::support::{ANY_OUTBOX, DEADLINE, eventually};
+use crate::support::{ANY_OUTBOX, DEADLINE, EditText, eventually};
 
 #[test]
 #[ignore = "make test-all"]
@@ -26,7 +26,7 @@ fn one_named_node(options: &str) {
     let mut bed = MysqlBed::on(Flavor::Mariadb, &first);
     bed.start = "earliest".to_owned();
     let pinned = |node: &str, server: &OwnServer| {
-        bed.fill(&ANY_OUTBOX.replace(
+        bed.fill(&ANY_OUTBOX.edit(
             "<source>",
             &format!("id: src1, dsn: '{}', galera_node: {node}", bed.dsn_of(server)),
         ))
@@ -105,7 +105,7 @@ fn a_server_with_innodb_read_only_is_not_chosen_as_the_primary() {
     let relay = |first: &str, second: &str| {
         bed.relay(
             &bed.fill(ANY_OUTBOX)
-                .replace(&bed.database.mysql.url, &format!("{login}@{first},{second}")),
+                .edit(&bed.database.mysql.url, &format!("{login}@{first},{second}")),
         )
     };
     insert(&bed, 1);

@@ -1,6 +1,7 @@
 //! Compressed binlogs give the same events as uncompressed ones, and need no more memory.
 
 use crate::support::DEADLINE;
+use crate::support::EditText;
 use crate::support::beds::mysql::MysqlBed;
 use crate::support::kafka::Record;
 use crate::support::mysql::Script;
@@ -61,7 +62,7 @@ const EVENTS: u64 = 7 + 1 + 6;
 const REJECTED: u64 = 2;
 
 fn writes() -> String {
-    WRITES.replace("RANDOM_BYTES_TEXT", "TO_BASE64(UNHEX(SHA2('a', 512)))")
+    WRITES.edit("RANDOM_BYTES_TEXT", "TO_BASE64(UNHEX(SHA2('a', 512)))")
 }
 
 /// A record's key and value, without position and time.
@@ -178,11 +179,11 @@ fn compressed_rows_and_statements_of_mariadb_give_the_same_events() {
 fn a_stop_inside_a_compressed_transaction_repeats_only_unsaved_events() {
     let (bed, mut relay, _server) = own(Binlog::Gtids, "");
     let gated = PIPELINE
-        .replace(
+        .edit(
             "{type: outbox, topic: '<topic>',",
             "{type: outbox, topic: '<name>.${event_type}', default_topic: '<topic>',",
         )
-        .replace(
+        .edit(
             "topic: '<topic>'}}",
             "topic: '<topic>', client_conf: {allow.auto.create.topics: false}}}",
         );

@@ -10,7 +10,7 @@ use crate::support::mysql::conn::Conn;
 use crate::support::mysql::{Flavor, Script};
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::{ANY_OUTBOX, DEADLINE, Db, found, over_each};
+use crate::support::{ANY_OUTBOX, DEADLINE, Db, EditText, found, over_each};
 
 /// A server that offers every way to connect.
 struct Door {
@@ -44,9 +44,9 @@ impl Door {
     }
 
     fn whole(&self, dsn: &str) -> String {
-        dsn.replace("<port>", &self.port.to_string())
-            .replace("<tls>", &self.tls)
-            .replace("<socket>", &self.socket)
+        dsn.edit_if_present("<port>", &self.port.to_string())
+            .edit_if_present("<tls>", &self.tls)
+            .edit_if_present("<socket>", &self.socket)
     }
 
     fn as_store(&self, dsn: &str) -> Ended {
@@ -58,7 +58,7 @@ impl Door {
 
     fn relay(&self, dsn: &str) -> Relay {
         let dsn = self.whole(dsn);
-        let file = ANY_OUTBOX.replace("<source>", &format!("id: m1, dsn: '{dsn}', start: <start>"));
+        let file = ANY_OUTBOX.edit("<source>", &format!("id: m1, dsn: '{dsn}', start: <start>"));
         // Without this key, a first start opens one more connection to count the rows.
         let mut relay = self.bed.relay(&format!("{file}  existing_rows: skip\n"));
         relay.keep_secret("-pw");

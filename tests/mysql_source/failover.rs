@@ -11,7 +11,7 @@ use crate::support::mysql::conn::Conn;
 use crate::support::mysql::{Flavor, Mysql, Script, connect, replicate};
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::{ANY_OUTBOX, DEADLINE, Db, Event, eventually, over_each};
+use crate::support::{ANY_OUTBOX, DEADLINE, Db, EditText, Event, eventually, over_each};
 
 /// A primary and its replica.
 struct Pair {
@@ -106,7 +106,7 @@ impl Pair {
             port(&self.replica.url)
         );
         let source = format!("id: src1, dsn: '{dsn}', start: <start>");
-        self.bed.relay(&ANY_OUTBOX.replace("<source>", &source))
+        self.bed.relay(&ANY_OUTBOX.edit("<source>", &source))
     }
 
     fn values(&self, count: usize) -> Vec<String> {

@@ -8,7 +8,7 @@ use crate::support::mysql::Script;
 use crate::support::mysql::binlog::{Binlog, insert, log_end, over_each_binlog, values, wait_saved_to_the_end};
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::{ANY_OUTBOX, DEADLINE, OUTBOX, TestBed};
+use crate::support::{ANY_OUTBOX, DEADLINE, EditText, OUTBOX, TestBed};
 
 /// A pipeline that has relayed the event 1, saved it and was stopped.
 fn stopped(binlog: Binlog) -> (MysqlBed, Relay, OwnServer) {
@@ -150,7 +150,7 @@ fn a_checkpoint_of_another_database_type_halts_and_from_slot_discards_it() {
     assert_eq!(other.wait_exit(DEADLINE), 0);
     let (bed, mut relay, _server) = stopped(Binlog::Mariadb);
     let text = fs::read_to_string(other.checkpoint_file()).unwrap();
-    let text = text.replace("pg1", "src1").replace(&postgres.name, &bed.name);
+    let text = text.edit("pg1", "src1").edit(&postgres.name, &bed.name);
     fs::write(relay.checkpoint_file(), text).unwrap();
     relay.start();
     relay.wait_halted(&["another kind of database", "--from-slot"]);
@@ -162,7 +162,7 @@ fn a_checkpoint_of_another_database_type_halts_and_from_slot_discards_it() {
     // Now give MariaDB's checkpoint to a MySQL pipeline.
     let (mysql, mut mysql_relay, _mysql_server) = stopped(Binlog::Gtids);
     let text = fs::read_to_string(relay.checkpoint_file()).unwrap();
-    fs::write(mysql_relay.checkpoint_file(), text.replace(&bed.name, &mysql.name)).unwrap();
+    fs::write(mysql_relay.checkpoint_file(), text.edit(&bed.name, &mysql.name)).unwrap();
     mysql_relay.start();
     mysql_relay.wait_halted(&["MariaDB's GTIDs", "MySQL with GTIDs", "--accept-gap"]);
 }

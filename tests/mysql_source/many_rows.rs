@@ -1,7 +1,7 @@
 //! One binlog event of many rows that is over `max_message_bytes`: each row is measured by itself.
 
 use crate::support::mysql::binlog::Binlog;
-use crate::support::{ANY_OUTBOX, DEAD_LETTERS, Db, ordinary_tables, over_each};
+use crate::support::{ANY_OUTBOX, DEAD_LETTERS, Db, EditText, ordinary_tables, over_each};
 
 const ROWS: usize = 1000;
 
@@ -14,8 +14,8 @@ fn of_many_rows_in_one_statement_only_the_oversized_row_is_rejected(db: Db) {
     let (bed, _server) = binlog.own_with("--binlog-row-event-max-size=64M");
     let limited = |pipeline: &str| {
         bed.relay(
-            &(pipeline.replace("<source>", "<source>, max_message_bytes: 64KiB")
-                + &DEAD_LETTERS.replace("path:", "oversized: stub, path:")),
+            &(pipeline.edit("<source>", "<source>, max_message_bytes: 64KiB")
+                + &DEAD_LETTERS.edit("path:", "oversized: stub, path:")),
         )
     };
     // The first event is larger than one packet of 16 MiB.

@@ -12,7 +12,7 @@ use crate::support::mysql::binlog::{
 };
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::{ANY_OUTBOX, DEADLINE, eventually};
+use crate::support::{ANY_OUTBOX, DEADLINE, EditText, eventually};
 
 const OTHER_LOG: &str = "is not the one that the position";
 
@@ -91,7 +91,7 @@ fn the_pipeline_halts_if_the_server_was_rebuilt_with_the_same_id(binlog: Binlog)
     (3..=6).for_each(|payload| insert(&rebuilt_bed, payload));
     relay.rewrite(
         &bed.fill(ANY_OUTBOX)
-            .replace(&bed.database.mysql.url, &bed.dsn_of(&rebuilt)),
+            .edit(&bed.database.mysql.url, &bed.dsn_of(&rebuilt)),
     );
     assert!(relay.fails().contains(OTHER_LOG), "{}", relay.log());
 }
@@ -124,7 +124,7 @@ fn a_binlog_file_position_switches_to_gtids_once_the_server_has_them() {
     let (bed, server) = Binlog::Files.own();
     let mut running = bed.relay(ANY_OUTBOX);
     let other_bed = MysqlBed::on(bed.flavor(), &server);
-    let mut stopped = other_bed.relay(&ANY_OUTBOX.replace("<outbox>", &bed.fill("<outbox>")));
+    let mut stopped = other_bed.relay(&ANY_OUTBOX.edit("<outbox>", &bed.fill("<outbox>")));
     running.start_ready();
     stopped.run_once();
     bed.run("SET GLOBAL enforce_gtid_consistency = ON");

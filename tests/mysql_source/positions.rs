@@ -6,14 +6,14 @@ use crate::support::beds::mysql::MysqlBed;
 use crate::support::mysql::binlog::{Binlog, insert, log_end, over_each_binlog, values, wait_saved_to_the_end};
 use crate::support::mysql::{Flavor, Script};
 use crate::support::relay::Relay;
-use crate::support::{ANY_OUTBOX, DEADLINE, eventually};
+use crate::support::{ANY_OUTBOX, DEADLINE, EditText, eventually};
 
 /// A relay of the bed's outbox that begins at `start` if it has no checkpoint.
 fn starting(bed: &MysqlBed, start: &str, topic: &str) -> Relay {
-    let text = ANY_OUTBOX.replace("<topic>", &format!("<name>.{topic}"));
+    let text = ANY_OUTBOX.edit("<topic>", &format!("<name>.{topic}"));
     bed.relay(
         &bed.fill(&text)
-            .replace(&format!("start: {}", bed.start), &format!("start: {start}")),
+            .edit(&format!("start: {}", bed.start), &format!("start: {start}")),
     )
 }
 
@@ -62,7 +62,7 @@ fn each_start_setting_selects_its_position_until_a_checkpoint_exists(binlog: Bin
         // From now on the checkpoint decides where to begin.
         let elsewhere = if start == "latest" { "earliest" } else { "latest" };
         let text = std::fs::read_to_string(relay.pipeline_file()).unwrap();
-        relay.rewrite(&text.replace(&format!("start: {start}"), &format!("start: {elsewhere}")));
+        relay.rewrite(&text.edit(&format!("start: {start}"), &format!("start: {elsewhere}")));
         relays.push(relay);
     }
     insert(&bed, 4);
@@ -440,9 +440,9 @@ over_each_binlog!(the_start_setting_applies_again_after_the_state_folder_is_lost
 fn a_pipeline_evicted_by_a_duplicate_server_id_halts_instead_of_reconnecting() {
     for binlog in [Binlog::Gtids, Binlog::Mariadb] {
         let (bed, _server) = binlog.own();
-        let with_id = ANY_OUTBOX.replace("<source>", "<source>, server_id: 77");
+        let with_id = ANY_OUTBOX.edit("<source>", "<source>, server_id: 77");
         let mut first = bed.relay(&with_id);
-        let mut second = bed.relay(&with_id.replace("{name: <name>}", "{name: <name>-second}"));
+        let mut second = bed.relay(&with_id.edit("{name: <name>}", "{name: <name>-second}"));
         first.start();
         first.wait_ready();
         second.start();

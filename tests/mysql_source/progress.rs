@@ -8,7 +8,7 @@ use std::thread;
 
 use crate::support::beds::mysql::MysqlBed;
 use crate::support::server::OwnServer;
-use crate::support::{ANY_OUTBOX, DEADLINE, Db, Event, eventually, over_each};
+use crate::support::{ANY_OUTBOX, DEADLINE, Db, EditText, Event, eventually, over_each};
 
 /// Event types, in the fifth byte of an event's header.
 const ROTATE: u8 = 4;
@@ -140,7 +140,7 @@ fn a_stream_of_only_heartbeats_reconnects_and_is_not_ready_while_the_log_grows(d
     let mute = Mute::start(SocketAddr::from(([127, 0, 0, 1], url.tcp_port())));
     let dsn = format!("mysql://tailpost:tailpost-pw@{}/?ssl-mode=disabled", mute.address);
     let source = format!("id: src1, dsn: '{dsn}', start: <start>");
-    let pipeline = format!("{ANY_OUTBOX}  delivery: {{progress_timeout: 5s}}\n").replace("<source>", &source);
+    let pipeline = format!("{ANY_OUTBOX}  delivery: {{progress_timeout: 5s}}\n").edit("<source>", &source);
     let mut relay = bed.relay(&pipeline);
     relay.start();
     relay.wait_ready();

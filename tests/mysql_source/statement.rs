@@ -8,7 +8,7 @@ use crate::support::mysql::conn::Conn;
 use crate::support::mysql::{Flavor, Script};
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::{ANY_OUTBOX, DEADLINE, Db, over_each};
+use crate::support::{ANY_OUTBOX, DEADLINE, Db, EditText, over_each};
 
 /// A bed on its own server, whose binlog has no other test's changes, and a relay of all its outbox tables.
 fn own(db: Db, options: &str) -> (MysqlBed, Relay, OwnServer) {
@@ -17,7 +17,7 @@ fn own(db: Db, options: &str) -> (MysqlBed, Relay, OwnServer) {
         _ => Binlog::Gtids,
     };
     let (bed, server) = binlog.own_with(options);
-    let relay = bed.relay(&ANY_OUTBOX.replace("<outbox>", "tables: ['<name>.*outbox']"));
+    let relay = bed.relay(&ANY_OUTBOX.edit("<outbox>", "tables: ['<name>.*outbox']"));
     (bed, relay, server)
 }
 
@@ -80,7 +80,7 @@ fn every_form_of_outbox_insert_logged_in_statement_format_halts_the_pipeline(db:
     let (bed, mut relay, _server) = own(db, "");
     relay.rewrite(
         &bed.fill(ANY_OUTBOX)
-            .replace(&format!("start: {}", bed.start), "start: latest"),
+            .edit(&format!("start: {}", bed.start), "start: latest"),
     );
     let mut wrong = bed.admin();
     wrong
@@ -97,7 +97,7 @@ fn every_form_of_outbox_insert_logged_in_statement_format_halts_the_pipeline(db:
         // Ignore everything that was logged before.
         relay.start_with(&[&format!("--from-slot={number}")]);
         relay.wait_ready();
-        wrong.run(&statement.replace("<name>", &bed.name)).unwrap();
+        wrong.run(&statement.edit_if_present("<name>", &bed.name)).unwrap();
         relay.wait_halted(&["`INSERT`", &format!("table `{}.outbox`", bed.name)]);
     }
 }
@@ -229,7 +229,7 @@ fn rolled_back_rows_never_arrive(db: Db) {
              CREATE TABLE fixed (i INT) ENGINE = MyISAM",
         )
         .unwrap();
-    let pipeline = ANY_OUTBOX.replace("<outbox>", "tables: ['<name>.*outbox']");
+    let pipeline = ANY_OUTBOX.edit("<outbox>", "tables: ['<name>.*outbox']");
     let mut relay = bed.relay(&pipeline);
     relay.start();
     relay.wait_ready();
@@ -265,11 +265,7 @@ fn rolled_back_rows_never_arrive(db: Db) {
     relay.sigterm();
     assert_eq!(relay.wait_exit(DEADLINE), 0);
     // Reading again from the beginning gives the same events.
-    let mut again = bed.relay(
-        &pipeline
-            .replace("<topic>", "<name>.again")
-            .replace("<start>", "earliest"),
-    );
+    let mut again = bed.relay(&pipeline.edit("<topic>", "<name>.again"));
     again.start_with(&["--once"]);
     assert_eq!(again.wait_exit(DEADLINE), 0, "{}", again.log());
     bed.reader(&["again"]).exactly(18);
@@ -386,15 +382,15 @@ fn events_get_unique_ids_although_blackhole_repeats_auto_increment_values(db: Db
     distinct.dedup();
     assert_eq!(distinct.len(), 6, "{derived:?}");
     // The same event has the same id on another delivery.
-    let pipeline = ANY_OUTBOX.replace("<topic>", "<name>.again");
+    let pipeline = ANY_OUTBOX.edit("<topic>", "<name>.again");
     let mut again = bed.relay(&pipeline);
     again.start_with(&["--once"]);
     assert_eq!(again.wait_exit(DEADLINE), 0, "{}", again.log());
     assert_eq!(ids("again"), derived);
     // An explicitly mapped id column is used, although BLACKHOLE numbers each statement's rows from 1.
     let mapped = pipeline
-        .replace("<name>.again", "<name>.mapped")
-        .replace("raw_payload: true", "raw_payload: true, columns: {event_id: number}");
+        .edit("<name>.again", "<name>.mapped")
+        .edit("raw_payload: true", "raw_payload: true, columns: {event_id: number}");
     let mut mapped = bed.relay(&mapped);
     mapped.start_with(&["--once"]);
     assert_eq!(mapped.wait_exit(DEADLINE), 0, "{}", mapped.log());

@@ -5,7 +5,7 @@ use crate::support::mysql::Script;
 use crate::support::mysql::binlog::{Binlog, insert, over_each_binlog, values, wait_saved_to_the_end};
 use crate::support::mysql::conn::Conn;
 use crate::support::relay::Relay;
-use crate::support::{ANY_OUTBOX, DEADLINE, found};
+use crate::support::{ANY_OUTBOX, DEADLINE, EditText, found};
 
 /// Prepares a transaction with these payloads, and disconnects.
 fn prepare(bed: &MysqlBed, table: &str, xid: &str, payloads: &[u32]) {
@@ -30,7 +30,7 @@ fn with_tables(bed: &MysqlBed) -> Relay {
     bed.app()
         .run("CREATE TABLE kept_outbox LIKE outbox; ALTER TABLE kept_outbox ENGINE = InnoDB")
         .unwrap();
-    bed.relay(&ANY_OUTBOX.replace("<outbox>", "tables: ['<name>.*outbox']"))
+    bed.relay(&ANY_OUTBOX.edit("<outbox>", "tables: ['<name>.*outbox']"))
 }
 
 fn rows_of_a_prepared_xa_transaction_are_delivered_at_commit_and_dropped_at_rollback(binlog: Binlog) {

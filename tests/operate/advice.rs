@@ -1,12 +1,12 @@
 //! A message about a failure says only what is true, and advises a command that helps.
 
-use crate::support::{ANY_OUTBOX, Bed, Db, Event, over_each};
+use crate::support::{ANY_OUTBOX, Bed, Db, EditText, Event, over_each};
 
 #[test]
 #[ignore = "make test-all"]
 fn the_log_suggests_replay_instead_of_dlq_replay_for_a_dead_letter_stored_without_payload() {
     let bed = Bed::new(Db::Postgres);
-    let pipeline = ANY_OUTBOX.replace("<source>", "<source>, max_message_bytes: 1024")
+    let pipeline = ANY_OUTBOX.edit("<source>", "<source>, max_message_bytes: 1024")
         + "  dead_letter: {type: sqlite, config: {path: dead.sqlite, oversized: stub}}\n";
     let mut relay = bed.relay(&pipeline);
     relay.start_ready();
@@ -38,8 +38,8 @@ over_each!(a_halt_at_broken_json_names_the_error_and_tail_pending_shows_the_even
 fn a_halt_at_broken_json_names_the_error_and_tail_pending_shows_the_event(db: Db) {
     let bed = Bed::new(db);
     let pipeline = ANY_OUTBOX
-        .replace("<outbox>", "tables: [<schema>.sent]")
-        .replace("<topic>", "<name>.${payload.to}");
+        .edit("<outbox>", "tables: [<schema>.sent]")
+        .edit("<topic>", "<name>.${payload.to}");
     let (mut app, mut relay) = (bed.app(), bed.relay(&pipeline));
     app.run("CREATE TABLE sent (id int PRIMARY KEY, payload text)");
     relay.run_once();
@@ -77,7 +77,7 @@ fn readyz_names_the_transaction_whose_lock_holds_up_the_publication() {
     forgotten.run("CREATE TABLE sent (id int PRIMARY KEY, payload text)");
     // This lock gives the transaction no id, so it does not hold up the slots of other tests.
     forgotten.run("BEGIN; LOCK sent IN SHARE MODE");
-    let mut relay = bed.relay(&ANY_OUTBOX.replace("<outbox>", "tables: [sent]"));
+    let mut relay = bed.relay(&ANY_OUTBOX.edit("<outbox>", "tables: [sent]"));
     relay.start();
     relay.wait_not_ready(&format!(
         "a lock on a table (pid {})",

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::support::cli::tailpost;
-use crate::support::{DEADLINE, Emit, OUTBOX, TestBed, eventually};
+use crate::support::{DEADLINE, EditText, Emit, OUTBOX, TestBed, eventually};
 
 #[test]
 fn validate_of_a_good_file_exits_0_and_names_it_on_stdout() {
@@ -118,13 +118,13 @@ fn check_exits_0_for_a_working_pipeline_and_1_for_a_broken_one() {
         ),
         (
             "'<dsn>'",
-            format!("'{}'", bed.postgres.url.replace(&bed.password(), "wrong-pw")),
+            format!("'{}'", bed.postgres.url.edit(&bed.password(), "wrong-pw")),
             "FAIL  PostgreSQL ",
         ),
         ("'<dsn>'", format!("'{}'", bed.postgres.app_url), "FAIL  replication: "),
         ("slot: <slot>", "slot: <slot>, create: false".to_owned(), "FAIL  slot: "),
     ] {
-        relay.rewrite(&bed.fill(&OUTBOX.replace(from, &to)));
+        relay.rewrite(&bed.fill(&OUTBOX.edit(from, &to)));
         let bad = check(&relay);
         assert_eq!(bad.code, 1, "{to}: {}", bad.stdout);
         assert!(bad.stdout.contains(subject), "`{subject}` is not in\n{}", bad.stdout);
@@ -158,9 +158,7 @@ fn check_reports_whether_each_output_path_is_writable_and_creates_no_file() {
         lines.display()
     );
     let processor = "  processors:\n    - {type: validate, sequence: {field: payload.n}}\n";
-    let text = OUTBOX
-        .replace("  sinks:\n", &sink)
-        .replace("  processors:\n", processor);
+    let text = OUTBOX.edit("  sinks:\n", &sink).edit("  processors:\n", processor);
     let more = "  dead_letter: {type: sqlite, config: {path: letters/dead.sqlite}}
   audit: {path: audit/ledger.jsonl}
   dispatches: {type: file, config: {path: audit/dispatches.jsonl}}
@@ -271,10 +269,10 @@ fn a_halted_pipeline_does_not_stop_another_in_the_same_process() {
     let mut relay = bed.relay(OUTBOX);
     // The second pipeline has its own name, slot and prefix, and halts at an event without a topic.
     let second = OUTBOX
-        .replace("name: <name>", "name: <name>-second")
-        .replace("slot: <slot>", "slot: <slot>2")
-        .replace("[outbox]", "[second]")
-        .replace("topic: '<topic>'", "topic: '<name>.${event_type}'");
+        .edit("name: <name>", "name: <name>-second")
+        .edit("slot: <slot>", "slot: <slot>2")
+        .edit("[outbox]", "[second]")
+        .edit("topic: '<topic>'", "topic: '<name>.${event_type}'");
     let file = relay.pipeline_file().with_file_name("second.yaml");
     fs::write(&file, bed.fill(&second)).unwrap();
     relay.start_with(&[file.to_str().unwrap()]);
@@ -345,8 +343,8 @@ fn a_run_with_trace_logging_prints_no_secret() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("password");
     fs::write(&file, format!("{secret}\n")).unwrap();
-    let broken = bed.postgres.url.replace(&bed.password(), "wrong-pw-77");
-    let pipeline = OUTBOX.replace("'<dsn>'", "'${THE_DSN}'").replace(
+    let broken = bed.postgres.url.edit(&bed.password(), "wrong-pw-77");
+    let pipeline = OUTBOX.edit("'<dsn>'", "'${THE_DSN}'").edit(
         "brokers: '<brokers>'",
         &format!(
             "brokers: '<brokers>', client_conf: {{sasl.password: '${{file:{}}}', sasl.username: somebody}}",
@@ -586,8 +584,8 @@ spec:
             (sasl("OAUTHBEARER"), ["OAUTHBEARER", "SCRAM-SHA-512"]),
         ] {
             let text = crate::support::OUTBOX
-                .replace("<dsn>", "host=h")
-                .replace("'<brokers>'", &format!("'h:1', {keys}"));
+                .edit("<dsn>", "host=h")
+                .edit("'<brokers>'", &format!("'h:1', {keys}"));
             std::fs::write(&file, text.replace(['<', '>'], "")).unwrap();
             let ended = crate::support::cli::tailpost(["validate".as_ref(), file.as_os_str()]);
             assert!(

@@ -12,7 +12,7 @@ use crate::support::beds::kept_rows;
 use crate::support::mysql::Flavor;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event, eventually};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, eventually};
 
 const PAGE: &str = "docs/operate/database-upgrade.md";
 
@@ -29,11 +29,11 @@ impl Pipelines {
     fn drained(db: Db, server: &OwnServer) -> Self {
         let bed = kept_rows::with_table(Bed::on(db, server));
         let rowless = ANY_OUTBOX
-            .replace("<topic>", "<name>.rowless")
-            .replace("<source>", "dsn: '<dsn>'");
+            .edit("<topic>", "<name>.rowless")
+            .edit("<source>", "dsn: '<dsn>'");
         let mut pipelines = Self {
             table: kept_rows::relay(&bed, "", ""),
-            rowless: bed.relay(&rowless.replace("name: <name>", "name: <name>-rowless")),
+            rowless: bed.relay(&rowless.edit("name: <name>", "name: <name>-rowless")),
             bed,
             written: 0,
         };
@@ -62,7 +62,7 @@ impl Pipelines {
     fn finish(mut self, old_dsn: &str, new_dsn: &str, app: &Door) {
         for relay in [&mut self.table, &mut self.rowless] {
             let text = std::fs::read_to_string(relay.pipeline_file()).unwrap();
-            relay.rewrite(&text.replace(old_dsn, new_dsn));
+            relay.rewrite(&text.edit(old_dsn, new_dsn));
         }
         let [_, refill, from_slot, accept_gap] = self.commands();
         run_script(
@@ -233,7 +233,7 @@ fn an_upgrade_of_mariadb_in_place_needs_no_flag() {
     pipelines.write(&mut Door::new(Db::Mariadb, &after.app_url).open().unwrap());
     for (relay, topic) in [(&mut pipelines.table, "events"), (&mut pipelines.rowless, "rowless")] {
         let text = std::fs::read_to_string(relay.pipeline_file()).unwrap();
-        relay.rewrite(&text.replace(&before.url, &after.url));
+        relay.rewrite(&text.edit(&before.url, &after.url));
         relay.run_once();
         let mut reader = pipelines.bed.reader(&[topic]);
         let values = BTreeSet::from_iter(reader.all().iter().map(|record| &record.value));

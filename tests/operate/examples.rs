@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::support::cli::tailpost;
 use crate::support::target::{Answer, Target};
-use crate::support::{Bed, DEADLINE, Db, eventually};
+use crate::support::{Bed, DEADLINE, Db, EditText, eventually};
 
 fn folder(example: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("examples").join(example)
@@ -21,17 +21,17 @@ fn text(example: &str, file: &str) -> String {
 /// An example's PostgreSQL pipeline, with the bed's slot and publication.
 fn postgres_pipeline(example: &str, names: &str) -> String {
     text(example, "pipeline.yaml")
-        .replace(&format!("{names}_slot"), "<slot>")
-        .replace(&format!("{names}_pub"), "<publication>")
-        .replace("${POSTGRES_DSN}", "'<dsn>'")
+        .edit(&format!("{names}_slot"), "<slot>")
+        .edit(&format!("{names}_pub"), "<publication>")
+        .edit("${POSTGRES_DSN}", "'<dsn>'")
 }
 
 #[test]
 fn the_orders_example_publishes_only_its_committed_messages() {
     let bed = Bed::new(Db::Postgres);
     let pipeline = postgres_pipeline("orders-postgres", "orders")
-        .replace("topic: \"", "topic: \"<name>.")
-        .replace("${KAFKA_BROKERS}", "<brokers>");
+        .edit("topic: \"", "topic: \"<name>.")
+        .edit("${KAFKA_BROKERS}", "<brokers>");
     let mut app = bed.app();
     app.run(&text("orders-postgres", "schema.sql"));
     let mut relay = bed.relay(&pipeline);
@@ -49,14 +49,14 @@ fn the_orders_example_publishes_only_its_committed_messages() {
 #[test]
 fn the_shop_example_publishes_only_its_two_outboxes() {
     let bed = Bed::new(Db::Mysql);
-    let own = |file: &str| bed.fill(&text("shop-mysql", file).replace("shop.", "<name>."));
+    let own = |file: &str| bed.fill(&text("shop-mysql", file).edit("shop.", "<name>."));
     let pipeline = own("pipeline.yaml")
-        .replace("shop-events", "<name>")
-        .replace("dsn: ${MYSQL_DSN}", "dsn: '<dsn>'\n      start: <start>")
-        .replace("topic: \"", "topic: \"<name>.")
-        .replace("${KAFKA_BROKERS}", "<brokers>");
+        .edit("shop-events", "<name>")
+        .edit("dsn: ${MYSQL_DSN}", "dsn: '<dsn>'\n      start: <start>")
+        .edit("topic: \"", "topic: \"<name>.")
+        .edit("${KAFKA_BROKERS}", "<brokers>");
     let mut app = bed.app();
-    app.run(&own("schema.sql").replace("CREATE DATABASE shop;", ""));
+    app.run(&own("schema.sql").edit("CREATE DATABASE shop;", ""));
     app.run(&own("app.sql"));
     let mut relay = bed.relay(&pipeline);
     relay.start_ready();
@@ -74,10 +74,10 @@ fn the_datasets_example_masks_validates_and_audits_its_events() {
     let bed = Bed::new(Db::Postgres);
     let schemas = folder("governed-datasets").join("schemas");
     let pipeline = postgres_pipeline("governed-datasets", "datasets")
-        .replace("folder: schemas", &format!("folder: '{}'", schemas.display()))
-        .replace("\"${event_name}\"", "\"<name>.${event_name}\"")
-        .replace("topic: datasets.dead", "topic: <name>.dead")
-        .replace("${KAFKA_BROKERS}", "<brokers>");
+        .edit("folder: schemas", &format!("folder: '{}'", schemas.display()))
+        .edit("\"${event_name}\"", "\"<name>.${event_name}\"")
+        .edit("topic: datasets.dead", "topic: <name>.dead")
+        .edit("${KAFKA_BROKERS}", "<brokers>");
     let mut app = bed.app();
     app.run(&text("governed-datasets", "schema.sql"));
     let mut relay = bed.relay(&pipeline).env("MASK_KEY", "0123456789abcdef");
@@ -137,19 +137,19 @@ fn the_datasets_example_masks_validates_and_audits_its_events() {
 #[test]
 fn the_event_bus_example_takes_topic_and_key_from_each_row() {
     let bed = Bed::new(Db::Mysql);
-    let own = |text: String| text.replace("bus.event_outbox", &format!("{}.event_outbox", bed.name));
+    let own = |text: String| text.edit("bus.event_outbox", &format!("{}.event_outbox", bed.name));
     let pipeline = own(text("event-bus-mysql", "pipeline.yaml"))
-        .replace("dsn: ${MYSQL_DSN}", "dsn: '<dsn>'\n      start: <start>")
-        .replace("bus.unrouted", "<name>.unrouted")
-        .replace("${KAFKA_BROKERS}", "<brokers>");
+        .edit("dsn: ${MYSQL_DSN}", "dsn: '<dsn>'\n      start: <start>")
+        .edit("bus.unrouted", "<name>.unrouted")
+        .edit("${KAFKA_BROKERS}", "<brokers>");
     let mut app = bed.app();
     let schema = own(text("event-bus-mysql", "schema.sql"));
-    app.run(&schema.replace("CREATE DATABASE IF NOT EXISTS bus;", ""));
+    app.run(&schema.edit("CREATE DATABASE IF NOT EXISTS bus;", ""));
     let mut relay = bed.relay(&pipeline);
     relay.start();
     relay.wait_ready();
     let script = own(text("event-bus-mysql", "app.sql"));
-    app.run(&script.replace("'bank.accounts'", &format!("'{}'", bed.topic("accounts"))));
+    app.run(&script.edit("'bank.accounts'", &format!("'{}'", bed.topic("accounts"))));
     relay.wait_published(2);
     let mut reader = bed.reader(&["accounts"]);
     let record = &reader.exactly(1)[0];

@@ -12,7 +12,7 @@ use crate::support::load::{Load, Plan};
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::target::{Answer, Request, Target};
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event, eventually, over_each};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, eventually, over_each};
 
 const LIFE: Duration = Duration::from_secs(10);
 
@@ -91,7 +91,7 @@ impl Cluster {
     fn relay(&self, auth: &str, keys: &str, rest: &str) -> Relay {
         let brokers = self.broker.variable("TAILPOST_TEST_KAFKA_SASL");
         let sink = format!("'{brokers}', auth: {auth}, client_conf: {{security.protocol: SASL_PLAINTEXT}}{keys}");
-        let relay = self.bed.relay(&(ANY_OUTBOX.replace("'<brokers>'", &sink) + rest));
+        let relay = self.bed.relay(&(ANY_OUTBOX.edit("'<brokers>'", &sink) + rest));
         let credentials = format!("{}/aws", self.provider.server.url());
         let mut relay = relay
             .env("AWS_CONTAINER_CREDENTIALS_FULL_URI", &credentials)
@@ -203,7 +203,7 @@ fn delivery_continues_when_renewed_aws_credentials_change_the_kafka_principal() 
         Answer::Full(
             200,
             String::new(),
-            issue(request).unwrap().replace("\"A\"", &format!("\"A{count}\"")),
+            issue(request).unwrap().edit("\"A\"", &format!("\"A{count}\"")),
         )
     });
     let mut relay = cluster.relay("{type: aws-iam, region: eu-west-1}", "", "");
@@ -225,9 +225,9 @@ fn with_auth(bed: &Bed, auth: &str) -> (Relay, String) {
         Bed::Mysql(own) => (own.password(), format!(", table: {}.state", bed.name)),
         Bed::Mongodb(_) => panic!("this test needs SQL"),
     };
-    let pipeline = ANY_OUTBOX.replace("<source>", &format!("<source>, auth: {auth}"))
+    let pipeline = ANY_OUTBOX.edit("<source>", &format!("<source>, auth: {auth}"))
         + &format!("  checkpoint: {{type: <type>, config: {{dsn: '<dsn>', auth: {auth}{table}}}}}\n");
-    let pipeline = bed.fill(&pipeline).replace(&format!(":{password}@"), "@");
+    let pipeline = bed.fill(&pipeline).edit(&format!(":{password}@"), "@");
     (bed.relay(&pipeline), password)
 }
 
@@ -285,7 +285,7 @@ fn an_rds_iam_login_sends_a_signed_token_with_the_server_address_and_user() {
         "id: s, dsn: 'postgres://relay@{address}/shop?sslmode=disable', slot: s, publication: p, \
          auth: {{type: aws-iam, region: eu-west-1}}"
     );
-    let relay = Bed::new(Db::Postgres).relay(&ANY_OUTBOX.replace("<source>", &source));
+    let relay = Bed::new(Db::Postgres).relay(&ANY_OUTBOX.edit("<source>", &source));
     let mut relay = relay.env("AWS_ACCESS_KEY_ID", "AKID").env("AWS_SECRET_ACCESS_KEY", "s");
     relay.keep_secret("X-Amz-Signature");
     relay.start();

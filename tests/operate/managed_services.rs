@@ -7,7 +7,7 @@ use crate::support::beds::mysql::MysqlBed;
 use crate::support::mysql::Flavor;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::{ANY_OUTBOX, OUTBOX, TestBed, variable};
+use crate::support::{ANY_OUTBOX, EditText, OUTBOX, TestBed, variable};
 
 /// Checks that `check` and `run` both fail with this remedy, and suggest nothing that the service would refuse.
 fn both_say(relay: &mut Relay, remedy: &str) {
@@ -67,7 +67,7 @@ fn the_remedy_on_rds_names_its_replication_role() {
     let bed = TestBed::new();
     let mark = format!("ALTER DATABASE {} SET rds.logical_replication = on", bed.name);
     bed.admin().batch_execute(&mark).unwrap();
-    let mut relay = bed.relay(&OUTBOX.replace("<dsn>", &bed.postgres.app_url));
+    let mut relay = bed.relay(&OUTBOX.edit("<dsn>", &bed.postgres.app_url));
     both_say(&mut relay, "GRANT rds_replication");
     relay.checked(1, &["managed service: Amazon RDS"]);
 }

@@ -17,7 +17,7 @@ use prost::Message;
 use crate::support::cli::tailpost;
 use crate::support::relay::{Relay, free_address};
 use crate::support::target::{Answer, Target};
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Emit, Event, TestBed, eventually, over_each};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Emit, Event, TestBed, eventually, over_each};
 
 const PIPELINE: &str = "
 apiVersion: tailpost/v1
@@ -45,8 +45,8 @@ fn message(span: Option<&str>, payload: u32) -> String {
 /// A pipeline to Kafka.
 fn to_kafka(bed: &TestBed) -> Relay {
     let pipeline = PIPELINE
-        .replace("<topic>", "topic: '<topic>',")
-        .replace("<sink>", "{type: kafka, config: {id: k1, brokers: '<brokers>'}}");
+        .edit("<topic>", "topic: '<topic>',")
+        .edit("<sink>", "{type: kafka, config: {id: k1, brokers: '<brokers>'}}");
     bed.kafka.create_topic(&bed.events(), 1, &[]);
     bed.relay(&pipeline)
 }
@@ -202,7 +202,7 @@ fn the_span_of_a_refused_event_has_an_error_status_and_type() {
     let collector = Target::new(|_, _| Answer::Status(200));
     let target = Target::new(|request, _| Answer::Status(if request.text() == "2" { 422 } else { 200 }));
     let sink = format!("{{type: http, config: {{id: h1, url: '{}/in'}}}}", target.url());
-    let mut relay = bed.relay(&PIPELINE.replace("<topic>", "").replace("<sink>", &sink));
+    let mut relay = bed.relay(&PIPELINE.edit("<topic>", "").edit("<sink>", &sink));
     start(&mut relay, &collector.url());
     let mut app = bed.app();
     for payload in 1..=3 {
@@ -274,12 +274,12 @@ fn a_collector_that_does_not_answer_does_not_hold_up_a_stop() {
 /// A pipeline for any database that exports dispatch records, but does not name the collector.
 fn with_logs() -> String {
     format!("{ANY_OUTBOX}  dispatches: {{type: otlp}}\n")
-        .replace("raw_payload: true", "raw_payload: true, columns: {trace: event_type}")
+        .edit("raw_payload: true", "raw_payload: true, columns: {trace: event_type}")
 }
 
 /// Like `with_logs`, but names this collector.
 fn with_logs_to(collector: &str) -> String {
-    with_logs().replace(
+    with_logs().edit(
         "{type: otlp}",
         &format!("{{type: otlp, config: {{endpoint: '{collector}'}}}}"),
     )
@@ -360,8 +360,8 @@ fn failed_attempts_and_replays_are_exported_as_otlp_log_records() {
     });
     let http = format!("{{type: http, config: {{id: h1, url: '{}'}}}}", target.url());
     let pipeline = with_logs_to(&collector.url())
-        .replace("{type: kafka, config: {id: k1, brokers: '<brokers>'}}", &http)
-        .replace("topic: '<topic>', ", "");
+        .edit("{type: kafka, config: {id: k1, brokers: '<brokers>'}}", &http)
+        .edit("topic: '<topic>', ", "");
     let mut relay = bed.relay(&format!(
         "{pipeline}  dead_letter: {{type: sqlite, config: {{path: dead.sqlite}}}}\n"
     ));
@@ -387,7 +387,7 @@ fn failed_attempts_and_replays_are_exported_as_otlp_log_records() {
     // If the file names no collector, the command line must.
     let text = fs::read_to_string(relay.pipeline_file()).expect("the file");
     let named = format!(", config: {{endpoint: '{}'}}", collector.url());
-    fs::write(relay.pipeline_file(), text.replace(&named, "")).expect("write the file");
+    fs::write(relay.pipeline_file(), text.edit(&named, "")).expect("write the file");
     let ended = replay(&["--again"]);
     assert_eq!(ended.code, 2, "{ended:?}");
     assert!(ended.stderr.contains("no OTLP collector is configured"), "{ended:?}");

@@ -12,7 +12,7 @@ use crate::support::cli::tailpost;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::target::{Answer, Target};
-use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, Event, eventually, heavy};
+use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, EditText, Event, eventually, heavy};
 
 const LIGHT: Screen = Screen {
     name: "light",
@@ -193,7 +193,7 @@ fn the_status_page_forbids_scripts_and_answers_404_for_an_unknown_pipeline() {
 fn the_status_page_shows_the_outbox_and_recent_events_with_their_topic_and_outcome() {
     let bed = Bed::new(Db::Postgres);
     let filter = "- {type: filter, outboxes: true, where: {event_type: {ne: Noise}}}\n    - {type: outbox";
-    let mut relay = bed.relay(&(ANY_OUTBOX.replace("- {type: outbox", filter) + DEAD_LETTERS));
+    let mut relay = bed.relay(&(ANY_OUTBOX.edit("- {type: outbox", filter) + DEAD_LETTERS));
     relay.start_ready();
     let poison = Event {
         payload: None,
@@ -236,7 +236,7 @@ fn the_status_page_shows_record_keys_and_target_responses_only_with_the_access_t
         let code = if request.text() == "1" { 422 } else { 500 };
         Answer::Full(code, String::new(), format!("<private-{code}>"))
     });
-    let file = pipeline(&bed, "orders", &target).replace("/in'", "/secret-path'") + DEAD_LETTERS;
+    let file = pipeline(&bed, "orders", &target).edit("/in'", "/secret-path'") + DEAD_LETTERS;
     let mut relay = bed.relay(&file).env("TAILPOST_HTTP_TOKEN", "the:token");
     relay.start_ready();
     bed.app().emit_all(&[1, 2, 3].map(order_event)).expect("written");

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::support::cli::{Ended, tailpost};
 use crate::support::load::{Load, Plan};
 use crate::support::relay::Relay;
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event, eventually, heavy, over_each};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, eventually, heavy, over_each};
 
 const PLAN: Plan = Plan {
     connections: 4,
@@ -93,7 +93,7 @@ fn pausing_and_resuming_under_load_causes_no_loss_or_duplicates(db: Db) {
 over_each!(an_exactly_once_pipeline_pauses_and_resumes_without_loss_or_duplicates: postgres, #[ignore] mysql);
 fn an_exactly_once_pipeline_pauses_and_resumes_without_loss_or_duplicates(db: Db) {
     let positions = "  checkpoint: {type: kafka, config: {topic: '<name>.positions', replication_factor: 1}}\n";
-    let text = ANY_OUTBOX.replace("id: k1", "id: k1, exactly_once: true") + positions;
+    let text = ANY_OUTBOX.edit("id: k1", "id: k1, exactly_once: true") + positions;
     held_back_under_load(&Bed::new(db), &text);
 }
 

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use crate::support::cli::program;
 use crate::support::relay::Relay;
-use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, Db, Event, over_each};
+use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, Db, EditText, Event, over_each};
 
 const PRODUCTION: &str = "docs/production.md";
 const PIPELINES: &str = "docs/operate/pipelines.md";
@@ -14,12 +14,12 @@ const PIPELINES: &str = "docs/operate/pipelines.md";
 pub(super) fn code_blocks<const COUNT: usize>(page: &str, language: &str, bed: &Bed) -> [String; COUNT] {
     let text = fs::read_to_string(format!("{}/{page}", env!("CARGO_MANIFEST_DIR")))
         .expect("the page")
-        .replace("name: orders", "name: <name>")
-        .replace("topic: orders", "topic: <name>")
-        .replace("orders_slot", "<slot>")
-        .replace("orders_pub", "<publication>")
-        .replace("${POSTGRES_DSN}", "'<dsn>'")
-        .replace("${KAFKA_BROKERS}", "<brokers>");
+        .edit_if_present("name: orders", "name: <name>")
+        .edit_if_present("topic: orders", "topic: <name>")
+        .edit_if_present("orders_slot", "<slot>")
+        .edit_if_present("orders_pub", "<publication>")
+        .edit_if_present("${POSTGRES_DSN}", "'<dsn>'")
+        .edit_if_present("${KAFKA_BROKERS}", "<brokers>");
     let blocks = text.split("```").filter_map(|block| block.strip_prefix(language));
     let blocks: Vec<String> = blocks.map(|block| bed.fill(block)).collect();
     blocks.try_into().expect("a test for each block")
@@ -28,11 +28,11 @@ pub(super) fn code_blocks<const COUNT: usize>(page: &str, language: &str, bed: &
 /// Runs commands on the relay's file, state folder and port, and returns their output. Each must succeed.
 pub(super) fn run_script(script: &str, relay: &Relay) -> String {
     let script = script
-        .replace("orders.yaml", "pipeline.yaml")
-        .replace(".yaml", &format!(".yaml --state-dir '{}'", relay.state_dir().display()))
-        .replace(" status", &format!(" status --http {}", relay.http()))
-        .replace(" alert check", &format!(" alert check --http {}", relay.http()))
-        .replace("tailpost ", "\"$0\" ");
+        .edit("orders.yaml", "pipeline.yaml")
+        .edit(".yaml", &format!(".yaml --state-dir '{}'", relay.state_dir().display()))
+        .edit_if_present(" status", &format!(" status --http {}", relay.http()))
+        .edit_if_present(" alert check", &format!(" alert check --http {}", relay.http()))
+        .edit("tailpost ", "\"$0\" ");
     let output = Command::new("sh")
         .args(["-exc", &script])
         .arg(program())
@@ -52,7 +52,7 @@ fn the_config_and_commands_of_the_production_guide_work_including_standby_takeov
     let [before_start, after_start] = code_blocks(PRODUCTION, "sh", &bed);
     let mut app = bed.app();
     app.run("CREATE TABLE outbox (id serial PRIMARY KEY, aggregate_id text, payload text, created_at timestamptz DEFAULT now())");
-    app.run(&grant.replace("TO tailpost", "TO repl"));
+    app.run(&grant.edit("TO tailpost", "TO repl"));
     for topic in ["events", "dead"] {
         bed.kafka.create_topic(&bed.topic(topic), 1, &[]);
     }
@@ -83,7 +83,7 @@ fn the_documented_steps_to_rename_a_pipeline_cause_no_loss_or_duplicates(db: Db)
     relay.stop();
     bed.app().emit(&Event::of("2").key("a"));
 
-    let renamed = bed.fill(&ANY_OUTBOX.replace("name: <name>", "name: <name>-new"));
+    let renamed = bed.fill(&ANY_OUTBOX.edit("name: <name>", "name: <name>-new"));
     fs::write(relay.pipeline_file().with_file_name("renamed.yaml"), &renamed).expect("write the file");
     run_script(&rename, &relay);
     relay.rewrite(&renamed);

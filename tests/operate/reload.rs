@@ -9,7 +9,7 @@ use crate::support::mysql::Flavor;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::target::{Answer, Target};
-use crate::support::{Bed, DEADLINE, Db, Event, eventually, heavy};
+use crate::support::{Bed, DEADLINE, Db, EditText, Event, eventually, heavy};
 
 const PIPELINE: &str = "
 apiVersion: tailpost/v1
@@ -37,10 +37,8 @@ impl Folder {
 
     fn write(&self, name: &str, path: &str) {
         let url = format!("{}/{path}", self.target.url());
-        self.relay.write_file(
-            name,
-            &self.bed.fill(PIPELINE).replace("NAME", name).replace("URL", &url),
-        );
+        self.relay
+            .write_file(name, &self.bed.fill(PIPELINE).edit("NAME", name).edit("URL", &url));
     }
 
     /// Waits until the pipelines have begun to read `starts` times in all, and `count` pipelines are ready.
@@ -181,7 +179,7 @@ fn watch_mode_retries_denied_access_but_after_a_rejected_event_waits_for_a_reloa
 fn an_optional_sink_retries_an_initial_401_and_sighup_restarts_it_after_a_halt() {
     let (bed, target) = (Bed::new(Db::Postgres), Target::new(|_, _| Answer::Status(401)));
     let file = target.pipeline(", required: false, halt_on: [401, 404]");
-    let mut relay = bed.relay(&file.replace("sinks: [", "sinks: [{type: stdout, config: {id: out}}, "));
+    let mut relay = bed.relay(&file.edit("sinks: [", "sinks: [{type: stdout, config: {id: out}}, "));
     let count = |relay: &Relay, name: &str| relay.status()["pipelines"][0]["sinks"][1][name].take();
     relay.expect_error("the sink failed permanently");
     relay.start_ready();

@@ -9,7 +9,7 @@ use crate::support::beds::mysql::MysqlBed;
 use crate::support::mysql::Flavor;
 use crate::support::relay::Relay;
 use crate::support::target::{Answer, Target};
-use crate::support::{DEADLINE, Event, eventually};
+use crate::support::{DEADLINE, EditText, Event, eventually};
 
 const TEXT: &str = include_str!("../../docs/troubleshooting.md");
 const SECTION: &str = "\n## From symptom to command\n";
@@ -129,7 +129,7 @@ fn each_command_of_the_runbook_works() {
 
     let bed = MysqlBed::new(Flavor::Mysql);
     let target = Target::new(|_, _| Answer::Status(500));
-    let mut relay = bed.relay(&PIPELINE.replace("<url>", &target.url()));
+    let mut relay = bed.relay(&PIPELINE.edit("<url>", &target.url()));
     fs::copy(
         relay.pipeline_file(),
         relay.pipeline_file().with_file_name("orders.yaml"),

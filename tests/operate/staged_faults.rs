@@ -13,7 +13,7 @@ use crate::postgres_source::slot::{lose_slot, short_of_space};
 use crate::support::cli::tailpost;
 use crate::support::relay::{Relay, free_address};
 use crate::support::target::{Answer, Target};
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event, OUTBOX, TestBed, found, over_each, variable};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, OUTBOX, TestBed, found, over_each, variable};
 
 const PIPELINE: &str = "
 apiVersion: tailpost/v1
@@ -29,7 +29,7 @@ const KAFKA: &str = "{type: kafka, config: {id: end, topic: '<topic>', brokers: 
 const LETTERS: &str = "  dead_letter: {type: sqlite, config: {path: dead.sqlite}}\n";
 
 fn to(sink: &str) -> String {
-    PIPELINE.replace("<sink>", sink)
+    PIPELINE.edit("<sink>", sink)
 }
 
 /// The parts that a text about a fault must contain.
@@ -97,9 +97,9 @@ fn readyz_line(relay: &Relay, pipeline: &str) -> Option<String> {
 fn page_text(relay: &Relay, path: &str, from: &str, to: &str) -> Option<String> {
     let page = relay.get(path)?.body;
     let (html, _) = page.split_once(from)?.1.split_once(to)?;
-    let html = html.replace("<code>", "`").replace("</code>", "`");
+    let html = html.edit_if_present("<code>", "`").edit_if_present("</code>", "`");
     let text: String = html.split('<').filter_map(|tag| Some(tag.split_once('>')?.1)).collect();
-    Some(text.replace("&quot;", "\"").replace("&#39;", "'"))
+    Some(text.edit_if_present("&quot;", "\"").edit_if_present("&#39;", "'"))
 }
 
 /// The line with this label that `tailpost status` prints for one pipeline.
@@ -151,12 +151,12 @@ fn a_wrong_password_is_reported_with_a_remedy(db: Db) {
         Bed::Mysql(bed) => bed.password(),
         Bed::Mongodb(_) => panic!("this test needs SQL"),
     };
-    let mut relay = bed.relay(&good.replace(&format!(":{password}@"), ":wr0ng@"));
+    let mut relay = bed.relay(&good.edit(&format!(":{password}@"), ":wr0ng@"));
     relay.keep_secret("wr0ng");
     let name = &bed.name;
     let sound = good
-        .replace(&format!("name: {name}"), &format!("name: {name}-beside"))
-        .replace("_slot", "_slot_beside");
+        .edit(&format!("name: {name}"), &format!("name: {name}-beside"))
+        .edit_if_present("_slot", "_slot_beside");
     let sound = beside(&relay, &sound);
     relay.expect_error(said);
     let beforehand = checked(&relay.pipeline_file(), "FAIL");
@@ -182,8 +182,8 @@ fn an_invalidated_slot_is_reported_with_a_remedy() {
     lose_slot(&bed);
     let sound = bed
         .fill(OUTBOX)
-        .replace(&format!("name: {}", bed.name), &format!("name: {}-beside", bed.name))
-        .replace(&bed.slot, &format!("{}_beside", bed.slot));
+        .edit(&format!("name: {}", bed.name), &format!("name: {}-beside", bed.name))
+        .edit(&bed.slot, &format!("{}_beside", bed.slot));
     let sound = beside(&relay, &sound);
     relay.expect_error("was invalidated");
     let beforehand = checked(&relay.pipeline_file(), "FAIL  slot");
@@ -203,7 +203,7 @@ fn an_invalidated_slot_is_reported_with_a_remedy() {
 fn an_unreachable_broker_is_reported_with_a_remedy() {
     let bed = Bed::new(Db::Postgres);
     let nobody = free_address().to_string();
-    let mut relay = bed.relay(&to(KAFKA).replace("<brokers>", &nobody));
+    let mut relay = bed.relay(&to(KAFKA).edit("<brokers>", &nobody));
     let beforehand = checked(&relay.pipeline_file(), "FAIL  Kafka");
     relay.start();
     let words = Words {
@@ -221,7 +221,7 @@ fn an_unreachable_broker_is_reported_with_a_remedy() {
 fn a_missing_topic_is_reported_with_a_remedy() {
     let bed = Bed::new(Db::Postgres);
     let strict = "id: end, client_conf: {allow.auto.create.topics: 'false'}";
-    let mut relay = bed.relay(&to(&KAFKA.replace("id: end", strict)));
+    let mut relay = bed.relay(&to(&KAFKA.edit("id: end", strict)));
     let beforehand = checked(&relay.pipeline_file(), "FAIL  topic");
     relay.start();
     relay.wait_ready();
@@ -275,7 +275,7 @@ fn a_full_disk_of_a_file_sink_is_reported_with_a_remedy() {
     symlink("/dev/full", &path).expect("a full disk");
     let path = path.to_str().expect("a path of text");
     let sink = format!("{{type: file, config: {{id: end, path: '{path}'}}}}");
-    let mut relay = bed.relay(&to(&sink).replace("raw_payload", "topic: events, raw_payload"));
+    let mut relay = bed.relay(&to(&sink).edit("raw_payload", "topic: events, raw_payload"));
     relay.start();
     relay.wait_ready();
     bed.app().emit(&Event::of("1").key("1"));
@@ -381,7 +381,7 @@ fn a_payload_that_breaks_its_schema_is_reported_with_a_remedy() {
         "{{type: validate, schemas: {{folder: '{}'}}, default_version: '1'}}, ",
         schemas.display()
     );
-    let text = to(KAFKA).replace("processors: [", &format!("processors: [{validate}"));
+    let text = to(KAFKA).edit("processors: [", &format!("processors: [{validate}"));
     let mut relay = bed.relay(&format!("{text}{LETTERS}"));
     relay.start();
     relay.wait_ready();
@@ -406,7 +406,7 @@ over_each!(a_duplicate_server_id_is_reported_with_a_remedy: #[ignore] mariadb, #
 fn a_duplicate_server_id_is_reported_with_a_remedy(db: Db) {
     let bed = Bed::new(db);
     let id: u32 = rand::random_range(0x0100_0000..0x1000_0000);
-    let text = bed.fill(&ANY_OUTBOX.replace("<source>", &format!("<source>, server_id: {id}")));
+    let text = bed.fill(&ANY_OUTBOX.edit("<source>", &format!("<source>, server_id: {id}")));
     let mut relay = bed.relay(&text);
     let name = &bed.name;
     relay.start();
@@ -423,12 +423,12 @@ fn a_duplicate_server_id_is_reported_with_a_remedy(db: Db) {
     // One process refuses two such files. With two processes, the server disconnects the first when the second
     // connects.
     let named = |other: &str| format!("name: {name}-{other}");
-    let sound = bed.fill(ANY_OUTBOX).replace(&format!("name: {name}"), &named("beside"));
+    let sound = bed.fill(ANY_OUTBOX).edit(&format!("name: {name}"), &named("beside"));
     let sound = beside(&relay, &sound);
     relay.expect_error("another replica");
     relay.start_with(&[&sound]);
     relay.wait_ready();
-    let mut second = bed.relay(&text.replace(&format!("name: {name}"), &named("second")));
+    let mut second = bed.relay(&text.edit(&format!("name: {name}"), &named("second")));
     second.start();
     second.wait_ready();
     let words = Words {
@@ -448,7 +448,7 @@ fn a_duplicate_server_id_is_reported_with_a_remedy(db: Db) {
         // MariaDB shows its replicas only to users who have REPLICATION MASTER ADMIN.
         Bed::Mysql(bed) if db == Db::Mariadb => {
             let file = relay.pipeline_file().with_file_name("by_admin.yaml");
-            let text = text.replace(&bed.database.mysql.url, &bed.database.mysql.admin_url);
+            let text = text.edit(&bed.database.mysql.url, &bed.database.mysql.admin_url);
             fs::write(&file, text).expect("write a pipeline file");
             file
         }
@@ -464,13 +464,10 @@ fn assert_foreseen(bed: &TestBed, relay: &mut Relay, words: &[&str]) {
     let beforehand = checked(&relay.pipeline_file(), "FAIL");
     // Only `check` puts the role's name into a statement.
     let role = crate::support::faults::remedy::between(&beforehand, "ALTER ROLE ", " ");
-    let beforehand = beforehand.replace(&format!("ALTER ROLE {}", role.unwrap_or_default()), "ALTER ROLE ...");
-    let sound = OUTBOX.replace("<name>", "<name>-beside");
-    let sound = sound.replace("<slot>", "<slot>_beside");
-    let sound = beside(
-        relay,
-        &bed.fill(&sound.replace("<publication>", "<publication>_beside")),
-    );
+    let beforehand = beforehand.edit_if_present(&format!("ALTER ROLE {}", role.unwrap_or_default()), "ALTER ROLE ...");
+    let sound = OUTBOX.edit("<name>", "<name>-beside");
+    let sound = sound.edit("<slot>", "<slot>_beside");
+    let sound = beside(relay, &bed.fill(&sound.edit("<publication>", "<publication>_beside")));
     relay.expect_error(words[0]);
     relay.start_with(&[&sound]);
     let mut told = told(relay, &bed.name, words[0], true);
@@ -575,7 +572,7 @@ fn a_damaged_checkpoint_is_reported_by_check_and_run() {
 #[ignore = "make test-all"]
 fn a_role_that_may_not_replicate_is_reported_by_check_and_run() {
     let bed = TestBed::new();
-    let mut relay = bed.relay(&OUTBOX.replace("<dsn>", &bed.postgres.app_url));
+    let mut relay = bed.relay(&OUTBOX.edit("<dsn>", &bed.postgres.app_url));
     assert_foreseen(&bed, &mut relay, &["FATAL 42501", "ALTER ROLE ... REPLICATION"]);
 }
 
@@ -597,7 +594,7 @@ fn a_two_phase_slot_is_reported_by_check_and_run() {
 fn an_unreachable_database_is_reported_by_check_and_run() {
     let bed = TestBed::new();
     let nobody = free_address();
-    let mut relay = bed.relay(&OUTBOX.replace("<dsn>", &format!("postgres://repl:secret@{nobody}/shop")));
+    let mut relay = bed.relay(&OUTBOX.edit("<dsn>", &format!("postgres://repl:secret@{nobody}/shop")));
     let object = format!("connect to PostgreSQL at {nobody}");
     assert_foreseen(&bed, &mut relay, &["Connection refused", &object]);
 }

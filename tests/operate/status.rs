@@ -6,7 +6,7 @@ use crate::support::cli::{Ended, tailpost};
 use crate::support::relay::{Relay, free_address};
 use crate::support::server::OwnServer;
 use crate::support::target::{Answer, Target};
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event, eventually, found, over_each};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, eventually, found, over_each};
 
 /// `tailpost status` of this relay.
 fn status(relay: &Relay, more: &[&str]) -> Ended {
@@ -216,7 +216,7 @@ over_each!(status_shows_the_attempts_and_retry_time_of_failing_deliveries: postg
 fn status_shows_the_attempts_and_retry_time_of_failing_deliveries(db: Db) {
     let bed = Bed::new(db);
     let (target, sink) = refusing("base_delay: 200ms, max_delay: 2s");
-    let mut relay = bed.relay(&TO_SINKS.replace("<sinks>", &sink));
+    let mut relay = bed.relay(&TO_SINKS.edit("<sinks>", &sink));
     relay.start();
     relay.wait_ready();
     for (key, payload) in [("a", "1"), ("b", "2"), ("a", "3"), ("c", "9")] {
@@ -257,7 +257,7 @@ fn status_shows_the_attempts_and_retry_time_of_failing_deliveries(db: Db) {
 fn a_pipeline_is_not_ready_after_too_many_attempts_of_one_delivery() {
     let bed = Bed::new(Db::Postgres);
     let (target, sink) = refusing("base_delay: 100ms, max_delay: 300ms");
-    let mut relay = bed.relay(&TO_SINKS.replace("<sinks>", &sink));
+    let mut relay = bed.relay(&TO_SINKS.edit("<sinks>", &sink));
     relay.start_with(&["--ready-max-attempts", "3"]);
     relay.wait_ready();
     bed.app().emit(&Event::of("1").key("a"));
@@ -284,7 +284,7 @@ fn an_unreachable_target_fails_readiness_immediately() {
     let address = free_address();
     let retry = "{max_attempts: unlimited, base_delay: 10ms, max_delay: 100ms}";
     let sink = format!("{{type: http, config: {{id: hook, url: 'http://{address}/in', retry: {retry}}}}}");
-    let mut relay = bed.relay(&TO_SINKS.replace("<sinks>", &sink));
+    let mut relay = bed.relay(&TO_SINKS.edit("<sinks>", &sink));
     relay.start_with(&["--ready-max-attempts", &u32::MAX.to_string()]);
     relay.wait_ready();
     bed.app().emit(&Event::of("1").key("a"));
@@ -298,10 +298,10 @@ fn an_unreachable_target_fails_readiness_immediately() {
 fn ready_max_attempts_also_applies_to_an_optional_sink() {
     let bed = Bed::new(Db::Postgres);
     let (target, sink) = refusing("base_delay: 10ms, max_delay: 50ms");
-    let further = sink.replace("id: hook", "id: hook, required: false");
+    let further = sink.edit("id: hook", "id: hook, required: false");
     let sinks = format!("{{type: file, config: {{id: lines, path: events.jsonl}}}}, {further}");
-    let text = TO_SINKS.replace("raw_payload", "topic: events, raw_payload");
-    let mut relay = bed.relay(&text.replace("<sinks>", &sinks));
+    let text = TO_SINKS.edit("raw_payload", "topic: events, raw_payload");
+    let mut relay = bed.relay(&text.edit("<sinks>", &sinks));
     relay.start_with(&["--ready-max-attempts", "2"]);
     relay.wait_ready();
     bed.app().emit(&Event::of("1").key("a"));
@@ -338,7 +338,7 @@ fn a_pipeline_is_not_ready_while_recent_dead_letters_exceed_the_limit() {
 fn any_label_that_validate_accepts_is_escaped_in_the_metrics() {
     let bed = Bed::new(Db::Postgres);
     let metadata = r#"name: <name>, tenant: 'a"b', labels: {"": "c\\", "ä": "d\ne", "ö": '"} 1'}"#;
-    let mut relay = bed.relay(&ANY_OUTBOX.replace("name: <name>", metadata));
+    let mut relay = bed.relay(&ANY_OUTBOX.edit("name: <name>", metadata));
     let validated = tailpost(["validate".as_ref(), relay.pipeline_file().as_os_str()]);
     assert_eq!(validated.code, 0, "{validated:?}");
     relay.start_ready();

@@ -2,15 +2,15 @@
 
 use crate::support::relay::Relay;
 use crate::support::target::{Answer, Target};
-use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, Event, eventually, over_each};
+use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, EditText, Event, eventually, over_each};
 
 fn to_http(target: &Target, retry: &str) -> String {
     let sink = format!(
         "{{type: http, config: {{id: target, url: '{}/in', retry: {{{retry}}}}}}}",
         target.url()
     );
-    let pipeline = ANY_OUTBOX.replace("{type: kafka, config: {id: k1, brokers: '<brokers>'}}", &sink);
-    pipeline.replace("topic: '<topic>', ", "") + DEAD_LETTERS
+    let pipeline = ANY_OUTBOX.edit("{type: kafka, config: {id: k1, brokers: '<brokers>'}}", &sink);
+    pipeline.edit("topic: '<topic>', ", "") + DEAD_LETTERS
 }
 
 fn wait_stored(relay: &Relay, open: u32, replayed: u32) {
@@ -108,7 +108,7 @@ fn the_size_of_an_outbox_table_is_a_metric(db: Db) {
         _ => app.run("ANALYZE TABLE kept_outbox"),
     }
     let table = format!("{schema}.kept_outbox");
-    let mut relay = bed.relay(&ANY_OUTBOX.replace("<outbox>", &format!("tables: ['{table}']")));
+    let mut relay = bed.relay(&ANY_OUTBOX.edit("<outbox>", &format!("tables: ['{table}']")));
     relay.start_ready();
     eventually(DEADLINE * 2, "7 rows", || {
         relay.metric("tailpost_outbox_table_rows", &[("table", &table)]) == 7.0
@@ -154,7 +154,7 @@ fn network_errors_timeouts_and_retry_delays_of_an_http_sink_are_counted() {
 fn network_errors_of_a_kafka_sink_are_counted() {
     let bed = Bed::new(Db::Postgres);
     let nobody = crate::support::relay::free_address().to_string();
-    let mut relay = bed.relay(&ANY_OUTBOX.replace("<brokers>", &nobody));
+    let mut relay = bed.relay(&ANY_OUTBOX.edit("<brokers>", &nobody));
     relay.start();
     relay.wait_not_ready("no Kafka broker answers");
     eventually(DEADLINE, "a network error", || {

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::support::beds::kept_rows;
 use crate::support::cli::tailpost;
 use crate::support::relay::Relay;
-use crate::support::{Bed, DEADLINE, Db, Event, eventually, found, over_each};
+use crate::support::{Bed, DEADLINE, Db, EditText, Event, eventually, found, over_each};
 
 const PIPELINE: &str = "
 apiVersion: tailpost/v1
@@ -159,7 +159,7 @@ fn tail_works_before_the_first_start_and_leaves_nothing_behind(db: Db) {
 #[test]
 fn tail_creates_no_publication_if_the_file_forbids_it() {
     let bed = Bed::new(Db::Postgres);
-    let relay = bed.relay(&PIPELINE.replace("<source>", "<source>, create: false"));
+    let relay = bed.relay(&PIPELINE.edit("<source>", "<source>, create: false"));
     let ended = tailpost(["tail".as_ref(), relay.pipeline_file().as_os_str()]);
     assert!(
         ended.code == 1 && ended.stderr.contains("CREATE PUBLICATION"),

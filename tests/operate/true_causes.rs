@@ -3,7 +3,7 @@
 use crate::support::beds::kept_rows;
 use crate::support::cli::tailpost;
 use crate::support::relay::free_address;
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event, eventually, over_each, variable};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, eventually, over_each, variable};
 
 #[test]
 #[ignore = "make test-all"]
@@ -15,7 +15,7 @@ fn a_broker_that_wants_a_login_or_tls_is_not_called_dead() {
     ] {
         let bed = Bed::new(Db::Postgres);
         let brokers = variable(&format!("TAILPOST_TEST_KAFKA_{listener}"));
-        let mut relay = bed.relay(&ANY_OUTBOX.replace("<brokers>", &brokers));
+        let mut relay = bed.relay(&ANY_OUTBOX.edit("<brokers>", &brokers));
         relay.expect_error("librdkafka");
         relay.start();
         relay.checked(1, &[wanted, "security.protocol"]);
@@ -27,9 +27,9 @@ fn a_broker_that_wants_a_login_or_tls_is_not_called_dead() {
 #[ignore = "make test-all"]
 fn a_broker_without_tls_is_not_called_dead_if_the_login_turns_tls_on() {
     let keys = "brokers: '<brokers>', auth: {type: plain, username: kafka, password: kafka-pw}";
-    let file = ANY_OUTBOX.replace(
+    let file = ANY_OUTBOX.edit(
         "brokers: '<brokers>'",
-        &keys.replace("<brokers>", &variable("TAILPOST_TEST_KAFKA_SASL")),
+        &keys.edit("<brokers>", &variable("TAILPOST_TEST_KAFKA_SASL")),
     );
     let bed = Bed::new(Db::Postgres);
     bed.relay(&file).checked(1, &["does not use TLS"]);
@@ -39,7 +39,7 @@ fn a_broker_without_tls_is_not_called_dead_if_the_login_turns_tls_on() {
 #[ignore = "make test-all"]
 fn a_checkpoint_in_kafka_names_the_wanted_login_too() {
     let bed = Bed::new(Db::Postgres);
-    let file = ANY_OUTBOX.replace("<brokers>", &variable("TAILPOST_TEST_KAFKA_SASL"));
+    let file = ANY_OUTBOX.edit("<brokers>", &variable("TAILPOST_TEST_KAFKA_SASL"));
     let mut relay = bed.relay(&(file + kept_rows::IN_A_TOPIC));
     relay.start();
     relay.wait_not_ready("wants a SASL login");
@@ -49,7 +49,7 @@ fn a_checkpoint_in_kafka_names_the_wanted_login_too() {
 #[ignore = "make test-all"]
 fn a_source_that_waits_for_a_dead_broker_is_not_blamed() {
     let bed = Bed::new(Db::Postgres);
-    let file = ANY_OUTBOX.replace("<brokers>", &free_address().to_string());
+    let file = ANY_OUTBOX.edit("<brokers>", &free_address().to_string());
     let mut relay = bed.relay(&(file + "  delivery: {stall_timeout: 1s}\n"));
     relay.start();
     relay.wait_log("streaming");
@@ -74,7 +74,7 @@ fn check_of_an_edited_file_knows_its_running_pipeline(db: Db) {
     let mut relay = bed.relay(&file);
     relay.start_ready();
     bed.wait_done_to_the_end(&relay);
-    relay.rewrite(&bed.fill(&file.replace("<topic>", "<name>.other")));
+    relay.rewrite(&bed.fill(&file.edit("<topic>", "<name>.other")));
     let said = relay.checked(0, &["warn  destination"]);
     assert!(!said.contains("not known to be"), "{said}");
 }

@@ -14,7 +14,7 @@ use openssl::x509::{X509, X509Name};
 use crate::support::cli::Ended;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::{DEADLINE, Emit, OUTBOX, TestBed, eventually, message, variable};
+use crate::support::{DEADLINE, EditText, Emit, OUTBOX, TestBed, eventually, message, variable};
 
 /// A server that offers every way to connect, with a slot and a publication that any role can read.
 struct Door {
@@ -46,7 +46,7 @@ impl Door {
     }
 
     fn whole(&self, dsn: &str) -> String {
-        let dsn = dsn.replace("<tls>", &self.tls).replace("<sockets>", &self.socket_dir);
+        let dsn = dsn.edit("<tls>", &self.tls).edit("<sockets>", &self.socket_dir);
         format!("port={} dbname={} {dsn}", self.port, self.bed.name)
     }
 
@@ -57,7 +57,7 @@ impl Door {
 
     fn relay(&self, dsn: &str) -> Relay {
         let dsn = self.whole(dsn);
-        let pipeline = OUTBOX.replace("dsn: '<dsn>'", &format!("dsn: '{dsn}', create: false"));
+        let pipeline = OUTBOX.edit("dsn: '<dsn>'", &format!("dsn: '{dsn}', create: false"));
         self.bed.relay(&pipeline)
     }
 
@@ -189,7 +189,7 @@ fn the_next_host_in_the_dsn_is_tried_when_one_is_down() {
     let door = Door::open();
     let dsn = format!("host=127.0.0.1,127.0.0.1 port=1,{}", door.port);
     let dsn = format!("{dsn} dbname={} user=repl password=repl-pw", door.bed.name);
-    let mut relay = door.bed.relay(&OUTBOX.replace("<dsn>", &dsn));
+    let mut relay = door.bed.relay(&OUTBOX.edit("<dsn>", &dsn));
     relay.start();
     relay.wait_ready();
     door.bed.app().emit("outbox", &message("Way", "1", "Taken", "{}"));
@@ -209,9 +209,9 @@ fn kafka_logins_work_with_tls_and_each_sasl_mechanism_and_bad_credentials_stop_t
         broker.variable("TAILPOST_TEST_KAFKA_SASL_SSL"),
     );
     let relay = |brokers: &str, conf: &str| {
-        let conf = conf.replace("<tls>", &tls);
+        let conf = conf.edit("<tls>", &tls);
         let with = format!("brokers: '{brokers}', client_conf: {{{conf}}}");
-        bed.relay(&OUTBOX.replace("brokers: '<brokers>'", &with))
+        bed.relay(&OUTBOX.edit("brokers: '<brokers>'", &with))
     };
     let ssl = broker.variable("TAILPOST_TEST_KAFKA_SSL");
     let sasl = |mechanism: &str, password: &str| {

@@ -1,7 +1,7 @@
 //! Text arrives as UTF-8 whatever the database's encoding. Text that cannot be converted affects at most its own event.
 
 use crate::support::beds::mysql::MysqlBed;
-use crate::support::{ANY_OUTBOX, DEAD_LETTERS, Db, Emit, TestBed, message, over_each};
+use crate::support::{ANY_OUTBOX, DEAD_LETTERS, Db, EditText, Emit, TestBed, message, over_each};
 
 #[test]
 #[ignore = "make test-all"]
@@ -15,7 +15,7 @@ fn rows_messages_and_names_arrive_as_utf8() {
     ] {
         let bed = TestBed::in_encoding(encoding);
         bed.run(&format!("CREATE TABLE {word} (aggregate_id TEXT, payload TEXT)"));
-        let mut relay = bed.relay(&ANY_OUTBOX.replace("<outbox>", &format!("prefixes: [{word}], tables: [{word}]")));
+        let mut relay = bed.relay(&ANY_OUTBOX.edit("<outbox>", &format!("prefixes: [{word}], tables: [{word}]")));
         relay.start_ready();
         let payload = format!(r#"{{"city":"{word}"}}"#);
         bed.run(&format!("INSERT INTO {word} VALUES ('{word}', '{payload}')"));
@@ -49,8 +49,8 @@ fn text_not_convertible_to_utf8_invalidates_only_an_event_that_uses_it() {
         bed.admin()
             .batch_execute(&bed.fill("CREATE PUBLICATION <publication> FOR ALL TABLES"))
             .unwrap();
-        let pipeline = ANY_OUTBOX.replace("<outbox>", "prefixes: [outbox], tables: [o]");
-        let pipeline = pipeline.replace(
+        let pipeline = ANY_OUTBOX.edit("<outbox>", "prefixes: [outbox], tables: [o]");
+        let pipeline = pipeline.edit(
             "processors:",
             "processors:\n    - {type: mask, rules: [{path: note, action: remove}]}",
         );

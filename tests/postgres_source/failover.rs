@@ -13,7 +13,7 @@ use crate::support::faults::proxy::Proxy;
 use crate::support::postgres::connect;
 use crate::support::relay::Relay;
 use crate::support::server::{OwnServer, Postgres};
-use crate::support::{DEADLINE, Emit, OUTBOX, TestBed, eventually, found, variable};
+use crate::support::{DEADLINE, EditText, Emit, OUTBOX, TestBed, eventually, found, variable};
 
 const STANDBY: &str = "-c hot_standby_feedback=on -c sync_replication_slots=on";
 
@@ -46,8 +46,8 @@ impl Pair {
     fn pipeline(&self) -> String {
         let host = |url: &str| url.rsplit(['@', '/']).nth(1).expect("a host").to_owned();
         let (first, second) = (host(&self.bed.postgres.url), host(&self.other().url));
-        let both = self.bed.postgres.url.replace(&first, &format!("{first},{second}"));
-        OUTBOX.replace("<dsn>", &both)
+        let both = self.bed.postgres.url.edit(&first, &format!("{first},{second}"));
+        OUTBOX.edit("<dsn>", &both)
     }
 
     fn started(&self) -> Relay {
@@ -286,11 +286,9 @@ fn a_promoted_standby_that_waits_for_a_missing_slot_is_named_by_check_and_by_the
 #[ignore = "make test-all"]
 fn an_unsynchronised_slot_halts_after_a_promotion_until_the_gap_is_accepted() {
     let pair = Pair::of(OwnServer::postgres(""), "");
-    let mut relay = pair.bed.relay(
-        &pair
-            .pipeline()
-            .replace("<publication>", "<publication>, failover: false"),
-    );
+    let mut relay = pair
+        .bed
+        .relay(&pair.pipeline().edit("<publication>", "<publication>, failover: false"));
     relay.start();
     relay.wait_ready();
     pair.bed.app().emit("outbox", r#"{"payload": "before"}"#);
@@ -446,7 +444,7 @@ fn the_pipeline_waits_while_the_database_address_points_to_a_standby() {
         address.cut();
         address.heal();
     };
-    let mut relay = bed.relay(&OUTBOX.replace("<dsn>", &bed.postgres.url.replace(&primary_at, &address.address())));
+    let mut relay = bed.relay(&OUTBOX.edit("<dsn>", &bed.postgres.url.edit(&primary_at, &address.address())));
     // The address leads to a standby at the first start, while the relay runs, and at a later start.
     for round in 1..=3 {
         if round == 3 {

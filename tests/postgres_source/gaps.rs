@@ -5,7 +5,7 @@ use std::fs;
 
 use crate::support::cli::tailpost;
 use crate::support::relay::Relay;
-use crate::support::{DEADLINE, Emit, OUTBOX, TestBed};
+use crate::support::{DEADLINE, EditText, Emit, OUTBOX, TestBed};
 
 /// A pipeline that has relayed one event and was stopped.
 fn stopped() -> (TestBed, Relay) {
@@ -119,7 +119,7 @@ fn a_checkpoint_of_another_server_halts_and_names_both_system_identifiers() {
     let (bed, mut relay) = stopped();
     let own = relay.saved().unwrap().system_identifier.to_string();
     let text = fs::read_to_string(relay.checkpoint_file()).unwrap();
-    fs::write(relay.checkpoint_file(), text.replace(&own, "7000000000000000001")).unwrap();
+    fs::write(relay.checkpoint_file(), text.edit(&own, "7000000000000000001")).unwrap();
     relay.start();
     relay.wait_halted(&[&own, "7000000000000000001", "--from-slot"]);
     // `--accept-gap` accepts a gap in the same server's log, not another server.
@@ -137,9 +137,9 @@ fn a_damaged_or_foreign_checkpoint_halts_and_names_its_file() {
     for (content, reason) in [
         (text[..text.len() / 2].to_owned(), "is damaged"),
         (String::new(), "is damaged"),
-        (text.replace("\"base\": \"", "\"base\": \"x"), "is damaged"),
-        (text.replace("\"pg1\"", "\"pg2\""), "source `pg2`"),
-        (text.replace("\"version\": 1", "\"version\": 2"), "version 2"),
+        (text.edit("\"base\": \"", "\"base\": \"x"), "is damaged"),
+        (text.edit("\"pg1\"", "\"pg2\""), "source `pg2`"),
+        (text.edit("\"version\": 1", "\"version\": 2"), "version 2"),
     ] {
         assert_ne!(content, text);
         fs::write(&file, &content).unwrap();
@@ -185,7 +185,7 @@ fn rows_written_before_the_publication_existed_halt_the_pipeline_with_cause_and_
     bed.admin()
         .batch_execute(&format!("CREATE PUBLICATION {} FOR TABLE o", bed.publication))
         .unwrap();
-    let mut relay = bed.relay(&OUTBOX.replace("prefixes: [outbox]", "tables: [o]"));
+    let mut relay = bed.relay(&OUTBOX.edit("prefixes: [outbox]", "tables: [o]"));
     let cause = [
         &bed.publication,
         &bed.slot,
@@ -209,7 +209,7 @@ fn a_start_at_latest_with_accept_gap_skips_the_backlog_of_the_slot() {
     make_slot(&bed);
     let mut app = bed.app();
     app.emit("outbox", r#"{"payload": "older"}"#);
-    let mut relay = bed.relay(&OUTBOX.replace("slot: <slot>", "start: latest, slot: <slot>"));
+    let mut relay = bed.relay(&OUTBOX.edit("slot: <slot>", "start: latest, slot: <slot>"));
     relay.start_with(&["--accept-gap"]);
     relay.wait_ready();
     app.emit("outbox", r#"{"payload": "newer"}"#);
@@ -238,7 +238,7 @@ fn a_start_at_an_lsn_skips_earlier_events() {
     // This message is not an event. Its LSN lies after the commit of the first event.
     let start = app.emit("other", "");
     app.emit("outbox", r#"{"payload": "behind"}"#);
-    let mut relay = bed.relay(&OUTBOX.replace("slot: <slot>", &format!("start: {{lsn: {start}}}, slot: <slot>")));
+    let mut relay = bed.relay(&OUTBOX.edit("slot: <slot>", &format!("start: {{lsn: {start}}}, slot: <slot>")));
     relay.start_with(&["--once"]);
     assert_eq!(relay.wait_exit(DEADLINE), 0);
     assert_eq!(bed.reader(&["events"]).exactly(1)[0].value_text(), Some(r#""behind""#));
@@ -247,7 +247,7 @@ fn a_start_at_an_lsn_skips_earlier_events() {
 #[test]
 fn a_start_beyond_the_end_of_the_log_halts() {
     let bed = TestBed::new();
-    let mut relay = bed.relay(&OUTBOX.replace("slot: <slot>", "start: {lsn: FFFF/0}, slot: <slot>"));
+    let mut relay = bed.relay(&OUTBOX.edit("slot: <slot>", "start: {lsn: FFFF/0}, slot: <slot>"));
     relay.checked(1, &["the server's log ends at"]);
     relay.start();
     relay.wait_halted(&["FFFF/0", "would be skipped"]);
@@ -260,7 +260,7 @@ fn a_start_before_the_slot_halts_and_names_both_positions() {
     let start = app.emit("outbox", r#"{"payload": "gone"}"#);
     make_slot(&bed);
     let confirmed = bed.confirmed().unwrap();
-    let mut relay = bed.relay(&OUTBOX.replace("slot: <slot>", &format!("start: {{lsn: {start}}}, slot: <slot>")));
+    let mut relay = bed.relay(&OUTBOX.edit("slot: <slot>", &format!("start: {{lsn: {start}}}, slot: <slot>")));
     relay.start();
     relay.wait_halted(&[&start.to_string(), &confirmed.to_string(), &bed.slot]);
 }

@@ -19,7 +19,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::support::{DEADLINE, Emit, OUTBOX, TestBed, eventually};
+use crate::support::{DEADLINE, EditText, Emit, OUTBOX, TestBed, eventually};
 
 /// A source during the first connection of a session.
 struct ProcessRun {
@@ -154,7 +154,7 @@ fn the_slot_is_held_exclusively_while_the_source_waits_for_its_start_position() 
     make_slot(&bed);
     // The server's timeout is 3 s, and more data waits to be read than the socket can buffer.
     let impatient = format!("{}?options=-c%20wal_sender_timeout%3D3s", bed.postgres.url);
-    let pipeline = pipeline(&bed, &OUTBOX.replace("<dsn>", &impatient));
+    let pipeline = pipeline(&bed, &OUTBOX.edit("<dsn>", &impatient));
     let large = "x".repeat(100_000);
     let contents: Vec<String> = (0..200).map(|number| format!("{number} {large}")).collect();
     bed.app().emit_all("outbox", &contents).unwrap();

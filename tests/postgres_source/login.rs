@@ -1,7 +1,7 @@
 //! Passwords that are hashed with more SCRAM iterations than the default.
 
 use crate::support::server::OwnServer;
-use crate::support::{Emit, OUTBOX, TestBed, message, variable};
+use crate::support::{EditText, Emit, OUTBOX, TestBed, message, variable};
 
 #[test]
 fn a_login_with_600000_scram_iterations_works_and_an_excessive_count_is_reported() {
@@ -9,7 +9,7 @@ fn a_login_with_600000_scram_iterations_works_and_an_excessive_count_is_reported
     let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));
     let administer = |statements: &str| bed.admin().batch_execute(statements).unwrap();
     administer("SET scram_iterations = 600000; ALTER ROLE repl PASSWORD 'repl-pw'");
-    let mut relay = bed.relay(&OUTBOX.replace("<dsn>", "<dsn>?channel_binding=require&connect_timeout=60"));
+    let mut relay = bed.relay(&OUTBOX.edit("<dsn>", "<dsn>?channel_binding=require&connect_timeout=60"));
     relay.checked(0, &["replication: allowed"]);
     relay.start_ready();
     bed.app().emit("outbox", &message("Way", "1", "Taken", "{}"));

@@ -6,7 +6,7 @@ use std::thread;
 use serde_json::Value;
 
 use crate::support::relay::Relay;
-use crate::support::{ANY_OUTBOX, DEADLINE, Emit, TestBed};
+use crate::support::{ANY_OUTBOX, DEADLINE, EditText, Emit, TestBed};
 
 const COLUMNS: &str = "(id SERIAL PRIMARY KEY, aggregate_id TEXT DEFAULT 'k', payload TEXT)";
 const ADDED: &str = "rows that were deleted before are lost";
@@ -33,8 +33,8 @@ fn rows_of_child_tables_arrive_as_rows_of_the_parent_table() {
     let bed = TestBed::new();
     bed.run(&format!("CREATE TABLE o {COLUMNS}; CREATE SCHEMA chunks; CREATE TABLE chunks.a () INHERITS (o); CREATE TABLE chunks.b (more INT) INHERITS (chunks.a)"));
     let pipeline = ANY_OUTBOX
-        .replace("<outbox>", "tables: [public.o]")
-        .replace("raw_payload", "tables: [public.o], raw_payload");
+        .edit("<outbox>", "tables: [public.o]")
+        .edit("raw_payload", "tables: [public.o], raw_payload");
     let mut relay = bed.relay(&pipeline);
     relay.start_ready();
     bed.run(&(insert("chunks.a", 1) + &insert("chunks.b", 2) + "DROP TABLE chunks.b"));
@@ -135,8 +135,8 @@ fn with_exactly_once_kills_while_a_table_is_added_cause_no_loss_or_duplicates() 
     let bed = TestBed::new();
     bed.run(&format!("CREATE TABLE o_a {COLUMNS}"));
     let pipeline = ANY_OUTBOX
-        .replace("<outbox>", "tables: ['public.o_*']")
-        .replace("id: k1", "id: k1, exactly_once: true");
+        .edit("<outbox>", "tables: ['public.o_*']")
+        .edit("id: k1", "id: k1, exactly_once: true");
     let mut relay = bed.relay(&format!("{pipeline}  delivery: {{max_in_flight_events: 200}}\n  checkpoint: {{type: kafka, config: {{topic: <name>.positions}}}}\n"));
     relay.arm(Some("after_add_table:1"));
     relay.start_ready();

@@ -7,7 +7,7 @@ use std::thread;
 use crate::support::postgres::connect;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::{DEADLINE, Emit, OUTBOX, TestBed, eventually, message, variable};
+use crate::support::{DEADLINE, EditText, Emit, OUTBOX, TestBed, eventually, message, variable};
 
 const REFUSAL: [&str; 2] = ["does not forward replication connections", "PgBouncer 1.23 or later"];
 
@@ -24,7 +24,7 @@ fn url_at(bed: &TestBed, port: &str) -> String {
     let url = bed
         .postgres
         .url
-        .replace(&format!(":{}/", server_port(bed)), &format!(":{port}/"));
+        .edit(&format!(":{}/", server_port(bed)), &format!(":{port}/"));
     format!("{url}?sslmode=disable")
 }
 
@@ -103,7 +103,7 @@ fn refuses(relay: &mut Relay, texts: &[&str]) {
 #[ignore = "make test-all"]
 fn a_poolers_fake_backend_pid_is_not_mistaken_for_another_instance() {
     let bed = TestBed::new();
-    let mut relay = bed.relay(&shared_checkpoint(OUTBOX).replace("<dsn>", &disguise(&bed, true)));
+    let mut relay = bed.relay(&shared_checkpoint(OUTBOX).edit("<dsn>", &disguise(&bed, true)));
     relay.checked(0, &["ok    pooler: "]);
     relays_over_a_restart(&bed, &mut relay);
 }
@@ -112,10 +112,7 @@ fn a_poolers_fake_backend_pid_is_not_mistaken_for_another_instance() {
 #[ignore = "make test-all"]
 fn a_pooler_that_drops_the_replication_parameter_is_named_in_the_error() {
     let bed = TestBed::new();
-    refuses(
-        &mut bed.relay(&OUTBOX.replace("<dsn>", &disguise(&bed, false))),
-        &REFUSAL,
-    );
+    refuses(&mut bed.relay(&OUTBOX.edit("<dsn>", &disguise(&bed, false))), &REFUSAL);
 }
 
 #[test]
@@ -126,7 +123,7 @@ fn a_pipeline_runs_through_pgbouncer_in_session_and_in_transaction_mode() {
         let limit = format!("ALTER ROLE repl IN DATABASE {} SET lock_timeout = '77s'", bed.name);
         bed.admin().batch_execute(&limit).unwrap();
         let (_pooler, url) = pgbouncer(&bed, "pgbouncer", &format!("pool_mode={mode}"));
-        let mut relay = bed.relay(&shared_checkpoint(OUTBOX).replace("<dsn>", &url));
+        let mut relay = bed.relay(&shared_checkpoint(OUTBOX).edit("<dsn>", &url));
         relay.checked(0, &[finding]);
         relays_over_a_restart(&bed, &mut relay);
         // The pool's next client finds the session with the role's own settings.
@@ -147,8 +144,8 @@ fn a_new_table_is_added_through_pgbouncer_only_in_session_mode() {
         bed.run("CREATE TABLE o1 (aggregate_id TEXT, payload TEXT)");
         let mut relay = bed.relay(
             &OUTBOX
-                .replace("prefixes: [outbox]", "tables: ['public.o*']")
-                .replace("<dsn>", &url),
+                .edit("prefixes: [outbox]", "tables: ['public.o*']")
+                .edit("<dsn>", &url),
         );
         relay.start_ready();
         bed.run("CREATE TABLE o2 (LIKE o1); INSERT INTO o2 VALUES ('1', 'new')");
@@ -173,7 +170,7 @@ fn positions_are_confirmed_through_pgbouncer_if_synchronous_standby_names_matche
         .batch_execute("ALTER SYSTEM SET synchronous_standby_names = '*'")
         .unwrap();
     admin.batch_execute("SELECT pg_reload_conf()").unwrap();
-    let mut relay = bed.relay(&OUTBOX.replace("<dsn>", &url));
+    let mut relay = bed.relay(&OUTBOX.edit("<dsn>", &url));
     relay.start_ready();
     let written = bed.app().emit("outbox", &message("Way", "1", "Taken", "{}"));
     relay.wait_published(1);
@@ -189,19 +186,19 @@ fn a_connection_refused_by_pgbouncer_stops_the_pipeline_with_the_cause() {
     let bed = TestBed::new();
     for options in ["", "ignore_startup_parameters=replication"] {
         let (_pooler, url) = pgbouncer(&bed, "pgbouncer118", options);
-        refuses(&mut bed.relay(&OUTBOX.replace("<dsn>", &url)), &REFUSAL);
+        refuses(&mut bed.relay(&OUTBOX.edit("<dsn>", &url)), &REFUSAL);
     }
     // By default PgBouncer lets the next client wait for 15 s after a log-in that the server refused.
     let (_pooler, url) = pgbouncer(&bed, "pgbouncer", "server_login_retry=0");
-    let absent = url.replace(&bed.name, "absent");
-    refuses(&mut bed.relay(&OUTBOX.replace("<dsn>", &absent)), &["3D000"]);
+    let absent = url.edit(&bed.name, "absent");
+    refuses(&mut bed.relay(&OUTBOX.edit("<dsn>", &absent)), &["3D000"]);
     for (url, remedy) in [
-        (url.replace("repl-pw", "wrong"), "check the user and password"),
+        (url.edit("repl-pw", "wrong"), "check the user and password"),
         (
             format!("{url}&options=-c%20work_mem%3D1MB"),
             "remove `options` from the DSN",
         ),
     ] {
-        refuses(&mut bed.relay(&OUTBOX.replace("<dsn>", &url)), &["PgBouncer", remedy]);
+        refuses(&mut bed.relay(&OUTBOX.edit("<dsn>", &url)), &["PgBouncer", remedy]);
     }
 }

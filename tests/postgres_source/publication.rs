@@ -4,7 +4,7 @@ use postgres::Client;
 use serde_json::Value;
 
 use crate::support::server::OwnServer;
-use crate::support::{DEADLINE, OUTBOX, TestBed, eventually, unique_name, variable};
+use crate::support::{DEADLINE, EditText, OUTBOX, TestBed, eventually, unique_name, variable};
 
 /// Runs the statements that an error gives as its remedy.
 fn follow(bed: &TestBed, error: &str) {
@@ -305,7 +305,7 @@ fn a_concurrently_created_publication_is_used_only_if_it_has_the_tables() {
     let bed = TestBed::new();
     bed.app().batch_execute("CREATE TABLE a_outbox (payload text)").unwrap();
     let publication = &bed.publication;
-    let pipeline = OUTBOX.replace("prefixes: [outbox]", "tables: ['*_outbox']");
+    let pipeline = OUTBOX.edit("prefixes: [outbox]", "tables: ['*_outbox']");
     for (table, fits) in [("", false), (" FOR TABLE a_outbox", true)] {
         let mut other = bed.admin();
         let mut making = other.transaction().unwrap();
@@ -347,7 +347,7 @@ fn a_publication_that_lacks_a_configured_table_halts_the_pipeline_with_the_sql_t
             "CREATE PUBLICATION {publication} FOR TABLE a_outbox WITH (publish = 'insert')"
         ))
         .unwrap();
-    let mut relay = bed.relay(&OUTBOX.replace("prefixes: [outbox]", "tables: ['*_outbox']"));
+    let mut relay = bed.relay(&OUTBOX.edit("prefixes: [outbox]", "tables: ['*_outbox']"));
     relay.start();
     let error = relay.wait_halted(&["b_outbox"]);
     follow(&bed, &error);

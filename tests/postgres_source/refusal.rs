@@ -2,7 +2,7 @@
 //! do.
 
 use crate::support::server::OwnServer;
-use crate::support::{OUTBOX, TestBed, variable};
+use crate::support::{EditText, OUTBOX, TestBed, variable};
 
 /// Checks that this pipeline fails with one line that has these texts, and that the log has no password.
 fn refused(bed: &TestBed, pipeline: &str, because: &[&str]) {
@@ -20,11 +20,11 @@ fn refused(bed: &TestBed, pipeline: &str, because: &[&str]) {
 #[test]
 fn a_log_in_that_postgres_refuses_ends_the_pipeline() {
     let bed = TestBed::new();
-    let with = |url: &str| OUTBOX.replace("<dsn>", url);
+    let with = |url: &str| OUTBOX.edit("<dsn>", url);
     let url = &bed.postgres.url;
-    let wrong = with(&url.replace("repl-pw", "wr0ng-pw"));
+    let wrong = with(&url.edit("repl-pw", "wr0ng-pw"));
     refused(&bed, &wrong, &["28P01", "repl", "check the user and password"]);
-    let nowhere = with(&url.replace(&bed.name, "no_such_database"));
+    let nowhere = with(&url.edit(&bed.name, "no_such_database"));
     refused(
         &bed,
         &nowhere,
@@ -58,7 +58,7 @@ fn a_slot_that_cannot_be_read_ends_the_pipeline() {
 #[test]
 fn with_create_false_a_missing_publication_or_slot_halts_the_pipeline() {
     let bed = TestBed::new();
-    let pipeline = OUTBOX.replace("slot: <slot>", "slot: <slot>, create: false");
+    let pipeline = OUTBOX.edit("slot: <slot>", "slot: <slot>, create: false");
     refused(
         &bed,
         &pipeline,

@@ -9,7 +9,7 @@ use crate::guarantees::resume::{BATCH, SMALL, half, killed_inside_a_large_transa
 use crate::support::kafka::Record;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::{Bed, DEADLINE, Emit, TestBed, eventually, found, variable};
+use crate::support::{Bed, DEADLINE, EditText, Emit, TestBed, eventually, found, variable};
 
 /// A pipeline that sends each event to the topic in its field `gate`. A missing topic blocks the sink just before that
 /// event.
@@ -195,8 +195,8 @@ fn a_crash_between_rows_that_share_an_lsn_delivers_each_row_once() {
     // LSN.
     let halting = bed.fill(
         &GATED
-            .replace("topic: '<name>.${gate}', ", "")
-            .replace("payload: pad", "topic: gate, payload: pad"),
+            .edit("topic: '<name>.${gate}', ", "")
+            .edit("payload: pad", "topic: gate, payload: pad"),
     );
     relay.rewrite(&halting);
     open_gate(&bed, "first");
@@ -216,7 +216,7 @@ fn a_crash_between_rows_that_share_an_lsn_delivers_each_row_once() {
 
     // A missing topic blocks the relay before the second row.
     let rest = format!("raw_payload: true, default_topic: '{}'", bed.topic("rest"));
-    relay.rewrite(&halting.replace("raw_payload: true", &rest));
+    relay.rewrite(&halting.edit("raw_payload: true", &rest));
     relay.start();
     wait_held(&bed, &mut relay, "rest");
     relay.sigkill();
@@ -242,7 +242,7 @@ fn a_crash_between_rows_that_share_an_lsn_delivers_each_row_once() {
 
 fn killed_inside(count: usize, write: impl FnOnce(&TestBed)) {
     let (bed, _) = gated_bed();
-    let pipeline = GATED.replace("drain_timeout: 1s", "<delivery>");
+    let pipeline = GATED.edit("drain_timeout: 1s", "<delivery>");
     let bed = Bed::Postgres(bed);
     killed_inside_a_large_transaction(&bed, &pipeline, count, || match &bed {
         Bed::Postgres(bed) => write(bed),
@@ -323,7 +323,7 @@ fn transactions_that_are_open_or_prepared_over_a_restart_come_when_they_commit()
     open.emit("outbox", r#"{"payload": "open still"}"#);
     open.commit().unwrap();
     for statement in ["ROLLBACK PREPARED '{}_dropped'", "COMMIT PREPARED '{}_kept'"] {
-        app.batch_execute(&statement.replace("{}", &bed.name)).unwrap();
+        app.batch_execute(&statement.edit("{}", &bed.name)).unwrap();
     }
     relay.wait_settled(3);
     let expected = ["0", "1", "2", r#""open""#, r#""open still""#, r#""kept""#];

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::postgres_source::rows::{pipeline, relayed};
-use crate::support::{DEADLINE, TestBed};
+use crate::support::{DEADLINE, EditText, TestBed};
 
 fn keys(envelopes: &[(Option<String>, String)]) -> Vec<Option<&str>> {
     envelopes.iter().map(|(key, _)| key.as_deref()).collect()
@@ -174,7 +174,7 @@ fn the_old_row_in_a_debezium_envelope_is_null_outside_the_replica_identity() {
     let mut app = bed.app();
     app.batch_execute("CREATE TABLE t (id int PRIMARY KEY, note text)")
         .unwrap();
-    let mut relay = bed.relay(&pipeline().replace("topic: '<topic>'", "topic: '<topic>', envelope: debezium"));
+    let mut relay = bed.relay(&pipeline().edit("topic: '<topic>'", "topic: '<topic>', envelope: debezium"));
     relay.start();
     relay.wait_ready();
     app.batch_execute("INSERT INTO t VALUES (1, 'a'); UPDATE t SET id = 2; DELETE FROM t")
@@ -205,7 +205,7 @@ fn a_delete_is_invalid_until_the_replica_identity_has_the_key_column_of_the_sink
     let mut app = bed.app();
     app.batch_execute("CREATE TABLE t (id int PRIMARY KEY, customer text)")
         .unwrap();
-    let pipeline = pipeline().replace("topic: '<topic>'", "topic: '<topic>', key: '${customer}'");
+    let pipeline = pipeline().edit("topic: '<topic>'", "topic: '<topic>', key: '${customer}'");
     let mut relay = bed.relay(&pipeline);
     relay.start();
     relay.wait_ready();

@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use crate::support::{OUTBOX, TestBed};
+use crate::support::{EditText, OUTBOX, TestBed};
 
 pub fn pipeline() -> String {
     OUTBOX
-        .replace("outbox: {prefixes: [outbox]}", "tables: ['t*']")
-        .replace(
+        .edit("outbox: {prefixes: [outbox]}", "tables: ['t*']")
+        .edit(
             "  processors:\n    - {type: outbox, topic: '<topic>', raw_payload: true}\n",
             "",
         )
-        .replace("brokers: '<brokers>'", "brokers: '<brokers>', topic: '<topic>'")
+        .edit("brokers: '<brokers>'", "brokers: '<brokers>', topic: '<topic>'")
 }
 
 /// Creates the tables, runs each statement separately, and relays the changes. Returns the envelopes in order.
@@ -278,7 +278,7 @@ fn the_before_image_and_the_record_key_follow_the_replica_identity() {
         "UPDATE <t> SET note = 'y'",
         "DELETE FROM <t>",
     ];
-    let of = |table: &str| rows.map(|row| row.replace("<t>", table));
+    let of = |table: &str| rows.map(|row| row.edit("<t>", table));
     let statements: Vec<String> = ["tindex", "tfull"].into_iter().flat_map(of).collect();
     let statements: Vec<&str> = statements.iter().map(String::as_str).collect();
     let envelopes = relayed(
@@ -435,9 +435,9 @@ fn schema_table_and_column_names_that_need_quoting_work_in_topics_keys_and_paylo
     )
     .unwrap();
     let pipeline = pipeline()
-        .replace("['t*']", r#"['My-Schema.T "1" ä']"#)
-        .replace("publication: <publication>", r#"publication: 'My-"Pub", one'"#)
-        .replace(
+        .edit("['t*']", r#"['My-Schema.T "1" ä']"#)
+        .edit("publication: <publication>", r#"publication: 'My-"Pub", one'"#)
+        .edit(
             "topic: '<topic>'",
             "topic: '<name>.${source.schema}', key: '${sp alte}'",
         );

@@ -2,7 +2,7 @@
 
 use crate::support::postgres::connect;
 use crate::support::server::OwnServer;
-use crate::support::{DEADLINE, Emit, OUTBOX, TestBed, eventually, variable};
+use crate::support::{DEADLINE, EditText, Emit, OUTBOX, TestBed, eventually, variable};
 
 #[test]
 #[ignore = "make test-all"]
@@ -15,8 +15,8 @@ fn position_set_checks_the_lsn_against_the_standby_that_the_pipeline_would_read(
     let dsn = bed
         .postgres
         .url
-        .replace(&format!(":{first}/"), &format!(":{first},127.0.0.1:{second}/"));
-    let relay = bed.relay(&OUTBOX.replace("<dsn>", &format!("{dsn}?target_session_attrs=prefer-standby")));
+        .edit(&format!(":{first}/"), &format!(":{first},127.0.0.1:{second}/"));
+    let relay = bed.relay(&OUTBOX.edit("<dsn>", &format!("{dsn}?target_session_attrs=prefer-standby")));
 
     std::thread::scope(|scope| {
         let slot = &bed.slot;

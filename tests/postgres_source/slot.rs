@@ -1,7 +1,7 @@
 //! A slot that the server has invalidated, and one that it is about to invalidate.
 
 use crate::support::server::{Frozen, NO_ELECTION, OwnServer};
-use crate::support::{DEADLINE, Emit, OUTBOX, TestBed, eventually, message, variable};
+use crate::support::{DEADLINE, EditText, Emit, OUTBOX, TestBed, eventually, message, variable};
 
 /// A server that keeps 4 MB of log for a slot, in segments of 1 MB.
 pub(crate) fn short_of_space() -> OwnServer {
@@ -180,7 +180,7 @@ fn a_first_start_on_a_standby_says_what_to_run_on_the_primary() {
             .unwrap()
             .get(0)
     });
-    let mut relay = bed.relay(&OUTBOX.replace("<dsn>", &standby.addresses().in_database(&bed.name).url));
+    let mut relay = bed.relay(&OUTBOX.edit("<dsn>", &standby.addresses().in_database(&bed.name).url));
     relay.start();
     relay.wait_log("pg_log_standby_snapshot() on the primary");
     admin.batch_execute("COMMIT; SELECT pg_log_standby_snapshot()").unwrap();

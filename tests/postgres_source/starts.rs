@@ -1,7 +1,7 @@
 //! Starts on PostgreSQL that must not be refused, and what `check` says beforehand.
 
 use crate::support::server::OwnServer;
-use crate::support::{Emit, OUTBOX, TestBed, message, variable};
+use crate::support::{EditText, Emit, OUTBOX, TestBed, message, variable};
 
 #[test]
 #[ignore = "make test-all"]
@@ -9,7 +9,7 @@ fn the_pipeline_starts_on_postgres_19_with_wal_level_replica() {
     let server = OwnServer::start("pg19", &[("OPTS", "-c wal_level=replica")]);
     let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));
     bed.run("CREATE TABLE o (aggregate_id TEXT, payload TEXT)");
-    let mut relay = bed.relay(&OUTBOX.replace("prefixes: [outbox]", "prefixes: [outbox], tables: [public.o]"));
+    let mut relay = bed.relay(&OUTBOX.edit("prefixes: [outbox]", "prefixes: [outbox], tables: [public.o]"));
     // This session begins before logical decoding is enabled.
     let mut app = bed.app();
     for finding in [
@@ -99,8 +99,8 @@ fn a_publication_is_reported_as_too_new_only_if_replication_would_fail() {
         assert_eq!(bed.reader(&["events"]).exactly(1)[0].value_text(), Some("after"));
 
         let pipeline = OUTBOX
-            .replace("prefixes: [outbox]", "tables: [public.o]")
-            .replace("<slot>", "older");
+            .edit("prefixes: [outbox]", "tables: [public.o]")
+            .edit("<slot>", "older");
         let mut relay = bed.relay(&pipeline);
         relay.checked(1, &["did not exist yet"]);
         assert!(relay.fails().contains("did not exist yet"));

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::support::beds::app::App;
 use crate::support::kafka::Record;
-use crate::support::{Bed, DEADLINE, Db, Event, over_each};
+use crate::support::{Bed, DEADLINE, Db, EditText, Event, over_each};
 
 const PIPELINE: &str = "
 apiVersion: tailpost/v1
@@ -33,11 +33,11 @@ fn new_bed(db: Db) -> Bed {
 /// Relays the writes with two independent relays, checks that both produce the same records, and returns the records.
 fn relayed(bed: &Bed, envelope: &str, raw: bool, write: impl FnOnce(&mut App), count: usize) -> Vec<Record> {
     let pipeline = PIPELINE
-        .replace("<envelope>", envelope)
-        .replace("<raw>", if raw { "true" } else { "false" });
+        .edit("<envelope>", envelope)
+        .edit("<raw>", if raw { "true" } else { "false" });
     let filled = bed.fill(&pipeline);
     let slot = format!("slot: {}_slot", bed.name);
-    let mut relays = [slot.clone(), format!("{slot}_2")].map(|own| bed.relay(&filled.replace(&slot, &own)));
+    let mut relays = [slot.clone(), format!("{slot}_2")].map(|own| bed.relay(&filled.edit_if_present(&slot, &own)));
     let [first, second] = &mut relays;
     // Create the slots before there is anything to read. Without the flag, the second relay would take the first one's slot
     // for its own earlier one.

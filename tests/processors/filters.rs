@@ -2,7 +2,7 @@
 
 use crate::support::kafka::Record;
 use crate::support::relay::Relay;
-use crate::support::{Bed, Db, Event, TestBed, over_each};
+use crate::support::{Bed, Db, EditText, Event, TestBed, over_each};
 
 const PIPELINE: &str = "
 apiVersion: tailpost/v1
@@ -28,7 +28,7 @@ fn started(bed: &Bed, filter: &str) -> Relay {
         // Log the whole old row of a DELETE, as MySQL does.
         app.run("ALTER TABLE items REPLICA IDENTITY FULL");
     }
-    let mut relay = bed.relay(&PIPELINE.replace("<filter>", filter));
+    let mut relay = bed.relay(&PIPELINE.edit("<filter>", filter));
     relay.start();
     relay.wait_ready();
     relay
@@ -117,7 +117,7 @@ fn a_filter_keeps_a_change_whose_value_postgresql_does_not_log() {
          ALTER TABLE orders ALTER doc SET STORAGE EXTERNAL;
          CREATE TABLE items (id INT PRIMARY KEY)",
     );
-    let mut relay = bed.relay(&PIPELINE.replace("<filter>", "where: {doc: {regex: 'y+'}}"));
+    let mut relay = bed.relay(&PIPELINE.edit("<filter>", "where: {doc: {regex: 'y+'}}"));
     relay.start();
     relay.wait_ready();
     app.run(

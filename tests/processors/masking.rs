@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 
 use crate::support::kafka::Record;
 use crate::support::relay::Relay;
-use crate::support::{Bed, Db, Event, over_each};
+use crate::support::{Bed, Db, EditText, Event, over_each};
 
 const PIPELINE: &str = r#"
 apiVersion: tailpost/v1
@@ -144,9 +144,9 @@ fn masked_values_never_leak_and_invalid_events_are_dead_lettered(db: Db) {
     let events = records(&bed, "events", 1);
     let text = events[0].value_text().unwrap();
     let expected = good
-        .replace("secret-1@example.com", HASH)
-        .replace(",  \"number\": \"secret\"", "")
-        .replace("12.345", "12.3");
+        .edit("secret-1@example.com", HASH)
+        .edit(",  \"number\": \"secret\"", "")
+        .edit("12.345", "12.3");
     assert_eq!(parsed(text), parsed(&expected));
     if db != Db::Mysql {
         assert_eq!(text, expected, "to the byte, where the server keeps the application's");

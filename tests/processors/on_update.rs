@@ -5,7 +5,7 @@ use crate::support::beds::mysql::MysqlBed;
 use crate::support::cli::tailpost;
 use crate::support::mysql::{Engine, Flavor};
 use crate::support::relay::Relay;
-use crate::support::{DEADLINE, Db, TestBed, over_each};
+use crate::support::{DEADLINE, Db, EditText, TestBed, over_each};
 
 const PIPELINE: &str = "
 apiVersion: tailpost/v1
@@ -22,8 +22,8 @@ spec:
 
 fn pipeline(on_update: &str) -> String {
     PIPELINE
-        .replace("<outbox>", "tables: [<schema>.outbox]")
-        .replace("<on_update>", on_update)
+        .edit("<outbox>", "tables: [<schema>.outbox]")
+        .edit("<on_update>", on_update)
 }
 
 /// A bed whose outbox has rows that can be updated.
@@ -150,7 +150,7 @@ fn on_update_halt_also_stops_at_an_oversized_or_statement_format_update() {
     ] {
         let bed = MysqlBed::new(Flavor::Mysql);
         bed.remake_outbox(Engine::Innodb);
-        let limited = pipeline("halt").replace("<source>,", "<source>, max_message_bytes: 1MiB,");
+        let limited = pipeline("halt").edit("<source>,", "<source>, max_message_bytes: 1MiB,");
         let mut relay = bed.relay(&limited);
         relay.start();
         relay.wait_ready();

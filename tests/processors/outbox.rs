@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::support::kafka::Record;
 use crate::support::relay::Relay;
-use crate::support::{DEADLINE, Emit, OUTBOX, TestBed};
+use crate::support::{DEADLINE, EditText, Emit, OUTBOX, TestBed};
 
 fn started(bed: &TestBed, pipeline: &str) -> Relay {
     let mut relay = bed.relay(pipeline);
@@ -25,7 +25,7 @@ fn payloads_arrive_byte_for_byte() {
     let mut app = bed.app();
     app.batch_execute("CREATE TABLE json_outbox (payload json); CREATE TABLE text_outbox (payload text)")
         .unwrap();
-    let both = OUTBOX.replace("prefixes: [outbox]", "prefixes: [outbox], tables: ['*_outbox']");
+    let both = OUTBOX.edit("prefixes: [outbox]", "prefixes: [outbox], tables: ['*_outbox']");
     let mut relay = started(&bed, &both);
     let payloads = [
         r#"{"tags":[]}"#,
@@ -119,7 +119,7 @@ fn a_payload_of_10_mb_arrives_byte_for_byte() {
 #[test]
 fn missing_null_and_empty_fields_give_the_expected_topic_key_headers_and_value() {
     let bed = TestBed::new();
-    let pipeline = OUTBOX.replace(
+    let pipeline = OUTBOX.edit(
         "topic: '<topic>'",
         "topic: '<name>.${event_type}', default_topic: '<name>.default', additional_headers: {x: extra}",
     ) + "  errors: {invalid: skip}\n";
@@ -195,7 +195,7 @@ fn missing_null_and_empty_fields_give_the_expected_topic_key_headers_and_value()
 #[test]
 fn topic_and_key_templates_can_use_nested_payload_fields() {
     let bed = TestBed::new();
-    let pipeline = OUTBOX.replace(
+    let pipeline = OUTBOX.edit(
         "topic: '<topic>'",
         "topic: '<name>.${payload.customer.region}', key: '${aggregate_id}/${payload.lines.count}', default_topic: '<name>.default'",
     );
@@ -249,7 +249,7 @@ fn rows_of_every_payload_type_arrive_as_the_server_prints_them() {
             ));
         }
     }
-    let mut relay = started(&bed, &OUTBOX.replace("prefixes: [outbox]", "tables: ['*_outbox']"));
+    let mut relay = started(&bed, &OUTBOX.edit("prefixes: [outbox]", "tables: ['*_outbox']"));
     app.batch_execute(&insert).unwrap();
     app.batch_execute("INSERT INTO o2_outbox (aggregate_id, payload) VALUES ('text empty', '')")
         .unwrap();
@@ -375,7 +375,7 @@ fn a_row_whose_table_lacks_a_column_is_handled_as_a_message_without_that_field()
         "CREATE TABLE a_outbox (aggregate_id text, event_type text); CREATE TABLE b_outbox (payload text, event_type text)",
     )
     .unwrap();
-    let pipeline = OUTBOX.replace("prefixes: [outbox]", "tables: ['*_outbox']").replace(
+    let pipeline = OUTBOX.edit("prefixes: [outbox]", "tables: ['*_outbox']").edit(
         "topic: '<topic>'",
         "topic: '<name>.${event_type}', default_topic: '<topic>'",
     ) + "  errors: {invalid: skip}\n";
@@ -410,8 +410,8 @@ fn a_null_or_empty_column_gives_the_same_record_as_a_null_or_empty_json_field() 
     )
     .unwrap();
     let pipeline = OUTBOX
-        .replace("prefixes: [outbox]", "prefixes: [outbox], tables: ['*_outbox']")
-        .replace(
+        .edit("prefixes: [outbox]", "prefixes: [outbox], tables: ['*_outbox']")
+        .edit(
             "topic: '<topic>'",
             "topic: '<name>.${event_type}', default_topic: '<name>.default', additional_headers: {x: extra}",
         );
@@ -475,7 +475,7 @@ fn a_row_deleted_in_its_own_transaction_arrives_and_other_changes_are_counted() 
     bed.admin()
         .batch_execute(&format!("CREATE PUBLICATION {} FOR TABLE o", bed.publication))
         .unwrap();
-    let mut relay = started(&bed, &OUTBOX.replace("prefixes: [outbox]", "tables: [o]"));
+    let mut relay = started(&bed, &OUTBOX.edit("prefixes: [outbox]", "tables: [o]"));
     let large = "x".repeat(20_000);
     app.batch_execute(&format!(
         "BEGIN; INSERT INTO o VALUES (1, 'in and out'); DELETE FROM o; COMMIT;
@@ -564,8 +564,8 @@ fn date_time_zone_and_bytea_settings_of_the_database_role_do_not_change_delivere
     )
     .unwrap();
     let pipeline = OUTBOX
-        .replace("outbox: {prefixes: [outbox]}", "tables: [t], outbox: {tables: [o]}")
-        .replace("brokers: '<brokers>'", "brokers: '<brokers>', topic: '<name>.rows'");
+        .edit("outbox: {prefixes: [outbox]}", "tables: [t], outbox: {tables: [o]}")
+        .edit("brokers: '<brokers>'", "brokers: '<brokers>', topic: '<name>.rows'");
     let mut relay = started(&bed, &pipeline);
     app.batch_execute(
         r"INSERT INTO o VALUES ('k', '\x5c00');

@@ -1,11 +1,11 @@
 //! The columns that the pipeline file names are found in the outbox, or their absence is reported.
 
-use crate::support::{ANY_OUTBOX, Bed, Db, Emit, TestBed, over_each};
+use crate::support::{ANY_OUTBOX, Bed, Db, EditText, Emit, TestBed, over_each};
 
 fn of_table(processor: &str) -> String {
     ANY_OUTBOX
-        .replace("<outbox>", "tables: [<schema>.o]")
-        .replace("raw_payload", &format!("{processor} raw_payload"))
+        .edit("<outbox>", "tables: [<schema>.o]")
+        .edit("raw_payload", &format!("{processor} raw_payload"))
 }
 
 over_each!(a_missing_key_column_is_reported_with_the_setting_that_fixes_it: postgres, mysql, #[ignore] mariadb);
@@ -64,7 +64,7 @@ fn a_dotted_field_name_is_a_json_path_unless_a_field_has_that_exact_name() {
     let pipeline = of_table(
         "columns: {aggregate_id: meta.order.id}, additional_headers: {c: meta.correlation, own: meta.own, typo: mta.x},",
     );
-    let mut relay = bed.relay(&pipeline.replace("tables:", "prefixes: [outbox], tables:"));
+    let mut relay = bed.relay(&pipeline.edit("tables:", "prefixes: [outbox], tables:"));
     relay.checked(0, &["has no column `mta.x`", "additional_headers.typo"]);
     relay.start_ready();
     let meta = r#"{"correlation": "c-1", "order": {"id": 42}, "own": "inner"}"#;

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::support::relay::Relay;
 use crate::support::target::{Answer, Request, Target};
-use crate::support::{Bed, DEADLINE, Db, Event, eventually, over_each};
+use crate::support::{Bed, DEADLINE, Db, EditText, Event, eventually, over_each};
 
 const PIPELINE: &str = "
 apiVersion: tailpost/v1
@@ -76,7 +76,7 @@ fn registry(registered: &Registered) -> Target {
 }
 
 fn started(bed: &Bed, registry: &Target) -> Relay {
-    let mut relay = bed.relay(&PIPELINE.replace("<url>", &registry.url()));
+    let mut relay = bed.relay(&PIPELINE.edit("<url>", &registry.url()));
     relay.keep_secret("registry-token");
     relay.start();
     relay
@@ -206,8 +206,8 @@ fn a_schema_reference_resolves_in_the_registry_context_of_the_referring_schema()
     let registry = registry(&registered);
     let mut relay = bed.relay(
         &PIPELINE
-            .replace("<url>", &registry.url())
-            .replace("subject: '", "subject: ':.eu:"),
+            .edit("<url>", &registry.url())
+            .edit("subject: '", "subject: ':.eu:"),
     );
     relay.start_ready();
     for amount in ["1", "-1"] {

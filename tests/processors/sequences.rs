@@ -2,7 +2,7 @@
 //! faults.
 
 use crate::support::relay::Relay;
-use crate::support::{Bed, DEADLINE, Db, Event, eventually, over_each};
+use crate::support::{Bed, DEADLINE, Db, EditText, Event, eventually, over_each};
 
 const PIPELINE: &str = "
 apiVersion: tailpost/v1
@@ -109,7 +109,7 @@ fn events_redelivered_after_a_restart_are_not_reported_as_sequence_repeats(db: D
 fn a_restart_with_exactly_once_reports_no_false_repeat() {
     let bed = Bed::new(Db::Postgres);
     let checkpoint = "  checkpoint: {type: kafka, config: {topic: '<name>.positions', replication_factor: 1}}\n";
-    let pipeline = PIPELINE.replace("id: k1", "id: k1, exactly_once: true") + checkpoint;
+    let pipeline = PIPELINE.edit("id: k1", "id: k1, exactly_once: true") + checkpoint;
     survives(
         &bed,
         &pipeline,
@@ -189,7 +189,7 @@ fn an_idempotency_key_conflict_warns_or_halts_as_configured() {
 }
 
 fn unique(action: &str) -> String {
-    PIPELINE.replace(
+    PIPELINE.edit(
         "sequence: {field: payload.n, on_repeat: dead_letter, on_backwards: ignore}",
         &format!("unique: {{key: [aggregate_id], on_conflict: {action}}}"),
     )

@@ -3,7 +3,7 @@
 use crate::support::cli::tailpost;
 use crate::support::relay::Relay;
 use crate::support::target::{Answer, Target};
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Emit, Event, OUTBOX, TestBed, eventually, over_each};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Emit, Event, OUTBOX, TestBed, eventually, over_each};
 
 fn status(relay: &Relay) -> String {
     tailpost(["status", "--http", &relay.http()]).stdout
@@ -19,7 +19,7 @@ fn alerts(relay: &Relay, options: &[&str]) -> (i32, String) {
 over_each!(skips_by_policy_are_shown_by_reason_and_raise_an_alert: postgres, #[ignore] mysql, #[ignore] mariadb);
 fn skips_by_policy_are_shown_by_reason_and_raise_an_alert(db: Db) {
     let bed = Bed::new(db);
-    let pipeline = ANY_OUTBOX.replace("topic: '<topic>'", "topic: '<name>.${event_type}'");
+    let pipeline = ANY_OUTBOX.edit("topic: '<topic>'", "topic: '<name>.${event_type}'");
     let mut relay = bed.relay(&format!("{pipeline}  errors: {{unroutable: skip}}\n"));
     relay.start_ready();
     let page = |relay: &Relay| relay.get("/").expect("the page").body;
@@ -89,9 +89,9 @@ fn each_almost_matching_prefix_and_the_first_non_transactional_message_warn_once
 over_each!(a_deltaforge_pipeline_skips_an_outbox_that_its_tables_setting_does_not_list: mysql, #[ignore] mariadb);
 fn a_deltaforge_pipeline_skips_an_outbox_that_its_tables_setting_does_not_list(db: Db) {
     let (bed, other) = (Bed::new(db), Bed::new(db));
-    let pipeline = ANY_OUTBOX.replace("tailpost/v1", "deltaforge/v1");
+    let pipeline = ANY_OUTBOX.edit("tailpost/v1", "deltaforge/v1");
     let selection = "tables: [<name>.outbox], outbox: {tables: ['*.outbox']}";
-    let mut relay = bed.relay(&pipeline.replace("outbox: {<outbox>}", selection));
+    let mut relay = bed.relay(&pipeline.edit("outbox: {<outbox>}", selection));
     other.app().emit(&Event::of("100"));
     other.app().emit(&Event::of("101"));
     bed.app().emit(&Event::of("1"));

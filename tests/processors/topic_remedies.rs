@@ -1,7 +1,7 @@
 //! An event without a topic halts its pipeline. The first remedy in that message brings the event to where it belongs.
 
 use crate::support::relay::Relay;
-use crate::support::{DEAD_LETTERS, Emit, OUTBOX, TestBed, message};
+use crate::support::{DEAD_LETTERS, EditText, Emit, OUTBOX, TestBed, message};
 
 const RULE: &str = "topic: '<topic>', ";
 const BROKERS: &str = "brokers: '<brokers>'";
@@ -10,9 +10,7 @@ const MISSPELT: &str = "topic: '<name>.${type}', ";
 
 /// A pipeline with these keys of the outbox processor and of the sink. Each key is followed by a comma.
 fn pipeline(processor: &str, sink: &str) -> String {
-    OUTBOX
-        .replace(RULE, processor)
-        .replace(BROKERS, &format!("{sink}{BROKERS}"))
+    OUTBOX.edit(RULE, processor).edit(BROKERS, &format!("{sink}{BROKERS}"))
 }
 
 /// Writes the messages, and returns a relay that has halted with `remedy` as the first advice.

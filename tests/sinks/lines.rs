@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::support::{Bed, DEADLINE, Db, Event, found, over_each};
+use crate::support::{Bed, DEADLINE, Db, EditText, Event, found, over_each};
 
 const PIPELINE: &str = "
 apiVersion: tailpost/v1
@@ -29,11 +29,7 @@ over_each!(the_file_sink_keeps_event_order_and_leaves_no_partial_line_after_a_cr
     postgres, #[ignore] mysql, #[ignore] mariadb);
 fn the_file_sink_keeps_event_order_and_leaves_no_partial_line_after_a_crash(db: Db) {
     let bed = Bed::new(db);
-    let mut relay = bed.relay(
-        &PIPELINE
-            .replace("<sink>", "file")
-            .replace("<config>", "path: events.jsonl"),
-    );
+    let mut relay = bed.relay(&PIPELINE.edit("<sink>", "file").edit("<config>", "path: events.jsonl"));
     let path = relay.pipeline_file().with_file_name("events.jsonl");
     relay.start();
     relay.wait_ready();
@@ -72,9 +68,7 @@ fn the_file_sink_keeps_event_order_and_leaves_no_partial_line_after_a_crash(db: 
 #[test]
 fn the_file_sink_halts_if_another_process_has_locked_its_file() {
     let bed = Bed::new(Db::Postgres);
-    let text = PIPELINE
-        .replace("<sink>", "file")
-        .replace("<config>", "path: events.jsonl");
+    let text = PIPELINE.edit("<sink>", "file").edit("<config>", "path: events.jsonl");
     let mut relay = bed.relay(&text);
     let path = relay.pipeline_file().with_file_name("events.jsonl");
     fs::File::create(&path).expect("the file").lock().expect("the lock");
@@ -87,7 +81,7 @@ fn the_file_sink_halts_if_another_process_has_locked_its_file() {
 #[test]
 fn standard_output_has_the_events_and_nothing_else() {
     let bed = Bed::new(Db::Postgres);
-    let mut relay = bed.relay(&PIPELINE.replace("<sink>", "stdout").replace("<config>", ""));
+    let mut relay = bed.relay(&PIPELINE.edit("<sink>", "stdout").edit("<config>", ""));
     // This run creates the slot.
     relay.start_with(&["--once"]);
     assert_eq!(relay.wait_exit(DEADLINE), 0);

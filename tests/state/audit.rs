@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::support::cli::{Ended, tailpost};
 use crate::support::relay::Relay;
 use crate::support::target::{Answer, Target};
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event, eventually, over_each};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, eventually, over_each};
 
 /// Added to a pipeline file.
 const AUDIT: &str = "  audit: {path: audit/l.jsonl, fields: {key: '${aggregate_id}', care: '${event_type}-${aggregate_id}', none: '${absent}'}}
@@ -73,7 +73,7 @@ over_each!(each_event_gets_an_audit_log_line_and_a_delivery_log_line: postgres, 
 fn each_event_gets_an_audit_log_line_and_a_delivery_log_line(db: Db) {
     let bed = Bed::new(db);
     bed.kafka.create_topic(&bed.topic("dead"), 1, &[]);
-    let with_dead_letters = audited().replace("raw_payload: true", "raw_payload: true, strict: true");
+    let with_dead_letters = audited().edit("raw_payload: true", "raw_payload: true, strict: true");
     let mut relay = bed.relay(&format!(
         "{with_dead_letters}  dead_letter: {{type: kafka, config: {{topic: '<name>.dead'}}}}\n"
     ));
@@ -171,7 +171,7 @@ fn audit_verify_reports_the_line_at_which_a_log_was_tampered_with() {
     let swapped = [all[0], all[2], all[1], all[3], all[4]].concat();
     for (tampered, expected) in [
         (
-            text.replace("\"e2\"", "\"e9\""),
+            text.edit("\"e2\"", "\"e9\""),
             format!("{}changed: found hash", place(3)),
         ),
         (
@@ -287,7 +287,7 @@ fn events_resent_after_a_kill_between_ack_and_save_are_marked_as_duplicates(db: 
 over_each!(with_exactly_once_each_event_has_one_audit_line_despite_kills: postgres, #[ignore] mysql);
 fn with_exactly_once_each_event_has_one_audit_line_despite_kills(db: Db) {
     let bed = Bed::new(db);
-    let exactly_once = audited().replace("brokers: '<brokers>'", "brokers: '<brokers>', exactly_once: true");
+    let exactly_once = audited().edit("brokers: '<brokers>'", "brokers: '<brokers>', exactly_once: true");
     let pipeline = format!("{exactly_once}  checkpoint: {{type: kafka, config: {{topic: '<name>.positions'}}}}\n");
     bed.kafka.create_topic(&bed.events(), 1, &[]);
     let mut relay = bed.relay(&pipeline);
@@ -378,7 +378,7 @@ fn no_event_counts_as_published_while_the_audit_disk_is_full(db: Db) {
 #[test]
 fn the_audit_log_rotates_and_verify_detects_a_missing_file() {
     let bed = Bed::new(Db::Postgres);
-    let small = audited().replace("l.jsonl,", "l.jsonl, max_size: 64KiB, keep: 3,");
+    let small = audited().edit("l.jsonl,", "l.jsonl, max_size: 64KiB, keep: 3,");
     let mut relay = bed.relay(&small);
     relay.start();
     relay.wait_ready();
@@ -421,11 +421,11 @@ fn failed_attempts_and_replays_are_written_to_the_delivery_log() {
         (_, 0) => Answer::Status(503),
         _ => Answer::Status(200),
     });
-    let pipeline = audited().replace(
+    let pipeline = audited().edit(
         "{type: kafka, config: {id: k1, brokers: '<brokers>'}}",
         &format!("{{type: http, config: {{id: h1, url: '{}'}}}}", target.url()),
     );
-    let pipeline = pipeline.replace("topic: '<topic>', ", "");
+    let pipeline = pipeline.edit("topic: '<topic>', ", "");
     let mut relay = bed.relay(&format!(
         "{pipeline}  dead_letter: {{type: sqlite, config: {{path: dead.sqlite}}}}\n"
     ));

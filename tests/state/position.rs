@@ -14,7 +14,7 @@ use tailpost_io::stores::checkpoints::file::FileStore;
 
 use crate::support::cli::{Ended, tailpost_reading};
 use crate::support::relay::Relay;
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event, found, over_each};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, found, over_each};
 
 /// Runs `tailpost position` with this text on stdin.
 fn position(stdin: &str, command: &str, file: &Path, state: &Path, arguments: &[&str]) -> Ended {
@@ -185,9 +185,9 @@ fn a_gap_from_position_set_is_reported_only_by_the_next_start() {
 /// The bed's pipeline with its checkpoint in the bed's own topic, in at-least-once or exactly-once mode.
 fn kept_in_kafka(exactly_once: bool) -> String {
     let checkpoint = "spec:\n  checkpoint: {type: kafka, config: {topic: <name>.positions, replication_factor: 1}}\n";
-    let text = ANY_OUTBOX.replace("spec:\n", checkpoint);
+    let text = ANY_OUTBOX.edit("spec:\n", checkpoint);
     if exactly_once {
-        text.replace("id: k1,", "id: k1, exactly_once: true,")
+        text.edit("id: k1,", "id: k1, exactly_once: true,")
     } else {
         text
     }
@@ -541,7 +541,7 @@ mod without_servers {
                 "{\"version\": 2, \"place\": 5}",
                 "version 2, expected 1: it was written by a later tailpost",
             ),
-            (&document(0x10).replace("0/10", "0-10"), "`0-10` is not an LSN"),
+            (&document(0x10).edit("0/10", "0-10"), "`0-10` is not an LSN"),
         ] {
             refused(&offline.run(stdin, "import", "state", &[]), 1, &[text]);
         }

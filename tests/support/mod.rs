@@ -19,6 +19,7 @@ pub mod registry;
 pub mod relay;
 pub mod server;
 pub mod target;
+mod text;
 pub mod verify;
 pub mod wait;
 
@@ -29,6 +30,7 @@ pub use db::Db;
 pub(crate) use db::over_each;
 pub use machine::{heavy, unique_name};
 pub use postgres::{Emit, message};
+pub use text::EditText;
 pub use wait::{DEADLINE, eventually, found, reaches};
 
 /// A variable that `tools/servers.sh env` prints.

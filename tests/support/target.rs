@@ -8,6 +8,7 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::thread;
 
 use super::{DEADLINE, eventually};
+use crate::support::EditText;
 
 /// A received request.
 #[derive(Debug, Clone)]
@@ -100,7 +101,7 @@ impl Target {
     /// A pipeline that sends a bed's outbox events here. `more` has more keys of the sink, each after a comma.
     pub fn pipeline(&self, more: &str) -> String {
         super::queues::pipeline(("http", format!("url: '{}'", self.url())), "", more, "")
-            .replace("default_topic: '', ", "")
+            .edit("default_topic: '', ", "")
     }
 
     /// Replaces the behaviour for later requests.

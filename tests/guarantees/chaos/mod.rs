@@ -27,7 +27,7 @@ use verdict::Report;
 use workload::Workload;
 use world::World;
 
-use crate::support::{ANY_OUTBOX, DEADLINE, Db, eventually, heavy};
+use crate::support::{ANY_OUTBOX, DEADLINE, Db, EditText, eventually, heavy};
 
 /// The seed and length of the short run in the test suite.
 const SEED: u64 = 1;
@@ -60,9 +60,7 @@ impl Mode {
             Self::File | Self::Topic => sink.to_owned(),
             Self::ExactlyOnce => format!("{sink}, exactly_once: true"),
         };
-        let text = ANY_OUTBOX
-            .replace("<outbox>", outbox)
-            .replace("brokers: '<brokers>'", &sink);
+        let text = ANY_OUTBOX.edit("<outbox>", outbox).edit("brokers: '<brokers>'", &sink);
         let checkpoint = match self {
             Self::File => "{type: file}",
             Self::Topic | Self::ExactlyOnce => "{type: kafka, config: {topic: '<name>.positions'}}",

@@ -21,7 +21,7 @@ use crate::support::faults::proxy::Proxy;
 use crate::support::kafka::positions::Positions;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::{Bed, DEADLINE, Db, eventually};
+use crate::support::{Bed, DEADLINE, Db, EditText, eventually};
 
 /// The log text of a shutdown that could not save its last position.
 const NO_SPACE: &str = "No space left on device";
@@ -105,8 +105,8 @@ impl World {
         let database_link = Proxy::start(&direct);
         let pipeline = bed
             .fill(&mode.pipeline(db))
-            .replace(&direct, &database_link.address())
-            .replace(&bed.kafka.brokers, &link_addresses(&brokers));
+            .edit(&direct, &database_link.address())
+            .edit(&bed.kafka.brokers, &link_addresses(&brokers));
         let instances = (0..if mode.is_shared() { 2 } else { 1 }).map(|at| {
             let mut relay = bed.relay(&pipeline).env("TAILPOST_LOG", "info,tailpost::relay=debug");
             // Errors caused by a full disk.

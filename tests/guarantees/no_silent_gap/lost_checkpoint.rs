@@ -7,7 +7,7 @@ use super::{IN_KAFKA, assert_arrived, assert_halts, at_latest, deliver, lose_sta
 use crate::support::faults::remedy;
 use crate::support::queues::redis::Redis;
 use crate::support::queues::{self, Queue};
-use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, Event, over_each};
+use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, EditText, Event, over_each};
 
 const HAS_RUN: &str = "has run before";
 const FIRST_START: &str = "this is a first start";
@@ -64,7 +64,7 @@ fn a_checkpoint_lost_from_redis_is_recovered_from_the_state_folder() {
     let mut relay = queues::relay(&bed, &redis, &stream, "", "  checkpoint: {type: redis}\n");
     let Bed::Mysql(mysql) = &bed else { unreachable!() };
     let text = fs::read_to_string(relay.pipeline_file()).unwrap();
-    relay.rewrite(&text.replace(&mysql.start, "latest"));
+    relay.rewrite(&text.edit(&mysql.start, "latest"));
     relay.start_ready();
     write(&bed, "outbox", 1..=2);
     relay.wait_published(2);
@@ -96,8 +96,8 @@ fn a_changed_checkpoint_store_resumes_from_the_local_copy_but_halts_with_exactly
 
     write(&bed, "outbox", 3..=3);
     fs::remove_file(relay.checkpoint_file()).unwrap();
-    let once = pipeline.replace("'<brokers>'", "'<brokers>', exactly_once: true");
-    relay.rewrite(&bed.fill(&format!("{once}{}", IN_KAFKA.replace("positions", "others"))));
+    let once = pipeline.edit("'<brokers>'", "'<brokers>', exactly_once: true");
+    relay.rewrite(&bed.fill(&format!("{once}{}", IN_KAFKA.edit("positions", "others"))));
     let line = assert_halts(&mut relay, &[HAS_RUN, ".json.copy"]);
     remedy::run_command(&line, "tailpost position import");
     relay.run_once();
@@ -115,7 +115,7 @@ fn a_new_machine_detects_an_earlier_run_under_another_pipeline_name_or_source_id
         &mut bed.relay(&renamed(&pipeline)),
         &[&bed.topic("positions"), "position export"],
     );
-    let mut other_id = bed.relay(&pipeline.replace("id: src1", "id: src2"));
+    let mut other_id = bed.relay(&pipeline.edit("id: src1", "id: src2"));
     other_id.run_once();
     other_id.wait_log(HAS_RUN);
     assert_eq!(bed.values(2), ["1", "2"]);
@@ -141,7 +141,7 @@ fn a_pipeline_without_a_checkpoint_resumes_from_one_in_its_dead_letter_table() {
 #[test]
 fn a_start_with_dead_letters_but_no_checkpoint_halts_until_the_gap_is_accepted() {
     let bed = Bed::new(Db::Mysql);
-    let pipeline = at_latest(&bed, ANY_OUTBOX).replace("'<topic>'", "'<name>.${event_type}'");
+    let pipeline = at_latest(&bed, ANY_OUTBOX).edit("'<topic>'", "'<name>.${event_type}'");
     let mut relay = bed.relay(&(pipeline + DEAD_LETTERS));
     relay.start_ready();
     bed.app().emit(&Event::of("1"));
@@ -172,7 +172,7 @@ over_each!(a_first_start_in_a_binlog_reports_the_date_from_which_events_are_sent
 fn a_first_start_in_a_binlog_reports_the_date_from_which_events_are_sent(db: Db) {
     let bed = Bed::new(db);
     write(&bed, "outbox", 1..=1);
-    let earliest = ANY_OUTBOX.replace("<source>", "id: src1, dsn: '<dsn>'");
+    let earliest = ANY_OUTBOX.edit("<source>", "id: src1, dsn: '<dsn>'");
     bed.relay(&earliest).checked(0, &[FIRST_START, "which begins at 20"]);
     let mut relay = bed.relay(&(at_latest(&bed, ANY_OUTBOX) + IN_KAFKA));
     relay.checked(

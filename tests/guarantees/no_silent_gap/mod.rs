@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use crate::support::relay::Relay;
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event, eventually};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, eventually};
 
 /// Added to a pipeline: the checkpoint is in the bed's topic `positions`.
 const IN_KAFKA: &str = "  checkpoint: {type: kafka, config: {topic: '<name>.positions', replication_factor: 1}}\n";
@@ -37,19 +37,19 @@ fn selecting(bed: &Bed, outboxes: &[&str]) -> String {
         Bed::Postgres(_) => format!("prefixes: [{}]", outboxes.join(", ")),
         _ => format!("tables: [<name>.{}]", outboxes.join(", <name>.")),
     };
-    ANY_OUTBOX.replace("<outbox>", &outbox)
+    ANY_OUTBOX.edit("<outbox>", &outbox)
 }
 
 /// The pipeline with `start: latest`.
 fn at_latest(bed: &Bed, pipeline: &str) -> String {
     match bed {
-        Bed::Postgres(_) => pipeline.replace("<source>", "<source>, start: latest"),
-        _ => pipeline.replace("<source>", "id: src1, dsn: '<dsn>', start: latest"),
+        Bed::Postgres(_) => pipeline.edit("<source>", "<source>, start: latest"),
+        _ => pipeline.edit("<source>", "id: src1, dsn: '<dsn>', start: latest"),
     }
 }
 
 fn renamed(pipeline: &str) -> String {
-    pipeline.replace("{name: <name>}", "{name: <name>-2}")
+    pipeline.edit("{name: <name>}", "{name: <name>-2}")
 }
 
 /// Commits one event for each number.
@@ -100,7 +100,7 @@ fn lose_state(relay: &Relay) {
 
 /// A pipeline for the table `outbox` that [`make_table`] creates.
 fn for_table() -> String {
-    ANY_OUTBOX.replace("<outbox>", "tables: [<schema>.outbox]")
+    ANY_OUTBOX.edit("<outbox>", "tables: [<schema>.outbox]")
 }
 
 fn make_table(bed: &Bed) {
@@ -135,7 +135,7 @@ fn drop_slot(bed: &Bed) {
 
 /// The pipeline with this PostgreSQL publication.
 fn with_publication(pipeline: &str, name: &str) -> String {
-    pipeline.replace(
+    pipeline.edit(
         "<source>",
         &format!("id: src1, dsn: '<dsn>', slot: <slot>, publication: {name}"),
     )

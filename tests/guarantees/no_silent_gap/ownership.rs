@@ -10,12 +10,12 @@ use crate::support::queues::nats::Nats;
 use crate::support::queues::redis::Redis;
 use crate::support::queues::{self, QUICK, Queue};
 use crate::support::relay::Relay;
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, TestBed, eventually, over_each};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, TestBed, eventually, over_each};
 
 /// A relay on `staging` that has the name and the checkpoint topic of `production`.
 fn under_the_same_name(production: &Bed, staging: &Bed, pipeline: &str) -> Relay {
-    let named = pipeline.replace("{name: <name>}", &format!("{{name: {}}}", production.name));
-    staging.relay(&named.replace("<name>.positions", &production.topic("positions")))
+    let named = pipeline.edit("{name: <name>}", &format!("{{name: {}}}", production.name));
+    staging.relay(&named.edit_if_present("<name>.positions", &production.topic("positions")))
 }
 
 fn postgres(bed: &Bed) -> &TestBed {
@@ -29,7 +29,7 @@ over_each!(a_same_named_pipeline_on_another_database_halts_without_fencing_the_o
     postgres, mysql, #[ignore] mariadb, #[ignore] mongodb);
 fn a_same_named_pipeline_on_another_database_halts_without_fencing_the_original(db: Db) {
     let (production, staging) = (Bed::new(db), Bed::new(db));
-    let pipeline = format!("{ANY_OUTBOX}{IN_KAFKA}").replace("'<brokers>'", "'<brokers>', exactly_once: true");
+    let pipeline = format!("{ANY_OUTBOX}{IN_KAFKA}").edit("'<brokers>'", "'<brokers>', exactly_once: true");
     let mut first = production.relay(&pipeline);
     first.start_ready();
     write(&production, "outbox", 1..=1);
@@ -106,7 +106,7 @@ fn a_copied_file_with_the_same_slot_halts_whether_or_not_the_owner_runs() {
     let mut owner = bed.relay(ANY_OUTBOX);
     owner.start_ready();
     let copied = renamed(&selecting(&bed, &["invoices"]));
-    let other_publication = copied.replace("<source>", "id: src1, dsn: '<dsn>', slot: <slot>, publication: other");
+    let other_publication = copied.edit("<source>", "id: src1, dsn: '<dsn>', slot: <slot>, publication: other");
     let mut copies = [&copied, &other_publication, &selecting(&bed, &["invoices"])].map(|text| bed.relay(text));
     for copy in &mut copies {
         assert_halts(copy, &["is being read by", &bed.name, "its own `slot`"]);
@@ -149,14 +149,14 @@ fn a_renamed_pipeline_halts_until_the_from_slot_flag_lets_it_reuse_its_slot() {
 #[test]
 fn a_new_pipeline_that_shares_only_a_fallback_topic_with_a_stopped_one_is_no_rename() {
     let bed = Bed::new(Db::Postgres);
-    let with_fallback = |prefixes| selecting(&bed, prefixes).replace("topic: '<topic>'", "default_topic: '<topic>'");
+    let with_fallback = |prefixes| selecting(&bed, prefixes).edit("topic: '<topic>'", "default_topic: '<topic>'");
     let mut relay = bed.relay(&with_fallback(&["outbox", "payments"]));
     relay.run_once();
-    let second = renamed(&with_fallback(&["outbox", "invoices"])).replace(
+    let second = renamed(&with_fallback(&["outbox", "invoices"])).edit(
         "<source>",
         "id: src1, dsn: '<dsn>', slot: <slot>2, publication: <publication>2",
     );
-    relay.rewrite(&bed.fill(&second.replace("<publication>2", "<publication>")));
+    relay.rewrite(&bed.fill(&second.edit("<publication>2", "<publication>")));
     assert_halts(&mut relay, &["has sent the same events"]);
     relay.rewrite(&bed.fill(&second));
     relay.checked(0, &[]);
@@ -170,7 +170,7 @@ fn changing_the_slot_name_halts_the_pipeline_and_the_suggested_slot_copy_loses_n
     let mut relay = bed.relay(ANY_OUTBOX);
     deliver(&bed, &mut relay, 1..=1);
     write(&bed, "outbox", 2..=3);
-    relay.rewrite(&bed.fill(ANY_OUTBOX).replace(&old, &format!("{old}2")));
+    relay.rewrite(&bed.fill(ANY_OUTBOX).edit(&old, &format!("{old}2")));
     let texts = [
         &format!("slot `{old}` of"),
         &format!("names slot `{old}2`"),
@@ -203,10 +203,7 @@ fn the_pipeline_resumes_after_its_database_is_renamed() {
     };
     let new = format!("{}_new", bed.name);
     rename(&bed.name, &new);
-    relay.rewrite(
-        &bed.fill(ANY_OUTBOX)
-            .replace(&format!("/{}", bed.name), &format!("/{new}")),
-    );
+    relay.rewrite(&bed.fill(ANY_OUTBOX).edit(&format!("/{}", bed.name), &format!("/{new}")));
     relay.start_with(&["--once"]);
     let code = relay.wait_exit(DEADLINE);
     rename(&new, &bed.name);
@@ -219,8 +216,8 @@ fn a_second_pipeline_for_the_same_events_and_another_topic_starts_without_a_halt
     let bed = bed_with_more_outboxes(db);
     let mut relay = bed.relay(ANY_OUTBOX);
     deliver(&bed, &mut relay, 1..=1);
-    let second = bed.fill(&renamed(ANY_OUTBOX).replace("<topic>", "<name>.second"));
-    relay.rewrite(&second.replace("_slot", "_slot2"));
+    let second = bed.fill(&renamed(ANY_OUTBOX).edit("<topic>", "<name>.second"));
+    relay.rewrite(&second.edit_if_present("_slot", "_slot2"));
     relay.checked(0, &[]);
     relay.run_once();
 }
@@ -229,10 +226,10 @@ over_each!(a_pipeline_with_the_same_name_but_another_dsn_database_halts: mariadb
 fn a_pipeline_with_the_same_name_but_another_dsn_database_halts(db: Db) {
     let (production, staging) = (Bed::new(db), Bed::new(db));
     let pipeline = format!("{ANY_OUTBOX}{IN_KAFKA}")
-        .replace("<source>", "id: src1, dsn: '<dsn>', start: latest")
-        .replace("<outbox>", &format!("tables: [{}_outbox]", production.name));
+        .edit("<source>", "id: src1, dsn: '<dsn>', start: latest")
+        .edit("<outbox>", &format!("tables: [{}_outbox]", production.name));
     production.relay(&pipeline).run_once();
-    for pipeline in [pipeline.replace("tables: [", "tables: [<name>."), pipeline] {
+    for pipeline in [pipeline.edit("tables: [", "tables: [<name>."), pipeline] {
         let mut second = under_the_same_name(&production, &staging, &pipeline);
         assert_halts(
             &mut second,
@@ -261,10 +258,7 @@ fn an_instance_with_another_topic_warns_before_it_takes_the_checkpoint_over(db: 
     const WARNING: &str = "has sent its events to other topics";
     let bed = Bed::new(db);
     let pipeline = format!("{ANY_OUTBOX}{IN_KAFKA}");
-    let (mut first, mut second) = (
-        bed.relay(&pipeline),
-        bed.relay(&pipeline.replace("<topic>", "<topic>2")),
-    );
+    let (mut first, mut second) = (bed.relay(&pipeline), bed.relay(&pipeline.edit("<topic>", "<topic>2")));
     first.run_once();
     first.start_ready();
     second.checked(0, &[WARNING]);
@@ -320,7 +314,7 @@ fn a_copied_pipeline_halts_if_a_shared_store_shows_that_another_pipeline_owns_th
             "CREATE PUBLICATION <publication>; GRANT CREATE ON SCHEMA public TO PUBLIC",
         );
         bed.relay(&pipeline).run_once();
-        let mut copy = bed.relay(&renamed(&pipeline.replace("<outbox>", "prefixes: [invoices]")));
+        let mut copy = bed.relay(&renamed(&pipeline.edit("<outbox>", "prefixes: [invoices]")));
         assert_halts(&mut copy, &["belongs to pipeline"]);
     }
 }
@@ -365,14 +359,14 @@ fn removing_a_sink_or_changing_its_address_warns_but_adding_a_sink_does_not() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(ANY_OUTBOX);
     relay.run_once();
-    let other_address = bed.fill("<brokers>").replace("127.0.0.1", "localhost");
+    let other_address = bed.fill("<brokers>").edit("127.0.0.1", "localhost");
     for (pipeline, warnings) in [
         (
             format!("{ANY_OUTBOX}    - {{type: stdout, config: {{id: lines}}}}\n"),
             0,
         ),
         (ANY_OUTBOX.to_owned(), 1),
-        (ANY_OUTBOX.replace("<brokers>", &other_address), 1),
+        (ANY_OUTBOX.edit("<brokers>", &other_address), 1),
     ] {
         relay.rewrite(&bed.fill(&pipeline));
         relay.run_once();
@@ -402,8 +396,8 @@ fn the_error_after_changing_both_slot_and_outbox_prefix_does_not_suggest_the_old
     relay.rewrite(
         &bed.fill(
             &crate::support::OUTBOX
-                .replace("<slot>", "<slot>2")
-                .replace("[outbox]", "[invoices]"),
+                .edit("<slot>", "<slot>2")
+                .edit("[outbox]", "[invoices]"),
         ),
     );
     relay.start();
@@ -414,8 +408,7 @@ fn the_error_after_changing_both_slot_and_outbox_prefix_does_not_suggest_the_old
 #[test]
 fn check_reports_a_default_topic_that_changed_since_the_last_run() {
     let bed = Bed::new(Db::Postgres);
-    let sending_to =
-        |topic: &str| crate::support::OUTBOX.replace("topic: '<topic>'", &format!("default_topic: {topic}"));
+    let sending_to = |topic: &str| crate::support::OUTBOX.edit("topic: '<topic>'", &format!("default_topic: {topic}"));
     let mut relay = bed.relay(&sending_to("production"));
     relay.run_once();
     relay.rewrite(&bed.fill(&sending_to("staging")));

@@ -1,7 +1,7 @@
 //! A publication that is changed and put back leaves no trace in the log, so tailpost tells of it.
 
 use super::{as_admin, assert_arrived, for_table, insert, make_table, with_publication};
-use crate::support::{Bed, DEADLINE, Db, eventually};
+use crate::support::{Bed, DEADLINE, Db, EditText, eventually};
 
 const DOUBT: &str = "so events may be missing";
 
@@ -45,7 +45,7 @@ fn a_reverted_publication_change_warns_once_and_a_replay_sends_the_missed_rows()
 fn a_table_readded_to_the_publication_is_reported_but_an_auto_added_table_is_not() {
     let bed = Bed::new(Db::Postgres);
     make_table(&bed);
-    let mut relay = bed.relay(&for_table().replace(".outbox]", ".outbox*]"));
+    let mut relay = bed.relay(&for_table().edit(".outbox]", ".outbox*]"));
     relay.start_ready();
     bed.app()
         .run("CREATE TABLE outbox2 (LIKE outbox); INSERT INTO outbox2 VALUES (1, '1')");

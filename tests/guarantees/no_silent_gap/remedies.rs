@@ -11,7 +11,7 @@ use crate::support::kafka::positions::Positions;
 use crate::support::mysql::binlog;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, eventually, over_each};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, eventually, over_each};
 
 /// Checks that the line names `first` before it names a flag.
 fn assert_comes_first(line: &str, first: &str) {
@@ -115,7 +115,7 @@ fn loses_its_publication(pipeline: &str) {
     let mut relay = bed.relay(pipeline);
     relay.run_once();
     insert(&bed, 1);
-    relay.rewrite(&bed.fill(pipeline).replace(&postgres.publication, "another"));
+    relay.rewrite(&bed.fill(pipeline).edit(&postgres.publication, "another"));
     assert_comes_first(
         &assert_halts(&mut relay, &["`another` does not exist"]),
         "change it back",
@@ -135,7 +135,7 @@ fn loses_its_publication(pipeline: &str) {
     insert(&bed, 4);
     let line = assert_halts(&mut relay, &["did not exist yet", "--accept-gap"]);
     let advance = remedy::between(&line, "Otherwise run ", ", or better").unwrap();
-    as_admin(&bed, &advance.replace("pg_current_wal_lsn()", noted.unwrap().get(0)));
+    as_admin(&bed, &advance.edit("pg_current_wal_lsn()", noted.unwrap().get(0)));
     run_once_with(&mut relay, "--accept-gap");
     assert_arrived(&bed, [1, 2, 4]);
 }
@@ -155,7 +155,7 @@ fn after_an_unusable_checkpoint_file_is_deleted_the_pipeline_resumes_from_the_ba
     };
     fs::write(relay.checkpoint_file(), "{").unwrap();
     remove_and_go_on(&mut relay, 2, "is damaged");
-    relay.rewrite(&bed.fill(&pipeline).replace("id: src1", "id: src2"));
+    relay.rewrite(&bed.fill(&pipeline).edit("id: src1", "id: src2"));
     remove_and_go_on(&mut relay, 3, "source `src1`");
     assert_eq!(bed.values(3), ["1", "2", "3"]);
 }

@@ -6,7 +6,7 @@ use super::{REFILL, assert_all_arrive, deliver_first_rows, own_bed, run_once_wit
 use crate::support::beds::kept_rows;
 use crate::support::faults::remedy;
 use crate::support::relay::Relay;
-use crate::support::{Bed, Db, over_each};
+use crate::support::{Bed, Db, EditText, over_each};
 
 /// Returns the first flag in the remedy of the halt.
 fn halt_with_flag(relay: &mut Relay, flags: &[&str]) -> String {
@@ -45,7 +45,7 @@ fn a_refill_that_could_do_harm_waits_for_the_operator() {
     let cases: [(&str, Edit); 3] = [
         ("exactly_once", |_, pipeline| kept_rows::exactly_once(pipeline)),
         ("no id column", |_, pipeline| {
-            pipeline.replace("raw_payload: true", "raw_payload: true, columns: {event_id: null}")
+            pipeline.edit("raw_payload: true", "raw_payload: true, columns: {event_id: null}")
         }),
         ("can come in a wrong order", |bed, pipeline| {
             bed.app()

@@ -2,7 +2,7 @@
 
 use super::REFILL;
 use crate::support::beds::kept_rows;
-use crate::support::{ANY_OUTBOX, Bed, Db};
+use crate::support::{ANY_OUTBOX, Bed, Db, EditText};
 
 /// The output's only line about a refill.
 fn refill_line(output: &str) -> &str {
@@ -53,7 +53,7 @@ fn one_outbox_in_doubt_keeps_the_others_from_healing() {
     let bed = kept_rows::bed(Db::Postgres);
     bed.app()
         .run("CREATE TABLE events_2 (id uuid PRIMARY KEY, aggregate_id text, payload text)");
-    let pipeline = kept_rows::pipeline(&bed, "", REFILL).replace("<schema>.events", "'<schema>.events*'");
+    let pipeline = kept_rows::pipeline(&bed, "", REFILL).edit("<schema>.events", "'<schema>.events*'");
     let texts = [
         "`public.events` may wait for --refill, because another outbox",
         "`public.events_2` may wait",

@@ -12,7 +12,7 @@ use crate::support::faults::disk_copy::DiskCopy;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::target::{Answer, Target};
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event, eventually, heavy, over_each, reaches};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, eventually, heavy, over_each, reaches};
 
 fn wait_for_more_rows(writer: &Writer, rows: u64) {
     reaches(writer.next() + rows, "rows", || writer.next());
@@ -110,11 +110,8 @@ fn a_promotion_on_postgres_16_is_refilled() {
     let host = |url: &str| url.rsplit(['@', '/']).nth(1).unwrap().to_owned();
     let both = old
         .url
-        .replace(&host(&old.url), &format!("{},{}", host(&old.url), host(&new.url)));
-    let mut relay = bed.relay(
-        &bed.fill(&kept_rows::pipeline(&bed, "", REFILL))
-            .replace(&old.url, &both),
-    );
+        .edit(&host(&old.url), &format!("{},{}", host(&old.url), host(&new.url)));
+    let mut relay = bed.relay(&bed.fill(&kept_rows::pipeline(&bed, "", REFILL)).edit(&old.url, &both));
     deliver_first_rows(&bed, &mut relay, 2000);
     let writer = Writer::start(&bed, 2000, false);
     relay.wait_published(4000);

@@ -8,7 +8,7 @@ use crate::support::beds::mysql::MysqlBed;
 use crate::support::mysql::binlog::{purge_all, wait_for_the_next_second};
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::{ANY_OUTBOX, DEAD_LETTERS, DEADLINE, Db, eventually, ordinary_tables, over_each};
+use crate::support::{ANY_OUTBOX, DEAD_LETTERS, DEADLINE, Db, EditText, eventually, ordinary_tables, over_each};
 
 const SWAP: &str = "ALTER TABLE outbox MODIFY event_type VARCHAR(64) AFTER aggregate_type";
 const SWAP_BACK: &str = "ALTER TABLE outbox MODIFY aggregate_id VARCHAR(64) AFTER aggregate_type";
@@ -151,7 +151,7 @@ fn all_rows_arrive_after_alters_and_a_crash_during_a_target_outage(db: Db) {
     // No row was read yet, and the binlog has no CREATE TABLE.
     relay.run_once();
     let nobody = crate::support::relay::free_address().to_string();
-    relay.rewrite(&outbox.bed.fill(&ANY_OUTBOX.replace("<brokers>", &nobody)));
+    relay.rewrite(&outbox.bed.fill(&ANY_OUTBOX.edit("<brokers>", &nobody)));
     relay.start();
     outbox.write_around(&[SWAP, "ALTER TABLE outbox DROP number", SWAP_BACK]);
     eventually(DEADLINE, "an event waits", || {
@@ -186,7 +186,7 @@ fn without_the_create_statement_old_columns_are_derived_by_reversing_later_alter
         .unwrap()
         .unwrap();
     outbox.write_around(&[
-        &create.replace("`outbox`", "`_outbox_new`"),
+        &create.edit("`outbox`", "`_outbox_new`"),
         "ALTER TABLE _outbox_new MODIFY event_type VARCHAR(64) FIRST",
         "CREATE TRIGGER `pt_osc_<name>_outbox_del` AFTER DELETE ON `<name>`.`outbox` FOR EACH ROW DELETE FROM _outbox_new",
 "RENAME TABLE outbox TO _outbox_old, _outbox_new TO outbox; DROP TABLE _outbox_old",

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::{OUTBOXES, TABLES, bed, envelopes, keys, only, relayed};
 use crate::support::beds::mysql::MysqlBed;
 use crate::support::mysql::Script;
-use crate::support::{DEADLINE, Db, over_each};
+use crate::support::{DEADLINE, Db, EditText, over_each};
 
 /// The values that were sent up to now.
 fn sent(bed: &MysqlBed) -> Vec<String> {
@@ -137,7 +137,7 @@ fn partial_json_updates_halt_for_an_ordinary_table_but_not_for_an_outbox() {
     assert_eq!(values.len(), 2);
     assert!(values[1].contains("behind"), "{values:?}");
 
-    let mut relay = bed.relay(&OUTBOXES.replace("'<topic>'", "'<name>.outbox'"));
+    let mut relay = bed.relay(&OUTBOXES.edit("'<topic>'", "'<name>.outbox'"));
     relay.start();
     relay.wait_settled(7);
     assert_eq!(relay.skipped("outbox_update"), 4);

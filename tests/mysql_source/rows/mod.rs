@@ -16,7 +16,7 @@ use crate::support::beds::mysql::MysqlBed;
 use crate::support::kafka::Record;
 use crate::support::mysql::Script;
 use crate::support::relay::Relay;
-use crate::support::{DEADLINE, Db};
+use crate::support::{DEADLINE, Db, EditText};
 
 /// Every table of the bed's database in the native envelope.
 const TABLES: &str = "
@@ -44,7 +44,7 @@ spec:
 
 /// [`TABLES`] for only one table.
 fn only(table: &str) -> String {
-    TABLES.replace("<schema>.*", &format!("<schema>.{table}"))
+    TABLES.edit("<schema>.*", &format!("<schema>.{table}"))
 }
 
 /// A bed on one of the two shared servers.

@@ -5,7 +5,7 @@ use mysql_async::Value as Param;
 use super::{OUTBOXES, bed, keys, relayed, run, version};
 use crate::support::kafka::Record;
 use crate::support::mysql::{Flavor, Script};
-use crate::support::{Db, heavy, over_each};
+use crate::support::{Db, EditText, heavy, over_each};
 
 fn values(records: &[Record]) -> Vec<Option<&[u8]>> {
     records.iter().map(|record| record.value.as_deref()).collect()
@@ -182,7 +182,7 @@ fn binary_ids_and_keys_become_a_uuid_if_16_bytes_long_and_hex_otherwise(db: Db) 
 over_each!(binary_ids_and_keys_become_a_uuid_if_16_bytes_long_and_hex_otherwise: mysql, #[ignore] mariadb);
 
 fn non_text_columns_keep_their_exact_values_in_keys_and_headers(db: Db) {
-    let pipeline = OUTBOXES.replace(
+    let pipeline = OUTBOXES.edit(
         "raw_payload: true",
         "raw_payload: true, key: '${aggregate_id}/${amount}', additional_headers: {amount: amount, at: at, half: half, flags: flags, bits: bits, document: document}",
     );

@@ -7,7 +7,7 @@ use super::{OUTBOXES, TABLES, after, bed, catch_up, envelopes, keys, only, relay
 use crate::support::beds::mysql::MysqlBed;
 use crate::support::mysql::{Flavor, Script, connect};
 use crate::support::server::OwnServer;
-use crate::support::{DEADLINE, Db, over_each};
+use crate::support::{DEADLINE, Db, EditText, over_each};
 
 /// Statements that change a table. Those that write a row come with the expected key and row.
 fn alterations() -> Vec<(&'static str, Option<(&'static str, Value)>)> {
@@ -97,7 +97,7 @@ fn alterations() -> Vec<(&'static str, Option<(&'static str, Value)>)> {
 /// Checked both while the table changes, and later, when it has a different definition.
 fn a_row_is_decoded_with_the_columns_it_was_written_with(db: Db) {
     let bed = bed(db);
-    let pipeline = TABLES.replace("<schema>.*", "<schema>.t");
+    let pipeline = TABLES.edit("<schema>.*", "<schema>.t");
     let mut live = bed.relay(&pipeline);
     live.start();
     live.wait_ready();
@@ -105,7 +105,7 @@ fn a_row_is_decoded_with_the_columns_it_was_written_with(db: Db) {
     app.run("SET NAMES utf8mb4").unwrap();
     let mut expected = Vec::new();
     for (statement, written) in alterations() {
-        let statement = statement.replace("elsewhere.gone", "gone");
+        let statement = statement.edit_if_present("elsewhere.gone", "gone");
         app.run(&statement)
             .unwrap_or_else(|error| panic!("{statement}: {error}"));
         if let Some((key, row)) = written {
@@ -509,9 +509,9 @@ fn a_uuid_key_of_a_table_that_the_user_cannot_see_halts_until_access_is_granted(
         .database
         .mysql
         .url
-        .replace("tailpost:tailpost-pw", &format!("{user}:hidden-pw"))
-        .replace(&format!("/{}", bed.name), "/");
-    let pipeline = only("t").replace("<source>", &format!("id: src1, dsn: '{dsn}', start: <start>"));
+        .edit("tailpost:tailpost-pw", &format!("{user}:hidden-pw"))
+        .edit(&format!("/{}", bed.name), "/");
+    let pipeline = only("t").edit("<source>", &format!("id: src1, dsn: '{dsn}', start: <start>"));
     let mut relay = bed.relay(&pipeline);
     let line = relay.fails();
     for text in ["column `id`", &format!("`{}.t`", bed.name), "GRANT SELECT"] {
@@ -577,7 +577,7 @@ fn a_configured_table_that_does_not_exist_is_reported(db: Db) {
         &format!("CREATE TABLE t (id INT PRIMARY KEY); CREATE TABLE kept (id INT PRIMARY KEY) {history}"),
     );
     let listed = "['<schema>.t', '<schema>.kept', '<schema>.none', '<schema>.later_*']";
-    let pipeline = TABLES.replace("['<schema>.*']", listed);
+    let pipeline = TABLES.edit("['<schema>.*']", listed);
     let mut relay = bed.relay(&pipeline);
     catch_up(&mut relay);
     let log = relay.log();

@@ -1,7 +1,7 @@
 //! The fields that the file uses are compared with the table's columns, also if the table is empty.
 
 use super::{pipeline, run_printed_sql};
-use crate::support::{ANY_OUTBOX, Bed, Db, over_each};
+use crate::support::{ANY_OUTBOX, Bed, Db, EditText, over_each};
 
 over_each!(a_missing_column_is_reported_with_the_key_that_names_it:
     #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
@@ -9,8 +9,8 @@ fn a_missing_column_is_reported_with_the_key_that_names_it(db: Db) {
     let bed = Bed::new(db);
     bed.app()
         .run("CREATE TABLE o (aggregate_id VARCHAR(9), eventtype TEXT, payload TEXT)");
-    let sink = |keys: &str| pipeline("").replace("id: out", &format!("id: out, {keys}"));
-    let after = |processor: &str| pipeline("").replace("processors: [", &format!("processors: [{processor}, "));
+    let sink = |keys: &str| pipeline("").edit("id: out", &format!("id: out, {keys}"));
+    let after = |processor: &str| pipeline("").edit("processors: [", &format!("processors: [{processor}, "));
     for (file, code, text) in [
         (
             pipeline("topic: '${event_type}'"),
@@ -56,10 +56,10 @@ fn an_unknown_column_in_the_topic_template_fails_check_but_only_warns_in_run(db:
 fn an_outbox_table_configured_as_a_plain_table_fails_check_but_the_pipeline_still_starts() {
     let bed = Bed::new(Db::Postgres);
     bed.app().run("CREATE TABLE o (id INT PRIMARY KEY, payload TEXT)");
-    let file = pipeline("").replace("outbox: {tables: [<schema>.o]}", "tables: [public.o]");
+    let file = pipeline("").edit("outbox: {tables: [<schema>.o]}", "tables: [public.o]");
     let mut relay = bed.relay(&file);
     relay.checked(1, &["FAIL  processors: the source selects no outbox"]);
-    bed.relay(&file.replace("id: out", "id: out, topic: '${after.x}', key: '${y}'"))
+    bed.relay(&file.edit("id: out", "id: out, topic: '${after.x}', key: '${y}'"))
         .checked(1, &["FAIL  table public.o: has no column `x`", "`y` in `sink`"]);
     relay.start_ready();
     relay.wait_log("the source selects no outbox");
@@ -70,7 +70,7 @@ fn an_outbox_table_configured_as_a_plain_table_fails_check_but_the_pipeline_stil
 fn check_fails_for_a_large_object_payload_column_until_the_suggested_sql_is_run() {
     let bed = Bed::new(Db::Postgres);
     bed.app().run(r#"CREATE TABLE "Event" (aggregate_id TEXT, payload OID); INSERT INTO "Event" VALUES ('1', lo_from_bytea(0, '[99]'))"#);
-    let relay = bed.relay(&pipeline("").replace("<schema>.o", r#"public."Event""#));
+    let relay = bed.relay(&pipeline("").edit("<schema>.o", r#"public."Event""#));
     let output = relay.checked(1, &["`payload` of type `oid`", "each value is only a number"]);
     run_printed_sql(&bed, &output, "FAIL");
     let ended = relay.command(&["check"], &["--show-values"]);
@@ -93,7 +93,7 @@ fn check_reports_a_uuid_in_an_oversized_binary_column_and_prints_sql_to_shorten_
 over_each!(check_reports_a_missing_column_even_if_the_outbox_table_stores_no_rows: #[ignore] mysql, #[ignore] mariadb);
 fn check_reports_a_missing_column_even_if_the_outbox_table_stores_no_rows(db: Db) {
     let bed = Bed::new(db);
-    bed.relay(&ANY_OUTBOX.replace("<topic>", "${kind}"))
+    bed.relay(&ANY_OUTBOX.edit("<topic>", "${kind}"))
         .checked(1, &["no column `kind`", "none to try"]);
 }
 
@@ -106,7 +106,7 @@ fn using_the_default_name_of_a_remapped_column_fails_check_in_a_mask_and_warns_i
     let file = pipeline("topic: '${event_type}', default_topic: rest, columns: {event_type: kind, payload: body}");
     let first =
         "processors: [{type: mask, rules: [{path: payload.card, action: remove}]}, {type: filter, ops: [insert]}, ";
-    let relay = bed.relay(&file.replace("processors: [", first));
+    let relay = bed.relay(&file.edit("processors: [", first));
     relay.checked(1, &["name `body` in `rules`"]);
     let notes = relay.command(&["check"], &[]).stderr;
     assert!(

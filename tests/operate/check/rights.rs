@@ -2,7 +2,7 @@
 
 use super::{pipeline, run_printed_sql};
 use crate::support::relay::Relay;
-use crate::support::{Bed, Db, over_each};
+use crate::support::{Bed, Db, EditText, over_each};
 
 /// A user with the bed's name, who has no right on the table `o`.
 struct NewUser<'a>(&'a Bed);
@@ -20,8 +20,9 @@ impl<'a> NewUser<'a> {
     }
 
     fn relay(&self, file: &str) -> Relay {
-        let file = self.0.fill(file).replace("repl:repl-pw", "<name>:new-pw");
-        self.0.relay(&file.replace("tailpost:tailpost-pw", "<name>:new-pw"))
+        let file = self.0.fill(file).edit_if_present("repl:repl-pw", "<name>:new-pw");
+        self.0
+            .relay(&file.edit_if_present("tailpost:tailpost-pw", "<name>:new-pw"))
     }
 }
 
@@ -68,7 +69,7 @@ fn check_warns_and_prints_the_grant_if_the_user_cannot_read_the_outbox_rows(db: 
 fn check_fails_and_prints_the_grant_if_the_role_cannot_create_a_publication() {
     let bed = Bed::new(Db::Postgres);
     let user = NewUser::create(&bed);
-    let relay = user.relay(&pipeline("").replace("tables: [<schema>.o]", "<outbox>"));
+    let relay = user.relay(&pipeline("").edit("tables: [<schema>.o]", "<outbox>"));
     run_printed_sql(&bed, &relay.checked(1, &["GRANT CREATE ON DATABASE"]), "FAIL");
     relay.checked(0, &[]);
 }

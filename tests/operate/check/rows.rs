@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::pipeline;
 use crate::support::beds::any::DEAD_LETTERS;
 use crate::support::beds::kept_rows;
-use crate::support::{Bed, Db, over_each};
+use crate::support::{Bed, Db, EditText, over_each};
 
 over_each!(check_shows_the_newest_record_and_fails_for_a_row_that_would_halt: postgres, mysql, #[ignore] mariadb);
 fn check_shows_the_newest_record_and_fails_for_a_row_that_would_halt(db: Db) {
@@ -63,8 +63,8 @@ fn check_fails_if_the_topic_of_a_row_is_missing_and_auto_creation_is_off() {
     let bed = kept_rows::bed(Db::Postgres);
     kept_rows::insert(&mut bed.app(), 0..1);
     let file = kept_rows::pipeline(&bed, "", "")
-        .replace("<topic>", "<name>.${id}")
-        .replace("id: k1", "id: k1, client_conf: {allow.auto.create.topics: false}");
+        .edit("<topic>", "<name>.${id}")
+        .edit("id: k1", "id: k1, client_conf: {allow.auto.create.topics: false}");
     bed.relay(&file)
         .checked(1, &[&bed.fill("FAIL  topic <name>.e0: does not exist")]);
 }
@@ -110,7 +110,7 @@ fn check_fails_for_a_row_that_its_kafka_topic_would_refuse() {
         let topic = bed.topic(setting.0);
         bed.kafka.create_topic(&topic, 1, &[setting]);
         let sink = "kafka, config: {brokers: '<brokers>', client_conf: {compression.type: none}, ";
-        let file = pipeline(&format!("topic: {topic}")).replace("stdout, config: {", sink);
+        let file = pipeline(&format!("topic: {topic}")).edit("stdout, config: {", sink);
         bed.relay(&file).checked(1, &[text]);
     }
 }

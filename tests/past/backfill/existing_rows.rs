@@ -1,7 +1,7 @@
 //! `existing_rows` says whether the rows are sent that a newly selected table already has.
 
 use crate::support::beds::kept_rows;
-use crate::support::{Db, over_each};
+use crate::support::{Db, EditText, over_each};
 
 over_each!(the_existing_rows_setting_decides_whether_a_table_added_to_the_config_is_backfilled:
     #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
@@ -21,7 +21,7 @@ fn the_existing_rows_setting_decides_whether_a_table_added_to_the_config_is_back
             } else {
                 ""
             };
-        let with_tables = |tables| bed.fill(&pipeline.replace("<schema>.events", tables));
+        let with_tables = |tables| bed.fill(&pipeline.edit("<schema>.events", tables));
         let mut relay = bed.relay(&with_tables("<schema>.other"));
         relay.run_once();
         let first_started = jiff::Timestamp::now().to_string();
@@ -73,7 +73,7 @@ fn the_existing_rows_setting_applies_after_a_user_confirms_a_switch_to_another_t
         bed.create_like("other", "events");
         kept_rows::insert(&mut bed.app(), 0..3);
         let pipeline = kept_rows::pipeline(&bed, "latest", key);
-        let mut relay = bed.relay(&pipeline.replace("<schema>.events", "<schema>.other"));
+        let mut relay = bed.relay(&pipeline.edit("<schema>.events", "<schema>.other"));
         relay.run_once();
         relay.rewrite(&bed.fill(&pipeline));
         assert_eq!(
@@ -96,9 +96,9 @@ fn setting_the_position_manually_does_not_cancel_a_pending_or_interrupted_backfi
     bed.create_like("other", "events");
     kept_rows::insert(&mut bed.app(), 0..20);
     let pipeline = kept_rows::pipeline(&bed, "", "existing_rows: publish");
-    let mut relay = bed.relay(&pipeline.replace("<schema>.events", "<schema>.other"));
+    let mut relay = bed.relay(&pipeline.edit("<schema>.events", "<schema>.other"));
     relay.run_once();
-    relay.rewrite(&bed.fill(&pipeline.replace("<schema>.events", "<schema>.other, <schema>.events")));
+    relay.rewrite(&bed.fill(&pipeline.edit("<schema>.events", "<schema>.other, <schema>.events")));
     kept_rows::skip_the_log(&bed, &relay);
     relay.arm(Some("send:1"));
     relay.start();

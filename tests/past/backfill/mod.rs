@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::support::beds::kept_rows::{self, Writer};
 use crate::support::relay::Relay;
 use crate::support::target::{Answer, Target};
-use crate::support::{Bed, DEADLINE, Db, eventually, found, heavy, ordinary_tables, over_each, reaches};
+use crate::support::{Bed, DEADLINE, Db, EditText, eventually, found, heavy, ordinary_tables, over_each, reaches};
 
 const ALL: &str = "{backfill: true}";
 
@@ -147,7 +147,7 @@ fn a_backfilled_row_has_the_same_key_and_values_as_the_same_row_streamed_from_th
     let mut app = bed.app();
     app.run(&format!("CREATE TABLE kinds (n int PRIMARY KEY, {columns})"));
     app.run(&format!("INSERT INTO kinds VALUES (1, {row})"));
-    let pipeline = ordinary_tables("<schema>.kinds").replace("id: k1,", "id: k1, envelope: {type: debezium},");
+    let pipeline = ordinary_tables("<schema>.kinds").edit("id: k1,", "id: k1, envelope: {type: debezium},");
     let mut relay = bed.relay(&kept_rows::with_start(&bed, &pipeline, ALL));
     relay.run_once();
     app.run(&format!("DELETE FROM kinds; INSERT INTO kinds VALUES (1, {row})"));

@@ -3,7 +3,7 @@
 use super::{AT_ONCE, bed};
 use crate::support::beds::kept_rows;
 use crate::support::server::OwnServer;
-use crate::support::{Bed, DEADLINE, Db, eventually, over_each};
+use crate::support::{Bed, DEADLINE, Db, EditText, eventually, over_each};
 
 over_each!(a_cascading_foreign_key_blocks_the_clean_up_unless_cascade_is_enabled:
     #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
@@ -89,7 +89,7 @@ fn a_table_that_the_user_cannot_see_is_reported_and_cleaned_up_after_the_grant()
     let mut admin = bed.admin();
     admin.run("REVOKE SELECT ON *.* FROM tailpost@'%'; GRANT SELECT ON outbox TO tailpost@'%'");
     let mut relay = bed.relay(
-        &kept_rows::pipeline(&bed, "latest", "cleanup: {after: 0s}").replace("<schema>.events", "'<schema>.even*'"),
+        &kept_rows::pipeline(&bed, "latest", "cleanup: {after: 0s}").edit("<schema>.events", "'<schema>.even*'"),
     );
     relay.start_ready();
     kept_rows::insert(&mut bed.app(), 0..3);

@@ -7,7 +7,7 @@ use crate::support::queues::Queue;
 use crate::support::queues::nats::Nats;
 use crate::support::relay::Relay;
 use crate::support::target::{Answer, Target};
-use crate::support::{Bed, DEAD_LETTERS, Db, over_each};
+use crate::support::{Bed, DEAD_LETTERS, Db, EditText, over_each};
 
 const KAFKA_SINK: &str = "{type: kafka, config: {id: k1, brokers: '<brokers>'}}";
 
@@ -21,7 +21,7 @@ over_each!(a_filtered_row_stays_without_an_alert_until_the_file_lets_it_go: post
 fn a_filtered_row_stays_without_an_alert_until_the_file_lets_it_go(db: Db) {
     let bed = bed(db);
     let filter = "processors: [{type: filter, outboxes: true, where: {id: {in: [e0, e3, e6]}}}, ";
-    let file = |cleanup| bed.fill(&kept_rows::pipeline(&bed, "", cleanup).replace("processors: [", filter));
+    let file = |cleanup| bed.fill(&kept_rows::pipeline(&bed, "", cleanup).edit("processors: [", filter));
     let mut relay = bed.relay(&file(AT_ONCE));
     relay.checked(0, &["the rows that a filter drops stay"]);
     // Each run writes a note of its own, which the clean-up joins.
@@ -45,7 +45,7 @@ fn the_rows_that_an_earlier_filter_has_dropped_raise_the_alert() {
     let bed = bed(Db::Postgres);
     let file = |wanted: &str| {
         let filter = format!("processors: [{{type: filter, outboxes: true, where: {{id: {{regex: {wanted}}}}}}}, ");
-        bed.fill(&kept_rows::pipeline(&bed, "", AT_ONCE).replace("processors: [", &filter))
+        bed.fill(&kept_rows::pipeline(&bed, "", AT_ONCE).edit("processors: [", &filter))
     };
     let mut relay = bed.relay(&file("typo"));
     relay.run_once();
@@ -65,7 +65,7 @@ fn a_row_that_the_target_refuses_stays_after_a_skip_unless_the_file_lets_it_go()
         let target = Target::new(|request, _| Answer::Status(if request.text() == "0" { 400 } else { 200 }));
         let sink = format!("{{type: http, config: {{url: '{}'}}}}", target.url());
         let file = kept_rows::pipeline(&bed, "", cleanup) + "  errors: {rejected: skip}\n";
-        let mut relay = bed.relay(&file.replace("topic: '<topic>', ", "").replace(KAFKA_SINK, &sink));
+        let mut relay = bed.relay(&file.edit("topic: '<topic>', ", "").edit(KAFKA_SINK, &sink));
         relay.start_ready();
         bed.app()
             .run("INSERT INTO events (id, payload) VALUES ('refused', '0'), ('taken', '1')");
@@ -112,7 +112,7 @@ fn stdout_and_core_nats_show_no_delivery() {
     let core_nats = format!("{{type: nats, config: {{{}, jetstream: false}}}}", nats.sink().1);
     for sink in ["{type: stdout, config: {}}", &core_nats] {
         let bed = bed(Db::Postgres);
-        let mut relay = bed.relay(&kept_rows::pipeline(&bed, "", AT_ONCE).replace(KAFKA_SINK, sink));
+        let mut relay = bed.relay(&kept_rows::pipeline(&bed, "", AT_ONCE).edit(KAFKA_SINK, sink));
         relay.checked(0, &["warn  clean-up", "cannot tell whether an event has arrived"]);
         relay.start_ready();
         kept_rows::insert(&mut bed.app(), 0..3);

@@ -6,7 +6,7 @@ use crate::support::cli::tailpost;
 use crate::support::faults::remedy;
 use crate::support::relay::Relay;
 use crate::support::target::{Answer, Target};
-use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, over_each};
+use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, EditText, over_each};
 
 /// Writes one row, and checks that the clean-up deletes it and keeps this many others.
 fn assert_keeps(bed: &Bed, relay: &Relay, rows: u64) {
@@ -109,9 +109,9 @@ fn the_cleanup_command_refuses_a_table_whose_backfill_has_not_begun(db: Db) {
     bed.create_like("other", "events");
     kept_rows::insert(&mut bed.app(), 0..3);
     let pipeline = kept_rows::pipeline(&bed, "latest", AT_ONCE) + "  existing_rows: publish\n";
-    let mut relay = bed.relay(&pipeline.replace(".events]", ".other]"));
+    let mut relay = bed.relay(&pipeline.edit(".events]", ".other]"));
     relay.run_once();
-    relay.rewrite(&bed.fill(&pipeline.replace(".events]", ".events, <schema>.other]")));
+    relay.rewrite(&bed.fill(&pipeline.edit(".events]", ".events, <schema>.other]")));
     let ended = relay.command(&["cleanup"], &["--yes"]);
     assert!(
         ended.code == 1 && ended.stderr.contains("is new to the pipeline"),
@@ -154,7 +154,7 @@ fn a_refused_or_filtered_row_is_not_deleted_if_the_publication_omits_a_needed_co
             "CREATE PUBLICATION <publication> FOR TABLE events (seq, id, aggregate_id{more}) WITH (publish = 'insert')"
         )));
         let pipeline = kept_rows::pipeline(&bed, "", AT_ONCE) + DEAD_LETTERS;
-        let mut relay = bed.relay(&pipeline.replace("processors: [", &format!("processors: [{processor}")));
+        let mut relay = bed.relay(&pipeline.edit("processors: [", &format!("processors: [{processor}")));
         relay.start_ready();
         kept_rows::insert(&mut bed.app(), 0..2);
         kept_rows::wait_kept(&relay, 2);
@@ -169,7 +169,7 @@ fn an_undelivered_row_can_be_replayed_although_a_dead_letter_has_the_same_id_and
     let insert = "INSERT INTO events (id, aggregate_id, payload) VALUES ('1', 'a',";
     bed.app().run(&format!("{insert} '7')"));
     let pipeline = kept_rows::pipeline(&bed, "", "cleanup: {after: 1h}") + DEAD_LETTERS;
-    let mut relay = bed.relay(&pipeline.replace(
+    let mut relay = bed.relay(&pipeline.edit(
         "processors: [",
         "processors: [{type: validate, require_fields: [payload]}, ",
     ));
@@ -197,7 +197,7 @@ fn another_event_with_the_same_position_and_id_gets_its_own_dead_letter() {
             "{type: sqlite, config: {path: dead.sqlite}}".to_owned()
         };
         let pipeline = kept_rows::pipeline(&bed, "{backfill: true}", &format!("dead_letter: {store}"));
-        let mut relay = bed.relay(&pipeline.replace(
+        let mut relay = bed.relay(&pipeline.edit(
             "processors: [",
             "processors: [{type: validate, require_fields: [aggregate_id]}, ",
         ));
@@ -228,7 +228,7 @@ fn after_a_replay_cleanup_spares_newly_kept_rows_and_rows_that_a_sink_has_not_go
         "'<brokers>'}}}}, {{type: http, config: {{id: second, url: '{}'}}}}",
         target.url()
     );
-    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "", AT_ONCE).replace("'<brokers>'}}", &sinks));
+    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "", AT_ONCE).edit("'<brokers>'}}", &sinks));
     relay.run_once();
     kept_rows::insert(&mut bed.app(), 0..3);
     kept_rows::skip_the_log(&bed, &relay);
@@ -262,14 +262,14 @@ fn cleanup_trusts_a_replay_only_for_the_same_file_and_not_for_a_filtered_row() {
     let bed = kept_rows::bed(Db::Postgres);
     kept_rows::insert(&mut bed.app(), 0..2);
     let filter = "processors: [{type: filter, outboxes: true, where: {id: {ne: e0}}}, ";
-    let pipeline = kept_rows::pipeline(&bed, "latest", AT_ONCE).replace("processors: [", filter);
+    let pipeline = kept_rows::pipeline(&bed, "latest", AT_ONCE).edit("processors: [", filter);
     let mut relay = bed.relay(&pipeline);
     relay.run_once();
     let ended = relay.command(&["replay"], &["--kept"]);
     assert!(ended.stderr.contains("a filter dropped 1 events"), "{ended:?}");
     for (file, code, rows) in [
-        (pipeline.replace("e0", "e9"), 1, 2),
-        (pipeline.replace("<topic>", "other"), 1, 2),
+        (pipeline.edit("e0", "e9"), 1, 2),
+        (pipeline.edit("<topic>", "other"), 1, 2),
         (pipeline, 1, 1),
     ] {
         relay.rewrite(&bed.fill(&file));
@@ -292,7 +292,7 @@ fn cleanup_trusts_no_replay_with_another_topic_broker_or_placeholder_value() {
         "id: k1, client_conf: {{client.id: '${{file:{}}}'}}",
         sink_option.path().display()
     );
-    let pipeline = kept_rows::pipeline(&bed, "latest", AT_ONCE).replace("id: k1", &keys);
+    let pipeline = kept_rows::pipeline(&bed, "latest", AT_ONCE).edit("id: k1", &keys);
     let mut relay = bed.relay(&pipeline);
     relay.run_once();
     assert_eq!(relay.command(&["replay"], &["--kept"]).code, 0);
@@ -303,7 +303,7 @@ fn cleanup_trusts_no_replay_with_another_topic_broker_or_placeholder_value() {
         ("<topic>", "<name>.trial"),
         ("<brokers>", &other_cluster.bootstrap_servers()),
     ] {
-        relay.rewrite(&bed.fill(&pipeline.replace(own, other)));
+        relay.rewrite(&bed.fill(&pipeline.edit(own, other)));
         assert_eq!(relay.command(&["replay"], &["--kept", "--overwrite"]).code, 0);
         for command in ["cleanup", "remove"] {
             let ended = relay.command(&[command], &["--yes"]);
@@ -325,7 +325,7 @@ fn a_replayed_dead_letter_of_one_sink_frees_a_row_that_the_other_sink_has_acknow
         "'<brokers>'}}}}, {{type: http, config: {{id: second, url: '{}'}}}}",
         target.url()
     );
-    let pipeline = kept_rows::pipeline(&bed, "", AT_ONCE).replace("'<brokers>'}}", &sinks) + DEAD_LETTERS;
+    let pipeline = kept_rows::pipeline(&bed, "", AT_ONCE).edit("'<brokers>'}}", &sinks) + DEAD_LETTERS;
     let mut relay = bed.relay(&pipeline);
     relay.start_ready();
     kept_rows::insert(&mut bed.app(), 0..1);

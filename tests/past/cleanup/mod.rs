@@ -10,7 +10,7 @@ use crate::support::beds::kept_rows::{self, Writer};
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
 use crate::support::target::{Answer, Target};
-use crate::support::{Bed, DEADLINE, Db, eventually, over_each, reaches};
+use crate::support::{Bed, DEADLINE, Db, EditText, eventually, over_each, reaches};
 
 const AT_ONCE: &str = "cleanup: {after: 0s}";
 
@@ -84,7 +84,7 @@ fn backfilled_rows_are_deleted_and_filtered_ones_with_delete_skipped(db: Db) {
     kept_rows::insert(&mut bed.app(), 0..300);
     let filter = "processors: [{type: filter, outboxes: true, where: {id: {ne: e299}}}, ";
     let pipeline = kept_rows::pipeline(&bed, "{backfill: true}", "cleanup: {after: 0s, delete_skipped: true}");
-    let mut relay = bed.relay(&pipeline.replace("processors: [", filter));
+    let mut relay = bed.relay(&pipeline.edit("processors: [", filter));
     relay.start_ready();
     reaches(300, "deleted rows", || cleaned(&relay));
     kept_rows::account(299, bed.reader(&["events"]).all()).assert_exact();
@@ -146,9 +146,7 @@ fn the_clean_up_waits_for_a_required_second_sink_and_check_warns_of_an_optional_
             "{{type: http, config: {{id: second, url: '{}/in', required: {is_required}}}}}",
             target.url()
         );
-        bed.relay(
-            &kept_rows::pipeline(&bed, "", AT_ONCE).replace("'<brokers>'}}]", &format!("'<brokers>'}}}}, {sink}]")),
-        )
+        bed.relay(&kept_rows::pipeline(&bed, "", AT_ONCE).edit("'<brokers>'}}]", &format!("'<brokers>'}}}}, {sink}]")))
     };
     with_second_sink(false).checked(0, &["warn  clean-up", "even if an optional sink (`second`) lacks it"]);
     let mut relay = with_second_sink(true);

@@ -8,7 +8,7 @@ use crate::support::queues::redis::Redis;
 use crate::support::queues::{self, Queue};
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::{Bed, DEADLINE, Db, eventually, over_each};
+use crate::support::{Bed, DEADLINE, Db, EditText, eventually, over_each};
 
 /// With this clean-up, an instance writes notes and deletes nothing during a test.
 const LATER: &str = "cleanup: {after: 1h}";
@@ -16,7 +16,7 @@ const LATER: &str = "cleanup: {after: 1h}";
 /// A pipeline that sends to this server, and keeps its checkpoint there.
 fn kept_in(queue: &dyn Queue, bed: &Bed) -> String {
     let more = format!("  {AT_ONCE}\n  checkpoint: {{type: {}}}\n", queue.sink().0);
-    queues::pipeline(queue.sink(), &queue.create(&bed.name), "", &more).replace("<outbox>", "tables: [public.events]")
+    queues::pipeline(queue.sink(), &queue.create(&bed.name), "", &more).edit("<outbox>", "tables: [public.events]")
 }
 
 /// A server whose only account has these limits.
@@ -28,7 +28,7 @@ fn limited_nats(limits: &str) -> Nats {
 
 /// Writes four notes, each in a run of its own. Then starts the clean-up.
 fn clean_after_four_notes(bed: &Bed, pipeline: &str, before_start: impl FnOnce(&Relay)) -> Relay {
-    let mut relay = bed.relay(&pipeline.replace(AT_ONCE, LATER));
+    let mut relay = bed.relay(&pipeline.edit(AT_ONCE, LATER));
     relay.run_once();
     for number in 0..4 {
         kept_rows::insert(&mut bed.app(), number..number + 1);
@@ -42,7 +42,7 @@ fn clean_after_four_notes(bed: &Bed, pipeline: &str, before_start: impl FnOnce(&
 
 /// One instance delivers rows. A stand-by with its own state folder takes over, and must delete them.
 fn a_stand_by_empties_the_table(bed: &Bed, pipeline: &str) {
-    let (mut first, mut second) = (bed.relay(&pipeline.replace(AT_ONCE, LATER)), bed.relay(pipeline));
+    let (mut first, mut second) = (bed.relay(&pipeline.edit(AT_ONCE, LATER)), bed.relay(pipeline));
     first.start_ready();
     second.start();
     second.wait_log("standing by");
@@ -195,7 +195,7 @@ fn the_cleanup_state_does_not_use_up_the_storage_that_the_target_needs_for_event
         let bed = Bed::new(Db::Postgres);
         let mut app = bed.app();
         app.run("CREATE TABLE events (long_key text PRIMARY KEY, id serial, aggregate_id text DEFAULT 'a', payload text DEFAULT '1')");
-        let mut relay = bed.relay(&kept_in(queue, &bed).replace(AT_ONCE, LATER));
+        let mut relay = bed.relay(&kept_in(queue, &bed).edit(AT_ONCE, LATER));
         relay.start_ready();
         // The notes of these keys take more than 3 MB, and the events very little.
         app.run(
@@ -212,7 +212,7 @@ fn the_cleanup_state_does_not_use_up_the_storage_that_the_target_needs_for_event
 #[ignore = "make test-all"]
 fn undelivered_rows_are_not_deleted_while_the_nats_account_is_full() {
     let (nats, bed) = (limited_nats("max_file: 5KB"), bed(Db::Postgres));
-    let mut relay = bed.relay(&kept_in(&nats, &bed).replace("checkpoint: {type: nats}", "errors: {rejected: skip}"));
+    let mut relay = bed.relay(&kept_in(&nats, &bed).edit("checkpoint: {type: nats}", "errors: {rejected: skip}"));
     relay.start_ready();
     bed.app().run(
         "INSERT INTO events (id, aggregate_id, payload) SELECT n, 'a', repeat('1', 2000) FROM generate_series(1, 20) n",

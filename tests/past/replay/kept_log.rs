@@ -3,7 +3,7 @@
 use super::{count, incomplete, replay};
 use crate::support::beds::kept_rows;
 use crate::support::server::OwnServer;
-use crate::support::{Bed, DEADLINE, Db, eventually, over_each};
+use crate::support::{Bed, DEADLINE, Db, EditText, eventually, over_each};
 
 #[test]
 #[ignore = "make test-all"]
@@ -51,7 +51,7 @@ fn in_a_local_time(offset: &str, zone: &str, complaint: &str) {
     let options = ["--since", "1h", "--from", "rows", "--dry-run"];
     incomplete(&relay, &options, complaint);
     let zoned = kept_rows::pipeline(&bed, "{backfill: true}", "")
-        .replace("type: outbox,", &format!("type: outbox, time_zone: {zone},"));
+        .edit("type: outbox,", &format!("type: outbox, time_zone: {zone},"));
     relay.rewrite(&bed.fill(&zoned));
     assert_eq!(count(&replay(&relay, &options)), 5);
 }
@@ -84,7 +84,7 @@ fn the_slot_that_retains_wal_for_replays_advances_in_once_mode_and_with_a_new_pu
         .run("CREATE PUBLICATION newer FOR TABLE events WITH (publish = 'insert')");
     relay.rewrite(&keeping("1h"));
     relay.run_once();
-    relay.rewrite(&keeping("1s").replace(&bed.fill("<publication>"), "newer"));
+    relay.rewrite(&keeping("1s").edit(&bed.fill("<publication>"), "newer"));
     relay.start_ready();
     eventually(
         DEADLINE,
@@ -104,7 +104,7 @@ fn a_replay_range_covers_whole_dates_and_the_repeated_daylight_saving_hour(db: D
     ));
     app.run("INSERT INTO events (id, payload, clock) VALUES ('a', '1', '2026-10-25 02:45'), ('b', '2', '2026-10-25 02:15'), ('c', '3', '2026-10-25 03:15')");
     let pipeline = kept_rows::pipeline(&bed, "{backfill: true}", "");
-    let mut relay = bed.relay(&pipeline.replace("type: outbox,", "type: outbox, time_zone: Europe/Berlin,"));
+    let mut relay = bed.relay(&pipeline.edit("type: outbox,", "type: outbox, time_zone: Europe/Berlin,"));
     relay.run_once();
     relay.start_ready();
     for (column, events) in [("clock", 2), ("dated", 3)] {
@@ -203,8 +203,7 @@ over_each!(a_replay_fails_as_incomplete_if_one_of_two_outbox_tables_was_emptied_
 fn a_replay_fails_as_incomplete_if_one_of_two_outbox_tables_was_emptied_or_renamed(db: Db) {
     let bed = kept_rows::bed(db);
     bed.create_like("events2", "events");
-    let mut relay =
-        bed.relay(&kept_rows::pipeline(&bed, "latest", "").replace("<schema>.events", "'<schema>.events*'"));
+    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "latest", "").edit("<schema>.events", "'<schema>.events*'"));
     relay.run_once();
     kept_rows::insert(&mut bed.app(), 0..1);
     bed.app().run("INSERT INTO events2 (id, payload) VALUES ('o', '1')");

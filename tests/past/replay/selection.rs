@@ -3,7 +3,7 @@
 use super::{count, incomplete, replay};
 use crate::support::beds::kept_rows;
 use crate::support::server::OwnServer;
-use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, eventually, over_each};
+use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, EditText, eventually, over_each};
 
 over_each!(a_replay_omits_dead_letters_and_by_default_events_before_the_first_start:
     #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
@@ -16,7 +16,7 @@ fn a_replay_omits_dead_letters_and_by_default_events_before_the_first_start(db: 
     app.run("UPDATE events SET created_at = created_at - INTERVAL '1' MINUTE");
     let rule =
         "processors: [{type: validate, sequence: {field: number, per: [aggregate_id], on_repeat: dead_letter}}, ";
-    let mut relay = bed.relay(&(kept_rows::pipeline(&bed, "latest", "").replace("processors: [", rule) + DEAD_LETTERS));
+    let mut relay = bed.relay(&(kept_rows::pipeline(&bed, "latest", "").edit("processors: [", rule) + DEAD_LETTERS));
     relay.start_ready();
     app.run(&format!(
         "{insert} ('1', 'a', '1', 1), ('2', 'a', '2', 1), ('3', 'a', '3', 2)"
@@ -37,7 +37,7 @@ fn the_where_flag_selects_events_by_a_masked_field_or_a_derived_id() {
     let bed = kept_rows::bed(Db::Postgres);
     bed.app().run("ALTER TABLE events DROP id");
     let mask = "processors: [{type: mask, rules: [{path: aggregate_id, action: hash, key: a key of sixteen bytes}]}, ";
-    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "", "replay: {keep: 1h}").replace("processors: [", mask));
+    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "", "replay: {keep: 1h}").edit("processors: [", mask));
     relay.start_ready();
     bed.app()
         .run("INSERT INTO events (aggregate_id, payload) VALUES ('42', '1'), ('43', '2')");
@@ -63,8 +63,8 @@ fn a_cloud_event_replayed_from_rows_equals_the_original(db: Db) {
     } else {
         ", columns: {timestamp: created_at}"
     };
-    let pipeline = kept_rows::pipeline(&bed, "", "").replace(", raw_payload: true", own_time);
-    let mut relay = bed.relay(&pipeline.replace("id: k1,", "id: k1, envelope: {type: cloudevents},"));
+    let pipeline = kept_rows::pipeline(&bed, "", "").edit(", raw_payload: true", own_time);
+    let mut relay = bed.relay(&pipeline.edit("id: k1,", "id: k1, envelope: {type: cloudevents},"));
     relay.start_ready();
     kept_rows::insert(&mut bed.app(), 0..1);
     relay.wait_published(1);
@@ -93,9 +93,8 @@ fn a_replay_finds_all_events_although_a_mariadb_gtid_sequence_number_goes_back()
 fn a_replay_into_a_file_sink_in_use_fails_and_says_to_stop_the_pipeline() {
     let (bed, folder) = (kept_rows::bed(Db::Postgres), tempfile::tempdir().unwrap());
     let file = format!("type: file, config: {{id: f, path: {}/out}}", folder.path().display());
-    let mut relay = bed.relay(
-        &kept_rows::pipeline(&bed, "", "").replace("type: kafka, config: {id: k1, brokers: '<brokers>'}", &file),
-    );
+    let mut relay = bed
+        .relay(&kept_rows::pipeline(&bed, "", "").edit("type: kafka, config: {id: k1, brokers: '<brokers>'}", &file));
     relay.start_ready();
     incomplete(&relay, &["--since", "1h"], "stop the pipeline");
 }
@@ -106,7 +105,7 @@ fn a_replay_fails_as_incomplete_if_the_configured_tables_changed_within_its_time
     let bed = kept_rows::bed(db);
     bed.create_like("other", "events");
     let pipeline = kept_rows::pipeline(&bed, "latest", "existing_rows: skip");
-    let with_tables = |tables| bed.fill(&pipeline.replace("<schema>.events", tables));
+    let with_tables = |tables| bed.fill(&pipeline.edit("<schema>.events", tables));
     let mut relay = bed.relay(&with_tables("<schema>.other"));
     relay.run_once();
     bed.app().run("INSERT INTO other (id, payload) VALUES ('o', '1')");
@@ -164,11 +163,11 @@ fn existing_rows_of_a_table_added_later_are_replayed_only_if_they_were_published
         let bed = kept_rows::bed(Db::Postgres);
         bed.create_like("other", "events");
         let pipeline = kept_rows::pipeline(&bed, start, key);
-        let mut relay = bed.relay(&pipeline.replace("<schema>.events", "<schema>.other"));
+        let mut relay = bed.relay(&pipeline.edit("<schema>.events", "<schema>.other"));
         relay.run_once();
         kept_rows::insert(&mut bed.app(), 0..5);
         wait_for_next_second();
-        relay.rewrite(&bed.fill(&pipeline.replace("<schema>.events", "<schema>.other, <schema>.events")));
+        relay.rewrite(&bed.fill(&pipeline.edit("<schema>.events", "<schema>.other, <schema>.events")));
         relay.start_ready();
         relay.wait_published(published as u64);
         relay.stop();

@@ -2,7 +2,7 @@
 
 use super::{KEPT_LOG, RANGE, accept_gap, emit, listed, run_named_replay, started_pipeline, verify};
 use crate::support::beds::kept_rows;
-use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, Event, over_each};
+use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, EditText, Event, over_each};
 
 over_each!(verify_lists_each_event_of_an_aggregate_as_found_skipped_dead_lettered_or_waiting:
     #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
@@ -11,12 +11,8 @@ fn verify_lists_each_event_of_an_aggregate_as_found_skipped_dead_lettered_or_wai
     bed.app().run("ALTER TABLE events ADD kind varchar(20)");
     let filter = "processors: [{type: filter, id: no-drafts, outboxes: true, where: {id: {ne: draft}}}, ";
     let pipeline = kept_rows::pipeline(&bed, "", if db == Db::Postgres { KEPT_LOG.trim() } else { "" });
-    let mut relay = bed.relay(
-        &(pipeline
-            .replace("processors: [", filter)
-            .replace("<topic>", "<name>.${kind}")
-            + DEAD_LETTERS),
-    );
+    let mut relay =
+        bed.relay(&(pipeline.edit("processors: [", filter).edit("<topic>", "<name>.${kind}") + DEAD_LETTERS));
     relay.run_once();
     let insert = |id: &str, key: &str, kind: &str| {
         bed.app().run(&format!(
@@ -54,7 +50,7 @@ fn verify_lists_each_event_of_an_aggregate_as_found_skipped_dead_lettered_or_wai
 #[test]
 #[ignore = "make test-all"]
 fn verify_shows_which_bad_event_blocks_a_waiting_message_even_without_retained_wal() {
-    let (bed, relay) = started_pipeline(&[], |file| file.replace(KEPT_LOG, ""));
+    let (bed, relay) = started_pipeline(&[], |file| file.edit(KEPT_LOG, ""));
     bed.app().emit(&Event::default().id("poison"));
     emit(&bed, &["a1"]);
     let report = verify(&relay, &["--id", "a1"], 3, &[("waiting", 1)]);
@@ -70,8 +66,8 @@ fn verify_shows_which_bad_event_blocks_a_waiting_message_even_without_retained_w
 #[ignore = "make test-all"]
 fn verify_reports_skipped_and_waiting_events_even_if_it_cannot_read_the_target() {
     let (bed, mut relay) = started_pipeline(&[], |file| {
-        file.replace("type: kafka", "type: stdout")
-            .replace(", brokers: '<brokers>'", "")
+        file.edit("type: kafka", "type: stdout")
+            .edit(", brokers: '<brokers>'", "")
             + "  errors: {invalid: skip}\n"
     });
     emit(&bed, &["a1"]);
@@ -87,7 +83,7 @@ fn verify_reports_skipped_and_waiting_events_even_if_it_cannot_read_the_target()
 #[ignore = "make test-all"]
 fn verify_reports_no_false_mismatch_for_enveloped_events_rebuilt_from_table_rows() {
     let bed = kept_rows::bed(Db::Postgres);
-    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "", "").replace(", raw_payload: true", ""));
+    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "", "").edit(", raw_payload: true", ""));
     relay.run_once();
     kept_rows::insert(&mut bed.app(), 0..3);
     bed.app().run("INSERT INTO events (payload) VALUES ('has no id')");
@@ -121,7 +117,7 @@ fn verify_exits_2_for_invalid_options_and_3_if_it_cannot_run() {
 fn verify_exits_3_for_an_unchecked_sink_a_filter_without_matches_or_an_unpublished_table() {
     let bed = kept_rows::bed(Db::Postgres);
     let sinks = "'<brokers>'}}, {type: stdout, config: {id: second}}";
-    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "", KEPT_LOG.trim()).replace("'<brokers>'}}", sinks));
+    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "", KEPT_LOG.trim()).edit("'<brokers>'}}", sinks));
     relay.run_once();
     verify(&relay, &["--sink", "k1"], 0, &[]);
     verify(&relay, &[], 3, &[]);
@@ -153,7 +149,7 @@ fn verify_finds_the_events_of_rows_whose_timestamp_is_later_than_their_commit() 
 #[ignore = "make test-all"]
 fn after_a_clean_up_replay_sends_a_remaining_row_and_verify_finds_a_deleted_rows_dead_letter() {
     let bed = kept_rows::bed(Db::Postgres);
-    let pipeline = kept_rows::pipeline(&bed, "", "cleanup: {after: 0s}").replace("<topic>", "<name>.${aggregate_id}");
+    let pipeline = kept_rows::pipeline(&bed, "", "cleanup: {after: 0s}").edit("<topic>", "<name>.${aggregate_id}");
     let mut relay = bed.relay(&(pipeline + DEAD_LETTERS));
     relay.run_once();
     let insert = |id: &str, topic: &str| {
@@ -176,7 +172,7 @@ fn after_a_clean_up_replay_sends_a_remaining_row_and_verify_finds_a_deleted_rows
 #[test]
 #[ignore = "make test-all"]
 fn a_given_up_event_is_shown_with_the_command_that_lists_it() {
-    let (bed, mut relay) = super::started_pipeline(&[], |text| text.replace("<topic>", "<name>.${aggregate_id}"));
+    let (bed, mut relay) = super::started_pipeline(&[], |text| text.edit("<topic>", "<name>.${aggregate_id}"));
     super::emit(&bed, &["?1"]);
     let report = verify(&relay, &[], 4, &[("waiting", 1)]);
     let ended = relay.command(&["give-up", "--stopped"], &[listed(&report, "waiting", "position")[0]]);
@@ -214,10 +210,10 @@ fn verify_is_inconclusive_after_the_condition_was_widened_in_the_middle_of_a_bac
     bed.app()
         .run("UPDATE events SET created_at = created_at - interval '10 seconds'");
     let pipeline = kept_rows::pipeline(&bed, "{backfill: {where: 'seq > 1'}}", "");
-    let mut relay = bed.relay(&pipeline.replace("<topic>", "<name>.${kind}"));
+    let mut relay = bed.relay(&pipeline.edit("<topic>", "<name>.${kind}"));
     relay.start();
     relay.wait_halted(&["topic"]);
-    relay.rewrite(&bed.fill(&pipeline.replace("seq > 1", "seq > 0")));
+    relay.rewrite(&bed.fill(&pipeline.edit("seq > 1", "seq > 0")));
     relay.start_with(&["--once", "--accept-gap"]);
     assert_eq!(relay.wait_exit(DEADLINE), 0);
     verify(&relay, &[], 3, &[]);
@@ -272,7 +268,7 @@ fn verify_is_inconclusive_if_an_update_may_have_hidden_a_missing_row_behind_a_fi
     let bed = kept_rows::bed(Db::Postgres);
     bed.app().run("ALTER TABLE events ADD status text DEFAULT 'new'");
     let filter = "processors: [{type: filter, outboxes: true, where: {status: {eq: new}}}, ";
-    let file = kept_rows::pipeline(&bed, "", "").replace("processors: [", filter);
+    let file = kept_rows::pipeline(&bed, "", "").edit("processors: [", filter);
     let mut relay = bed.relay(&file);
     relay.run_once();
     kept_rows::insert(&mut bed.app(), 0..2);

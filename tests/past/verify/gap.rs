@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::{KEPT_LOG, RANGE, accept_gap, emit, listed, run_named_replay, started_pipeline, verify};
 use crate::support::beds::kept_rows;
 use crate::support::verify::RunningVerify;
-use crate::support::{DEADLINE, Db, Event, heavy, ordinary_tables, over_each};
+use crate::support::{DEADLINE, Db, EditText, Event, heavy, ordinary_tables, over_each};
 
 const GAP: u64 = 17;
 
@@ -137,7 +137,7 @@ fn a_replay_of_an_unknown_id_sends_the_others_and_exits_1() {
 #[ignore = "make test-all"]
 fn verify_matches_changes_of_a_non_outbox_table_to_records_without_an_id_header() {
     let bed = kept_rows::bed(Db::Postgres);
-    let pipeline = ordinary_tables("<schema>.events").replace("id: k1,", "id: k1, envelope: {type: debezium},");
+    let pipeline = ordinary_tables("<schema>.events").edit("id: k1,", "id: k1, envelope: {type: debezium},");
     let mut relay = bed.relay(&(pipeline + KEPT_LOG));
     relay.run_once();
     kept_rows::insert(&mut bed.app(), 0..2);
@@ -195,7 +195,7 @@ fn verify_notices_rows_that_another_job_has_deleted_long_before_the_clean_up_wou
 fn a_replay_by_an_id_that_two_outboxes_have_says_so_and_can_choose_one() {
     let bed = kept_rows::bed(Db::Postgres);
     bed.create_like("more", "events");
-    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "", "").replace(".events]", ".events, <schema>.more]"));
+    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "", "").edit(".events]", ".events, <schema>.more]"));
     relay.run_once();
     bed.app()
         .run("INSERT INTO events (id, payload) VALUES ('2', '1'); INSERT INTO more (id, payload) VALUES ('2', '2')");

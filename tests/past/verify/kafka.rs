@@ -7,7 +7,7 @@ use super::{KEPT_LOG, RANGE, accept_gap, emit, listed, replay_warns_of_erasing, 
 use crate::support::beds::kept_rows::{self, exactly_once};
 use crate::support::kafka::acl;
 use crate::support::server::OwnServer;
-use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, Event, eventually};
+use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, EditText, Event, eventually};
 
 const QUICK_COMPACTION: [(&str, &str); 4] = [
     ("cleanup.policy", "compact"),
@@ -140,7 +140,7 @@ fn verify_is_inconclusive_for_a_missing_or_unreadable_topic() {
     let bed = Bed::with(Db::Postgres, None, Some(&broker));
     bed.kafka.create_topic(&bed.topic("a"), 1, &[]);
     bed.kafka.create_topic(&bed.topic("b"), 1, &[]);
-    let mut relay = bed.relay(&(ANY_OUTBOX.replace("<topic>", "<name>.${aggregate_id}") + KEPT_LOG));
+    let mut relay = bed.relay(&(ANY_OUTBOX.edit("<topic>", "<name>.${aggregate_id}") + KEPT_LOG));
     acl::allow_write(&bed.kafka.brokers, &bed.topic("a"));
     relay.run_once();
     emit(&bed, &["a1", "b1"]);
@@ -318,7 +318,7 @@ fn verify_reports_a_missing_event_although_an_aborted_transaction_has_left_empty
 fn verify_is_inconclusive_for_an_expired_row_with_a_local_time_if_no_other_row_is_found() {
     let bed = kept_rows::bed(Db::Postgres);
     bed.kafka.create_topic(&bed.topic("one"), 1, &[]);
-    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "", "").replace("<topic>", "<name>.one"));
+    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "", "").edit("<topic>", "<name>.one"));
     relay.run_once();
     bed.app()
         .run("ALTER TABLE events ALTER created_at SET DEFAULT now() + interval '2 hours'");
@@ -367,7 +367,7 @@ fn a_replay_by_id_holds_back_only_the_event_that_would_erase_a_newer_record() {
 fn a_dead_letter_stays_open_if_its_replay_would_erase_a_newer_record() {
     let small = "client_conf: {message.max.bytes: '2000'}, brokers:";
     let (bed, mut relay) = started_pipeline(&[("cleanup.policy", "compact")], |file| {
-        file.replace("brokers:", small) + DEAD_LETTERS
+        file.edit("brokers:", small) + DEAD_LETTERS
     });
     emit(&bed, &["b0"]);
     bed.app()
@@ -401,7 +401,7 @@ fn a_replay_by_id_does_not_erase_a_later_commit_whose_row_has_an_earlier_time() 
     bed.kafka
         .create_topic(&bed.topic("last"), 1, &[("cleanup.policy", "compact")]);
     let keys = "'<name>.last', columns: {timestamp: created_at}";
-    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "", KEPT_LOG.trim()).replace("'<topic>'", keys));
+    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "", KEPT_LOG.trim()).edit("'<topic>'", keys));
     relay.start_ready();
     let rows = "('e1', 'k', '1', now()), ('e2', 'k', '2', now() - interval '3 hours')";
     bed.app().run(&format!(

@@ -4,7 +4,7 @@ use rustix::process::Signal;
 
 use super::emit;
 use crate::support::verify::{RunningVerify, assert_differences};
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event, over_each};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, over_each};
 
 over_each!(comparing_with_a_live_relay_lists_each_mismatch_and_the_setting_that_fixes_it:
     postgres, #[ignore] mysql, #[ignore] mariadb);
@@ -15,7 +15,7 @@ fn comparing_with_a_live_relay_lists_each_mismatch_and_the_setting_that_fixes_it
     live.start_ready();
     emit(&bed, &["earlier"]);
     live.wait_published(1);
-    let with = |keys: &str| ANY_OUTBOX.replace("raw_payload: true", &format!("raw_payload: true, {keys}"));
+    let with = |keys: &str| ANY_OUTBOX.edit("raw_payload: true", &format!("raw_payload: true, {keys}"));
     let filter = "processors:\n    - {type: filter, outboxes: true, where: {id: {ne: a2}}}";
     let cases = [
         (ANY_OUTBOX.to_owned(), &[][..]),
@@ -25,14 +25,11 @@ fn comparing_with_a_live_relay_lists_each_mismatch_and_the_setting_that_fixes_it
         ),
         (with("header_names: {event_id: id}"), &[("header", "`header_names`"); 2]),
         (
-            ANY_OUTBOX.replace(", raw_payload: true", ""),
+            ANY_OUTBOX.edit(", raw_payload: true", ""),
             &[("value", "`raw_payload`")],
         ),
-        (
-            ANY_OUTBOX.replace("<topic>", "<name>.elsewhere"),
-            &[("topic", "`topic`")],
-        ),
-        (ANY_OUTBOX.replace("processors:", filter), &[("record", "the filters")]),
+        (ANY_OUTBOX.edit("<topic>", "<name>.elsewhere"), &[("topic", "`topic`")]),
+        (ANY_OUTBOX.edit("processors:", filter), &[("record", "the filters")]),
     ];
     let options = ["--events", "6", "--wait", "2s", "--topics", &bed.topic("*")];
     let files = cases.each_ref().map(|(file, _)| bed.relay(file));
@@ -73,7 +70,7 @@ fn comparing_with_a_live_relay_fails_without_events_or_records_and_creates_nothi
 fn a_rehearsal_of_cloudevents_passes_after_earlier_events_and_with_added_partitions() {
     let bed = Bed::new(Db::Postgres);
     bed.kafka.create_topic(&bed.events(), 1, &[]);
-    let mut live = bed.relay(&ANY_OUTBOX.replace(
+    let mut live = bed.relay(&ANY_OUTBOX.edit(
         "raw_payload: true",
         "raw_payload: true, payload_as: expanded, debezium_cloudevent: {type: placed}",
     ));
@@ -93,7 +90,7 @@ fn a_rehearsal_of_cloudevents_passes_after_earlier_events_and_with_added_partiti
 #[ignore = "make test-all"]
 fn a_cloudevent_id_from_the_log_position_is_the_same_for_a_reader_that_began_later() {
     let (bed, mut relay) = super::started_pipeline(&[], |file| {
-        file.replace(
+        file.edit(
             "raw_payload: true",
             "raw_payload: true, payload_as: json_string, debezium_cloudevent: {id_from_position: true}",
         )

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::support::beds::kept_rows;
 use crate::support::relay::Relay;
-use crate::support::{Bed, Db, over_each};
+use crate::support::{Bed, Db, EditText, over_each};
 
 const PIPELINE: &str = "
 apiVersion: tailpost/v1
@@ -149,8 +149,8 @@ pub(crate) fn pipeline_of(bed: &Bed, library: &str, table: &str) -> String {
         _ => table.to_owned(),
     };
     PIPELINE
-        .replace("TABLE", &format!("'<schema>.{table}'"))
-        .replace("LAYOUT", layout)
+        .edit("TABLE", &format!("'<schema>.{table}'"))
+        .edit("LAYOUT", layout)
 }
 
 over_each!(each_library_layout_gives_the_expected_id_topic_key_and_payload:
@@ -190,7 +190,7 @@ fn each_library_layout_gives_the_expected_id_topic_key_and_payload(db: Db) {
 fn a_kill_between_the_messages_of_one_row_causes_no_loss_or_duplicates() {
     let bed = Bed::new(Db::Postgres);
     let (pipeline, _) = libraries(Db::Postgres)[1].prepare(&bed);
-    let pipeline = pipeline.replace("id: k1,", "id: k1, exactly_once: true,")
+    let pipeline = pipeline.edit("id: k1,", "id: k1, exactly_once: true,")
         + "  checkpoint: {type: kafka, config: {topic: '<name>.positions', replication_factor: 1}}\n\
            \x20 delivery: {max_in_flight_events: 2}\n";
     let mut relay = bed.relay(&pipeline);
@@ -225,13 +225,13 @@ fn a_layout_mismatch_fails_check_for_a_table_and_halts_the_pipeline_for_a_row() 
     let bed = Bed::new(Db::Postgres);
     let (pipeline, second_row) = libraries(Db::Postgres)[2].prepare(&bed);
     bed.relay(&pipeline).checked(0, &["a record of "]);
-    let with_key = bed.relay(&pipeline.replace("layout: cap", "layout: cap, key: '${Name}'"));
+    let with_key = bed.relay(&pipeline.edit("layout: cap", "layout: cap, key: '${Name}'"));
     with_key.checked(1, &["has no field `Name` with `layout: cap`"]);
-    let other = bed.relay(&pipeline.replace("layout: cap", "layout: wolverine"));
+    let other = bed.relay(&pipeline.edit("layout: cap", "layout: wolverine"));
     other.checked(1, &["has no column `body`, expected the table of `layout: wolverine`"]);
     let mut relay = bed.relay(&pipeline);
     relay.run_once();
-    bed.app().run(&second_row.replace("Headers", "Other"));
+    bed.app().run(&second_row.edit("Headers", "Other"));
     relay.start();
     relay.wait_halted(&["`layout: cap`", "`Content`"]);
 }
@@ -246,7 +246,7 @@ fn one_warning_is_logged_if_all_rows_are_for_other_spring_modulith_listeners() {
     relay.start_ready();
     let mut app = bed.app();
     let mut write = |relay: &Relay, listener: &str| {
-        app.run(&second_row.replace("tailpost", listener));
+        app.run(&second_row.edit("tailpost", listener));
         app.run("DELETE FROM event_publication");
         bed.wait_done_to_the_end(relay);
     };
@@ -278,7 +278,7 @@ fn cleanup_keeps_rows_that_the_outbox_library_delivers_itself(db: Db) {
         let bed = Bed::new(db);
         kept_rows::allow_deletes(&bed);
         let (pipeline, second_row) = library.prepare(&bed);
-        bed.app().run(&second_row.replace(ours, theirs));
+        bed.app().run(&second_row.edit(ours, theirs));
         let pipeline = pipeline + "  cleanup: {after: 0s, delete_unpublished: true}\n";
         let mut relay = bed.relay(&kept_rows::with_start(&bed, &pipeline, "{backfill: true}"));
         relay.start_ready();

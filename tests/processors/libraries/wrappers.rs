@@ -5,11 +5,11 @@ use serde_json::{Value, json};
 use super::{libraries, pipeline_of};
 use crate::support::beds::kept_rows;
 use crate::support::relay::Relay;
-use crate::support::{Bed, DEAD_LETTERS, Db};
+use crate::support::{Bed, DEAD_LETTERS, Db, EditText};
 
 fn masking(pipeline: &str, path: &str) -> String {
     let mask = format!("processors: [{{type: mask, rules: [{{path: {path}, action: replace, value: hidden}}]}}, ");
-    pipeline.replace("processors: [", &mask)
+    pipeline.edit("processors: [", &mask)
 }
 
 #[test]
@@ -36,7 +36,7 @@ fn a_scheduled_message_is_dead_lettered_masked_and_can_be_replayed() {
     let (pipeline, second_row) = libraries(Db::Postgres)[2].prepare(&bed);
     let mut relay = bed.relay(&(masking(&pipeline, "payload.TotalCents") + DEAD_LETTERS));
     relay.run_once();
-    bed.app().run(&second_row.replace("cap-kafka-key", "cap-delaytime"));
+    bed.app().run(&second_row.edit("cap-kafka-key", "cap-delaytime"));
     relay.run_once();
     let letter = relay.command(&["dlq", "show"], &["1"]).stdout;
     assert!(letter.contains("hidden") && !letter.contains(":4399"), "{letter}");
@@ -51,7 +51,7 @@ fn masstransit_keeps_its_envelope_around_the_masked_message() {
     let bed = Bed::new(Db::Postgres);
     let masstransit = &libraries(Db::Postgres)[0];
     let pipeline =
-        masking(&masstransit.prepare(&bed).0, "payload.totalCents").replace("layout:", "keep_envelope: true, layout:");
+        masking(&masstransit.prepare(&bed).0, "payload.totalCents").edit("layout:", "keep_envelope: true, layout:");
     bed.relay(&kept_rows::with_start(&bed, &pipeline, "{backfill: true}"))
         .run_once();
     let record = bed.reader(&["events"]).exactly(1)[0].clone();
@@ -107,7 +107,7 @@ fn the_wolverine_layout_supports_tombstones_group_ids_and_named_brokers() {
         envelope("group-id", "order-7", "{}")
     ));
     let pipeline =
-        pipeline_of(&bed, "wolverine", "box").replace("layout:", "key: '${group_id}', named_brokers: [emea], layout:");
+        pipeline_of(&bed, "wolverine", "box").edit("layout:", "key: '${group_id}', named_brokers: [emea], layout:");
     bed.relay(&kept_rows::with_start(&bed, &pipeline, "{backfill: true}"))
         .run_once();
     let mut reader = bed.reader(&["events"]);
@@ -126,7 +126,7 @@ fn masstransit_keeps_the_routing_key_beside_the_exchange() {
     let pipeline = libraries(Db::Postgres)[0]
         .prepare(&bed)
         .0
-        .replace("layout:", "keep_envelope: true, key: '${exchange}', layout:");
+        .edit("layout:", "keep_envelope: true, key: '${exchange}', layout:");
     bed.app()
         .run(r#"UPDATE "OutboxMessage" SET "Properties" = '{"RMQ-RoutingKey": "eu"}'"#);
     bed.relay(&kept_rows::with_start(&bed, &pipeline, "{backfill: true}"))
@@ -141,7 +141,7 @@ fn masstransit_keeps_the_routing_key_beside_the_exchange() {
 /// Runs MassTransit's first row, changed by these assignments, through a pipeline that keeps the envelope.
 fn enveloped(bed: &Bed, assignments: &str) -> Relay {
     let pipeline = masking(&libraries(Db::Postgres)[0].prepare(bed).0, "headers.SourceAddress")
-        .replace("layout:", "keep_envelope: true, layout:");
+        .edit("layout:", "keep_envelope: true, layout:");
     bed.app().run(&format!(r#"UPDATE "OutboxMessage" SET {assignments}"#));
     let mut relay = bed.relay(&kept_rows::with_start(
         bed,

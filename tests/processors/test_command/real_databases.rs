@@ -6,7 +6,7 @@ use regex::Regex;
 use serde_json::json;
 
 use super::Project;
-use crate::support::{Bed, Db, over_each};
+use crate::support::{Bed, Db, EditText, over_each};
 
 const PIPELINE: &str = "
 apiVersion: tailpost/v1
@@ -226,8 +226,8 @@ fn the_test_command_predicts_the_same_records_that_a_real_run_publishes(db: Db) 
         _ => ("", "SET time_zone = '+00:00', sql_mode = 'NO_BACKSLASH_ESCAPES'", 13),
     };
     let pipeline = PIPELINE
-        .replace("<prefixes>", prefixes)
-        .replace("<folder>", folder.path().to_str().unwrap());
+        .edit("<prefixes>", prefixes)
+        .edit("<folder>", folder.path().to_str().unwrap());
     let (mut app, mut relay) = (bed.app(), bed.relay(&pipeline));
     app.run(settings);
     ddl.iter().for_each(|statement| app.run(statement));

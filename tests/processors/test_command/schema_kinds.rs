@@ -1,6 +1,7 @@
 //! Schemas that the manual promises to accept. A unit test of the encoder would skip the steps that read them.
 
 use super::Project;
+use crate::support::EditText;
 
 const PIPELINE: &str = r#"
 apiVersion: tailpost/v1
@@ -131,7 +132,7 @@ const CASES: &[Case] = &[
 #[test]
 fn each_documented_kind_of_schema_works_through_the_binary() {
     for case in CASES {
-        let pipeline = PIPELINE.replace("FORMAT", case.format);
+        let pipeline = PIPELINE.edit("FORMAT", case.format);
         let (mut events, mut expected) = (String::new(), String::new());
         for (payload, line) in case.events {
             events.push_str(&format!(

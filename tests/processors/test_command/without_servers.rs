@@ -1,6 +1,7 @@
 //! The test file, the comparison, and `--update`.
 
 use super::Project;
+use crate::support::EditText;
 
 const PIPELINE: &str = "
 apiVersion: tailpost/v1
@@ -16,7 +17,7 @@ spec:
 const EVENT: &str = r#"{"id": "e", "aggregate_id": 7, "event_type": "paid", "payload": {"n": 1.50}}"#;
 
 fn with_processor(processor: &str) -> String {
-    PIPELINE.replace("processors: [", &format!("processors: [{processor}, "))
+    PIPELINE.edit("processors: [", &format!("processors: [{processor}, "))
 }
 
 fn test_of_messages(contents: &[&str], expected: &[&str]) -> String {
@@ -144,7 +145,7 @@ fn the_test_command_reports_events_as_filtered_skipped_dead_lettered_or_halting(
 fn the_test_command_exits_2_if_a_variable_that_affects_records_has_no_value_in_the_test_file() {
     let pipeline =
         with_processor("{type: mask, rules: [{path: payload.n, action: replace, value: '${file:/no/file}'}]}")
-            .replace("topic: orders", "topic: '${env:STAGE}.orders'");
+            .edit("topic: orders", "topic: '${env:STAGE}.orders'");
     let tests = test_of_messages(&[EVENT], &[r#"{"topic":"ci.orders","value":{"n": "x"}}"#]);
     Project::with_tests(&pipeline, &tests).assert_run("test .", 2, &["`STAGE`", "/no/file", "in `environment`"]);
     let tests = tests + "environment: {STAGE: ci, 'file:/no/file': x}";

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::support::java::JavaServer;
 use crate::support::relay::Relay;
-use crate::support::{Bed, DEADLINE, Db, Event, eventually};
+use crate::support::{Bed, DEADLINE, Db, EditText, Event, eventually};
 
 const DDL: &str =
     "CREATE TABLE outbox (id text PRIMARY KEY, aggregate_type text, aggregate_id text, event_type text, topic text,
@@ -21,14 +21,14 @@ fn relay(bed: &Bed, server: &JavaServer, changes: &[(&str, &str)]) -> Relay {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/pipelines/graphdb-postgres.yaml");
     let mut pipeline = fs::read_to_string(path)
         .expect("the ready file")
-        .replace("graphdb_slot", "<slot>")
-        .replace("graphdb_pub", "<publication>")
-        .replace("${POSTGRES_DSN}", "'<dsn>'")
-        .replace("name: graphdb", "name: <name>")
-        .replace("base_delay: 2s, max_delay: 300s", "base_delay: 100ms, max_delay: 1s");
+        .edit("graphdb_slot", "<slot>")
+        .edit("graphdb_pub", "<publication>")
+        .edit("${POSTGRES_DSN}", "'<dsn>'")
+        .edit("name: graphdb", "name: <name>")
+        .edit("base_delay: 2s, max_delay: 300s", "base_delay: 100ms, max_delay: 1s");
     for (from, to) in changes {
         assert!(pipeline.contains(from), "{from}");
-        pipeline = pipeline.replace(from, to);
+        pipeline = pipeline.edit(from, to);
     }
     bed.app().run(DDL);
     let url = format!("http://{}{REPOSITORY}", server.address);
@@ -119,7 +119,7 @@ fn a_missing_repository_halts_the_pipeline_and_loses_no_rdf_statement() {
     relay.wait_halted(&["answers 404"]);
     let mended = fs::read_to_string(relay.pipeline_file())
         .expect("the file")
-        .replace(to_nowhere.1, to_nowhere.0);
+        .edit(to_nowhere.1, to_nowhere.0);
     relay.rewrite(&mended);
     relay.start();
     relay.wait_settled(7);

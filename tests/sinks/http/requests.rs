@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::support::cli::tailpost;
 use crate::support::relay::Relay;
 use crate::support::target::{Answer, Request, Target};
-use crate::support::{Bed, DEADLINE, Db, Event, eventually, over_each};
+use crate::support::{Bed, DEADLINE, Db, EditText, Event, eventually, over_each};
 
 const PIPELINE: &str = "
 apiVersion: tailpost/v1
@@ -22,8 +22,8 @@ const LETTERS: &str = "  dead_letter: {type: sqlite, config: {path: dead.sqlite}
 
 fn relay(bed: &Bed, target: &Target, http: &str, more: &str) -> Relay {
     let pipeline = format!("{PIPELINE}{more}")
-        .replace("<url>", &target.url())
-        .replace("<http>", http);
+        .edit("<url>", &target.url())
+        .edit("<http>", http);
     let mut relay = bed.relay(&pipeline);
     relay.start();
     relay.wait_ready();
@@ -403,7 +403,7 @@ fn run_and_check_use_the_http_proxy_except_for_localhost() {
     let [proxy, local] = [(); 2].map(|()| Target::new(|_, _| Answer::Status(200)));
     for (url, receiver) in [("http://target.invalid".to_owned(), &proxy), (local.url(), &local)] {
         let bed = Bed::new(Db::Postgres);
-        let pipeline = PIPELINE.replace("<url>", &url).replace("<http>", "");
+        let pipeline = PIPELINE.edit("<url>", &url).edit("<http>", "");
         let mut relay = bed
             .relay(&pipeline)
             .env("HTTP_PROXY", &proxy.url())

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::support::java::JavaServer;
 use crate::support::relay::Relay;
-use crate::support::{Bed, DEADLINE, Db, Event, eventually};
+use crate::support::{Bed, DEADLINE, Db, EditText, Event, eventually};
 
 const DDL: &str =
     "CREATE TABLE outbox (id text PRIMARY KEY, aggregate_type text, aggregate_id text, event_type text, topic text,
@@ -31,7 +31,7 @@ fn relay(bed: &Bed, core: &str) -> Relay {
         bed.app().run(DDL);
     }
     let mut relay = bed
-        .relay(&pipeline.replace("base_delay: 2s, max_delay: 300s", "base_delay: 100ms, max_delay: 1s"))
+        .relay(&pipeline.edit("base_delay: 2s, max_delay: 300s", "base_delay: 100ms, max_delay: 1s"))
         .env("SOLR_URL", core);
     relay.start();
     relay.wait_ready();

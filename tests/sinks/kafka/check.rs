@@ -3,7 +3,7 @@
 use crate::support::kafka::broker_proxy::BrokerProxy;
 use crate::support::relay::free_address;
 use crate::support::server::OwnServer;
-use crate::support::{ANY_OUTBOX, DEADLINE, Emit, TestBed, eventually};
+use crate::support::{ANY_OUTBOX, DEADLINE, EditText, Emit, TestBed, eventually};
 
 #[test]
 #[ignore = "make test-all"]
@@ -20,7 +20,7 @@ fn invalid_kafka_client_settings_fail_both_check_and_run() {
             "ssl.ca.location: /nowhere/ca.pem cannot be read",
         ),
     ] {
-        let pipeline = ANY_OUTBOX.replace(
+        let pipeline = ANY_OUTBOX.edit(
             "id: k1",
             &format!("id: k1, exactly_once: true, client_conf: {{{conf}}}"),
         );
@@ -58,7 +58,7 @@ fn check_and_readiness_report_an_unreachable_advertised_broker_address() {
     let nobody = free_address().to_string();
     let mut broker = OwnServer::kafka(&format!("advertised.listeners=PLAINTEXT://{nobody}"));
     let bed = TestBed::new();
-    let mut relay = bed.relay(&ANY_OUTBOX.replace("<brokers>", &broker.brokers()));
+    let mut relay = bed.relay(&ANY_OUTBOX.edit("<brokers>", &broker.brokers()));
     let cause = format!(
         "sends its clients to {nobody}, which cannot be reached from here. Remedy: correct advertised.listeners"
     );
@@ -67,7 +67,7 @@ fn check_and_readiness_report_an_unreachable_advertised_broker_address() {
     let proxy = BrokerProxy::new();
     proxy.forward_to(&broker.brokers());
     proxy.answer_metadata_once();
-    bed.relay(&ANY_OUTBOX.replace("<brokers>", proxy.address()))
+    bed.relay(&ANY_OUTBOX.edit("<brokers>", proxy.address()))
         .checked(1, &[&cause]);
     relay.start();
     eventually(DEADLINE, "the slot is made", || bed.confirmed().is_some());

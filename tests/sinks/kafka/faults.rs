@@ -6,11 +6,11 @@ use rand::distr::{Alphanumeric, SampleString};
 
 use crate::support::kafka::wire::{leave_hanging_transaction, limit_rate};
 use crate::support::server::OwnServer;
-use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, Event, eventually};
+use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, EditText, Event, eventually};
 
 fn exactly_once() -> String {
     let keys = "id: k1, exactly_once: true, client_conf: {client.id: relay, transaction.timeout.ms: 10000}";
-    ANY_OUTBOX.replace("id: k1", keys) + "  checkpoint: {type: kafka, config: {topic: positions}}\n"
+    ANY_OUTBOX.edit("id: k1", keys) + "  checkpoint: {type: kafka, config: {topic: positions}}\n"
 }
 
 #[test]
@@ -52,8 +52,7 @@ fn exactly_once_delivers_all_events_under_a_broker_quota_by_using_smaller_transa
 fn an_event_for_a_newly_added_partition_is_delivered_to_that_partition() {
     let bed = Bed::new(Db::Postgres);
     bed.kafka.create_topic(&bed.events(), 1, &[]);
-    let mut relay =
-        bed.relay(&ANY_OUTBOX.replace("raw_payload: true", "raw_payload: true, columns: {partition: part}"));
+    let mut relay = bed.relay(&ANY_OUTBOX.edit("raw_payload: true", "raw_payload: true, columns: {partition: part}"));
     let emit = |partition: u8| {
         let message = serde_json::json!({"aggregate_id": "7", "payload": 1, "part": partition});
         bed.app()
@@ -117,7 +116,7 @@ fn no_record_overtakes_a_refused_first_batch_of_a_partition() {
     let bed = Bed::new(Db::Postgres);
     bed.kafka
         .create_topic(&bed.events(), 1, &[("max.message.bytes", "50000")]);
-    let pipeline = ANY_OUTBOX.replace("brokers:", "client_conf: {batch.num.messages: 2}, brokers:");
+    let pipeline = ANY_OUTBOX.edit("brokers:", "client_conf: {batch.num.messages: 2}, brokers:");
     let mut relay = bed.relay(&format!("{pipeline}{DEAD_LETTERS}"));
     relay.expect_error("librdkafka");
     relay.start_ready();
@@ -141,7 +140,7 @@ fn a_possibly_oversized_record_goes_to_the_partition_of_its_key_after_partitions
     let bed = Bed::new(Db::Postgres);
     bed.kafka
         .create_topic(&bed.events(), 1, &[("max.message.bytes", "16000")]);
-    let mut relay = bed.relay(&ANY_OUTBOX.replace("brokers:", "client_conf: {compression.type: gzip}, brokers:"));
+    let mut relay = bed.relay(&ANY_OUTBOX.edit("brokers:", "client_conf: {compression.type: gzip}, brokers:"));
     relay.start_ready();
     bed.app().emit(&Event::of("1").key("a"));
     relay.wait_published(1);
@@ -161,7 +160,7 @@ fn a_possibly_oversized_record_goes_to_the_partition_of_its_key_after_partitions
 fn keys_move_to_added_partitions_after_the_refresh_interval() {
     let bed = Bed::new(Db::Postgres);
     bed.kafka.create_topic(&bed.events(), 1, &[]);
-    let mut relay = bed.relay(&ANY_OUTBOX.replace(
+    let mut relay = bed.relay(&ANY_OUTBOX.edit(
         "brokers:",
         "client_conf: {topic.metadata.refresh.interval.ms: 1000}, brokers:",
     ));

@@ -2,12 +2,12 @@
 
 use crate::support::kafka::broker_node::BrokerNode;
 use crate::support::server::Postgres;
-use crate::support::{ANY_OUTBOX, Emit, TestBed};
+use crate::support::{ANY_OUTBOX, EditText, Emit, TestBed};
 
 const SENTENCE: &str = "This name belongs to the platform team (PolicyViolation)";
 
 fn with_checkpoint(topic: &str, sink_keys: &str) -> String {
-    let pipeline = ANY_OUTBOX.replace("id: k1", &format!("id: k1{sink_keys}"));
+    let pipeline = ANY_OUTBOX.edit("id: k1", &format!("id: k1{sink_keys}"));
     format!("{pipeline}  checkpoint: {{type: kafka, config: {{topic: <name>.{topic}}}}}\n")
 }
 
@@ -42,11 +42,11 @@ fn topic_creation_refused_by_a_broker_policy_falls_back_or_quotes_the_refusal() 
     }
 
     let bed = TestBed::on(Postgres::shared(), &broker.brokers());
-    let creating = ANY_OUTBOX.replace(
+    let creating = ANY_OUTBOX.edit(
         "id: k1",
         "id: k1, create_topics: {partitions: 1, replication_factor: 1}",
     );
-    let mut relay = bed.relay(&creating.replace("<topic>", "<name>.reserved"));
+    let mut relay = bed.relay(&creating.edit("<topic>", "<name>.reserved"));
     let line = format!(
         "create topic `{}`: {SENTENCE}. Remedy: change create_topics",
         bed.topic("reserved")

@@ -3,7 +3,7 @@
 use crate::support::kafka::broker_node::BrokerNode;
 use crate::support::relay::Relay;
 use crate::support::server::Postgres;
-use crate::support::{ANY_OUTBOX, DEADLINE, Emit, TestBed, eventually, heavy};
+use crate::support::{ANY_OUTBOX, DEADLINE, EditText, Emit, TestBed, eventually, heavy};
 
 /// A running pipeline, one of whose topics needs both brokers.
 struct Demanding {
@@ -18,7 +18,7 @@ impl Demanding {
         let bed = TestBed::on(Postgres::shared(), brokers);
         let sink = format!("id: k1, create_topics: {{partitions: 1, replication_factor: 2}}{sink_keys}");
         let checkpoint = "  checkpoint: {type: kafka, config: {topic: <name>.positions, replication_factor: 2}}\n";
-        let mut relay = bed.relay(&(ANY_OUTBOX.replace("id: k1", &sink) + checkpoint));
+        let mut relay = bed.relay(&(ANY_OUTBOX.edit("id: k1", &sink) + checkpoint));
         relay.expect_error("librdkafka");
         relay.expect_error("the checkpoint cannot be saved");
         relay.start_ready();
@@ -78,7 +78,7 @@ fn many_partitions_that_lack_replicas_do_not_hold_up_a_healthy_topic() {
     let [first, mut second] = BrokerNode::pair();
     let bed = TestBed::on(Postgres::shared(), &first.brokers());
     let sink = "id: k1, create_topics: {partitions: 140, replication_factor: 2}";
-    let mut relay = bed.relay(&ANY_OUTBOX.replace("id: k1", sink).replace("<topic>", "<name>.${to}"));
+    let mut relay = bed.relay(&ANY_OUTBOX.edit("id: k1", sink).edit("<topic>", "<name>.${to}"));
     relay.expect_error("librdkafka");
     relay.start_ready();
     let emit = |topic: &str, count: u32| {

@@ -6,12 +6,12 @@ use rand::{Rng, SeedableRng};
 use crate::support::kafka::broker_proxy::{BrokerProxy, DESCRIBE_CONFIGS};
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, Event, eventually};
+use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, EditText, Event, eventually};
 
 const LIMIT: &str = "socket.request.max.bytes=50000";
 
 fn pipeline(client_conf: &str) -> String {
-    ANY_OUTBOX.replace("id: k1", &format!("id: k1, client_conf: {{{client_conf}}}"))
+    ANY_OUTBOX.edit("id: k1", &format!("id: k1, client_conf: {{{client_conf}}}"))
 }
 
 /// A payload of about this length that no codec makes much smaller.
@@ -93,7 +93,7 @@ fn records_near_the_request_size_limit_are_delivered_or_skipped_with_every_compr
         ("zstd", ""),
     ] {
         let bed = Bed::with(Db::Postgres, None, Some(&broker));
-        let pipeline = pipeline(&format!("compression.type: {codec}")).replace("id: k1", &format!("{sink_keys}id: k1"));
+        let pipeline = pipeline(&format!("compression.type: {codec}")).edit("id: k1", &format!("{sink_keys}id: k1"));
         let mut relay = bed.relay(
             &(pipeline
                 + "  errors: {rejected: skip}\n  checkpoint: {type: kafka, config: {topic: <name>.positions}}\n"),

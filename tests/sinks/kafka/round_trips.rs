@@ -7,7 +7,7 @@ use crate::support::kafka::broker_proxy::{BrokerProxy, DESCRIBE_CONFIGS, METADAT
 use crate::support::load::{Load, Plan};
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, Event, eventually};
+use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, EditText, Event, eventually};
 
 const TOPICS: [&str; 12] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l"];
 
@@ -33,8 +33,8 @@ fn broker_requests_stay_bounded_with_many_topics_partitions_or_invalid_events() 
 /// A stopped pipeline that takes the topic from the event's type.
 fn relay_with_slot(bed: &Bed, client_conf: &str) -> Relay {
     let pipeline = ANY_OUTBOX
-        .replace("<topic>", "<name>.${event_type}")
-        .replace("brokers:", &format!("client_conf: {{{client_conf}}}, brokers:"));
+        .edit("<topic>", "<name>.${event_type}")
+        .edit("brokers:", &format!("client_conf: {{{client_conf}}}, brokers:"));
     let mut relay = bed.relay(&(pipeline + DEAD_LETTERS));
     relay.run_once();
     relay
@@ -156,7 +156,7 @@ fn many_partitions_get_each_event_once_and_in_the_order_of_its_key() {
     for exactly_once in [false, true] {
         let bed = Bed::new(Db::Postgres);
         bed.kafka.create_topic(&bed.events(), 24, &[]);
-        let mut relay = bed.relay(&ANY_OUTBOX.replace("brokers:", &format!("exactly_once: {exactly_once}, brokers:")));
+        let mut relay = bed.relay(&ANY_OUTBOX.edit("brokers:", &format!("exactly_once: {exactly_once}, brokers:")));
         relay.start_ready();
         let load = Load::start_held(
             &bed,

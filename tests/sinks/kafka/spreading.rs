@@ -7,7 +7,7 @@ use crate::support::kafka::broker_proxy::{BrokerProxy, SentBatch};
 use crate::support::load::{Load, Plan};
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event, eventually, heavy};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, eventually, heavy};
 
 /// Each write waits up to 20 ms for its replica.
 const SLOW_REPLICAS: &str =
@@ -52,7 +52,7 @@ impl Cluster {
             bed.kafka.ends(&bed.events()).len() == 12
         });
         let sink = format!("{sink_keys} brokers: '{}'", self.proxies[0].address());
-        let mut relay = bed.relay(&(ANY_OUTBOX.replace("brokers: '<brokers>'", &sink) + DEAD_LETTERS));
+        let mut relay = bed.relay(&(ANY_OUTBOX.edit("brokers: '<brokers>'", &sink) + DEAD_LETTERS));
         relay.start_ready();
         self.proxies.iter().for_each(BrokerProxy::record_requests);
         let plan = Plan {

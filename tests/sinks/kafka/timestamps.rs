@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use crate::support::beds::mysql::MysqlBed;
 use crate::support::kafka::Record;
 use crate::support::mysql::{Flavor, Script};
-use crate::support::{ANY_OUTBOX, Emit, TestBed};
+use crate::support::{ANY_OUTBOX, EditText, Emit, TestBed};
 
 const HOUR_MS: i64 = 3_600_000;
 const HEADER: &str = "tailpost-timestamp";
@@ -52,7 +52,7 @@ fn timestamps_that_the_broker_refuses_are_replaced_and_their_field_is_logged() {
     let bed = TestBed::new();
     let settings = [("retention.ms", "-1"), ("message.timestamp.before.max.ms", "3600000")];
     bed.kafka.create_topic(&bed.events(), 1, &settings);
-    let mut relay = bed.relay(&ANY_OUTBOX.replace("raw_payload", "columns: {timestamp: occurred_at}, raw_payload"));
+    let mut relay = bed.relay(&ANY_OUTBOX.edit("raw_payload", "columns: {timestamp: occurred_at}, raw_payload"));
     relay.start_ready();
     let now = now_ms();
     let times = [now + 2 * HOUR_MS, now + 90_000 * HOUR_MS, now - 2 * HOUR_MS];

@@ -1,7 +1,7 @@
 //! Events for topics that do not exist, and that nobody creates.
 
 use crate::support::server::OwnServer;
-use crate::support::{Bed, DEADLINE, Db, Event, eventually};
+use crate::support::{Bed, DEADLINE, Db, EditText, Event, eventually};
 
 const PIPELINE: &str = "
 apiVersion: tailpost/v1
@@ -17,7 +17,7 @@ spec:
 <errors>";
 
 fn pipeline(more: &str, errors: &str) -> String {
-    PIPELINE.replace("<more>", more).replace("<errors>", errors)
+    PIPELINE.edit("<more>", more).edit("<errors>", errors)
 }
 
 /// A bed with the topic `events`, on a broker that does not create topics automatically.

@@ -10,7 +10,7 @@ use crate::support::queues::aws::ACCOUNT;
 use crate::support::queues::aws_mock::AwsMock;
 use crate::support::relay::Relay;
 use crate::support::target::{Answer, Request, Target};
-use crate::support::{ANY_OUTBOX, Bed, Db};
+use crate::support::{ANY_OUTBOX, Bed, Db, EditText};
 
 const ROLE: &str = "arn:aws:iam::123456789012:role/relay";
 
@@ -55,14 +55,14 @@ fn check_names_the_queue_lookup_permission_and_refuses_a_url_as_queue_name() {
     let (bed, aws) = (Bed::new(Db::Postgres), AwsMock::start("sqs"));
     let mut relay = aws.relay(&bed);
     relay.checked(0, &["sqs:GetQueueUrl"]);
-    relay.rewrite(&bed.fill(&aws.pipeline().replace(&format!("account: '{ACCOUNT}',"), "")));
+    relay.rewrite(&bed.fill(&aws.pipeline().edit(&format!("account: '{ACCOUNT}',"), "")));
     relay.checked(1, &["sqs:GetQueueUrl"]);
     for name in [
         "http://localhost/123456789012/orders",
         "arn:aws:sqs:eu-west-1:1:orders",
         "orders.${event_type}",
     ] {
-        relay.rewrite(&bed.fill(&aws.pipeline().replace("region:", &format!("queue: '{name}', region:"))));
+        relay.rewrite(&bed.fill(&aws.pipeline().edit("region:", &format!("queue: '{name}', region:"))));
         relay.checked(2, &[]);
     }
 }
@@ -171,7 +171,7 @@ fn auth_tokens_for_many_connections_share_one_aws_credentials_request() {
     let dsn = format!("postgres://relay@{}/shop?sslmode=disable", server.local_addr().unwrap());
     let source = format!("id: s, dsn: '{dsn}', slot: s, publication: p, auth: {{type: aws-iam, region: eu-west-1}}");
     let relay = Bed::new(Db::Postgres)
-        .relay(&ANY_OUTBOX.replace("<source>", &source))
+        .relay(&ANY_OUTBOX.edit("<source>", &source))
         .env("HOME", "/nonexistent");
     let mut relay = relay.env(
         "AWS_CONTAINER_CREDENTIALS_FULL_URI",

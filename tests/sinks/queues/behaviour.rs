@@ -13,7 +13,7 @@ use crate::support::queues::rabbitmq::Rabbitmq;
 use crate::support::queues::redis::Redis;
 use crate::support::queues::{QUICK, Queue, relay};
 use crate::support::relay::Relay;
-use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, eventually, heavy};
+use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, EditText, eventually, heavy};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -111,7 +111,7 @@ fn sigkill_under_load_loses_nothing(queue: &dyn Queue, db: Db) {
 fn a_target_that_crashes_freezes_and_refuses_loses_nothing(queue: &dyn Queue, db: Db, longer: Duration) {
     let bed = Bed::new(db);
     let topic = queue.create(&bed.name);
-    let retry = QUICK.replace("retry: {", "retry: {max_attempts: 1, ");
+    let retry = QUICK.edit("retry: {", "retry: {max_attempts: 1, ");
     let mut relay = relay(&bed, queue, &topic, &retry, DEAD_LETTERS);
     relay.start_ready();
     let (plan, share) = (plan(queue), queue.load() / 5);

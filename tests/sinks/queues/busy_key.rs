@@ -4,14 +4,14 @@ use super::{event, values};
 use crate::support::queues::aws_mock::AwsMock;
 use crate::support::queues::rabbitmq::Rabbitmq;
 use crate::support::queues::{QUICK, Queue, relay};
-use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, eventually};
+use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, EditText, eventually};
 
 #[test]
 fn sqs_and_sns_batch_events_of_one_key_if_configured_and_keep_their_order_in_an_outage() {
     for service in ["sqs", "sns"] {
         let (bed, aws) = (Bed::new(Db::Postgres), AwsMock::start(service));
         let mut relay = aws.relay(&bed);
-        relay.rewrite(&bed.fill(&aws.pipeline().replace("region:", "max_in_flight_per_key: 10, region:")));
+        relay.rewrite(&bed.fill(&aws.pipeline().edit("region:", "max_in_flight_per_key: 10, region:")));
         relay.checked(0, &["can overtake"]);
         relay.start_ready();
         relay.wait_log("can overtake");
@@ -37,7 +37,7 @@ fn with_pipelining_to_rabbitmq_later_events_overtake_an_unroutable_one_and_none_
     let (bed, rabbitmq) = (Bed::new(Db::Postgres), Rabbitmq::start());
     let keys = format!(
         "{}, max_in_flight_per_key: 100",
-        QUICK.replace("retry: {", "retry: {max_attempts: unlimited, ")
+        QUICK.edit("retry: {", "retry: {max_attempts: unlimited, ")
     );
     let mut relay = relay(&bed, &rabbitmq, &rabbitmq.create("orders"), &keys, DEAD_LETTERS);
     relay.checked(0, &["can overtake"]);

@@ -6,7 +6,7 @@ use crate::support::queues::Queue;
 use crate::support::queues::pubsub_mock::PubsubMock;
 use crate::support::queues::redis::Redis;
 use crate::support::relay::Relay;
-use crate::support::{Bed, Db};
+use crate::support::{Bed, Db, EditText};
 
 const CONNECTOR: &str = "
 debezium.source.connector.class=io.debezium.connector.postgresql.PostgresConnector
@@ -53,7 +53,7 @@ fn a_converted_pubsub_sink_has_the_ordering_keys_of_debezium() {
     let (bed, mock) = (Bed::new(Db::Postgres), PubsubMock::start());
     let (relay, mut app) = converted_relay(&bed, "pubsub", "project.id=shop null.key=none");
     let pipeline = std::fs::read_to_string(relay.pipeline_file()).unwrap();
-    let pipeline = pipeline.replace(
+    let pipeline = pipeline.edit(
         r#""project":"#,
         &format!(r#""endpoint":"{}","project":"#, mock.server.url()),
     );

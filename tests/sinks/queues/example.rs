@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::values;
 use crate::support::queues::Queue;
-use crate::support::{Bed, Db};
+use crate::support::{Bed, Db, EditText};
 
 fn text(path: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap()
@@ -16,9 +16,9 @@ pub fn runs(queue: &dyn Queue, topic: &str, environment: &[(&str, &str)]) {
     let (bed, kind) = (Bed::new(Db::Postgres), queue.sink().0);
     let Bed::Postgres(own) = &bed else { unreachable!() };
     let pipeline = text(&format!("pipelines/{kind}-postgres.yaml"))
-        .replace(&format!("orders_{kind}_slot"), "<slot>")
-        .replace(&format!("orders_{kind}_pub"), "<publication>")
-        .replace(&format!("name: orders-{kind}"), "name: <name>");
+        .edit(&format!("orders_{kind}_slot"), "<slot>")
+        .edit(&format!("orders_{kind}_pub"), "<publication>")
+        .edit(&format!("name: orders-{kind}"), "name: <name>");
     let relay = bed.relay(&pipeline).env("POSTGRES_DSN", &own.postgres.admin_url);
     let mut relay = environment
         .iter()

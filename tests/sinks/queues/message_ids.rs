@@ -9,7 +9,7 @@ use crate::support::queues::aws::Aws;
 use crate::support::queues::nats::Nats;
 use crate::support::queues::{QUICK, Queue, pipeline};
 use crate::support::relay::Relay;
-use crate::support::{Bed, DEAD_LETTERS, Db, over_each};
+use crate::support::{Bed, DEAD_LETTERS, Db, EditText, over_each};
 
 const UUID: &str = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
 
@@ -34,7 +34,7 @@ fn write(bed: &Bed, table: &str, id: &str) {
 
 /// A pipeline for the queue, with this content of `outbox`.
 fn selecting(queue: &dyn Queue, topic: &str, outbox: &str, rest: &str) -> String {
-    pipeline(queue.sink(), topic, QUICK, rest).replace("<outbox>", outbox)
+    pipeline(queue.sink(), topic, QUICK, rest).edit("<outbox>", outbox)
 }
 
 fn relay(bed: &Bed, pipeline: &str) -> Relay {
@@ -98,7 +98,7 @@ fn message_ids_stay_the_same_after_adding_an_outbox_and_in_a_replay() {
     let (bed, nats) = (bed(Db::Postgres), Nats::start(""));
     let (topic, again) = (nats.create("orders"), nats.create("again"));
     let backfilling =
-        |outbox| selecting(&nats, &topic, outbox, "").replace("<source>", "<source>, start: {backfill: true}");
+        |outbox| selecting(&nats, &topic, outbox, "").edit("<source>", "<source>, start: {backfill: true}");
     write(&bed, "t_b", "1");
     let mut relay = relay(&bed, &backfilling("tables: [t_b]"));
     relay.run_once();
@@ -129,8 +129,8 @@ fn message_ids_stay_the_same_after_adding_an_outbox_and_in_a_replay() {
 fn a_replayed_dead_letter_has_the_id_of_its_first_delivery() {
     let (bed, nats) = (bed(Db::Postgres), Nats::start(""));
     let pipeline = selecting(&nats, "orders", "tables: ['t_*']", DEAD_LETTERS)
-        .replace("retry: {", "retry: {max_attempts: 1, ")
-        .replace("raw_payload: true", "raw_payload: true, header_names: {event_id: null}");
+        .edit("retry: {", "retry: {max_attempts: 1, ")
+        .edit("raw_payload: true", "raw_payload: true, header_names: {event_id: null}");
     let mut relay = relay(&bed, &pipeline);
     relay.start_ready();
     write(&bed, "t_a", "1");
@@ -185,7 +185,7 @@ fn events_dropped_as_duplicates_are_counted_and_warn_only_if_never_sent_before()
     second.stop();
 
     // The remedy of the warning brings the event.
-    second.rewrite(&other.fill(&pipeline.replace("id: queue", "id: queue, id_prefix: 'other:'")));
+    second.rewrite(&other.fill(&pipeline.edit("id: queue", "id: queue, id_prefix: 'other:'")));
     assert_eq!(
         second.command(&["replay"], &["--since", "1h", "--from", "rows"]).code,
         0

@@ -1,7 +1,7 @@
 //! One event goes to several targets, to each in its own form.
 
 use crate::support::target::{Answer, Target};
-use crate::support::{Bed, DEAD_LETTERS, Db};
+use crate::support::{Bed, DEAD_LETTERS, Db, EditText};
 
 const PIPELINE: &str = r#"
 apiVersion: tailpost/v1
@@ -24,8 +24,8 @@ spec:
 fn each_sink_builds_its_payload_from_its_own_field_or_template() {
     let bed = Bed::new(Db::Postgres);
     let [search, graph] = [(); 2].map(|()| Target::new(|_, _| Answer::Status(200)));
-    let pipeline = format!("{PIPELINE}{DEAD_LETTERS}").replace("<search>", &search.url());
-    let mut relay = bed.relay(&pipeline.replace("<graph>", &graph.url()));
+    let pipeline = format!("{PIPELINE}{DEAD_LETTERS}").edit("<search>", &search.url());
+    let mut relay = bed.relay(&pipeline.edit("<graph>", &graph.url()));
     let mut app = bed.app();
     app.run("CREATE TABLE books (id int PRIMARY KEY, document json)");
     relay.start_ready();

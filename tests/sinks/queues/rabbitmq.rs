@@ -6,7 +6,7 @@ use lapin::types::{AMQPValue, FieldTable};
 use super::{certificates, event, values};
 use crate::support::queues::rabbitmq::Rabbitmq;
 use crate::support::queues::{QUICK, Queue, pipeline, relay};
-use crate::support::{Bed, DEAD_LETTERS, Db};
+use crate::support::{Bed, DEAD_LETTERS, Db, EditText};
 
 #[test]
 #[ignore = "make test-all"]
@@ -28,7 +28,7 @@ fn exchange_and_routing_key_come_from_the_event(rabbitmq: &Rabbitmq) {
     let queue = rabbitmq.create(&bed.name);
     rabbitmq.bind("shop.Order", "order.*", &queue);
     let keys = ", exchange: 'shop.${aggregate_type}', routing_key: 'order.${event_type}'";
-    let mut relay = bed.relay(&pipeline(rabbitmq.sink(), "", keys, "").replace("default_topic: '', ", ""));
+    let mut relay = bed.relay(&pipeline(rabbitmq.sink(), "", keys, "").edit("default_topic: '', ", ""));
     relay.keep_secret("rabbit-pw");
     relay.start_ready();
     bed.app().emit(
@@ -158,7 +158,7 @@ fn a_silent_first_node_is_passed_over(rabbitmq: &Rabbitmq) {
     let mut relay = bed.relay(&pipeline(
         ("rabbitmq", keys),
         &rabbitmq.create("second"),
-        &QUICK.replace("8s", "2s"),
+        &QUICK.edit("8s", "2s"),
         "",
     ));
     relay.start_ready();
@@ -173,7 +173,7 @@ fn a_full_queue_holds_its_messages_back(rabbitmq: &Rabbitmq) {
         &bed,
         rabbitmq,
         &bed.name,
-        &QUICK.replace("retry: {", "retry: {max_attempts: 1, "),
+        &QUICK.edit("retry: {", "retry: {max_attempts: 1, "),
         DEAD_LETTERS,
     );
     relay.start_ready();

@@ -9,7 +9,7 @@ use crate::support::load::{Load, Plan};
 use crate::support::queues::redis::Redis;
 use crate::support::queues::{QUICK, Queue, pipeline, relay};
 use crate::support::relay::Relay;
-use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, eventually};
+use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, EditText, eventually};
 
 #[test]
 #[ignore = "make test-all"]
@@ -270,7 +270,7 @@ fn fail_over_to_a_returned_replica(has_caught_up: bool) {
         let (before_sinks, sinks) = file.split_once("sinks:").unwrap();
         edit(
             &mut relay,
-            format!("{before_sinks}sinks:{}", sinks.replacen("id: ", "id: renamed-", 1)),
+            format!("{before_sinks}sinks:{}", sinks.edit_first("id: ", "id: renamed-")),
         );
         relay.wait_not_ready("`--sink renamed-");
         relay.sigterm();
@@ -375,7 +375,7 @@ fn the_clean_up_keeps_rows_through_a_restart_until_a_stopped_replica_has_their_e
         sentinel.sink().1
     );
     let pipeline = kept_rows::pipeline(&bed, "", "cleanup: {after: 0s}");
-    let mut relay = bed.relay(&pipeline.replace("kafka, config: {id: k1, brokers: '<brokers>'}", &sink));
+    let mut relay = bed.relay(&pipeline.edit("kafka, config: {id: k1, brokers: '<brokers>'}", &sink));
     relay.start_ready();
     replica.crash();
     let mut app = bed.app();

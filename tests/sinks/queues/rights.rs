@@ -9,7 +9,7 @@ use crate::support::queues::nats::{AS_RELAY, Nats, record_of, users};
 use crate::support::queues::rabbitmq::Rabbitmq;
 use crate::support::queues::redis::Redis;
 use crate::support::queues::{Queue, pipeline, relay, wait_for};
-use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db};
+use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, EditText};
 
 fn allow_orders(nats: &Nats, allows: bool) {
     if allows {
@@ -105,7 +105,7 @@ fn rabbitmq_loses_nothing_while_access_is_denied() {
     rabbitmq.server().client(&["add_user", "relay", "s3cret"]);
     allow(true);
     let file = pipeline(rabbitmq.sink(), &rabbitmq.create("orders"), ONE_ATTEMPT, DEAD_LETTERS);
-    let mut relay = bed.relay(&file.replace("rabbit:rabbit-pw", "relay:s3cret"));
+    let mut relay = bed.relay(&file.edit("rabbit:rabbit-pw", "relay:s3cret"));
     relay.checked(0, &[]);
     outlast_denial(&bed, &mut relay, "ACCESS_REFUSED", allow)
         .account(&rabbitmq.read("orders"))

@@ -10,7 +10,7 @@ use crate::support::queues::redis::Redis;
 use crate::support::queues::{Queue, relay};
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::{Bed, DEADLINE, Db, eventually, over_each};
+use crate::support::{Bed, DEADLINE, Db, EditText, eventually, over_each};
 
 fn json(relay: &Relay, words: &[&str]) -> Value {
     let ended = relay.command(words, &["--json"]);
@@ -116,7 +116,7 @@ fn saving_a_checkpoint_in_the_source_database_does_not_trigger_another_save(db: 
         &format!("  checkpoint: {}\n", bed.state_table()),
     );
     // The pattern also matches the checkpoint's table.
-    let mut relay = bed.relay(&pipeline.replace("<source>,", "<source>, tables: ['<schema>.tailpost*'],"));
+    let mut relay = bed.relay(&pipeline.edit("<source>,", "<source>, tables: ['<schema>.tailpost*'],"));
     let mut app = bed.app();
     app.run(&bed.fill("CREATE TABLE <schema>.tailpost_other (id int PRIMARY KEY)"));
     relay.start_ready();

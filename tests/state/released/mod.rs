@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 use tailpost_base::config::{self, Environment};
 
+use crate::support::EditText;
 use crate::support::cli::tailpost;
 use crate::support::variable;
 
@@ -115,8 +116,8 @@ fn assert_files_are_valid(release: Release, count: usize) {
     for file in files {
         let text = fs::read_to_string(&file)
             .unwrap()
-            .replace("${file:/run/secrets/", "${env:SECRET:-")
-            .replace("/run/secrets", &variable("TAILPOST_TEST_TLS"));
+            .edit_if_present("${file:/run/secrets/", "${env:SECRET:-")
+            .edit_if_present("/run/secrets", &variable("TAILPOST_TEST_TLS"));
         let copy = folder.path().join(file.file_name().unwrap());
         fs::write(&copy, text).unwrap();
         config::load(&copy, &AnySecrets).unwrap_or_else(|error| panic!("{error}"));
@@ -149,7 +150,7 @@ mod without_servers {
                 "compare `tailpost schema` with the sample of {release:?}"
             );
             for (kept, changed) in [("raw_payload", "renamed"), ("Default: `id`", "Default: `key`")] {
-                assert!(!is_kept(&old, &json(&new.to_string().replace(kept, changed))), "{kept}");
+                assert!(!is_kept(&old, &json(&new.to_string().edit(kept, changed))), "{kept}");
             }
         }
     }

@@ -12,7 +12,7 @@ use crate::support::beds::topics::Plot;
 use crate::support::cli::tailpost;
 use crate::support::mysql::binlog::{Binlog, purge_all};
 use crate::support::relay::Relay;
-use crate::support::{DEADLINE, TestBed, eventually, variable};
+use crate::support::{DEADLINE, EditText, TestBed, eventually, variable};
 
 /// One folder of `state/`, with the servers and topics of a test.
 struct Stored<'a> {
@@ -29,11 +29,11 @@ impl<'a> Stored<'a> {
         let pipeline = release.text(&format!("{folder}/pipeline.yaml"));
         let name = json(&pipeline)["metadata"]["name"].as_str().unwrap().to_owned();
         let pipeline = pipeline
-            .replace("${DSN}", dsn)
-            .replace("127.0.0.1:39092", &variable("TAILPOST_TEST_KAFKA"))
-            .replace("\"released\"", &format!("\"{}\"", plot.name))
-            .replace(&format!("{name}.events"), &plot.events())
-            .replace(&format!("{name}-"), &plot.topic(""));
+            .edit("${DSN}", dsn)
+            .edit("127.0.0.1:39092", &variable("TAILPOST_TEST_KAFKA"))
+            .edit_if_present("\"released\"", &format!("\"{}\"", plot.name))
+            .edit(&format!("{name}.events"), &plot.events())
+            .edit_if_present(&format!("{name}-"), &plot.topic(""));
         let relay = Relay::new(&name, &pipeline);
         fs::create_dir_all(relay.state_dir()).unwrap();
         for file in fs::read_dir(release.sample(&folder).join("state"))
@@ -114,7 +114,7 @@ impl<'a> Stored<'a> {
         );
         let pipeline = fs::read_to_string(self.relay.pipeline_file()).unwrap();
         self.relay
-            .rewrite(&pipeline.replace("\"strict\": true", "\"strict\": false"));
+            .rewrite(&pipeline.edit("\"strict\": true", "\"strict\": false"));
         for options in [&[][..], &["--again", "--as-is", "--to", &self.plot.events()]] {
             let replayed = replay(&self.relay, options);
             assert_eq!(replayed.code, 0, "{replayed:?}");
@@ -238,9 +238,9 @@ fn move_to_postgres(stored: &Stored<'_>, bed: &TestBed) -> impl Fn(&str) -> Stri
     bed.run("SELECT pg_logical_emit_message(true, 'outbox', to_json(outbox)::text) FROM outbox");
     let old = json(&stored.text("said.json"))["position"]["position"]["postgres"].take();
     let moved = move |text: &str| {
-        text.replace(&old["system_identifier"].to_string(), slot.get(0))
-            .replace(old["base"].as_str().unwrap(), slot.get(1))
-            .replace(old["last_event_end"].as_str().unwrap(), slot.get(1))
+        text.edit(&old["system_identifier"].to_string(), slot.get(0))
+            .edit(old["base"].as_str().unwrap(), slot.get(1))
+            .edit_if_present(old["last_event_end"].as_str().unwrap(), slot.get(1))
     };
     let numbers = rusqlite::Connection::open(
         stored

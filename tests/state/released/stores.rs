@@ -15,7 +15,7 @@ use crate::support::queues::redis::Redis;
 use crate::support::queues::wait_for;
 use crate::support::relay::Relay;
 use crate::support::target::{Answer, Target};
-use crate::support::{Emit, TestBed, message};
+use crate::support::{EditText, Emit, TestBed, message};
 
 /// The name of each sample's pipeline.
 const NAME: &str = "released-stores";
@@ -35,9 +35,9 @@ impl StoreSample {
         let (bed, folder) = (TestBed::new(), format!("stores/{kind}"));
         let pipeline = SECOND
             .text(&format!("{folder}/pipeline.yaml"))
-            .replace("\"released\"", "<publication>")
-            .replace("released_stores", "<slot>")
-            .replace("released.stores", "<topic>");
+            .edit("\"released\"", "<publication>")
+            .edit("released_stores", "<slot>")
+            .edit_if_present("released.stores", "<topic>");
         let relay = Relay::new(NAME, &bed.fill(&pipeline))
             .env("DSN", &bed.postgres.url)
             .env("BROKERS", &bed.kafka.brokers);
@@ -68,7 +68,7 @@ impl StoreSample {
 
     fn moved(&self, text: &str) -> String {
         let moves = self.moves.iter();
-        moves.fold(text.to_owned(), |text, (old, new)| text.replace(old, new))
+        moves.fold(text.to_owned(), |text, (old, new)| text.edit_if_present(old, new))
     }
 
     /// A file of the sample, for this server.
@@ -97,7 +97,7 @@ impl StoreSample {
         self.relay.stop();
         let pipeline = fs::read_to_string(self.relay.pipeline_file()).unwrap();
         self.relay
-            .rewrite(&pipeline.replace("\"strict\": true", "\"strict\": false"));
+            .rewrite(&pipeline.edit("\"strict\": true", "\"strict\": false"));
         let replayed = self.relay.command(&["dlq", "replay"], &["--all"]);
         assert!(
             replayed.stdout.ends_with("1 published, 0 failed, 0 left out\n"),

@@ -13,7 +13,7 @@ use crate::support::load::{Account, Committed, Written};
 use crate::support::mysql::Script;
 use crate::support::relay::Relay;
 use crate::support::target::Target;
-use crate::support::{Bed, DEADLINE, Db, eventually};
+use crate::support::{Bed, DEADLINE, Db, EditText, eventually};
 
 const PIPELINE: &str = "
 apiVersion: tailpost/v1
@@ -31,7 +31,7 @@ pub const IN_A_TOPIC: &str =
 
 /// The pipeline with `exactly_once`.
 pub fn exactly_once(pipeline: &str) -> String {
-    pipeline.replace("id: k1,", "id: k1, exactly_once: true,") + IN_A_TOPIC
+    pipeline.edit("id: k1,", "id: k1, exactly_once: true,") + IN_A_TOPIC
 }
 
 /// A bed with the empty table `events` and its topic.
@@ -63,8 +63,8 @@ pub fn pipeline(bed: &Bed, start: &str, more: &str) -> String {
 pub fn with_start(bed: &Bed, pipeline: &str, start: &str) -> String {
     match (start, bed.db()) {
         ("", _) => pipeline.to_owned(),
-        (_, Db::Postgres) => pipeline.replace("<source>", &format!("<source>, start: {start}")),
-        _ => pipeline.replace("<source>", &format!("id: src1, dsn: '<dsn>', start: {start}")),
+        (_, Db::Postgres) => pipeline.edit("<source>", &format!("<source>, start: {start}")),
+        _ => pipeline.edit("<source>", &format!("id: src1, dsn: '<dsn>', start: {start}")),
     }
 }
 
@@ -79,8 +79,8 @@ pub fn relay_to(bed: &Bed, target: &Target, start: &str, more: &str) -> Relay {
         target.url()
     );
     let pipeline = pipeline(bed, start, more)
-        .replace("topic: '<topic>', ", "")
-        .replace("{type: kafka, config: {id: k1, brokers: '<brokers>'}}", &sink);
+        .edit("topic: '<topic>', ", "")
+        .edit("{type: kafka, config: {id: k1, brokers: '<brokers>'}}", &sink);
     bed.relay(&pipeline)
 }
 

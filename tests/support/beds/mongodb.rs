@@ -10,7 +10,7 @@ use super::topics::Plot;
 use crate::support::mongodb::Session;
 use crate::support::relay::Relay;
 use crate::support::server::{OwnServer, with_database};
-use crate::support::{Db, unique_name, variable};
+use crate::support::{Db, EditText, unique_name, variable};
 
 /// A relay starts reading where the oplog ended when the bed was created.
 pub struct MongodbBed {
@@ -64,7 +64,7 @@ impl MongodbBed {
     pub fn use_members(&mut self, members: &[&OwnServer]) {
         let hosts = Vec::from_iter(members.iter().map(|member| address_of(member)));
         for url in [&mut self.url, &mut self.admin_url, &mut self.plot.door.url] {
-            *url = url.replace(&hosts[0], &hosts.join(",")) + "&replicaSet=rs";
+            *url = url.edit(&hosts[0], &hosts.join(",")) + "&replicaSet=rs";
         }
     }
 
@@ -76,13 +76,13 @@ impl MongodbBed {
             "type: outbox,"
         };
         let template = template
-            .replace("type: outbox,", processor)
-            .replace("<type>", "mongodb")
-            .replace("<source>", "id: src1, dsn: '<dsn>', start: <start>")
-            .replace("<outbox>", "tables: [<name>.outbox]")
-            .replace("<schema>", "<name>")
-            .replace("<dsn>", &self.url)
-            .replace("<start>", &format!("{{cluster_time: '{}'}}", self.start));
+            .edit_if_present("type: outbox,", processor)
+            .edit_if_present("<type>", "mongodb")
+            .edit_if_present("<source>", "id: src1, dsn: '<dsn>', start: <start>")
+            .edit_if_present("<outbox>", "tables: [<name>.outbox]")
+            .edit_if_present("<schema>", "<name>")
+            .edit_if_present("<dsn>", &self.url)
+            .edit_if_present("<start>", &format!("{{cluster_time: '{}'}}", self.start));
         self.plot.fill(&template)
     }
 

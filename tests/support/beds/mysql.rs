@@ -13,7 +13,7 @@ use crate::support::mysql::conn::Conn;
 use crate::support::mysql::{Database, Engine, Flavor, Mysql, Script};
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::{Db, variable};
+use crate::support::{Db, EditText, variable};
 
 /// A test's own database and topics. The table `outbox` uses BLACKHOLE if the server has that engine. A relay starts
 /// reading where the binlog ended when the bed was created.
@@ -79,12 +79,12 @@ impl MysqlBed {
     /// Replaces the placeholders in a text with the bed's names.
     pub fn fill(&self, template: &str) -> String {
         let template = template
-            .replace("<type>", "mysql")
-            .replace("<source>", "id: src1, dsn: '<dsn>', start: <start>")
-            .replace("<outbox>", "tables: [<name>.outbox]")
-            .replace("<schema>", "<name>")
-            .replace("<dsn>", &self.database.mysql.url)
-            .replace("<start>", &self.start);
+            .edit_if_present("<type>", "mysql")
+            .edit_if_present("<source>", "id: src1, dsn: '<dsn>', start: <start>")
+            .edit_if_present("<outbox>", "tables: [<name>.outbox]")
+            .edit_if_present("<schema>", "<name>")
+            .edit_if_present("<dsn>", &self.database.mysql.url)
+            .edit_if_present("<start>", &self.start);
         self.plot.fill(&template)
     }
 

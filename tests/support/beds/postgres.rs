@@ -12,7 +12,7 @@ use super::topics::Plot;
 use crate::support::postgres::connect;
 use crate::support::relay::Relay;
 use crate::support::server::Postgres;
-use crate::support::{DEADLINE, Db, eventually, found, unique_name, variable};
+use crate::support::{DEADLINE, Db, EditText, eventually, found, unique_name, variable};
 
 /// A pipeline that sends messages with the prefix `outbox` unchanged to the bed's topic.
 pub const OUTBOX: &str = "
@@ -95,16 +95,16 @@ impl TestBed {
     /// Replaces the placeholders in a text with the bed's names.
     pub fn fill(&self, template: &str) -> String {
         let template = template
-            .replace("<type>", "postgres")
-            .replace(
+            .edit_if_present("<type>", "postgres")
+            .edit_if_present(
                 "<source>",
                 "id: src1, dsn: '<dsn>', slot: <slot>, publication: <publication>",
             )
-            .replace("<outbox>", "prefixes: [outbox]")
-            .replace("<schema>", "public")
-            .replace("<dsn>", &self.postgres.url)
-            .replace("<slot>", &self.slot)
-            .replace("<publication>", &self.publication);
+            .edit_if_present("<outbox>", "prefixes: [outbox]")
+            .edit_if_present("<schema>", "public")
+            .edit_if_present("<dsn>", &self.postgres.url)
+            .edit_if_present("<slot>", &self.slot)
+            .edit_if_present("<publication>", &self.publication);
         self.plot.fill(&template)
     }
 
@@ -134,7 +134,7 @@ impl TestBed {
 
     /// A relay for these outbox tables.
     pub fn outboxes(&self, tables: &str) -> Relay {
-        self.relay(&OUTBOX.replace("prefixes: [outbox]", &format!("tables: [{tables}]")))
+        self.relay(&OUTBOX.edit("prefixes: [outbox]", &format!("tables: [{tables}]")))
     }
 
     /// A relay for these ordinary tables.

@@ -1,6 +1,7 @@
 //! The part of a test bed that is the same for all databases: a name, topics, and the application's access.
 
 use super::app::Door;
+use crate::support::EditText;
 use crate::support::kafka::{Kafka, Reader};
 
 /// A test's name, topics and database access. The name is the prefix of all other names. The topics are deleted at the
@@ -57,9 +58,9 @@ impl Plot {
     /// Replaces the placeholders that are the same for all databases.
     pub(crate) fn fill(&self, template: &str) -> String {
         template
-            .replace("<name>", &self.name)
-            .replace("<brokers>", &self.kafka.brokers)
-            .replace("<topic>", &self.events())
+            .edit_if_present("<name>", &self.name)
+            .edit_if_present("<brokers>", &self.kafka.brokers)
+            .edit_if_present("<topic>", &self.events())
     }
 }
 

@@ -10,7 +10,7 @@ use super::{Queue, record, wait_for};
 use crate::support::kafka::Record;
 use crate::support::relay::free_address;
 use crate::support::server::OwnServer;
-use crate::support::{DEADLINE, eventually, found};
+use crate::support::{DEADLINE, EditText, eventually, found};
 
 pub struct Nats(OwnServer);
 
@@ -52,7 +52,7 @@ impl Nats {
     /// Makes the running server use other settings.
     pub fn replace_in_settings(&self, old: &str, new: &str) {
         let file = self.0.variable("TAILPOST_TEST_NATS_SETTINGS");
-        std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace(old, new)).unwrap();
+        std::fs::write(&file, std::fs::read_to_string(&file).unwrap().edit(old, new)).unwrap();
         kill_process(Pid::from_raw(self.0.pids().unwrap()[0]).unwrap(), Signal::HUP).unwrap();
     }
 

@@ -10,7 +10,7 @@ use super::Servers;
 use crate::support::beds::kept_rows;
 use crate::support::kafka::Reader;
 use crate::support::relay::Relay;
-use crate::support::{Bed, DEADLINE, eventually};
+use crate::support::{Bed, DEADLINE, EditText, eventually};
 
 const HALVES: [&str; 2] = ["even", "odd"];
 const DEEDS: usize = 6;
@@ -57,9 +57,9 @@ fn relay_for(bed: &Bed, half: &str) -> Relay {
         _ => "dsn: '<dsn>'".to_owned(),
     };
     let file = kept_rows::pipeline(bed, "", "cleanup: {after: 0s}")
-        .replace("name: <name>", &format!("name: <name>-{half}"))
-        .replace("<source>", &source)
-        .replace("processors: [", &filter);
+        .edit("name: <name>", &format!("name: <name>-{half}"))
+        .edit("<source>", &source)
+        .edit("processors: [", &filter);
     Relay::new(&format!("{}-{half}", bed.name), &bed.fill(&file))
 }
 

@@ -11,7 +11,7 @@ use super::{Servers, remedies, table_deeds};
 use crate::support::beds::kept_rows;
 use crate::support::kafka::Reader;
 use crate::support::relay::Relay;
-use crate::support::{Bed, DEADLINE, Db, eventually, found};
+use crate::support::{Bed, DEADLINE, Db, EditText, eventually, found};
 
 const ROUNDS: usize = 2;
 /// The file's filter skips the rows whose number is a multiple of this.
@@ -80,12 +80,12 @@ impl TableStage {
             store.settings(&bed)
         );
         let pipeline = kept_rows::pipeline(&bed, "{backfill: true}", &more)
-            .replace("<schema>.events", "'<schema>.box_*'")
-            .replace(
+            .edit("<schema>.events", "'<schema>.box_*'")
+            .edit(
                 "processors: [",
                 "processors: [{type: filter, outboxes: true, where: {event_type: {ne: noise}}}, ",
             )
-            .replace(
+            .edit(
                 "id: k1,",
                 &format!("id: k1, exactly_once: {},", matches!(store, Store::ExactlyOnce(_))),
             );
