@@ -452,3 +452,33 @@ fn cloudevents_convert_unless_their_data_is_avro() {
         assert_eq!(ended.code, code, "{}", ended.stderr);
     }
 }
+
+#[test]
+fn a_mongodb_connector_keeps_its_login_in_the_url_its_capture_target_and_dotted_names() {
+    for (scope, target, list, expected) in [
+        ("database", "shop", r".*\.outbox", "shop.outbox"),
+        ("collection", "shop.outbox", r".*\.out.*", "shop.outbox"),
+        ("deployment", "", r"shop\.outbox\.messages", "shop.outbox.messages"),
+    ] {
+        let connector = serde_json::json!({
+            "name": "c",
+            "connector.class": "io.debezium.connector.mongodb.MongoDbConnector",
+            "mongodb.connection.string": "mongodb://u:s3cret@h/?replicaSet=rs0",
+            "topic.prefix": "srv",
+            "capture.scope": scope,
+            "capture.target": target,
+            "collection.include.list": list,
+            "key.converter": "org.apache.kafka.connect.storage.StringConverter",
+            "value.converter": "org.apache.kafka.connect.storage.StringConverter",
+            "transforms": "outbox",
+            "transforms.outbox.type": "io.debezium.connector.mongodb.transforms.outbox.MongoEventRouter",
+        });
+        let ended = tailpost_reading(&connector.to_string(), ["convert", "debezium", "-"]);
+        assert_eq!(ended.code, 0, "{ended:?}");
+        assert!(
+            ended.stdout.contains(&format!("tables: [{expected}]")),
+            "{}",
+            ended.stdout
+        );
+    }
+}

@@ -41,8 +41,9 @@ impl ConnectorCaptureLists {
             delimiter: delimiter.map_or(".", |given| &given.value).to_owned(),
             ..Self::default()
         };
-        captured.add_included_tables(conversion);
+        captured.add_included_tables(conversion, database);
         captured.filter_tables_by_schema_lists(conversion);
+        captured.limit_to_capture_target(conversion);
         captured.remove_excluded_tables(conversion);
         match database {
             ConnectorDatabase::Postgres if decodes => captured.convert_message_prefix_lists(conversion),
@@ -52,7 +53,7 @@ impl ConnectorCaptureLists {
         captured
     }
 
-    fn add_included_tables(&mut self, conversion: &mut ConversionState) {
+    fn add_included_tables(&mut self, conversion: &mut ConversionState, database: ConnectorDatabase) {
         let Some(given) = conversion
             .settings
             .take_first_present(&["table.include.list", "table.whitelist"])
@@ -67,7 +68,11 @@ impl ConnectorCaptureLists {
         };
         self.tables_option.clone_from(&given.option);
         for expression in name_patterns::split_regex_list(&given.value) {
-            match name_patterns::regex_to_table_patterns(&expression) {
+            let patterns = match database {
+                ConnectorDatabase::Mongodb => name_patterns::regex_to_collection_patterns(&expression),
+                _ => name_patterns::regex_to_table_patterns(&expression),
+            };
+            match patterns {
                 Some(patterns) => self.tables.extend(patterns),
                 None => conversion.report_unsupported(
                     &given.option,
@@ -117,6 +122,33 @@ impl ConnectorCaptureLists {
                     name_patterns::name_part_intersection,
                 )
             });
+        }
+    }
+
+    /// MongoDB's connector can open its stream on one database or one collection, whatever its lists allow.
+    fn limit_to_capture_target(&mut self, conversion: &mut ConversionState) {
+        let has_scope = |name| {
+            conversion
+                .settings
+                .get("capture.scope")
+                .is_some_and(|given| given.value_eq_ignore_case(name))
+        };
+        let collections = match (has_scope("database"), has_scope("collection")) {
+            (true, _) => ".*",
+            (_, true) => "",
+            _ => return,
+        };
+        let Some(given) = conversion.take_option("capture.target") else {
+            return;
+        };
+        let target = format!("{}{collections}", conversion.value_in_pipeline_syntax(&given));
+        self.narrow_table_patterns(conversion, &given, |table| {
+            Ok(Vec::from_iter(name_patterns::table_pattern_intersection(
+                table, &target,
+            )?))
+        });
+        if std::mem::take(&mut self.is_every_table) {
+            self.tables_option.clone_from(&given.option);
         }
     }
 

@@ -26,6 +26,13 @@ pub(super) fn regex_to_table_patterns(expression: &str) -> Option<Vec<String>> {
     Some(patterns?.concat())
 }
 
+/// Like [`regex_to_table_patterns`], but further dots belong to the name of a MongoDB collection.
+pub(super) fn regex_to_collection_patterns(expression: &str) -> Option<Vec<String>> {
+    let with_dots =
+        || regex_to_prefix_patterns(expression).filter(|patterns| patterns.iter().all(|text| text.contains('.')));
+    regex_to_table_patterns(expression).or_else(with_dots)
+}
+
 /// Converts a regular expression into patterns for message prefixes.
 pub(super) fn regex_to_prefix_patterns(expression: &str) -> Option<Vec<String>> {
     let pattern = |text: String| text.replace(ANY, "?").replace(RUN, "*");

@@ -10,7 +10,7 @@ use crate::report::{ConversionReport, OptionOutcome};
 
 /// Sample values for environment variables: a number, a host with a port, a name, an AWS account and some URLs. Every
 /// key accepts at least one of them.
-const VALUES: [&str; 6] = ["1", "a:1", "a", "123456789012", "nats://a", "http://a"];
+const VALUES: [&str; 7] = ["1", "a:1", "a", "123456789012", "nats://a", "http://a", "mongodb://a"];
 
 /// A fake environment in which every variable has the same value.
 struct ConstantEnvironment(&'static str);
