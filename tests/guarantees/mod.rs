@@ -10,6 +10,7 @@ mod failpoints;
 pub(crate) mod group;
 mod group_files;
 mod memory;
+mod no_progress;
 mod no_silent_gap;
 mod ordering;
 mod outage;

@@ -32,6 +32,7 @@ enum Mode {
     Cut,
     Silent,
     Slow(Duration),
+    Limited(usize),
 }
 
 /// A client's connection, and the matching connection to the server if there is one.
@@ -113,6 +114,11 @@ impl Proxy {
         self.turn(Mode::Slow(delay));
     }
 
+    /// Closes each connection that has carried more than this many bytes in one direction.
+    pub fn limit(&self, bytes: usize) {
+        self.turn(Mode::Limited(bytes));
+    }
+
     /// Lets everything through again.
     pub fn heal(&self) {
         self.turn(Mode::Open);
@@ -147,7 +153,7 @@ impl Shared {
         loop {
             match (state.mode, state.target) {
                 (Mode::Cut, _) => return None,
-                (Mode::Open, Some(target)) => return Some((target, Duration::ZERO)),
+                (Mode::Open | Mode::Limited(_), Some(target)) => return Some((target, Duration::ZERO)),
                 (Mode::Slow(delay), Some(target)) => return Some((target, delay)),
                 (Mode::Silent, _) | (_, None) => {
                     state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
@@ -248,7 +254,12 @@ fn carry(from: TcpStream, mut to: TcpStream, link: &Link, shared: &Shared) {
                 }
             }
         });
+        let mut carried = 0;
         while let Ok(count @ 1..) = from.read(&mut buffer) {
+            carried += count;
+            if matches!(shared.state().mode, Mode::Limited(most) if carried > most) {
+                break;
+            }
             let Some((_, delay)) = shared.way() else { break };
             thread::sleep(delay);
             if link.is_half()

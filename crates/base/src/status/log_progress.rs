@@ -13,6 +13,7 @@ pub(crate) struct LogProgress {
     files: Vec<LogCoordinates>,
     /// The position up to which the source has handed over batches.
     pub(crate) read: Option<DisplayPosition>,
+    is_in_backfill: bool,
     /// The position up to which the relay has taken batches. Everything after it is pending.
     taken: Option<DisplayPosition>,
     pub(crate) acked: Option<DisplayPosition>,
@@ -37,6 +38,7 @@ impl LogProgress {
         self.waiting.clear();
         if let Some(from) = from {
             let place = from.to_display_position();
+            self.is_in_backfill = from.backfill_position().is_some();
             self.read = Some(place.clone());
             self.taken = Some(place.clone());
             self.acked = Some(place);
@@ -50,15 +52,22 @@ impl LogProgress {
         self.files = files;
     }
 
-    pub(crate) fn record_batch_read(&mut self, batch: &LogBatch, now: Instant) {
+    /// Returns whether the source has got further.
+    pub(crate) fn record_batch_read(&mut self, batch: &LogBatch, now: Instant) -> bool {
         if !self.has_pending_work() {
             self.moved = Some(now);
         }
-        self.read = Some(batch.end.to_display_position());
+        let before = self.read.replace(batch.end.to_display_position());
+        self.is_in_backfill = batch.end.backfill_position().is_some();
         self.waiting.push_back(QueuedBatch {
             events: batch.events.len() as u64,
             oldest_us: batch.events.first().map(|event| event.commit_time_us),
         });
+        !batch.events.is_empty() || before != self.read
+    }
+
+    pub(crate) fn has_read_everything(&self) -> bool {
+        !self.is_in_backfill && self.read.as_ref().and_then(|read| self.bytes_to_log_end(read)) == Some(0)
     }
 
     pub(crate) fn record_batch_dequeued(&mut self, end: &Position) {

@@ -5,6 +5,7 @@
 
 mod access;
 pub mod events;
+mod failed_streams;
 pub mod group_view;
 mod log_progress;
 pub mod notices;
@@ -114,6 +115,7 @@ pub struct StatusFields {
     registry_trouble: Option<String>,
     /// Why no events arrive although the source is streaming.
     pub(crate) source_trouble: Option<String>,
+    pub(crate) failed_streams: Option<failed_streams::FailedStreams>,
     /// Why a step of the source's start takes long.
     pub(crate) start_obstacle: Option<String>,
     /// One message for each selected table whose changes do not arrive as the pipeline file specifies.
@@ -161,11 +163,20 @@ impl StatusFields {
         self.last_error = Some((text.to_owned(), SystemTime::now()));
     }
 
+    /// The state without regard to a pause, and the time at which it began.
+    fn working_state(&self) -> (State, SystemTime) {
+        let overruled = self
+            .failed_streams
+            .as_ref()
+            .and_then(|failed| failed.overrule(&self.state));
+        overruled.unwrap_or_else(|| (self.state.clone(), self.since))
+    }
+
     /// The state to show to an operator, and the time at which it began.
     fn displayed_state(&self) -> (State, SystemTime) {
         match (self.paused_since, &self.state) {
             (Some(since), State::Starting | State::Streaming | State::Waiting { .. }) => (State::Paused, since),
-            (_, state) => (state.clone(), self.since),
+            _ => self.working_state(),
         }
     }
 }
@@ -260,6 +271,7 @@ impl PipelineStatus {
                 audit_trouble: None,
                 registry_trouble: None,
                 source_trouble: None,
+                failed_streams: None,
                 start_obstacle: None,
                 not_captured: Vec::new(),
                 left_out: None,
@@ -399,6 +411,15 @@ impl PipelineStatus {
         self.enter_state(State::Streaming);
     }
 
+    /// Notes that a stream of the source has begun, and has then failed.
+    pub fn record_failed_stream(&self, error: &str) {
+        let mut inner = self.lock_fields();
+        inner.failed_streams = Some(failed_streams::FailedStreams::add_failure(
+            inner.failed_streams.take(),
+            error,
+        ));
+    }
+
     /// The state that the pipeline last entered, ignoring any pause by an operator.
     pub fn state(&self) -> State {
         self.lock_fields().state.clone()
@@ -460,8 +481,9 @@ impl PipelineStatus {
         if let State::Waiting { reason } | State::StandBy { reason } | State::Failed { reason } = &state {
             inner.set_last_error(reason);
         }
-        // Keep the state's start time if only the reason changes.
-        if mem::discriminant(&inner.state) != mem::discriminant(&state) {
+        // Keep the state's start time if only the reason changes, or if a waiting source tries again.
+        let is_down = |state: &State| matches!(state, State::Starting | State::Waiting { .. });
+        if mem::discriminant(&inner.state) != mem::discriminant(&state) && !(is_down(&inner.state) && is_down(&state)) {
             inner.since = SystemTime::now();
         }
         if state.is_stopped_or_failed() {
@@ -493,7 +515,8 @@ impl PipelineStatus {
 
     /// Notes that the log has no events from one position to the other.
     pub fn record_range_without_events(&self, from: Position, to: Position) {
-        self.lock_fields().without_events = Some((from, to));
+        let mut inner = self.lock_fields();
+        (inner.without_events, inner.failed_streams) = (Some((from, to)), None);
     }
 
     /// The furthest position before which the checkpoint has passed every event.
@@ -591,7 +614,9 @@ impl PipelineStatus {
 
     /// Notes that the source has handed over a batch.
     pub fn record_batch_read(&self, batch: &LogBatch) {
-        self.lock_log_progress().record_batch_read(batch, Instant::now());
+        if self.lock_log_progress().record_batch_read(batch, Instant::now()) {
+            self.lock_fields().failed_streams = None;
+        }
     }
 
     /// Notes that the relay has taken the batch that ends at `end`.

@@ -277,10 +277,11 @@ impl PipelineStatus {
             registry: registry_trouble.as_deref(),
         };
         let is_paused = state == State::Paused;
-        let not_ready = state::not_ready_reasons(&inner.state, is_paused, inner.retry.as_ref(), &troubles);
+        let (working, _) = inner.working_state();
+        let not_ready = state::not_ready_reasons(&working, is_paused, inner.retry.as_ref(), &troubles);
         let is_waiting = matches!(inner.state, State::Waiting { .. } | State::Failed { .. });
         StatusSnapshot {
-            ready: state::check_readiness(&inner.state, &not_ready),
+            ready: state::check_readiness(&working, &not_ready),
             not_captured: inner.not_captured.clone(),
             denied: all_sinks.denied,
             left_out: inner.left_out.clone(),

@@ -156,6 +156,9 @@ impl SourceStatus {
     /// [`Position::log_coordinates`]: crate::model::position::Position::log_place
     pub fn set_log_files(&self, files: Vec<LogCoordinates>) {
         self.0.lock_log_progress().set_log_files(files, Instant::now());
+        if self.0.lock_log_progress().has_read_everything() {
+            self.0.lock_fields().failed_streams = None;
+        }
     }
 
     /// Records how much log the database server retains.

@@ -65,7 +65,8 @@ impl<P: PartsFactory> SourceConnector<P> {
             // Read this flag before connecting, because the first connection makes the claim and so changes it.
             let claimed = log.may_have_stale_checkpoint();
             let result = self.parts.run_source(options, &mut log).await;
-            if self.status.stream_start_count() > streams {
+            let has_streamed = self.status.stream_start_count() > streams;
+            if has_streamed {
                 // The operator's option, such as `--accept-gap`, applies to one start only, and that start has now
                 // succeeded.
                 self.recovery = RecoveryOverride::Nothing;
@@ -108,6 +109,9 @@ impl<P: PartsFactory> SourceConnector<P> {
                     log.source_status.set_waiting(reason);
                 }
                 RecoveryAction::Retry | RecoveryAction::Halt => {
+                    if has_streamed {
+                        self.status.record_failed_stream(&reason);
+                    }
                     report_restart(&self.status, PipelinePart::Source, &reason, wait);
                 }
             }
