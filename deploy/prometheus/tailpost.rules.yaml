@@ -60,7 +60,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "MongoDB's oplog drops unsent events of pipeline {{ $labels.pipeline }} in {{ $value | humanizeDuration }}"
-          description: "Let the pipeline catch up, or enlarge the oplog with replSetResizeOplog."
+          description: "Let the pipeline catch up, or enlarge the oplog with replSetResizeOplog and storage.oplogMinRetentionHours."
       - alert: TailpostGroup
         expr: tailpost_group_ready == 0
         for: 5m

@@ -1,13 +1,17 @@
 //! MongoDB as a source. The tests in `guarantees` that need no SQL run on it too.
 
+mod busy;
 mod commands;
 mod documents;
 mod failover;
 mod gaps;
 mod lock;
 mod logins;
+mod order;
 mod past;
+mod setups;
 mod sharded;
+mod values;
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

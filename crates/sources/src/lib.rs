@@ -37,7 +37,7 @@ use std::time::Duration;
 pub(crate) use backfill::BackfillRedirectRequest;
 pub use batches::BatchSender;
 pub use contract::LogEnd;
-pub(crate) use contract::{LockWatch, RowSampler, Rows, Snapshot};
+pub(crate) use contract::{InsertIdentifier, LockWatch, RowSampler, Rows, Snapshot};
 pub(crate) use error::TableError;
 pub use error::{DatabaseError, Fault, RecoveryAction, SourceError};
 pub(crate) use ownership::OwnershipError;

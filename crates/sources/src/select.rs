@@ -94,7 +94,12 @@ impl ChangeSelector {
 
     /// Counts the skipped events of these earlier patterns as left out. Call it after [`Self::with_name_case`].
     pub(super) fn with_earlier_patterns(self, earlier: &Scope) -> Self {
-        let names = |patterns: &BTreeSet<String>| patterns.iter().flat_map(|text| NamePattern::parse(text)).collect();
+        let names = |patterns: &BTreeSet<String>| {
+            patterns
+                .iter()
+                .flat_map(|text| NamePattern::parse_with_dots(text))
+                .collect()
+        };
         let prefixes = earlier.prefixes.iter().flat_map(|text| PrefixPattern::parse(text));
         let selector = Self::from_patterns(prefixes.collect(), names(&earlier.outboxes), names(&earlier.tables));
         let selector = selector

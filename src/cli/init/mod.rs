@@ -3,6 +3,7 @@
 //! The file goes to stdout. Questions, notes and the SQL go to stderr. No output has a password, or a cell's value
 //! other than a poller's status.
 
+mod condition;
 mod dialogue;
 mod error;
 mod field;

@@ -62,7 +62,10 @@ pub(super) fn plan_processor(
         return Ok(plan);
     };
     dialogue.add_note(format!("The outbox is `{}`.", table.full_name()));
-    if let Some(layout) = choose_table_layout(table, arguments)? {
+    table
+        .warning
+        .inspect(|text| dialogue.add_warning(format!("In the samples, {text}.")));
+    if let Some(layout) = choose_table_layout(table, arguments, dialogue)? {
         plan.add_table_layout_settings(layout, target.kind, dialogue);
         if arguments.backfill.is_none() {
             dialogue.add_note("The table's present rows are not sent. --backfill sends them.");
@@ -89,7 +92,27 @@ pub(super) fn plan_processor(
     Ok(plan)
 }
 
-fn choose_table_layout(table: &FoundTable, arguments: &InitArguments) -> Result<Option<TableLayout>, InitError> {
+fn choose_table_layout(
+    table: &FoundTable,
+    arguments: &InitArguments,
+    dialogue: &mut UserDialogue,
+) -> Result<Option<TableLayout>, InitError> {
+    if table.has_documents {
+        const CAUSE: &str = "tailpost unpacks a library's outbox only in an SQL database";
+        if arguments.layout.as_ref().is_some_and(|wanted| wanted != super::NONE) {
+            return Err(InitError::Usage(format!(
+                "{CAUSE}. Remedy: name the fields with --column instead of --layout"
+            )));
+        }
+        if let Some(layout) = recognize_library_layout(table) {
+            dialogue.add_warning(format!(
+                "The documents seem to be those of the library `{}`, but {CAUSE}. So each document is sent as its fields are, \
+                 without the library's own headers and routing. Check the consumers, and name other fields with --column.",
+                layout.name()
+            ));
+        }
+        return Ok(None);
+    }
     let Some(wanted) = &arguments.layout else {
         return Ok(recognize_library_layout(table).filter(|_| arguments.columns.is_empty()));
     };

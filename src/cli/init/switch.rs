@@ -5,13 +5,14 @@ use tailpost_sources::discovery::{DiscoveredSourceSettings, FoundColumn, FoundTa
 use tailpost_sources::{SourceError, SqlDialect};
 
 use super::NONE;
+use super::condition::ConditionSyntax;
 use super::dialogue::{UserDialogue, quoted_list};
 use super::field::EventField;
 use super::waiting_rows::{SentMarks, WaitingRows};
 
 #[derive(Default)]
 pub(super) struct PollerSwitch {
-    /// The SQL condition for the present rows that are sent.
+    /// The condition for the present rows that are sent.
     pub(super) backfill: Option<String>,
     /// Whether the table shows that a poller works on it.
     has_poller: bool,
@@ -38,27 +39,24 @@ impl PollerSwitch {
         given: Option<&str>,
         dialogue: &mut UserDialogue,
     ) -> Result<Self, SourceError> {
-        let Some(dialect) = database.dialect() else {
-            if given.is_none() {
-                dialogue.add_warning(
-                    r#"The present documents are not sent. If some wait for a poller, add a filter such as --backfill '{"FIELD": false}'. Else add --backfill none."#,
-                );
-            }
-            return Ok(Self::as_given(given));
-        };
         // No word that marks a sent row is reserved in SQL.
-        let quote = |name: &str| dialect.quote_name_if_needed(name);
+        let quote = database
+            .dialect()
+            .map(|dialect| move |name: &str| dialect.quote_name_if_needed(name));
+        let syntax = quote
+            .as_ref()
+            .map_or(ConditionSyntax::Filter, |quote| ConditionSyntax::Sql(quote));
         let marks = SentMarks::find(table, unsent);
         let [status, time] = [marks.status, marks.time].map(|column| column.map(|column| column.name.as_str()));
         let groups = database.count_row_groups(table, status, time).await?;
-        let proposal = marks.propose_waiting_rows(&groups, &quote);
+        let proposal = marks.propose_waiting_rows(&groups, syntax);
         let mut switch = Self {
             has_poller: proposal.is_some(),
             time_column: find_creation_time(table),
             ..Self::as_given(given)
         };
         if switch.has_poller {
-            note_work_of_poller(&marks.column_names(), dialogue);
+            note_work_of_poller(&marks.column_names(), table, dialogue);
         }
         match proposal {
             _ if given.is_some() => {}
@@ -74,6 +72,9 @@ impl PollerSwitch {
                 ));
                 switch.backfill = Some(condition);
             }
+            None if table.has_documents => dialogue.add_warning(
+                r#"The present documents are not sent. If some wait for a poller, add a filter such as --backfill '{"FIELD": false}'. Else add --backfill none."#,
+            ),
             None if table.has_samples() => dialogue.add_warning(
                 "The present rows are not sent, because nothing shows which of them wait. If your poller deletes sent rows, \
                  add --backfill true. If it keeps a position, add for example --backfill 'id > 123'. Else add --backfill none.",
@@ -122,7 +123,7 @@ fn find_creation_time(table: &FoundTable) -> Option<String> {
     Some(found?.name.clone()).filter(|name| SqlDialect::is_simple_name(name))
 }
 
-fn note_work_of_poller(marks: &[&str], dialogue: &mut UserDialogue) {
+fn note_work_of_poller(marks: &[&str], table: &FoundTable, dialogue: &mut UserDialogue) {
     if !marks.is_empty() {
         dialogue.add_note(format!(
             "Unlike your poller, tailpost never sets {}. An alert on waiting rows will fire, and a job that purges sent rows \
@@ -130,10 +131,15 @@ fn note_work_of_poller(marks: &[&str], dialogue: &mut UserDialogue) {
             quoted_list(marks)
         ));
     }
-    dialogue.add_note(
-        "tailpost sends each INSERT at its commit, and no UPDATE. It deletes delivered rows only if you add \
-         `cleanup: {after: 1h}` to `spec`. docs/migrate/poller.md has the switch, and the way back.",
-    );
+    let deletes = if table.has_documents {
+        "no documents"
+    } else {
+        "delivered rows only if you add `cleanup: {after: 1h}` to `spec`"
+    };
+    dialogue.add_note(format!(
+        "tailpost sends each INSERT at its commit, and no UPDATE. It deletes {deletes}. docs/migrate/poller.md has the switch, and \
+         the way back."
+    ));
 }
 
 fn describe_rows(condition: &str) -> String {

@@ -309,10 +309,12 @@ fn the_condition_for_the_waiting_rows_leaves_out_only_rows_that_are_known_to_be_
             rows: 1,
         }));
         let marks = SentMarks::find(&table, &Vec::from_iter(&table.columns));
-        let found = marks.propose_waiting_rows(&groups, &str::to_owned).map_or_else(
-            || "nothing".to_owned(),
-            |waiting| waiting.condition + waiting.doubt.map_or("", |_| "?"),
-        );
+        let found = marks
+            .propose_waiting_rows(&groups, super::condition::ConditionSyntax::Sql(&str::to_owned))
+            .map_or_else(
+                || "nothing".to_owned(),
+                |waiting| waiting.condition + waiting.doubt.map_or("", |_| "?"),
+            );
         assert_eq!(found, expected, "{columns}");
     }
 }

@@ -1,4 +1,4 @@
-//! Finds out how a poller tells the waiting rows from the sent ones, and gives the SQL condition for the waiting rows.
+//! Finds out how a poller tells the waiting rows from the sent ones, and gives the condition for the waiting rows.
 //!
 //! A condition names the rows that seem finished, and takes all others, so a state that no row has shown yet loses no event.
 //! No table proves what its marks mean, so the user must confirm each condition.
@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use tailpost_base::config::lowercase_alphanumerics;
 use tailpost_sources::discovery::{FoundColumn, FoundTable, RowGroup, StoredType};
 
+use super::condition::ConditionSyntax;
 use super::dialogue::quoted_list;
 use super::field::{matches_any_ignoring_affixes, name_contains_any_part};
 
@@ -77,15 +78,13 @@ impl<'t> SentMarks<'t> {
         columns.map(|column| column.name.as_str()).collect()
     }
 
-    /// `None` if nothing shows that a poller marks or deletes rows. `quote` writes a column's name in SQL.
-    pub(super) fn propose_waiting_rows(
-        &self,
-        groups: &[RowGroup],
-        quote: &dyn Fn(&str) -> String,
-    ) -> Option<WaitingRows> {
-        let status = self.status.map(|column| StatusValues { column, groups, quote });
-        let by_flag = self.flag.map(|flag| unset_flag_condition(flag, &quote(&flag.name)));
-        let by_time = self.time.map(|time| by_unset_time(time, &quote(&time.name)));
+    /// `None` if nothing shows that a poller marks or deletes rows.
+    pub(super) fn propose_waiting_rows(&self, groups: &[RowGroup], syntax: ConditionSyntax<'_>) -> Option<WaitingRows> {
+        let status = self.status.map(|column| StatusValues { column, groups, syntax });
+        let by_flag = self.flag.map(|flag| syntax.unset_flag(flag));
+        let by_time = self
+            .time
+            .map(|time| WaitingRows::plain(syntax.unset_time(time, has_zero_times(time))));
         // Beside a flag, a status may be that of the order or the payment.
         if let Some(condition) = by_flag {
             return Some(WaitingRows::plain(condition));
@@ -152,27 +151,9 @@ fn is_zero_time(value: &str) -> bool {
     value == "0" || ZERO_TIMES.iter().any(|zero| value.starts_with(zero))
 }
 
-fn by_unset_time(time: &FoundColumn, name: &str) -> WaitingRows {
+fn has_zero_times(time: &FoundColumn) -> bool {
     let values = time.non_null_samples().filter_map(|value| str::from_utf8(value).ok());
-    let has_zeros = values.chain(time.default.as_deref()).any(is_zero_time);
-    if has_zeros {
-        let is_zero = if time.stored_as == StoredType::Integer {
-            "= 0"
-        } else {
-            "< '1971-01-01'"
-        };
-        return WaitingRows::plain(format!("{name} IS NULL OR {name} {is_zero}"));
-    }
-    WaitingRows::plain(format!("{name} IS NULL"))
-}
-
-/// A number other than 1 may mean a failure.
-fn unset_flag_condition(flag: &FoundColumn, name: &str) -> String {
-    match (flag.stored_as, flag.is_nullable) {
-        (StoredType::Boolean, _) => format!("{name} IS NOT TRUE"),
-        (_, false) => format!("{name} <> 1"),
-        (_, true) => format!("{name} <> 1 OR {name} IS NULL"),
-    }
+    values.chain(time.default.as_deref()).any(is_zero_time)
 }
 
 /// The values of a status column.
@@ -180,7 +161,7 @@ struct StatusValues<'a> {
     column: &'a FoundColumn,
     /// The largest group comes first.
     groups: &'a [RowGroup],
-    quote: &'a dyn Fn(&str) -> String,
+    syntax: ConditionSyntax<'a>,
 }
 
 impl StatusValues<'_> {
@@ -209,14 +190,14 @@ impl StatusValues<'_> {
         let is_finished = |value: &&str| is_sent(value) || name_contains_any_part(value, GIVEN_UP);
         let finished = Vec::from_iter(values.into_iter().filter(is_finished));
         let failed = self.in_rows().find(|value| name_contains_any_part(value, "fail error"));
-        let mut condition = self.condition_without(finished.iter().copied());
+        let mut condition = self.syntax.none_of(self.column, &finished);
         let lacks_time =
             |group: &RowGroup| !group.has_time && group.status.as_deref().is_some_and(|value| is_sent(&value));
         // A poller that never sets the time contradicts nothing.
         let is_contradicted = self.groups.iter().any(lacks_time) && self.groups.iter().any(|group| group.has_time);
         let doubt = match (by_time.filter(|_| is_contradicted), &finished[..], failed) {
             (Some(by_time), ..) => {
-                condition = format!("{condition} OR {}", by_time.condition);
+                condition = self.syntax.either(&condition, &by_time.condition);
                 Some("the two columns disagree in some rows".to_owned())
             }
             (None, [_, _, ..], _) => Some(format!(
@@ -257,28 +238,10 @@ impl StatusValues<'_> {
         }
         let is_certain = timed.is_some() && statuses_of(true).count() == 1;
         Some(WaitingRows {
-            condition: self.condition_without([sent].into_iter()),
+            condition: self.syntax.none_of(self.column, &[sent]),
             doubt: (!is_certain)
                 .then(|| format!("it is a guess that `{sent}` marks a sent row{}", self.describe_counts())),
         })
-    }
-
-    fn condition_without<'v>(&self, finished: impl Iterator<Item = &'v str>) -> String {
-        let name = (self.quote)(&self.column.name);
-        let quote = if self.column.stored_as == StoredType::Integer {
-            ""
-        } else {
-            "'"
-        };
-        let condition = match &Vec::from_iter(finished.map(|value| format!("{quote}{value}{quote}")))[..] {
-            [only] => format!("{name} <> {only}"),
-            several => format!("{name} NOT IN ({})", several.join(", ")),
-        };
-        if self.column.is_nullable {
-            format!("{condition} OR {name} IS NULL")
-        } else {
-            condition
-        }
     }
 
     fn describe_counts(&self) -> String {

@@ -251,7 +251,7 @@ fn raise_fault_alerts(p: &PipelineReport, now: u64, t: &AlertThresholds, mut ale
     if let Some((left, window)) = oplog.filter(|(left, window)| left.saturating_mul(2) < *window) {
         let text = format!(
             "MongoDB's oplog drops unsent events in about {}, and keeps an entry for {}. Remedy: let the pipeline catch up, or \
-             enlarge the oplog with replSetResizeOplog",
+             enlarge the oplog with replSetResizeOplog and storage.oplogMinRetentionHours",
             format_age(left),
             format_age(window)
         );

@@ -72,6 +72,21 @@ impl<'a> FieldValue<'a> {
         }
     }
 
+    /// The compact JSON of an object or an array; `None` for any other value.
+    #[cold]
+    pub(super) fn nested_text(self) -> Option<FieldText<'a>> {
+        let text = match self {
+            Self::Json { text, .. } => text,
+            Self::Cell {
+                text,
+                kind: ColumnKind::Json,
+            } => std::str::from_utf8(text).ok()?,
+            _ => return None,
+        };
+        let compact = json::compact(text, Default::default()).filter(|json| matches!(json[..], [b'{' | b'[', ..]))?;
+        String::from_utf8(compact).ok().map(FieldText::Made)
+    }
+
     /// Whether the field is SQL NULL or JSON `null`.
     pub(super) fn is_null(self) -> bool {
         match self {

@@ -50,7 +50,8 @@ impl EventIdNamespaces {
 
 fn id_namespace_for_table(table: &Table, bare: &UnprefixedIdOutbox) -> Option<Arc<str>> {
     let is_table = |name: NamePattern| name.matches_with_case(table.name_case, &table.schema, &table.name);
-    let is_bare = matches!(bare, UnprefixedIdOutbox::Table(name) if NamePattern::parse(name).is_ok_and(is_table));
+    let is_bare =
+        matches!(bare, UnprefixedIdOutbox::Table(name) if NamePattern::parse_with_dots(name).is_ok_and(is_table));
     let name = format!("{}.{}", table.schema, table.name);
     (!is_bare).then(|| match table.name_case {
         NameCase::Sensitive => name.into(),

@@ -43,6 +43,7 @@ use record_parts::{
 };
 use retry_overrides::RetryFieldSlots;
 pub use stored_headers::stored_header_values;
+use tailpost_base::config::MongodbSourceConfig;
 use tailpost_base::config::pipeline::{
     self, ConnectSchemaSource, EventIdField, FieldForm, KeyRule, OnMissing, OnUpdate, SinkPayloadSource, TopicRule,
 };
@@ -202,6 +203,9 @@ fn register_outbox_column_names(
             .event_id
             .name()
             .map(|name| names.register_name_or_dotted_path(name)),
+        document_id: config
+            .reads_documents
+            .then(|| names.register_name_or_dotted_path(MongodbSourceConfig::KEY)),
         event_id_scope: Vec::from_iter(
             config
                 .columns
@@ -448,7 +452,7 @@ impl OutboxProcessor {
         let decoded = self.mapping.decode_payload(payload)?;
         let payload = decoded.as_ref().map_or(payload, FieldValue::Binary);
         let text = |slot| self.mapping.field_text(&fields, slot);
-        let texts = self.mapping.read_standard_fields(change, text)?;
+        let texts = self.mapping.read_standard_fields(change, &fields, text)?;
         if let Some(duplicate_ids) = &mut self.duplicate_ids {
             duplicate_ids.sample_id_for_duplicate_check(event, change, texts.explicit_event_id());
         }
@@ -552,7 +556,7 @@ impl OutboxProcessor {
         let fields = self.mapping.all_fields(change).unwrap_or(EventFields::None);
         let facts = change.change_properties(&self.source_id);
         let text = |slot| Ok::<_, Infallible>(self.mapping.field_text(&fields, slot).ok().flatten());
-        let Ok(texts) = self.mapping.read_standard_fields(change, text);
+        let Ok(texts) = self.mapping.read_standard_fields(change, &fields, text);
         let about = self.about.as_ref();
         let about = about.and_then(|ordering| {
             let about = self

@@ -78,6 +78,8 @@ pub(super) struct ColumnSlots {
     pub(super) event_type: FieldSlot,
     /// `None` if each id is derived.
     pub(super) event_id: Option<FieldSlot>,
+    /// The field `_id`; `None` unless the rows are MongoDB's documents.
+    pub(super) document_id: Option<FieldSlot>,
     /// The fields whose text comes before that of `event_id`.
     pub(super) event_id_scope: Vec<FieldSlot>,
     /// Whether the pipeline file leaves the field with the id to the default.
@@ -265,6 +267,7 @@ impl RecordMapping {
     pub(super) fn read_standard_fields<'a, E>(
         &self,
         change: OutboxChange<'_>,
+        fields: &EventFields<'a>,
         text: impl Fn(FieldSlot) -> Result<Option<FieldText<'a>>, E>,
     ) -> Result<StandardFieldTexts<'a>, E> {
         let event_id = match (self.columns.event_id, change) {
@@ -275,12 +278,38 @@ impl RecordMapping {
             (Some(slot), _) => self.join_event_id(slot, &text)?.map(|id| (None, FieldText::Made(id))),
             (None, _) => None,
         };
-        Ok(StandardFieldTexts {
+        let mut texts = StandardFieldTexts {
             event_id,
             aggregate_type: text(self.columns.aggregate_type)?,
             aggregate_id: text(self.columns.aggregate_id)?,
             event_type: text(self.columns.event_type)?,
-        })
+        };
+        if let Some(document_id) = self.columns.document_id {
+            self.complete_texts_of_document(&mut texts, fields, document_id);
+        }
+        Ok(texts)
+    }
+
+    /// A nested document can be a key or an id. An id never comes from the position, which a backfill does not have.
+    fn complete_texts_of_document<'a>(
+        &self,
+        texts: &mut StandardFieldTexts<'a>,
+        fields: &EventFields<'a>,
+        document_id: FieldSlot,
+    ) {
+        let nested = |slot| fields.field(slot).nested_text();
+        // Debezium has its own form of a nested key.
+        if texts.aggregate_id.is_none() && self.debezium.is_none() {
+            texts.aggregate_id = nested(self.columns.aggregate_id);
+        }
+        if let (None, Some(slot)) = (&texts.event_id, self.columns.event_id) {
+            let named = nested(slot).filter(|_| self.columns.event_id_scope.is_empty());
+            let own = || nested(document_id).or_else(|| fields.field(document_id).text().ok()?);
+            texts.event_id = named
+                .or_else(own)
+                .filter(|id| !id.as_str().is_empty())
+                .map(|id| (None, id));
+        }
     }
 
     /// `None` if a part has no text. The id is then derived, which keeps it unique.

@@ -106,21 +106,30 @@ async fn collect_inserts_from_log(
     snapshot: &mut dyn Snapshot,
     stream: &mut RedirectedLogStream,
     start: &Position,
-) -> Result<Option<InsertedRows>, TableError> {
-    let mut inserted = InsertedRows::new()?;
-    let mut is_reached = snapshot.log_end().is_reached_at(start);
-    while snapshot.table_count() > 0 && !is_reached.ok_or(TableError::OtherLog)? {
+) -> Result<Option<InsertedRows>, SourceError> {
+    let (identify, mut inserted, mut reached) = (snapshot.insert_identifier(), InsertedRows::new()?, start.clone());
+    let mut note = |batch: LogBatch| {
+        let mut identities = batch.events.iter().filter_map(|event| identify(&event.change));
+        identities
+            .try_for_each(|identity| inserted.add(identity))
+            .map(|()| batch.end)
+    };
+    let mut listing = snapshot.list_rows();
+    loop {
+        let batch = tokio::select! {
+            biased; // the log is read only while the listing waits
+            listed = &mut listing => break listed?,
+            batch = stream.next_batch() => batch,
+        };
+        let Some(batch) = batch else { return Ok(None) };
+        reached = note(batch)?;
+    }
+    drop(listing);
+    while snapshot.table_count() > 0 && !snapshot.log_end().is_reached_at(&reached).ok_or(TableError::OtherLog)? {
         let Some(batch) = stream.next_batch().await else {
             return Ok(None);
         };
-        for identity in batch
-            .events
-            .iter()
-            .filter_map(|event| snapshot.identify_insert(&event.change))
-        {
-            inserted.add(identity)?;
-        }
-        is_reached = snapshot.log_end().is_reached_at(&batch.end);
+        reached = note(batch)?;
     }
     Ok(Some(inserted))
 }
@@ -307,7 +316,7 @@ mod tests {
     use tokio::time::sleep;
 
     use super::*;
-    use crate::LogEnd;
+    use crate::{InsertIdentifier, LogEnd};
 
     const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -331,8 +340,8 @@ mod tests {
             1
         }
 
-        fn identify_insert(&self, _: &Change) -> Option<RowIdentity> {
-            None
+        fn insert_identifier(&self) -> InsertIdentifier {
+            Box::new(|_| None)
         }
 
         async fn count_rows(&mut self) -> Result<Vec<u64>, SourceError> {

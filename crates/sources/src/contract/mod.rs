@@ -140,6 +140,9 @@ pub(crate) trait Rows: Sync {
     async fn open_sampler<'a>(&'a self, source: &'a SourceConfig) -> Result<Box<dyn RowSampler + 'a>, SourceError>;
 }
 
+/// Gives the identity of the row that a change of the log inserts. The same row must have it in [`Snapshot::read_table`].
+pub(crate) type InsertIdentifier = Box<dyn Fn(&Change) -> Option<RowIdentity> + Send + Sync>;
+
 /// The rows of a backfill, a refill or a replay, as they were at one moment.
 #[async_trait]
 pub(crate) trait Snapshot: Send {
@@ -149,8 +152,12 @@ pub(crate) trait Snapshot: Send {
     /// The number of tables that remain to be read.
     fn table_count(&self) -> usize;
 
-    /// The identity of the row that a change of the log inserts. The same row must have it in [`Self::read_table`].
-    fn identify_insert(&self, change: &Change) -> Option<RowIdentity>;
+    fn insert_identifier(&self) -> InsertIdentifier;
+
+    /// The long part of the preparation, during which the log is read. It may move [`Self::log_end`].
+    async fn list_rows(&mut self) -> Result<(), SourceError> {
+        Ok(())
+    }
 
     /// `None` if the snapshot holds no lock for long.
     async fn watch_locks(&mut self) -> Result<Option<Box<dyn LockWatch>>, SourceError> {
@@ -210,12 +217,10 @@ pub trait DatabaseDiscovery: Send {
     /// Counts the rows by two columns. Gives no groups if the server refuses the query.
     async fn count_row_groups(
         &mut self,
-        _table: &FoundTable,
-        _status: Option<&str>,
-        _time: Option<&str>,
-    ) -> Result<Vec<RowGroup>, SourceError> {
-        Ok(Vec::new())
-    }
+        table: &FoundTable,
+        status: Option<&str>,
+        time: Option<&str>,
+    ) -> Result<Vec<RowGroup>, SourceError>;
 
     /// The setup that lets the user see all of the table, or without it all tables. `None` if nothing is hidden.
     async fn plan_setup_if_read_access_denied(

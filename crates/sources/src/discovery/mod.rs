@@ -62,11 +62,13 @@ impl DiscoveredSourceSettings {
             OutboxPlan::Table(table) => [&*table.schema, &table.name],
             OutboxPlan::New(_) => [database.unwrap_or_default(), NEW_OUTBOX],
         };
+        // A pattern has no escape, so a wildcard stands for each character that has a meaning in it.
+        let allows_dots = matches!(outbox, OutboxPlan::Table(table) if table.has_documents);
+        let has_meaning = |symbol| "*%\"`".contains(symbol) || symbol == '.' && !allows_dots;
         Self {
             start,
             outbox_key: "tables",
-            // A pattern has no escape, so a wildcard stands for each character that has a meaning in it.
-            pattern: parts.map(|name| name.replace(['.', '*', '%', '"', '`'], "?")).join("."),
+            pattern: parts.map(|name| name.replace(has_meaning, "?")).join("."),
             galera_node: None,
             allows_backfill: true,
         }

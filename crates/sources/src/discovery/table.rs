@@ -18,6 +18,10 @@ pub struct FoundTable {
     pub allows_backfill: bool,
     /// Whether the server's statistics show that rows were deleted. False proves nothing.
     pub has_deleted_rows: bool,
+    /// Whether this is a collection of MongoDB.
+    pub has_documents: bool,
+    /// A problem with the values in the samples.
+    pub warning: Option<&'static str>,
 }
 
 #[derive(Debug, Clone)]
@@ -72,7 +76,7 @@ pub struct RowGroup {
 
 impl RowGroup {
     /// No more rows of a table are counted.
-    const MOST_ROWS: u64 = 100_000;
+    pub(crate) const MOST_ROWS: u64 = 100_000;
 
     /// Reads a row of [`FoundTable::row_groups_sql`].
     pub(crate) fn from_cells(cells: &[Option<Bytes>]) -> Option<Self> {

@@ -71,6 +71,7 @@ impl StreamAssembler {
                 break;
             }
         }
+        self.decoder.take_warning().inspect(|text| tracing::warn!("{text}"));
         self.unreached_start.take_if(|_| !events.is_empty());
         if end.is_none() {
             let (token, time) = reply.end()?;

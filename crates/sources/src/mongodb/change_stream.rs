@@ -2,24 +2,27 @@
 
 use std::time::Duration;
 
-use bson::{Document, RawDocument, doc};
+use bson::{Document, RawDocument, RawDocumentBuf, doc};
 use futures_util::StreamExt;
 use mongodb::raw_batch_cursor::{RawBatch, RawBatchCursor};
 use tailpost_base::config::NamePattern;
 use tailpost_base::model::position::{ClusterTime, OplogLandmark};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::MongodbError;
 use super::collections::{documents_of, has_wildcard, only_database};
-use super::error::{HISTORY_LOST, TIME_LIMIT};
-use super::server::{MongodbServer, Topology, to_cluster_time, to_timestamp};
+use super::error::{EVENT_TOO_LARGE, HISTORY_LOST, TIME_LIMIT};
+use super::server::{MongodbServer, REPLY_DOCUMENTS, Replies, Topology, to_cluster_time, to_timestamp};
 
 const ACTION: &str = "read the change stream";
+const UUID: &str = "collectionUUID";
 /// How long the server waits for events before it sends an empty reply.
 const WAIT: Duration = Duration::from_secs(1);
 /// The server refuses a time as soon as it reads the oplog's first entry. The rest of a probe is a search for an event.
 const PROBE: Duration = Duration::from_secs(2);
-const LANDMARK_SEARCH: Duration = Duration::from_secs(120);
+/// How long `init` searches the oplog for samples.
+const SAMPLING: Duration = Duration::from_secs(5);
+const LONG_SEARCH: Duration = Duration::from_secs(30);
 
 /// An oplog that has dropped nothing yet accepts every time.
 pub(super) const WHOLE_OPLOG: ClusterTime = ClusterTime::new(1, 0);
@@ -121,13 +124,21 @@ impl MongodbServer {
         from: ClusterTime,
         stages: Vec<Document>,
         options: Document,
-        wait: Duration,
+        replies: Replies,
     ) -> Result<ChangeStream, MongodbError> {
-        let first = doc! {"$changeStream": {"startAtOperationTime": to_timestamp(from), "allChangesForCluster": database.is_none()}};
+        // Only the expanded events have their collection's UUID.
+        let is_expanded = stages.iter().any(|stage| {
+            stage
+                .get_document("$match")
+                .is_ok_and(|wanted| wanted.contains_key(UUID))
+        });
+        let first = doc! {"$changeStream": {
+            "startAtOperationTime": to_timestamp(from), "allChangesForCluster": database.is_none(), "showExpandedEvents": is_expanded,
+        }};
         let mut command = doc! {"aggregate": 1, "pipeline": Vec::from_iter([first].into_iter().chain(stages))};
         command.extend(options);
         let cursor = self
-            .open_cursor(ACTION, database.unwrap_or("admin"), command, Some(wait))
+            .open_cursor(ACTION, database.unwrap_or("admin"), command, replies)
             .await?;
         Ok(ChangeStream(cursor))
     }
@@ -144,7 +155,10 @@ impl MongodbServer {
             from,
             stages,
             doc! {"cursor": {"batchSize": 0}},
-            WAIT,
+            Replies::Events {
+                most: REPLY_DOCUMENTS,
+                wait: WAIT,
+            },
         )
         .await
     }
@@ -160,7 +174,16 @@ impl MongodbServer {
             let options = doc! {"cursor": {"batchSize": 1}, "maxTimeMS": PROBE.as_millis() as i64};
             let stages = vec![doc! {"$project": {"_id": 1}}];
             let mut stream = self
-                .watch(only_database(patterns), time, stages, options, PROBE / 10)
+                .watch(
+                    only_database(patterns),
+                    time,
+                    stages,
+                    options,
+                    Replies::Events {
+                        most: 1,
+                        wait: PROBE / 10,
+                    },
+                )
                 .await?;
             // A router asks its shards only after its first reply.
             for _ in (0..10).filter(|_| topology.is_sharded()) {
@@ -215,6 +238,59 @@ impl MongodbServer {
         Ok(ClusterTime::new(second, kept).min(topology.end))
     }
 
+    /// Opens a stream whose replies have one event each. A larger reply, or an event in the first one, would make the server
+    /// search on for a further event, through all that other collections have written.
+    async fn watch_single_events(
+        &self,
+        database: Option<&str>,
+        from: ClusterTime,
+        stages: Vec<Document>,
+    ) -> Result<ChangeStream, MongodbError> {
+        let replies = Replies::Events {
+            most: 1,
+            wait: WAIT / 100,
+        };
+        self.watch(database, from, stages, doc! {"cursor": {"batchSize": 0}}, replies)
+            .await
+    }
+
+    /// The first event that the stages leave; `None` if there is none from `from` up to `until`. Only a search in vain takes
+    /// long, and it has no time limit, because a retry would begin at the same place.
+    async fn find_first_event(
+        &self,
+        database: Option<&str>,
+        (from, until): (ClusterTime, ClusterTime),
+        stages: Vec<Document>,
+    ) -> Result<Option<RawDocumentBuf>, MongodbError> {
+        let searching = async {
+            let mut stream = self.watch_single_events(database, from, stages).await?;
+            loop {
+                let reply = stream.next_reply().await?;
+                if let Some(&first) = reply.events()?.first() {
+                    return Ok(Some(first.to_owned()));
+                }
+                if reply.end()?.1 > until || reply.searched_in_vain_up_to() >= Some(until) && reply.end()?.1 > from {
+                    return Ok(None);
+                }
+            }
+        };
+        let watching = async {
+            sleep(LONG_SEARCH).await;
+            tracing::warn!(
+                "the start waits, because the server searches a long oplog for a sign of the pipeline's history"
+            );
+            self.ping_until_failure().await
+        };
+        tokio::select! {
+            biased; // an answer counts, even if it comes late
+            found = searching => match found {
+                Err(MongodbError::StreamEnded) => Ok(None),
+                found => found,
+            },
+            error = watching => Err(error),
+        }
+    }
+
     pub(super) async fn search_landmark(
         &self,
         landmark: Option<&OplogLandmark>,
@@ -224,35 +300,70 @@ impl MongodbServer {
         else {
             return Ok(LandmarkSearch::Unknown);
         };
-        let searching = async {
-            let stages = vec![
-                doc! {"$match": {"operationType": "insert", "ns.coll": collection}},
-                doc! {"$project": {"documentKey": 1}},
-            ];
-            let options = doc! {"cursor": {"batchSize": 1}};
-            let mut stream = self.watch(Some(database), landmark.time, stages, options, WAIT).await?;
-            loop {
-                let reply = stream.next_reply().await?;
-                if let Some(first) = reply.events()?.first() {
-                    let (_, time) = read_token(first.get_document("_id")?)?;
-                    return Ok((time, checksum_of_key(first)?) == (landmark.time, landmark.checksum));
-                }
-                if reply.end()?.1 > landmark.time {
-                    return Ok::<_, MongodbError>(false);
-                }
+        let stages = vec![
+            doc! {"$match": {"operationType": "insert", "ns.coll": collection}},
+            doc! {"$project": {"documentKey": 1}},
+        ];
+        match self
+            .find_first_event(Some(database), (landmark.time, landmark.time), stages)
+            .await
+        {
+            Ok(Some(first))
+                if (read_token(first.get_document("_id")?)?.1, checksum_of_key(&first)?)
+                    == (landmark.time, landmark.checksum) =>
+            {
+                Ok(LandmarkSearch::Found)
             }
-        };
-        match timeout(LANDMARK_SEARCH, searching).await {
-            Ok(Ok(true)) => Ok(LandmarkSearch::Found),
-            Ok(Ok(false) | Err(MongodbError::StreamEnded)) => Ok(LandmarkSearch::Missing),
-            Ok(Err(error)) if error.has_code(HISTORY_LOST) || matches!(error, MongodbError::Denied { .. }) => {
+            Ok(_) => Ok(LandmarkSearch::Missing),
+            Err(error) if error.has_code(HISTORY_LOST) || matches!(error, MongodbError::Denied { .. }) => {
                 Ok(LandmarkSearch::Unknown)
             }
-            Ok(Err(error)) => Err(error),
-            Err(_) => Err(MongodbError::Unavailable {
-                action: "find the last published event in the oplog",
-                reason: format!("the search did not end within {} s", LANDMARK_SEARCH.as_secs()),
-            }),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Whether the oplog shows that a collection with one of these UUIDs was dropped or renamed in this time.
+    pub(super) async fn has_removed_collection(
+        &self,
+        patterns: &[NamePattern],
+        times: (ClusterTime, ClusterTime),
+        uuids: &[String],
+    ) -> Result<bool, MongodbError> {
+        let uuids = Vec::from_iter(uuids.iter().flat_map(bson::Uuid::parse_str));
+        let stages = vec![doc! {"$match": {"operationType": {"$in": ["drop", "rename"]}, UUID: {"$in": uuids}}}];
+        match self.find_first_event(only_database(patterns), times, stages).await {
+            Err(error) if error.has_code(HISTORY_LOST) => Ok(false),
+            found => Ok(found?.is_some()),
+        }
+    }
+
+    /// Fails if the server soon meets an event that it cannot send.
+    pub(super) async fn try_next_events(
+        &self,
+        patterns: &[NamePattern],
+        from: ClusterTime,
+    ) -> Result<(), MongodbError> {
+        let trying = async {
+            let stages = outbox_stages(patterns.iter().map(NamePattern::as_str), false);
+            let replies = Replies::Events {
+                most: REPLY_DOCUMENTS,
+                wait: WAIT / 100,
+            };
+            let mut stream = self
+                .watch(
+                    only_database(patterns),
+                    from,
+                    stages,
+                    doc! {"cursor": {"batchSize": 0}},
+                    replies,
+                )
+                .await?;
+            stream.next_reply().await?;
+            stream.next_reply().await
+        };
+        match timeout(PROBE, trying).await {
+            Ok(Err(error)) if error.has_code(EVENT_TOO_LARGE) => Err(MongodbError::TooLarge(from)),
+            _ => Ok(()),
         }
     }
 
@@ -261,20 +372,26 @@ impl MongodbServer {
         &self,
         pattern: &NamePattern,
         most: u32,
-    ) -> Result<Vec<bson::RawDocumentBuf>, MongodbError> {
+    ) -> Result<Vec<RawDocumentBuf>, MongodbError> {
         let patterns = std::slice::from_ref(pattern);
         let oldest = self.find_oldest_time(patterns, &self.query_topology().await?).await?;
-        let options = doc! {"cursor": {"batchSize": most}, "maxTimeMS": 5000};
-        let stages = outbox_stages([pattern.as_str()].into_iter(), false);
-        let reply = self
-            .watch(only_database(patterns), oldest, stages, options, WAIT)
-            .await?
-            .next_reply()
-            .await?;
-        let inserted = reply
-            .events()?
-            .into_iter()
-            .flat_map(|event| event.get_document("fullDocument"));
-        Ok(inserted.map(ToOwned::to_owned).collect())
+        let mut inserted = Vec::new();
+        let sampling = async {
+            let stages = outbox_stages([pattern.as_str()].into_iter(), false);
+            let mut stream = self
+                .watch_single_events(only_database(patterns), oldest, stages)
+                .await?;
+            stream.next_reply().await?;
+            while inserted.len() < most as usize
+                && let Some(event) = stream.next_reply().await?.events()?.first()
+            {
+                inserted.extend(event.get_document("fullDocument").map(ToOwned::to_owned));
+            }
+            Ok(())
+        };
+        match timeout(SAMPLING, sampling).await {
+            Err(_) | Ok(Ok(()) | Err(MongodbError::StreamEnded)) => Ok(inserted),
+            Ok(Err(error)) => Err(error),
+        }
     }
 }

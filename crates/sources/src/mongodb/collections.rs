@@ -10,19 +10,20 @@ use tailpost_base::model::position::ClusterTime;
 use tailpost_base::status::OutboxSize;
 
 use super::MongodbError;
-use super::server::{MongodbServer, read_number, to_timestamp};
+use super::error::READ;
+use super::server::{MongodbServer, REPLY_DOCUMENTS, Replies, read_number, to_timestamp};
 use crate::table_coverage::TableCoverageResult;
 
 /// No change stream has the changes of these databases.
 const INTERNAL_DATABASES: [&str; 3] = ["admin", "config", "local"];
-const READ: &str = "read the outbox's documents";
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Collection {
     pub(crate) database: String,
     pub(crate) name: String,
     /// `None` for a view or a time series, which have no change stream.
     pub(crate) uuid: Option<String>,
+    pub(crate) is_view: bool,
     /// A capped collection overwrites its oldest documents.
     pub(crate) is_capped: bool,
 }
@@ -49,6 +50,15 @@ pub(super) fn only_database(patterns: &[NamePattern]) -> Option<&str> {
         .filter(|name| databases.len() == 1 && !has_wildcard(name))
 }
 
+/// Which state of the documents a query sees.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum ReadTime {
+    Now,
+    At(ClusterTime),
+    /// A state that no fail-over can take back, and that has all writes up to this time.
+    Since(ClusterTime),
+}
+
 /// The replies of a query.
 pub(crate) struct DocumentCursor(RawBatchCursor);
 
@@ -58,7 +68,7 @@ impl DocumentCursor {
         reply.map_err(|error| MongodbError::from_driver(READ, error))
     }
 
-    async fn collect(mut self) -> Result<Vec<RawDocumentBuf>, MongodbError> {
+    pub(super) async fn collect(mut self) -> Result<Vec<RawDocumentBuf>, MongodbError> {
         let mut documents = Vec::new();
         while let Some(reply) = self.next_reply().await? {
             documents.extend(documents_of(&reply)?.into_iter().map(ToOwned::to_owned));
@@ -98,7 +108,7 @@ impl MongodbServer {
                 continue;
             }
             let cursor = self
-                .open_cursor(ACTION, &database, doc! {"listCollections": 1}, None)
+                .open_cursor(ACTION, &database, doc! {"listCollections": 1}, Replies::Documents)
                 .await?;
             for entry in DocumentCursor(cursor).collect().await? {
                 let name = entry.get_str("name")?;
@@ -109,6 +119,7 @@ impl MongodbServer {
                         database: database.clone(),
                         name: name.to_owned(),
                         uuid: uuid.map(|uuid| super::json::format_uuid(uuid.bytes)),
+                        is_view: entry.get_str("type").is_ok_and(|kind| kind == "view"),
                         is_capped: entry
                             .get_document("options")
                             .and_then(|options| options.get_bool("capped"))
@@ -128,35 +139,32 @@ impl MongodbServer {
         Ok(collections)
     }
 
-    /// Runs an aggregation. With `snapshot`, it sees the collection as it was at that time.
     pub(crate) async fn aggregate(
         &self,
         collection: &Collection,
         stages: Vec<Document>,
-        snapshot: Option<ClusterTime>,
+        time: ReadTime,
     ) -> Result<DocumentCursor, MongodbError> {
-        let mut command = doc! {"aggregate": &collection.name, "pipeline": stages, "cursor": {}, "allowDiskUse": true};
-        if let Some(time) = snapshot {
-            command.insert(
-                "readConcern",
-                doc! {"level": "snapshot", "atClusterTime": to_timestamp(time)},
-            );
-        }
+        let concern = match time {
+            ReadTime::Now => doc! {"level": "local"},
+            ReadTime::At(time) => doc! {"level": "snapshot", "atClusterTime": to_timestamp(time)},
+            ReadTime::Since(time) => doc! {"level": "majority", "afterClusterTime": to_timestamp(time)},
+        };
+        let command = doc! {
+            "aggregate": &collection.name, "pipeline": stages, "cursor": {"batchSize": REPLY_DOCUMENTS}, "allowDiskUse": true,
+            "readConcern": concern,
+        };
         Ok(DocumentCursor(
-            self.open_cursor(READ, &collection.database, command, None).await?,
+            self.open_cursor(READ, &collection.database, command, Replies::Documents)
+                .await?,
         ))
     }
 
     /// Counts the documents that come out of these stages.
-    pub(crate) async fn count(
-        &self,
-        collection: &Collection,
-        mut stages: Vec<Document>,
-        snapshot: Option<ClusterTime>,
-    ) -> Result<u64, MongodbError> {
+    pub(crate) async fn count(&self, collection: &Collection, mut stages: Vec<Document>) -> Result<u64, MongodbError> {
         stages.push(doc! {"$count": "n"});
         let counted = self
-            .aggregate(collection, stages, snapshot)
+            .aggregate(collection, stages, ReadTime::Now)
             .await?
             .collect()
             .await?
@@ -174,7 +182,7 @@ impl MongodbServer {
         most: u32,
     ) -> Result<Vec<RawDocumentBuf>, MongodbError> {
         let stages = vec![doc! {"$sort": {"_id": -1}}, doc! {"$limit": most}];
-        self.aggregate(collection, stages, None).await?.collect().await
+        self.aggregate(collection, stages, ReadTime::Now).await?.collect().await
     }
 
     pub(crate) async fn has_ttl_index(&self, collection: &Collection) -> Result<bool, MongodbError> {
@@ -220,9 +228,18 @@ pub(super) fn compare_with_selection(patterns: &[NamePattern], found: &[Collecti
         let name = collection.full_name();
         if collection.uuid.is_some() {
             result.tables.insert(name);
-        } else if patterns.iter().any(|pattern| pattern.as_str() == name) {
+            continue;
+        }
+        let kind = if collection.is_view { "a view" } else { "a time series" };
+        let text = format!("`{name}` is {kind}, which has no change stream");
+        // Nobody inserts into a view, so a pattern that matches one by chance loses nothing.
+        if collection.is_view && patterns.iter().all(|pattern| pattern.as_str() != name) {
+            result.warnings.push(format!(
+                "{text}. Remedy: if it shows events, select the collection that stores them"
+            ));
+        } else {
             result.faults.push(format!(
-                "`{name}` is a view or a time series, which has no change stream. Remedy: use an ordinary collection"
+                "{text}. Remedy: use an ordinary collection, or leave it out of `outbox.tables`"
             ));
         }
     }
@@ -231,8 +248,10 @@ pub(super) fn compare_with_selection(patterns: &[NamePattern], found: &[Collecti
             .iter()
             .any(|collection| pattern.matches(&collection.database, &collection.name))
         {
-            let text =
-                format!("no collection matches `{pattern}`. Remedy: correct `outbox.tables`, or create the collection");
+            let text = format!(
+                "no collection matches `{pattern}`. Remedy: correct `outbox.tables`, in which the first dot ends the database's \
+                 name, or create the collection"
+            );
             result.unmatched.push((pattern.clone(), text));
         }
     }

@@ -3,13 +3,18 @@
 use async_trait::async_trait;
 use bson::{RawDocumentBuf, doc};
 use tailpost_base::config::SourceConfig;
+use tailpost_base::config::dsn::LegacyUuids;
 use tailpost_base::config::{DocumentFormat, MongodbDsn, NamePattern};
 use tailpost_base::model::row::{DeclaredType, SqlScalar};
 
-use super::{DocumentDecoder, MongodbError, MongodbServer};
+use super::collections::ReadTime;
+use super::json::ValueStyle;
+use super::oplog::HiddenOplog;
+use super::{Collection, DocumentDecoder, MongodbError, MongodbServer};
 use crate::contract::DatabaseDiscovery;
 use crate::discovery::{
-    DiscoveredSourceSettings, FirstStart, FoundColumn, FoundTable, NEW_OUTBOX, OutboxPlan, ServerSetup, StoredType,
+    DiscoveredSourceSettings, FirstStart, FoundColumn, FoundTable, NEW_OUTBOX, OutboxPlan, RowGroup, ServerSetup,
+    StoredType,
 };
 use crate::{SourceError, SqlDialect};
 
@@ -19,6 +24,7 @@ const MOST_SAMPLED: usize = 200;
 
 pub(crate) struct MongodbDiscovery {
     server: MongodbServer,
+    legacy_uuids: Option<LegacyUuids>,
     pub(crate) database: Option<String>,
 }
 
@@ -26,13 +32,14 @@ impl MongodbDiscovery {
     pub(crate) async fn connect(dsn: &MongodbDsn) -> Result<Self, MongodbError> {
         Ok(Self {
             server: MongodbServer::connect(dsn).await?,
+            legacy_uuids: dsn.legacy_uuids,
             database: dsn.database.clone().filter(|name| name != "admin"),
         })
     }
 }
 
-fn add_samples(table: &mut FoundTable, documents: &[RawDocumentBuf]) {
-    let mut decoder = DocumentDecoder::with_format(DocumentFormat::Plain, u64::MAX);
+fn add_samples(table: &mut FoundTable, documents: &[RawDocumentBuf], legacy_uuids: Option<LegacyUuids>) {
+    let mut decoder = DocumentDecoder::with_style(ValueStyle::new(DocumentFormat::Plain, legacy_uuids), u64::MAX);
     for (earlier, document) in documents.iter().enumerate() {
         let change = decoder.decode(&table.schema, &table.name, document);
         let fields = change
@@ -69,6 +76,7 @@ fn add_samples(table: &mut FoundTable, documents: &[RawDocumentBuf]) {
             column.is_nullable = column.samples.contains(&None);
         }
     }
+    table.warning = decoder.take_warning();
 }
 
 fn stored_type(declared: DeclaredType, sample: &[u8]) -> StoredType {
@@ -106,12 +114,14 @@ impl DatabaseDiscovery for MongodbDiscovery {
                 schema: collection.database.clone(),
                 name: collection.name.clone(),
                 allows_backfill: true,
+                has_documents: true,
                 ..FoundTable::default()
             };
             if tables.len() < MOST_SAMPLED {
                 add_samples(
                     &mut table,
                     &self.server.read_last_documents(&collection, SAMPLES).await?,
+                    self.legacy_uuids,
                 );
             }
             tables.push(table);
@@ -121,11 +131,11 @@ impl DatabaseDiscovery for MongodbDiscovery {
 
     /// An outbox stays empty if the application deletes each document at once. The oplog still has its inserts.
     async fn read_sample_rows(&mut self, table: &mut FoundTable) -> Result<(), SourceError> {
-        let pattern = NamePattern::parse(&format!("{}.{}", table.schema, table.name.replace('.', "?")));
+        let pattern = NamePattern::parse_with_dots(&table.full_name());
         if let (Ok(pattern), false) = (pattern, table.has_samples()) {
             match self.server.read_inserts_from_oplog(&pattern, SAMPLES).await {
-                Err(MongodbError::Server { .. }) => {}
-                inserted => add_samples(table, &inserted?),
+                Err(MongodbError::Server { .. } | MongodbError::Refused { .. }) => {}
+                inserted => add_samples(table, &inserted?, self.legacy_uuids),
             }
         }
         Ok(())
@@ -134,6 +144,43 @@ impl DatabaseDiscovery for MongodbDiscovery {
     async fn query_source_settings(&mut self, outbox: &OutboxPlan) -> Result<DiscoveredSourceSettings, SourceError> {
         let start = FirstStart::AtClusterTime(self.server.query_topology().await?.end);
         Ok(DiscoveredSourceSettings::for_table(outbox, self.database_name(), start))
+    }
+
+    async fn count_row_groups(
+        &mut self,
+        table: &FoundTable,
+        status: Option<&str>,
+        time: Option<&str>,
+    ) -> Result<Vec<RowGroup>, SourceError> {
+        let [status, time] = [status, time].map(|name| name.map(|name| format!("${name}")));
+        let text = doc! {"$convert": {"input": status, "to": "string", "onError": null}};
+        let stages = vec![
+            doc! {"$limit": RowGroup::MOST_ROWS as i64},
+            doc! {"$group": {"_id": {"status": text, "has_time": {"$gt": [time, null]}}, "rows": {"$sum": 1}}},
+            doc! {"$sort": {"rows": -1}},
+            doc! {"$limit": 40},
+        ];
+        let collection = Collection {
+            database: table.schema.clone(),
+            name: table.name.clone(),
+            ..Collection::default()
+        };
+        let counting = async {
+            self.server
+                .aggregate(&collection, stages, ReadTime::Now)
+                .await?
+                .collect()
+                .await
+        };
+        let groups = counting.await.unwrap_or_default();
+        Ok(Vec::from_iter(groups.iter().filter_map(|group| {
+            let marks = group.get_document("_id").ok()?;
+            Some(RowGroup {
+                status: marks.get_str("status").ok().map(str::to_owned),
+                has_time: marks.get_bool("has_time").ok()?,
+                rows: group.get_i32("rows").ok()?.try_into().ok()?,
+            })
+        })))
     }
 
     async fn plan_setup(
@@ -156,7 +203,7 @@ impl DatabaseDiscovery for MongodbDiscovery {
                  aggregate_id, event_type and payload. docs/connect/mongodb.md shows how the collection stays small."
             ));
         }
-        if !topology.is_sharded() && self.server.query_oplog(&topology).await?.is_none() {
+        if let Err(HiddenOplog::Denied) = self.server.query_oplog(&topology).await? {
             let status = self
                 .server
                 .run_command("read the user's name", "admin", doc! {"connectionStatus": 1})

@@ -1,5 +1,7 @@
 //! Why MongoDB cannot be read, and what the pipeline does about it.
 
+use std::error::Error;
+
 use mongodb::error::ErrorKind;
 use tailpost_base::model::delivery::{DeliveryError, DeliveryErrorKind};
 use tailpost_base::model::position::ClusterTime;
@@ -14,8 +16,21 @@ pub(super) const HISTORY_LOST: i32 = 286;
 pub(super) const EVENT_TOO_LARGE: i32 = 10334;
 const UNAUTHORIZED: i32 = 13;
 const LOGIN_FAILED: i32 = 18;
-/// A wrong value, an option that cannot be parsed, and an unknown operator.
-const BAD_REQUEST: [i32; 3] = [2, 9, 168];
+/// No retry helps against these: a wrong value or option, an unknown command, operator or stage, and a server without
+/// change streams.
+const BAD_REQUEST: [i32; 7] = [2, 9, 59, 115, 168, 40324, 40573];
+/// The errors of a query that can pass: networks, shutdowns, elections, time limits, moved chunks, and killed or expired
+/// cursors. Any other error of a query comes again.
+const PASSING: [i32; 31] = [
+    6, 7, 24, 43, 50, 63, 89, 91, 112, 133, 134, 150, 175, 189, 202, 234, 237, 249, 262, 279, 286, 391, 462, 9001,
+    10107, 11600, 11601, 11602, 13388, 13435, 13436,
+];
+
+/// The server forgets the command at its restart.
+pub(super) const KEEP_OPLOG: &str = "set storage.oplogMinRetentionHours to 72 in each member's configuration file, or \"Minimum \
+    Oplog Window\" on Atlas. Until the next restart, db.adminCommand({replSetResizeOplog: 1, minRetentionHours: 72}) does the same";
+pub(super) const NO_PRIMARY: &str = "no primary answers";
+pub(super) const READ: &str = "read the outbox's documents";
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MongodbError {
@@ -39,6 +54,12 @@ pub(crate) enum MongodbError {
         code: i32,
         answer: String,
     },
+    #[error("cannot {action}: {answer} (error {code}). Remedy: {}", remedy_for_refusal(action))]
+    Refused {
+        action: &'static str,
+        code: i32,
+        answer: String,
+    },
     #[error("cannot {action}: {reason}")]
     Unavailable { action: &'static str, reason: String },
     #[error("the server's answer is not valid: expected {0}")]
@@ -58,7 +79,7 @@ pub(crate) enum MongodbError {
     LockTaken,
     #[error(
         "the oplog no longer has cluster time {0}, so the events after the checkpoint may be gone. Remedy: start once with \
-         --accept-gap, which continues at the oldest entry of the oplog. Enlarge the oplog with replSetResizeOplog"
+         --accept-gap, which continues at the oldest entry of the oplog. To keep a longer oplog, {KEEP_OPLOG}"
     )]
     RolledOver(ClusterTime),
     #[error(
@@ -94,11 +115,22 @@ impl MongodbError {
             answer: short(answer),
             may_renew: false,
         };
-        match *error.kind {
+        // The driver reports every failed step of a login in the same way, and keeps the server's answer as the cause.
+        let cause = error
+            .source()
+            .and_then(|cause| cause.downcast_ref::<Box<mongodb::error::Error>>());
+        let cause =
+            cause.filter(|cause| matches!(&*cause.kind, ErrorKind::Command(answer) if PASSING.contains(&answer.code)));
+        match *cause.map_or(&error, |cause| cause).kind.clone() {
             ErrorKind::Authentication { message, .. } => login(&message),
             ErrorKind::Command(answer) => match answer.code {
                 UNAUTHORIZED => Self::Denied { action },
                 LOGIN_FAILED => login(&answer.message),
+                code if BAD_REQUEST.contains(&code) || action == READ && !PASSING.contains(&code) => Self::Refused {
+                    action,
+                    code,
+                    answer: short(&answer.message),
+                },
                 code => Self::Server {
                     action,
                     code,
@@ -119,8 +151,16 @@ impl MongodbError {
         }
     }
 
+    /// The code of the server's answer.
+    pub(super) fn code(&self) -> Option<i32> {
+        match self {
+            Self::Server { code, .. } | Self::Refused { code, .. } => Some(*code),
+            _ => None,
+        }
+    }
+
     pub(super) fn has_code(&self, wanted: i32) -> bool {
-        matches!(self, Self::Server { code, .. } if *code == wanted)
+        self.code() == Some(wanted)
     }
 
     pub(super) fn is_gap(&self) -> bool {
@@ -136,7 +176,8 @@ impl DatabaseError for MongodbError {
                 Fault::RETRY.of_setup()
             }
             Self::Stalled(_) => Fault::new(RecoveryAction::RetryWhenThereIsRoom).of_setup(),
-            Self::Server { code, .. } => Fault::retry_if(!BAD_REQUEST.contains(code)).of_setup(),
+            Self::Server { .. } => Fault::RETRY.of_setup(),
+            Self::Refused { .. } => Fault::HALT.of_setup(),
             Self::Login { may_renew, .. } => Fault::retry_if(*may_renew).of_setup().denied_if(!may_renew),
             Self::Lock(error) => {
                 let is_temporary = error.kind == DeliveryErrorKind::Unavailable;
@@ -150,6 +191,14 @@ impl DatabaseError for MongodbError {
                 Fault::HALT.of_setup()
             }
         }
+    }
+}
+
+fn remedy_for_refusal(action: &str) -> &'static str {
+    if action == READ {
+        "correct `where` and `order_by` of `start.backfill`. If the server cannot sort so many keys, let `where` choose fewer documents"
+    } else {
+        "use a replica set or a sharded cluster of MongoDB 7 or later"
     }
 }
 
@@ -168,7 +217,7 @@ fn summarize_failed_selection(message: &str) -> String {
         none if none.is_empty() => {
             "the DSN leads to no member of its replica set. Remedy: correct `replicaSet`".to_owned()
         }
-        servers => format!("no primary answers: {servers}"),
+        servers => format!("{NO_PRIMARY}: {servers}"),
     }
 }
 

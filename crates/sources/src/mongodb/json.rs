@@ -4,9 +4,11 @@ use std::io::Write;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bson::spec::BinarySubtype;
-use bson::{Bson, RawBsonRef};
+use bson::{Bson, RawBinaryRef, RawBsonRef};
 use jiff::Timestamp;
+use jiff::tz::TimeZone;
 use tailpost_base::config::DocumentFormat;
+use tailpost_base::config::dsn::LegacyUuids;
 use tailpost_base::json;
 
 /// The server stores no deeper documents.
@@ -22,12 +24,66 @@ impl From<bson::error::Error> for UnreadableBson {
     }
 }
 
+/// How the values of documents become text.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct ValueStyle {
+    pub(super) format: DocumentFormat,
+    legacy_uuids: Option<LegacyUuids>,
+    /// Whether a legacy UUID was met, and the order of its bytes was not known.
+    pub(super) has_met_unknown_uuid: bool,
+}
+
+impl ValueStyle {
+    pub(super) fn new(format: DocumentFormat, legacy_uuids: Option<LegacyUuids>) -> Self {
+        Self {
+            format,
+            legacy_uuids,
+            has_met_unknown_uuid: false,
+        }
+    }
+
+    /// `None` if the value is to be written as bytes.
+    pub(super) fn uuid_text(&mut self, binary: RawBinaryRef<'_>) -> Option<String> {
+        match binary.subtype {
+            _ if self.format != DocumentFormat::Plain => None,
+            BinarySubtype::Uuid => Some(format_uuid(binary.bytes)),
+            BinarySubtype::UuidOld => {
+                let mut bytes = <[u8; 16]>::try_from(binary.bytes).ok()?;
+                self.has_met_unknown_uuid |= self.legacy_uuids.is_none();
+                let reversed: &[_] = match self.legacy_uuids? {
+                    LegacyUuids::Java => &[0..8, 8..16],
+                    LegacyUuids::Csharp => &[0..4, 4..6, 6..8],
+                    LegacyUuids::Python => &[],
+                };
+                reversed.iter().for_each(|part| bytes[part.clone()].reverse());
+                Some(format_uuid(&bytes))
+            }
+            _ => None,
+        }
+    }
+
+    /// JavaScript has no other type of number, so its whole numbers must get the text of an integer.
+    pub(super) fn double_text(&self, number: f64) -> String {
+        if self.format == DocumentFormat::Plain && number.fract() == 0.0 && number.abs() < 1e21 {
+            // The sum turns -0 into 0.
+            return (number + 0.0).to_string();
+        }
+        format_double(number)
+    }
+}
+
 pub(super) fn write_json(
     out: &mut Vec<u8>,
     value: RawBsonRef<'_>,
-    format: DocumentFormat,
+    style: &mut ValueStyle,
 ) -> Result<(), UnreadableBson> {
-    JsonWriter { out, format, depth: 0 }.write_value(value)
+    JsonWriter {
+        out,
+        format: style.format,
+        style,
+        depth: 0,
+    }
+    .write_value(value)
 }
 
 pub(super) fn format_uuid(bytes: &[u8]) -> String {
@@ -39,12 +95,20 @@ pub(super) fn format_uuid(bytes: &[u8]) -> String {
     String::from_utf8_lossy(&text).into_owned()
 }
 
-/// Writes a date as `2026-01-01T00:00:00.000Z`. Returns false if its year has more than four digits.
-pub(super) fn write_date(out: &mut Vec<u8>, millis: i64) -> bool {
-    Timestamp::from_millisecond(millis).is_ok_and(|time| write!(out, "{time:.3}").is_ok())
+/// Writes a date as `2026-01-01T00:00:00.000Z`. A year outside 0 to 9999 has a sign and six digits or more, as in JavaScript.
+pub(super) fn write_date(out: &mut Vec<u8>, millis: i64) {
+    // The calendar repeats every 400 years, and the library's times end before the year 9999 does.
+    const CYCLE_MILLIS: i64 = 146_097 * 86_400_000;
+    let time = Timestamp::from_millisecond(millis.rem_euclid(CYCLE_MILLIS)).unwrap_or_default();
+    let time = TimeZone::UTC.to_datetime(time);
+    let _ = match i64::from(time.year()) + millis.div_euclid(CYCLE_MILLIS) * 400 {
+        year @ 0..=9999 => write!(out, "{year:04}"),
+        year => write!(out, "{year:+07}"),
+    };
+    let _ = write!(out, "-{:02}-{:02}T{:.3}Z", time.month(), time.day(), time.time());
 }
 
-pub(super) fn format_double(number: f64) -> String {
+fn format_double(number: f64) -> String {
     match number {
         _ if number.is_finite() => zmij::Buffer::new().format_finite(number).to_owned(),
         f64::INFINITY => "Infinity".to_owned(),
@@ -56,6 +120,7 @@ pub(super) fn format_double(number: f64) -> String {
 struct JsonWriter<'o> {
     out: &'o mut Vec<u8>,
     format: DocumentFormat,
+    style: &'o mut ValueStyle,
     depth: usize,
 }
 
@@ -80,20 +145,16 @@ impl JsonWriter<'_> {
             // Most readers would round a number of 34 digits.
             RawBsonRef::Decimal128(number) => self.write_string(&number.to_string()),
             RawBsonRef::ObjectId(id) => self.write_string(&id.to_hex()),
-            RawBsonRef::DateTime(date) => {
-                let mut text = Vec::new();
-                if self.format == DocumentFormat::Plain && write_date(&mut text, date.timestamp_millis()) {
-                    self.write_string(&String::from_utf8_lossy(&text));
-                } else {
-                    self.write_literal(itoa::Buffer::new().format(date.timestamp_millis()));
-                }
+            RawBsonRef::DateTime(date) if self.format == DocumentFormat::Plain => {
+                self.out.push(b'"');
+                write_date(self.out, date.timestamp_millis());
+                self.out.push(b'"');
             }
-            RawBsonRef::Binary(binary)
-                if binary.subtype == BinarySubtype::Uuid && self.format == DocumentFormat::Plain =>
-            {
-                self.write_string(&format_uuid(binary.bytes));
+            RawBsonRef::DateTime(date) => self.write_literal(itoa::Buffer::new().format(date.timestamp_millis())),
+            RawBsonRef::Binary(binary) => {
+                let text = self.style.uuid_text(binary);
+                self.write_string(&text.unwrap_or_else(|| BASE64_STANDARD.encode(binary.bytes)));
             }
-            RawBsonRef::Binary(binary) => self.write_string(&BASE64_STANDARD.encode(binary.bytes)),
             _ => self.write_with_type(value)?,
         }
         Ok(())
@@ -184,7 +245,7 @@ impl JsonWriter<'_> {
 
     fn double_text(&self, number: f64) -> String {
         if self.format == DocumentFormat::Plain || !number.is_finite() {
-            format_double(number)
+            self.style.double_text(number)
         } else {
             json::format_java_double(number)
         }
@@ -209,7 +270,12 @@ mod tests {
 
     fn to_json(document: &RawDocument, format: DocumentFormat) -> Option<String> {
         let mut out = Vec::new();
-        write_json(&mut out, RawBsonRef::Document(document), format).ok()?;
+        write_json(
+            &mut out,
+            RawBsonRef::Document(document),
+            &mut ValueStyle::new(format, None),
+        )
+        .ok()?;
         Some(String::from_utf8(out).unwrap())
     }
 
@@ -220,6 +286,66 @@ mod tests {
             r#""00112233-4455-6677-8899-aabbccddeeff","AQI=",{"$timestamp":{"i":2,"t":1}},null,true,"a\"ä",{},[]]}"#
         );
         assert_eq!(to_json(&encode(EVERY_TYPE), DocumentFormat::Plain).unwrap(), expected);
+    }
+
+    #[test]
+    fn a_whole_double_is_an_integer_and_every_date_is_text_only_in_plain_json() {
+        let date = |millis: &str| format!(r#"{{"$date": {{"$numberLong": "{millis}"}}}}"#);
+        for (value, plain, expanded) in [
+            ("4000000001.0".to_owned(), "4000000001", "4.000000001E9"),
+            ("-0.0".to_owned(), "0", "-0.0"),
+            ("1e20".to_owned(), "100000000000000000000", "1.0E20"),
+            ("1.5".to_owned(), "1.5", "1.5"),
+            (
+                date("253402300799999"),
+                r#""9999-12-31T23:59:59.999Z""#,
+                "253402300799999",
+            ),
+            (
+                date("-62135596800000"),
+                r#""0001-01-01T00:00:00.000Z""#,
+                "-62135596800000",
+            ),
+            (date("-1"), r#""1969-12-31T23:59:59.999Z""#, "-1"),
+            (
+                date("8640000000000000"),
+                r#""+275760-09-13T00:00:00.000Z""#,
+                "8640000000000000",
+            ),
+            (
+                date("-9223372036854775808"),
+                r#""-292275055-05-16T16:47:04.192Z""#,
+                "-9223372036854775808",
+            ),
+        ] {
+            let document = encode(&format!(r#"{{"v": {value}}}"#));
+            let found =
+                [DocumentFormat::Plain, DocumentFormat::Expanded].map(|format| to_json(&document, format).unwrap());
+            assert_eq!(found, [plain, expanded].map(|text| format!(r#"{{"v":{text}}}"#)));
+        }
+    }
+
+    /// The bytes are the examples of MongoDB's specification for drivers.
+    #[test]
+    fn a_legacy_uuid_follows_the_order_that_the_dsn_names() {
+        for (order, stored) in [
+            (LegacyUuids::Java, 0x7766554433221100ffeeddccbbaa9988_u128),
+            (LegacyUuids::Csharp, 0x33221100554477668899aabbccddeeff),
+            (LegacyUuids::Python, 0x00112233445566778899aabbccddeeff),
+        ] {
+            let binary = RawBinaryRef {
+                subtype: BinarySubtype::UuidOld,
+                bytes: &stored.to_be_bytes(),
+            };
+            let read = |format, order| {
+                let mut style = ValueStyle::new(format, order);
+                (style.uuid_text(binary), style.has_met_unknown_uuid)
+            };
+            let uuid = "00112233-4455-6677-8899-aabbccddeeff".to_owned();
+            assert_eq!(read(DocumentFormat::Plain, Some(order)), (Some(uuid), false));
+            assert_eq!(read(DocumentFormat::Plain, None), (None, true));
+            assert_eq!(read(DocumentFormat::Expanded, Some(order)), (None, false));
+        }
     }
 
     #[test]

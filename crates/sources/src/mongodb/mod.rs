@@ -11,6 +11,7 @@ mod database;
 pub(super) mod discovery;
 mod error;
 mod json;
+mod oplog;
 mod preflight;
 mod rows;
 mod server;

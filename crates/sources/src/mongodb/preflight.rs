@@ -3,14 +3,17 @@
 use bson::doc;
 use tailpost_base::config::syntax::quantity::format_duration;
 use tailpost_base::config::{MongodbSourceConfig, MongodbStart};
+use tailpost_base::model::position::{LogPosition, Position};
 use tailpost_base::model::report::error_text::error_chain;
 use tailpost_base::model::report::finding::Finding;
 use tailpost_io::stores::checkpoints::lock::CheckpointLock;
 
 use super::collections::compare_with_selection;
-use super::server::{MongodbServer, OplogExtent};
+use super::error::KEEP_OPLOG;
+use super::oplog::{HiddenOplog, OplogExtent};
+use super::server::MongodbServer;
 use super::start::{OplogStart, ServerFacts};
-use super::{MongodbError, reject_foreign_checkpoint};
+use super::{DocumentDecoder, MongodbError, reject_foreign_checkpoint};
 use crate::backfill::check_halt;
 use crate::contract::{DatabaseLeftovers, OwnershipEvidence};
 use crate::{PipelineIdentity, PositionOrMarks, RecoveryOverride, SourceError};
@@ -53,13 +56,18 @@ async fn run_checks(
     ));
     server.open_stream(&config.outbox, topology.end, Vec::new()).await?;
     findings.push(match server.query_oplog(topology).await? {
-        Some(oplog) => check_oplog_window(oplog),
-        None if topology.is_sharded() => Finding::warning(
+        Ok(oplog) => check_oplog_window(oplog),
+        Err(HiddenOplog::BehindRouter) => Finding::warning(
             OPLOG,
             "a router does not show the shards' oplogs, so no alert warns before they drop unsent events. Remedy: watch their \
              windows with your own monitoring",
         ),
-        None => Finding::warning(
+        Err(HiddenOplog::NotOffered) => Finding::warning(
+            OPLOG,
+            "the server does not show its size, so no alert warns before it drops unsent events. Remedy: watch the oplog's \
+             window with your provider's monitoring",
+        ),
+        Err(HiddenOplog::Denied) => Finding::warning(
             OPLOG,
             "the DSN's user cannot see its size, so no alert warns before it drops unsent events. Remedy: give the user the \
              role `clusterMonitor`",
@@ -72,10 +80,17 @@ async fn run_checks(
         findings.push(Finding::good("tables", format!("`{first}`{more}")));
     }
     findings.extend(coverage.into_findings(beginning.is_some_and(|beginning| beginning.from.is_none())));
+    findings.extend(check_values(server, config, facts, beginning).await?);
     let Some(beginning) = beginning else { return Ok(()) };
     match Box::pin(OplogStart { server, config, facts }.plan(identity, beginning, RecoveryOverride::Nothing)).await {
         Ok(plan) => {
             findings.extend(plan.approved.findings());
+            if let Err(error) = server
+                .try_next_events(&config.outbox, plan.position.resume_time())
+                .await
+            {
+                findings.push(Finding::bad("start", error_chain(&error)));
+            }
             findings.extend(
                 plan.describe_missing_checkpoint()
                     .map(|text| Finding::warning("first start", text)),
@@ -89,21 +104,54 @@ async fn run_checks(
     Ok(())
 }
 
+/// Warns of the values that become another key or id than the application, or an earlier version of tailpost, has given them.
+async fn check_values(
+    server: &MongodbServer,
+    config: &MongodbSourceConfig,
+    facts: &ServerFacts,
+    beginning: Option<&PositionOrMarks>,
+) -> Result<Vec<Finding>, MongodbError> {
+    const MOST_SAMPLED: usize = 20;
+    const EARLIER_VALUES: &str = "an earlier version of tailpost has run this pipeline. It wrote whole doubles, legacy UUIDs, very \
+        late dates and nested documents in another way, so a key or an id with such a value changes. Remedy: if the outbox has such \
+        keys or ids, stop the earlier version, and let the consumers catch up before this one starts";
+    let mut decoder = DocumentDecoder::new(config);
+    let outboxes = facts.collections.iter().filter(|collection| collection.uuid.is_some());
+    for collection in outboxes.take(MOST_SAMPLED) {
+        let documents = match server.read_last_documents(collection, 10).await {
+            Err(MongodbError::Denied { .. }) => continue,
+            documents => documents?,
+        };
+        for document in documents {
+            decoder.decode(&collection.database, &collection.name, &document);
+        }
+    }
+    let saved = beginning.and_then(|beginning| beginning.from.as_ref());
+    let is_earlier =
+        matches!(saved.map(Position::log_position), Some(LogPosition::Mongodb(saved)) if saved.server.value_rules == 0);
+    let warnings = [decoder.take_warning(), is_earlier.then_some(EARLIER_VALUES)];
+    Ok(Vec::from_iter(
+        warnings
+            .into_iter()
+            .flatten()
+            .map(|text| Finding::warning("values", text)),
+    ))
+}
+
 fn check_oplog_window(oplog: OplogExtent) -> Finding {
     const DAY_SECONDS: u64 = 24 * 3600;
     let unit = [3600, 60, 1]
         .into_iter()
-        .find(|unit| oplog.window_seconds >= *unit)
+        .find(|unit| oplog.window_seconds() >= *unit)
         .unwrap_or(1);
-    let window = format_duration(std::time::Duration::from_secs(oplog.window_seconds / unit * unit));
+    let window = format_duration(std::time::Duration::from_secs(oplog.window_seconds() / unit * unit));
     let text = format!("keeps an entry for about {window}, at its average rate so far");
-    if oplog.window_seconds >= DAY_SECONDS {
+    if oplog.window_seconds() >= DAY_SECONDS {
         return Finding::good(OPLOG, text);
     }
-    let remedy = "run db.adminCommand({replSetResizeOplog: 1, minRetentionHours: 72}) on each member";
     Finding::warning(
         OPLOG,
-        format!("{text}. A longer outage of tailpost loses events. Remedy: {remedy}"),
+        format!("{text}. A longer outage of tailpost loses events. Remedy: {KEEP_OPLOG}"),
     )
 }
 

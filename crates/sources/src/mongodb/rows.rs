@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use bson::spec::{BinarySubtype, ElementType};
+use bson::spec::ElementType;
 use bson::{RawBsonRef, RawDocument};
 use bytes::Bytes;
 use tailpost_base::config::{DocumentFormat, MongodbSourceConfig};
@@ -13,7 +13,7 @@ use tailpost_base::json;
 use tailpost_base::model::event::{Change, ChangeOrigin, Operation, OversizedChange, RowChange, UnreadableReason};
 use tailpost_base::model::row::{CellValue, Column, ColumnKind, DeclaredType, NameCase, Row, SqlScalar, Table};
 
-use super::json::{UnreadableBson, format_double, format_uuid, write_date, write_json};
+use super::json::{UnreadableBson, ValueStyle, write_date, write_json};
 
 /// An application can make up the fields of each document.
 const MOST_TABLES: usize = 256;
@@ -21,7 +21,8 @@ const MOST_SHAPE_BYTES: usize = 4096;
 
 #[derive(Debug)]
 pub(crate) struct DocumentDecoder {
-    format: DocumentFormat,
+    style: ValueStyle,
+    has_warned: bool,
     max_bytes: u64,
     /// By the collection's name, followed by each field's name and type.
     tables: HashMap<Vec<u8>, Arc<Table>>,
@@ -40,17 +41,31 @@ struct DecodedField<'d> {
 
 impl DocumentDecoder {
     pub(crate) fn new(config: &MongodbSourceConfig) -> Self {
-        Self::with_format(config.documents_as, config.max_message_bytes)
+        Self::with_style(
+            ValueStyle::new(config.documents_as, config.dsn.legacy_uuids),
+            config.max_message_bytes,
+        )
     }
 
-    pub(super) fn with_format(format: DocumentFormat, max_bytes: u64) -> Self {
+    pub(super) fn with_style(style: ValueStyle, max_bytes: u64) -> Self {
         Self {
-            format,
+            style,
+            has_warned: false,
             max_bytes,
             tables: HashMap::new(),
             shape: Vec::new(),
             text: Vec::new(),
         }
+    }
+
+    /// A warning about the documents so far. It comes only once.
+    pub(crate) fn take_warning(&mut self) -> Option<&'static str> {
+        let is_new = self.style.has_met_unknown_uuid && !std::mem::replace(&mut self.has_warned, true);
+        is_new.then_some(
+            "the outbox has legacy UUIDs (binary subtype 3), and the DSN does not name the order of their bytes. So keys, ids and \
+             payloads may have other UUIDs than the application has. Remedy: add `uuidRepresentation=javaLegacy` to the DSN, or \
+             `csharpLegacy` or `pythonLegacy`, as the application's driver stores them",
+        )
     }
 
     /// The insert of this document.
@@ -146,30 +161,33 @@ impl DocumentDecoder {
             }
             RawBsonRef::Int32(number) => write(digits.format(number).as_bytes(), ColumnKind::Integer, SqlScalar::Int32),
             RawBsonRef::Int64(number) => write(digits.format(number).as_bytes(), ColumnKind::Integer, SqlScalar::Int64),
-            RawBsonRef::Double(number) => {
-                write(format_double(number).as_bytes(), ColumnKind::Float, SqlScalar::Float64)
-            }
+            RawBsonRef::Double(number) => write(
+                self.style.double_text(number).as_bytes(),
+                ColumnKind::Float,
+                SqlScalar::Float64,
+            ),
             RawBsonRef::Decimal128(number) => write(number.to_string().as_bytes(), ColumnKind::Text, SqlScalar::Text),
             RawBsonRef::Boolean(truth) => {
                 write(if truth { b"t" } else { b"f" }, ColumnKind::Boolean, SqlScalar::Boolean)
             }
-            RawBsonRef::Binary(uuid) if uuid.subtype == BinarySubtype::Uuid && self.format == DocumentFormat::Plain => {
-                write(format_uuid(uuid.bytes).as_bytes(), ColumnKind::Uuid, SqlScalar::Uuid)
-            }
-            RawBsonRef::Binary(binary) => write(binary.bytes, ColumnKind::Binary, SqlScalar::Binary),
+            RawBsonRef::Binary(binary) => match self.style.uuid_text(binary) {
+                Some(uuid) => write(uuid.as_bytes(), ColumnKind::Uuid, SqlScalar::Uuid),
+                None => write(binary.bytes, ColumnKind::Binary, SqlScalar::Binary),
+            },
             RawBsonRef::ObjectId(id) => {
                 json::write_hex(out, &id.bytes());
                 Ok((ColumnKind::Text, Some(SqlScalar::Text)))
             }
             RawBsonRef::DateTime(date) => {
                 let millis = date.timestamp_millis();
-                if self.format == DocumentFormat::Plain && write_date(out, millis) {
+                if self.style.format == DocumentFormat::Plain {
+                    write_date(out, millis);
                     return Ok((ColumnKind::Text, Some(SqlScalar::Instant { digits: 3 })));
                 }
                 out.extend_from_slice(digits.format(millis).as_bytes());
                 Ok((ColumnKind::Integer, Some(SqlScalar::Int64)))
             }
-            nested => write_json(out, nested, self.format).map(|()| (ColumnKind::Json, Some(SqlScalar::Json))),
+            nested => write_json(out, nested, &mut self.style).map(|()| (ColumnKind::Json, Some(SqlScalar::Json))),
         }
     }
 

@@ -6,16 +6,17 @@ use std::time::Duration;
 use bson::{Bson, Document, Timestamp, doc};
 use futures_util::FutureExt;
 use mongodb::Client;
-use mongodb::options::{ClientOptions, CursorType};
+use mongodb::options::{ClientOptions, CursorType, Tls};
 use mongodb::raw_batch_cursor::RawBatchCursor;
 use secrecy::ExposeSecret;
 use tailpost_base::config::MongodbDsn;
 use tailpost_base::model::position::ClusterTime;
 use tailpost_io::clients::password::fetch_mongodb_password;
 use tokio::runtime::{Builder, Runtime};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::MongodbError;
+use super::error::NO_PRIMARY;
 
 /// How long a connection, an election or a short command may take.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -24,6 +25,17 @@ pub(super) const REPLY_DOCUMENTS: u32 = 2048;
 
 #[derive(Debug, Clone)]
 pub(crate) struct MongodbServer(Client);
+
+/// The form of a cursor's replies after the first.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Replies {
+    Documents,
+    /// The server searches until it has `most` events, or until the oplog's end. There it waits up to `wait`.
+    Events {
+        most: u32,
+        wait: Duration,
+    },
+}
 
 /// The primary's answer to `hello`.
 #[derive(Debug, Clone)]
@@ -38,14 +50,6 @@ impl Topology {
     pub(super) fn is_sharded(&self) -> bool {
         self.members.is_empty()
     }
-}
-
-#[derive(Debug, Clone, Copy)]
-pub(super) struct OplogExtent {
-    pub(super) oldest: ClusterTime,
-    pub(super) bytes: u64,
-    /// How long an entry stays, at the average rate of the present entries.
-    pub(super) window_seconds: u64,
 }
 
 pub(crate) fn to_timestamp(time: ClusterTime) -> Timestamp {
@@ -69,7 +73,7 @@ pub(crate) fn read_number(document: &Document, name: &str) -> f64 {
     }
 }
 
-/// A DSN is often copied from an application. The driver would refuse these options, which tailpost does not need.
+/// A DSN is often copied from an application. The driver would refuse these options, which it does not need.
 fn remove_application_options(url: &str) -> String {
     const UNUSED: [&str; 6] = [
         "compressors",
@@ -87,6 +91,20 @@ fn remove_application_options(url: &str) -> String {
     match Vec::from_iter(kept).join("&") {
         none if none.is_empty() => servers.to_owned(),
         kept => format!("{servers}?{kept}"),
+    }
+}
+
+/// `reason` lists the servers that the driver has tried. It drops the `seeds` of the DSN if the replica set does not name them.
+fn add_remedy(reason: String, seeds: &[String]) -> String {
+    if reason.contains("UnknownIssuer") {
+        format!("{reason}. Remedy: name the authority's certificate with `tlsCAFile` in the DSN")
+    } else if reason.starts_with(NO_PRIMARY) && !seeds.iter().any(|seed| reason.contains(&format!("{seed} ("))) {
+        format!(
+            "the DSN's server answers, but its replica set advertises other addresses, at which {reason}. Remedy: make those \
+             addresses reachable. For a single member behind a forwarded port, as in Docker, add `directConnection=true` to the DSN"
+        )
+    } else {
+        reason
     }
 }
 
@@ -113,11 +131,22 @@ impl MongodbServer {
         options.server_selection_timeout.get_or_insert(PATIENCE / 2);
         // The application's DSN may ask for many idle connections, or for too few.
         (options.min_pool_size, options.max_pool_size) = (None, None);
+        // Otherwise the driver trusts only a list of its own.
+        if let Some(Tls::Enabled(tls)) = &mut options.tls
+            && tls.ca_file_path.is_none()
+        {
+            tls.ca_file_path = openssl_probe::probe().cert_file;
+        }
+        let seeds = Vec::from_iter(options.hosts.iter().map(ToString::to_string));
         let server = Self(create_client(options).map_err(failed)?);
         match server
             .run_command("connect to MongoDB", "admin", doc! {"ping": 1})
             .await
         {
+            Err(MongodbError::Unavailable { action, reason }) => Err(MongodbError::Unavailable {
+                action,
+                reason: add_remedy(reason, &seeds),
+            }),
             Err(MongodbError::Login { answer, .. }) => Err(MongodbError::Login {
                 answer,
                 may_renew: dsn.auth.is_some(),
@@ -143,23 +172,36 @@ impl MongodbServer {
         }
     }
 
-    /// Opens the cursor of a query or a change stream on the primary, whichever member the DSN prefers. A stream's
-    /// reply waits up to `stream_wait` for events.
+    /// Opens the cursor of a query or a change stream on the primary, whichever member the DSN prefers.
     pub(super) async fn open_cursor(
         &self,
         action: &'static str,
         database: &str,
         command: Document,
-        stream_wait: Option<Duration>,
+        replies: Replies,
     ) -> Result<RawBatchCursor, MongodbError> {
         let database = self.0.database(database);
-        let mut opening = database.run_cursor_command(command).batch_size(REPLY_DOCUMENTS);
-        if let Some(wait) = stream_wait {
-            opening = opening.cursor_type(CursorType::TailableAwait).max_time(wait);
-        }
+        let opening = database.run_cursor_command(command);
+        let opening = match replies {
+            Replies::Documents => opening.batch_size(REPLY_DOCUMENTS),
+            Replies::Events { most, wait } => opening
+                .batch_size(most)
+                .cursor_type(CursorType::TailableAwait)
+                .max_time(wait),
+        };
         // Without the trait object, the compiler gives up on the depth of the driver's future.
         let opened = opening.batch().boxed().await;
         opened.map_err(|error| MongodbError::from_driver(action, error))
+    }
+
+    /// Fails when the server no longer answers. Run this beside a request that has no time limit.
+    pub(super) async fn ping_until_failure(&self) -> MongodbError {
+        loop {
+            sleep(PATIENCE).await;
+            if let Err(error) = self.query_topology().await {
+                return error;
+            }
+        }
     }
 
     pub(crate) async fn query_topology(&self) -> Result<Topology, MongodbError> {
@@ -186,35 +228,5 @@ impl MongodbServer {
             members,
             end: to_cluster_time(last).next(),
         })
-    }
-
-    /// `None` for a sharded cluster, and for a user without the role `clusterMonitor`.
-    pub(super) async fn query_oplog(&self, topology: &Topology) -> Result<Option<OplogExtent>, MongodbError> {
-        const ACTION: &str = "read the oplog's size";
-        let asking = async {
-            let command = doc! {"serverStatus": 1, "oplog": 1, "metrics": 0, "wiredTiger": 0, "tcmalloc": 0};
-            let status = self.run_command(ACTION, "admin", command).await?;
-            let sizes = self
-                .run_command(ACTION, "local", doc! {"collStats": "oplog.rs"})
-                .await?;
-            let oldest = to_cluster_time(status.get_document("oplog")?.get_timestamp("earliestOptime")?);
-            let hours = status.get_document("oplogTruncation");
-            let least_seconds = hours.map_or(0.0, |hours| read_number(hours, "oplogMinRetentionHours")) * 3600.0;
-            let (bytes, most_bytes) = (read_number(&sizes, "size"), read_number(&sizes, "maxSize"));
-            let span_seconds = f64::from(topology.end.seconds().saturating_sub(oldest.seconds()).max(1));
-            Ok(OplogExtent {
-                oldest,
-                bytes: bytes as u64,
-                window_seconds: (span_seconds * (most_bytes / bytes.max(1.0)).max(1.0)).max(least_seconds) as u64,
-            })
-        };
-        if topology.is_sharded() {
-            return Ok(None);
-        }
-        match asking.await {
-            // A managed service may refuse these commands in its own way.
-            Err(MongodbError::Denied { .. } | MongodbError::Server { .. } | MongodbError::Answer(_)) => Ok(None),
-            extent => extent.map(Some),
-        }
     }
 }

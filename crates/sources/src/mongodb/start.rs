@@ -15,6 +15,8 @@ use super::server::{MongodbServer, Topology};
 use crate::ownership::{ApprovedStart, EarlierRun, judge_earlier_runs};
 use crate::{PipelineIdentity, PositionOrMarks, RecoveryOverride, SourceError, checkpoint_to_source_position};
 
+/// Raise this with each change of a value's text that can change a key or an id.
+const VALUE_RULES: u8 = 1;
 /// A checkpoint must stay small.
 const MOST_UUIDS: usize = 8;
 
@@ -72,6 +74,7 @@ impl ServerFacts {
         Arc::new(MongodbIdentity {
             members: self.topology.members.clone(),
             collections: self.uuids().take(MOST_UUIDS).cloned().collect(),
+            value_rules: VALUE_RULES,
         })
     }
 
@@ -94,10 +97,10 @@ impl ServerFacts {
         let has_moved = self.has_moved_from(&saved.server);
         let sign = match (landmark, &saved.landmark) {
             (LandmarkSearch::Missing, _) => "its oplog lacks the last published event",
-            // A copy can have events of its own from before the checkpoint's time.
-            (LandmarkSearch::Found, Some(landmark)) if has_moved => {
+            // A copy can have events of its own between the last published transaction and the checkpoint's time.
+            (LandmarkSearch::Found, Some(landmark)) if has_moved && saved.time > landmark.time => {
                 return Ok(MongodbPosition {
-                    time: landmark.time,
+                    time: landmark.time.next(),
                     token: None,
                     ..saved.clone()
                 });
@@ -205,7 +208,23 @@ impl OplogStart<'_> {
                 sign: "its oplog ends before the checkpoint",
             });
         }
-        let landmark = self.server.search_landmark(saved.landmark.as_deref()).await?;
+        let mut landmark = self.server.search_landmark(saved.landmark.as_deref()).await?;
+        // The drop of a known outbox is a landmark too.
+        let (known, times) = (
+            &saved.server.collections,
+            (saved.resume_time(), topology.end.previous()),
+        );
+        if landmark == LandmarkSearch::Unknown
+            && !known.is_empty()
+            && !self.facts.has_collection_of(&saved.server)
+            && !self.facts.has_moved_from(&saved.server)
+            && self
+                .server
+                .has_removed_collection(&self.config.outbox, times, known)
+                .await?
+        {
+            landmark = LandmarkSearch::Found;
+        }
         let position = self.facts.judge_history(saved, landmark)?;
         if !self.has_oplog_from(position.resume_time()).await? {
             return Err(MongodbError::RolledOver(position.resume_time()));
@@ -322,6 +341,7 @@ mod tests {
             server: Arc::new(MongodbIdentity {
                 members: vec!["a".to_owned(), "b".to_owned()],
                 collections: vec!["old".to_owned()],
+                value_rules: VALUE_RULES,
             }),
             ..MongodbPosition::before(ClusterTime::new(9, 1))
         };
@@ -343,6 +363,7 @@ mod tests {
                     database: "d".to_owned(),
                     name: "outbox".to_owned(),
                     uuid: Some(uuid.to_owned()),
+                    is_view: false,
                     is_capped: false,
                 }],
             };

@@ -17,6 +17,7 @@ use super::assemble::StreamAssembler;
 use super::change_stream::{ChangeStream, StreamReply};
 use super::collections::{compare_with_selection, only_database};
 use super::error::{EVENT_TOO_LARGE, HISTORY_LOST};
+use super::oplog::OplogUse;
 use super::server::{MongodbServer, Topology};
 use super::start::ServerFacts;
 use crate::{BatchSender, SourceOptions, TableCoverageReport};
@@ -141,22 +142,18 @@ impl OplogConnection<'_> {
         } else {
             15
         };
-        let mut looks = 0_u64;
+        let (mut looks, mut used) = (0_u64, OplogUse::default());
         loop {
             let topology = self.server.query_topology().await?;
-            if let Some(oplog) = self.server.query_oplog(&topology).await? {
+            if let Ok(oplog) = self.server.query_oplog(&topology).await? {
                 let needed = match saved.borrow().as_ref().map(Position::log_position) {
                     Some(LogPosition::Mongodb(saved)) => saved.resume_time(),
                     _ => start,
                 };
-                let behind = topology
-                    .end
-                    .seconds()
-                    .saturating_sub(needed.max(oplog.oldest).seconds());
                 self.status.set_retained_log(RetainedLog::Oplog {
                     bytes: oplog.bytes,
-                    window_seconds: oplog.window_seconds,
-                    left_seconds: oplog.window_seconds.saturating_sub(behind.into()),
+                    window_seconds: oplog.window_seconds(),
+                    left_seconds: used.estimate_seconds_left(&oplog, needed),
                 });
             }
             sleep(LOOK).await;

@@ -16,7 +16,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 pub use any::DatabaseDsn;
-pub use mongodb::MongodbDsn;
+pub use mongodb::{LegacyUuids, MongodbDsn};
 pub use mysql::{MysqlDsn, MysqlHost};
 pub use postgres::PostgresDsn;
 pub use syntax::percent_encode;

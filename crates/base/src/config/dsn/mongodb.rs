@@ -19,6 +19,16 @@ pub struct MongodbDsn {
     pub servers: String,
     pub database: Option<String>,
     pub auth: Option<PasswordSource>,
+    /// `None` unless `uuidRepresentation` names one.
+    pub legacy_uuids: Option<LegacyUuids>,
+}
+
+/// The order in which an old driver stores the bytes of a UUID, as binary subtype 3.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LegacyUuids {
+    Java,
+    Csharp,
+    Python,
 }
 
 impl MongodbDsn {
@@ -72,6 +82,12 @@ impl MongodbDsn {
             servers: place.split(['/', '?']).next().unwrap_or_default().to_owned(),
             database: value("dbname"),
             auth: None,
+            legacy_uuids: match value("uuidRepresentation").map(|name| name.to_lowercase()).as_deref() {
+                Some("javalegacy") => Some(LegacyUuids::Java),
+                Some("csharplegacy") => Some(LegacyUuids::Csharp),
+                Some("pythonlegacy") => Some(LegacyUuids::Python),
+                _ => None,
+            },
         })
     }
 }

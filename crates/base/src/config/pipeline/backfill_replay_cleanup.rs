@@ -25,7 +25,7 @@ keys! {
     #[derive(Debug, Clone, Default)]
     pub struct BackfillConfig from BackfillKeys {
         /// The source's tables to backfill.
-        tables: Vec<NamePattern> = name_pattern_list(NamePattern::parse).or_empty().with_documented_default("all"),
+        tables: Vec<NamePattern> = name_pattern_list(NamePattern::parse_with_dots).or_empty().with_documented_default("all"),
         /// An SQL condition for the old rows, such as `sent_at IS NULL`. For MongoDB, a filter as JSON text.
         condition: Option<String> = non_empty_text().optional().named("where"),
         /// The columns that order the rows, before the primary key.

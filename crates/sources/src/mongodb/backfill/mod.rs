@@ -1,5 +1,6 @@
 //! Reads the documents that MongoDB's outboxes store.
 
+mod listing;
 mod order;
 mod plan;
 mod preflight;

@@ -12,7 +12,7 @@ use crate::TableError;
 use crate::backfill::cursor_cipher::{CursorCipher, is_any_column_masked};
 use crate::mongodb::{Collection, MongodbError, MongodbServer};
 
-const KEY: &str = MongodbSourceConfig::KEY;
+pub(super) const KEY: &str = MongodbSourceConfig::KEY;
 /// The most documents that are searched for a doubtful order.
 const MOST_SEARCHED: u32 = 1_000_000;
 
@@ -44,18 +44,33 @@ impl DocumentOrder {
         }
     }
 
-    pub(crate) fn sort_stage(&self) -> Document {
-        doc! {"$sort": Document::from_iter(self.paths.iter().map(|path| (path.clone(), Bson::Int32(1))))}
+    /// The names of the members of a document's sort key.
+    fn key_names(&self) -> impl Iterator<Item = String> {
+        let before_id = (1..self.paths.len()).map(|number| format!("field{number}"));
+        before_id.chain([KEY.to_owned()])
     }
 
-    /// The values are a BSON document in hexadecimal digits, so that they keep their types.
-    pub(crate) fn cursor_at(&self, document: &RawDocument) -> Result<TableCursor, TableError> {
-        let mut values = bson::RawArrayBuf::new();
-        for path in self.paths.iter() {
-            values.push(value_at_path(document, path).unwrap_or(RawBsonRef::Null));
-        }
+    /// The expression for a document's sort key. The sort and the cursor both compare this one value, and so agree for every
+    /// type. A sort by the fields themselves would take the smallest member of an array.
+    fn key_expression(&self) -> Document {
+        let values = field_references(&self.paths)
+            .into_iter()
+            .map(|field| doc! {"$ifNull": [field, null]}.into());
+        Document::from_iter(self.key_names().zip(values))
+    }
+
+    /// The stages that give each document's `key` and its size in `bytes`, in the order of the keys.
+    pub(crate) fn listing_stages(&self) -> [Document; 2] {
+        [
+            doc! {"$replaceWith": {"key": self.key_expression(), "bytes": {"$bsonSize": "$$ROOT"}}},
+            doc! {"$sort": {"key": 1}},
+        ]
+    }
+
+    /// The value is the sort key in hexadecimal digits, so that it keeps its types.
+    pub(crate) fn cursor_at(&self, key: &RawDocument) -> Result<TableCursor, TableError> {
         let mut digits = Vec::new();
-        tailpost_base::json::write_hex(&mut digits, values.as_bytes());
+        tailpost_base::json::write_hex(&mut digits, key.as_bytes());
         let values = vec![String::from_utf8_lossy(&digits).into_owned()];
         let cipher = self.cipher.as_ref().filter(|_| self.is_masked);
         Ok(TableCursor {
@@ -70,8 +85,7 @@ impl DocumentOrder {
         })
     }
 
-    /// The stage that leaves the documents after the cursor. An expression compares values of different types as a sort
-    /// does, and a plain `$gt` would leave out the other types.
+    /// The stage that leaves the documents after the cursor.
     pub(crate) fn stage_after(&self, cursor: &TableCursor) -> Result<Document, TableError> {
         let read = || {
             let mut text = cursor.values.first()?.clone();
@@ -80,13 +94,17 @@ impl DocumentOrder {
             }
             Document::try_from(RawDocumentBuf::from_bytes(hex::decode(text.as_bytes())?).ok()?).ok()
         };
-        let mut last = Vec::from_iter(read().ok_or(TableError::Sealed)?.into_iter().map(|(_, value)| value));
-        let (fields, last): (Bson, Bson) = match &self.paths[..] {
-            // Only this form can use the key's index.
-            [_] => (format!("${KEY}").into(), last.pop().unwrap_or_default()),
-            paths => (field_references(paths).into(), last.into()),
-        };
-        Ok(doc! {"$match": {"$expr": {"$gt": [fields, {"$literal": last}]}}})
+        let last = read().ok_or(TableError::Sealed)?;
+        // An earlier version numbered the values, and sorted arrays in another way.
+        if !last.contains_key(KEY) && last.values().any(|value| value.as_array().is_some()) {
+            return Err(TableError::OtherOrder {
+                table: self.collection.to_string(),
+                before: "an array's smallest member".to_owned(),
+                now: "whole arrays".to_owned(),
+            });
+        }
+        let last = Document::from_iter(self.key_names().zip(last.into_iter().map(|(_, value)| value)));
+        Ok(doc! {"$match": {"$expr": {"$gt": [self.key_expression(), {"$literal": last}]}}})
     }
 
     /// Says that the order of writing cannot be known; `None` if it can. ObjectIds show it only to the second, unless
@@ -107,11 +125,7 @@ impl DocumentOrder {
             doc! {"$limit": MOST_SEARCHED},
             doc! {"$group": {"_id": Vec::from_iter(types)}},
         ];
-        if server
-            .count(collection, [&stages[..], &by_types].concat(), None)
-            .await?
-            > 1
-        {
+        if server.count(collection, [&stages[..], &by_types].concat()).await? > 1 {
             return Ok(Some(format!(
                 "`{name}` is read in the order of {order}, but some documents lack such a field or have it in another type, so \
                  they come out of turn. Remedy: name a field that all documents have in `start.backfill.order_by`"
@@ -130,7 +144,7 @@ impl DocumentOrder {
             doc! {"$group": {"_id": tie, "low": {"$min": &writer}, "high": {"$max": writer}}},
             doc! {"$match": {"$expr": {"$ne": ["$low", "$high"]}}},
         ]);
-        let ties = server.count(collection, stages, None).await?;
+        let ties = server.count(collection, stages).await?;
         Ok((ties > 0).then(|| {
             format!(
                 "`{name}` is read in the order of {order}; in at least {ties} places, that may not be the order in which a key's events \

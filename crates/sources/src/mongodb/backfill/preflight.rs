@@ -24,7 +24,7 @@ pub(super) async fn check_existing_documents(
     for &(scope, cursor) in backfills {
         for planned in plan.plan_collections(&server, config, scope, cursor).await? {
             let (name, order) = (planned.collection.full_name(), planned.order.paths.join(", "));
-            let count = server.count(&planned.collection, planned.wanted.clone(), None).await?;
+            let count = server.count(&planned.collection, planned.wanted.clone()).await?;
             let text = format!("the backfill publishes {count} documents of `{name}`");
             findings.push(
                 if count == 0 && cursor.is_none() && server.query_size(&planned.collection).await?.rows > 0 {

@@ -125,7 +125,7 @@ impl SurveyedCollection<'_> {
     }
 
     async fn count(&self, stages: Vec<Document>) -> Result<u64, SourceError> {
-        Ok(self.server.count(&self.planned.collection, stages, None).await?)
+        Ok(self.server.count(&self.planned.collection, stages).await?)
     }
 
     async fn describe(&self) -> Result<OutboxTraits, SourceError> {

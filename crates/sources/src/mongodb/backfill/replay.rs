@@ -13,6 +13,7 @@ use crate::SourceError;
 use crate::TableError;
 use crate::backfill::RowReplay;
 use crate::backfill::inserted::InsertedRows;
+use crate::mongodb::collections::ReadTime;
 use crate::mongodb::{DocumentDecoder, MongodbServer, documents_of};
 use crate::replay::{ReplayedTable, truncate_to_second};
 
@@ -62,7 +63,7 @@ impl<'a> ReplayedDocuments<'a> {
                 doc! {"$project": {"_id": 1}},
             ];
             let (mut cursor, mut decoder) = (
-                server.aggregate(collection, stages, None).await?,
+                server.aggregate(collection, stages, ReadTime::Now).await?,
                 DocumentDecoder::new(config),
             );
             while let Some(reply) = cursor.next_reply().await? {

@@ -17,7 +17,7 @@ use crate::backfill::BackfillPlan;
 use crate::backfill::log_redirect::BackfillChannels;
 use crate::backfill::row_sender::RowSender;
 use crate::sql::{TableConnection, TableDescription, TableError};
-use crate::{LockWatch, LogEnd, Snapshot, SourceError};
+use crate::{InsertIdentifier, LockWatch, LogEnd, Snapshot, SourceError};
 
 /// How long the wait for open transactions may take before a warning is logged.
 const COMMIT_PATIENCE: Duration = Duration::from_secs(5);
@@ -143,17 +143,9 @@ impl Snapshot for SqlSnapshot {
         self.tables.len()
     }
 
-    /// `None` for another table, and if the log lacks the row's key.
-    fn identify_insert(&self, change: &Change) -> Option<RowIdentity> {
-        let (in_log, row) = change.inserted_row()?;
-        let logged = format!("{}.{}", in_log.schema, in_log.name);
-        let mut tables = self.tables.iter().map(|planned| &planned.table);
-        let table = tables.find(|table| table.matches_name_in_log(&logged))?;
-        let key = table.key.iter().map(|at| {
-            let logged_at = in_log.column_index(&table.table.columns[*at].name)?;
-            row.values.get(logged_at)
-        });
-        Some(table.row_identity(key.collect::<Option<Vec<_>>>()?))
+    fn insert_identifier(&self) -> InsertIdentifier {
+        let tables = Vec::from_iter(self.tables.iter().map(|planned| planned.table.clone()));
+        Box::new(move |change| identify_insert(&tables, change))
     }
 
     async fn watch_locks(&mut self) -> Result<Option<Box<dyn LockWatch>>, SourceError> {
@@ -218,4 +210,16 @@ impl Snapshot for SqlSnapshot {
     async fn close(self: Box<Self>) {
         self.connection.close().await;
     }
+}
+
+/// `None` for another table, and if the log lacks the row's key.
+fn identify_insert(tables: &[TableDescription], change: &Change) -> Option<RowIdentity> {
+    let (in_log, row) = change.inserted_row()?;
+    let logged = format!("{}.{}", in_log.schema, in_log.name);
+    let table = tables.iter().find(|table| table.matches_name_in_log(&logged))?;
+    let key = table.key.iter().map(|at| {
+        let logged_at = in_log.column_index(&table.table.columns[*at].name)?;
+        row.values.get(logged_at)
+    });
+    Some(table.row_identity(key.collect::<Option<Vec<_>>>()?))
 }

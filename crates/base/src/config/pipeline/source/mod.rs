@@ -24,6 +24,7 @@ use crate::config::key::{
 };
 use crate::config::reader::{ConfigField, ConfigReader, ReadResult, ViolationReported};
 use crate::config::syntax::pattern::NamePattern;
+use crate::config::syntax::pattern::PatternError;
 
 pub(super) fn source_parser() -> ConfigValueParser<SourceConfig> {
     const CONFIG: &str = "a mapping with dsn, and outbox or tables";
@@ -113,13 +114,10 @@ fn define_dsn_key<D: 'static>(
 }
 
 /// The key `outbox.tables`.
-fn define_outbox_tables_key() -> ConfigKey<Vec<NamePattern>> {
-    name_pattern_list(NamePattern::parse)
-        .or_empty()
-        .named("tables")
-        .with_description(
-            "The outbox tables. Each INSERT is an event, even if the application deletes the row at once.",
-        )
+fn define_outbox_tables_key(parse: fn(&str) -> Result<NamePattern, PatternError>) -> ConfigKey<Vec<NamePattern>> {
+    name_pattern_list(parse).or_empty().named("tables").with_description(
+        "The outbox tables. Each INSERT is an event, even if the application deletes the row at once.",
+    )
 }
 
 fn define_tables_key() -> ConfigKey<Vec<NamePattern>> {

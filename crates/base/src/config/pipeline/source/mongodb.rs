@@ -118,7 +118,10 @@ pub(super) fn mongodb_section() -> Section<SourceConfig> {
 
 fn outbox_collections_parser() -> ConfigValueParser<Vec<NamePattern>> {
     let prefixes = section_rejecting_other_database_key("PostgreSQL", "prefixes", "`outbox.prefixes`".to_owned());
-    mapping(Section::from_key(super::define_outbox_tables_key()).with_validation_only_keys([prefixes]))
+    mapping(
+        Section::from_key(super::define_outbox_tables_key(NamePattern::parse_with_dots))
+            .with_validation_only_keys([prefixes]),
+    )
 }
 
 fn start_position_parser() -> ConfigValueParser<MongodbStart> {

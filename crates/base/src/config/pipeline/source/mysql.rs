@@ -165,7 +165,9 @@ fn derived_server_id(pipeline: &str) -> u32 {
 
 fn outbox_tables_parser() -> ConfigValueParser<Vec<NamePattern>> {
     let prefixes = section_rejecting_other_database_key("PostgreSQL", "prefixes", "`outbox.prefixes`".to_owned());
-    mapping(Section::from_key(super::define_outbox_tables_key()).with_validation_only_keys([prefixes]))
+    mapping(
+        Section::from_key(super::define_outbox_tables_key(NamePattern::parse)).with_validation_only_keys([prefixes]),
+    )
 }
 
 fn start_position_parser() -> ConfigValueParser<MysqlStart> {

@@ -117,7 +117,7 @@ keys! {
     #[derive(Debug, Clone, Default)]
     pub struct OutboxSelection from OutboxSelectionKeys {
         // Tables whose INSERTs are outbox messages.
-        tables: Vec<NamePattern> = super::define_outbox_tables_key(),
+        tables: Vec<NamePattern> = super::define_outbox_tables_key(NamePattern::parse),
         /// The prefixes of `pg_logical_emit_message` whose messages are outbox events.
         prefixes: Vec<PrefixPattern> = name_pattern_list(PrefixPattern::parse).or_empty(),
     }

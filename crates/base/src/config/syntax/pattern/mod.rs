@@ -84,6 +84,14 @@ impl NamePattern {
     /// # Errors
     /// Fails if the pattern is empty, has more than one dot, or has nothing on one side of the dot.
     pub fn parse(text: &str) -> Result<Self, PatternError> {
+        if text.matches('.').count() > 1 {
+            return Err(PatternError::Dots);
+        }
+        Self::parse_with_dots(text)
+    }
+
+    /// Like [`Self::parse`], but further dots belong to the table's name, as they can in MongoDB.
+    pub fn parse_with_dots(text: &str) -> Result<Self, PatternError> {
         if text.is_empty() {
             return Err(PatternError::Empty);
         }
@@ -92,9 +100,6 @@ impl NamePattern {
             Some((schema, table)) => (Some(Glob::parse(schema).map_err(|_| PatternError::Dots)?), table),
             None => (None, text),
         };
-        if table.contains('.') {
-            return Err(PatternError::Dots);
-        }
         Ok(NamePattern {
             text: text.to_owned(),
             schema,
@@ -188,7 +193,7 @@ impl OutboxPattern {
     pub fn parse(text: &str) -> Result<Self, PatternError> {
         Ok(OutboxPattern {
             prefix: PrefixPattern::parse(text)?,
-            table: NamePattern::parse(text).ok(),
+            table: NamePattern::parse_with_dots(text).ok(),
         })
     }
 
