@@ -80,6 +80,27 @@ fn a_backfill_and_verify_outlast_the_servers_snapshots() {
     assert_arrived(&bed, 1..=last);
 }
 
+#[test]
+#[ignore = "make test-all"]
+fn the_servers_default_time_limit_does_not_stop_a_backfill() {
+    let server = OwnServer::mongodb(&[]);
+    let bed = MongodbBed::on(&server);
+    write(&bed, 1..=3);
+    let admin = bed.admin();
+    if admin
+        .administer(doc! {"buildInfo": 1})
+        .get_str("version")
+        .unwrap()
+        .starts_with("7.")
+    {
+        return; // it has no such limit
+    }
+    admin.administer(doc! {"setClusterParameter": {"defaultMaxTimeMS": {"readOperations": 3000}}});
+    let slow = r#"{backfill: {where: '{"$$expr": {"$$function": {"body": "function() { const end = Date.now() + 1200; while (Date.now() < end); return true; }", "args": [], "lang": "js"}}}'}}"#;
+    bed.relay(&with_start(slow)).run_once();
+    assert_arrived(&bed, 1..=3);
+}
+
 /// MongoDB 7 has no snapshots of a capped collection.
 #[test]
 #[ignore = "make test-all"]

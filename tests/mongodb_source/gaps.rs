@@ -1,5 +1,8 @@
 //! The ways in which a change stream would skip events without an error.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use mongodb::bson::doc;
 use rustix::process::Signal;
 
@@ -7,6 +10,7 @@ use super::{PIPELINE, assert_arrived, assert_halts, numbered, run_once_with, wit
 use crate::support::beds::mongodb::{MongodbBed, address_of};
 use crate::support::faults::disk_copy::DiskCopy;
 use crate::support::server::OwnServer;
+use crate::support::target::{Answer, Target};
 use crate::support::{DEADLINE, EditText, eventually};
 
 const ROLLED_OVER: &str = "the oplog no longer has cluster time";
@@ -99,6 +103,35 @@ fn with_the_key_documents_from_before_the_first_start_halt_a_refill() {
     roll_over(&bed);
     assert_halts(&mut relay, &["may be from before the first start", "--refill"]);
     assert_arrived(&bed, [5]);
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn a_backfill_of_every_document_lets_a_gap_heal_but_a_refill_that_outlasts_the_oplog_is_the_last() {
+    let (_server, bed) = small_oplog();
+    let old = doc! {"_id": 0, "aggregate_id": "k", "payload": 0, "created_at": mongodb::bson::DateTime::from_millis(1)};
+    bed.app().insert("outbox", [old]);
+    let is_away = Arc::new(AtomicBool::new(false));
+    let target = Target::new({
+        let is_away = Arc::clone(&is_away);
+        move |_, _| Answer::Status(if is_away.load(Ordering::SeqCst) { 503 } else { 200 })
+    });
+    let sink = format!("{{type: http, config: {{id: t, url: '{}'}}}}", target.url());
+    let pipeline = with_start("{backfill: {where: 'true', order_by: [payload]}}")
+        .edit("topic: '<topic>', ", "")
+        .edit("{type: kafka, config: {id: k1, brokers: '<brokers>'}}", &sink);
+    let mut relay = bed.relay(&(pipeline + "  refill: true\n"));
+    relay.checked(0, &["heals by itself"]);
+    relay.run_once();
+    relay.checked(0, &["heals by itself"]);
+    write(&bed, 1..=1);
+    roll_over(&bed);
+    is_away.store(true, Ordering::SeqCst);
+    relay.start();
+    relay.wait_log("refill started");
+    roll_over(&bed);
+    is_away.store(false, Ordering::SeqCst);
+    relay.wait_halted(&["the log has expired during the last refill", "--refill"]);
 }
 
 /// The server's reply can name a later time than its search has reached.

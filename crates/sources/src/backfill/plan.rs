@@ -31,6 +31,11 @@ pub(crate) fn checksum_of_row_selection(backfill: &BackfillConfig) -> u32 {
     crc32fast::hash(Vec::from_iter(texts).join("\n").as_bytes())
 }
 
+/// Whether the selection with this checksum is more than `where: "true"`.
+pub(crate) fn leaves_rows_out(checksum: u32) -> bool {
+    checksum != crc32fast::hash(BackfillConfig::EVERY_ROW.as_bytes())
+}
+
 /// The columns that the pipeline file names for the order of a table. `matches` compares a pattern with that table.
 pub(crate) fn named_order(pipeline: &Pipeline, matches: impl Fn(&NamePattern) -> bool) -> &[String] {
     let applies = |backfill: &&BackfillConfig| backfill.tables.is_empty() || backfill.tables.iter().any(&matches);

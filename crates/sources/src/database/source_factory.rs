@@ -66,7 +66,8 @@ impl SourceFactory {
         let (mut refused, mut refill) = (None::<String>, None);
         loop {
             let streams = log.source_status.stream_start_count();
-            let mut has_tried_to_pass = refused.is_some() || refill.is_some();
+            let is_refill = refill.is_some();
+            let mut has_tried_to_pass = refused.is_some() || is_refill;
             let connecting = self.backfill_then_stream(options, refused.as_deref(), refill.take(), lock, log);
             let Err(error) = Box::pin(connecting).await else {
                 return Ok(());
@@ -93,6 +94,8 @@ impl SourceFactory {
                 error,
                 log.batches.last_sent_position(),
                 has_flag,
+                // A refill has one stream of its own.
+                is_refill && log.source_status.stream_start_count() == streams + 1,
             );
             let responding = Box::pin(responding);
             let response = tokio::select! {

@@ -150,8 +150,9 @@ impl MongodbServer {
             ReadTime::At(time) => doc! {"level": "snapshot", "atClusterTime": to_timestamp(time)},
             ReadTime::Since(time) => doc! {"level": "majority", "afterClusterTime": to_timestamp(time)},
         };
+        // A time limit of 0 overrides the server's default, which a retry would meet again.
         let command = doc! {
-            "aggregate": &collection.name, "pipeline": stages, "cursor": {"batchSize": REPLY_DOCUMENTS}, "allowDiskUse": true,
+            "aggregate": &collection.name, "maxTimeMS": 0, "pipeline": stages, "cursor": {"batchSize": REPLY_DOCUMENTS}, "allowDiskUse": true,
             "readConcern": concern,
         };
         Ok(DocumentCursor(

@@ -35,6 +35,16 @@ keys! {
     }
 }
 
+impl BackfillConfig {
+    /// The `where` that chooses every row, in SQL and in MongoDB.
+    pub const EVERY_ROW: &str = "true";
+
+    /// Whether `where` can leave rows out.
+    pub fn has_limiting_condition(&self) -> bool {
+        self.condition.as_ref().is_some_and(|text| text != Self::EVERY_ROW)
+    }
+}
+
 keys! {
     struct ReplayKeys {
         /// How far a second slot stays behind, so that `tailpost replay` finds the events in the log.
@@ -116,7 +126,8 @@ pub(super) fn resolve_backfill(
     let Some((at, backfill)) = reader.facts.backfill.take() else {
         return Ok(matches!(existing_rows.value, Ok(Some(ExistingRows::Publish))).then(BackfillConfig::default));
     };
-    let is_filter = |text: &str| text == "true" || serde_json::from_str::<serde_json::Map<_, _>>(text).is_ok();
+    let is_filter =
+        |text: &str| text == BackfillConfig::EVERY_ROW || serde_json::from_str::<serde_json::Map<_, _>>(text).is_ok();
     if source.as_mongodb().is_some() && !backfill.condition.as_deref().is_none_or(is_filter) {
         let message = r#"`where` is no filter of MongoDB: expected JSON with quoted names, such as '{"sent": false}'"#;
         return Err(reader.refuse_value(&at, message));

@@ -6,6 +6,7 @@ use tailpost_base::config::Pipeline;
 use tailpost_base::model::position::{FirstRun, HighestKeys, OutboxHistory, Position, RetentionWindow, RowsBeforeGap};
 use tailpost_base::model::row::Table;
 
+use crate::backfill::plan::leaves_rows_out;
 use crate::replay::PublishHistory;
 
 /// A row is taken to be committed at most this long after its time.
@@ -67,7 +68,7 @@ impl OutboxPast {
             is_history_complete: started_us.is_some() && !past.run.has_reached_tracked_outbox_limit(),
             selected_us: past.table_added_at_us(table).or(started_us),
             gap_ended_us: read_by.and_then(|read_by| read_by.end_of_gaps_us(now_us)),
-            has_limited_backfill: past.run.backfill_choice.is_some(),
+            has_limited_backfill: past.run.backfill_choice.is_some_and(leaves_rows_out),
             owes_all_rows: false,
             trusts_keys,
             highest_key: saved.horizons().and_then(|horizons| key_in(&horizons.keys)),

@@ -62,13 +62,15 @@ impl DecidedRefill {
     }
 }
 
-/// Decides whether a refill follows `error`. `has_flag` says whether this start was given `--refill`.
+/// Decides whether a refill follows `error`. `has_flag` says whether this start was given `--refill`. `follows_refill` says
+/// whether the log was never read beyond the last refill.
 pub(crate) async fn respond_to_halt(
     rows: &dyn Rows,
     identity: &PipelineIdentity,
     error: SourceError,
     checkpoint: Option<&Position>,
     has_flag: bool,
+    follows_refill: bool,
 ) -> GapResponse {
     let (gap_kind @ Some(_), Some(pipeline)) = (error.fault().gap, identity.pipeline()) else {
         return GapResponse::Fail(identity.explain_ways_out(error));
@@ -92,7 +94,14 @@ pub(crate) async fn respond_to_halt(
             return GapResponse::Fail(explain_obstacle(identity, error, &obstacle, is_wanted));
         }
     };
-    let doubts = survey.doubts(past);
+    let mut doubts = survey.doubts(past);
+    // A refill of all rows would take as long as the last one, and so they would never end.
+    if follows_refill && survey.outboxes.iter().any(|rows| rows.are_all) {
+        doubts.push(
+            "the log has expired during the last refill, and will do so again unless you first let the server keep it longer"
+                .to_owned(),
+        );
+    }
     let has_flag = has_flag && identity.used_flag().is_none();
     if !(has_flag || pipeline.refill && doubts.is_empty()) {
         return GapResponse::Fail(offer_refill(identity, error, &survey, &doubts));

@@ -90,7 +90,7 @@ impl PipelinePast<'_> {
     /// Whether a backfill that leaves rows out has begun or is due.
     pub(crate) fn owes_limited_backfill(self) -> bool {
         let backfill = self.pipeline.backfill.as_ref();
-        backfill.is_some_and(|backfill| backfill.condition.is_some() || !backfill.tables.is_empty())
+        backfill.is_some_and(|backfill| backfill.has_limiting_condition() || !backfill.tables.is_empty())
             && self.owed_backfills().owes_any_rows()
     }
 

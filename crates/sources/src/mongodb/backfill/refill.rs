@@ -158,7 +158,7 @@ impl SurveyedCollection<'_> {
                 // An ObjectId has whole seconds. Those of the start's own second count unless the file leaves them out.
                 let backfill = self.past.pipeline.backfill.as_ref();
                 let wants_earlier = self.config.start == MongodbStart::Earliest
-                    || backfill.is_some_and(|backfill| backfill.condition.is_none());
+                    || backfill.is_some_and(|backfill| !backfill.has_limiting_condition());
                 let rounding_us = if wants_earlier { 0 } else { 999_999 };
                 let second = u32::try_from((since_us + rounding_us) / 1_000_000).unwrap_or(u32::MAX);
                 let time = self
