@@ -212,3 +212,72 @@ fn a_counter_that_is_added_in_the_gap_shows_the_order_only_of_later_rows(db: Db)
     bed.drop_log();
     relay.checked(0, &["refills this gap by itself", "in the order of seq"]);
 }
+
+/// MySQL remembers only the second of a migration.
+fn wait_for_next_second(bed: &Bed) {
+    let second = || bed.app().text("SELECT concat(floor(extract(second FROM now())), '')");
+    let began = second();
+    eventually(DEADLINE, "the next second", || second() != began);
+}
+
+// ALTER TABLE gives its own time to the rows that are there.
+over_each!(a_time_column_that_is_added_does_not_make_left_out_rows_new: mariadb, postgres, #[ignore] mysql);
+fn a_time_column_that_is_added_does_not_make_left_out_rows_new(db: Db) {
+    let (bed, _server) = own_bed(db);
+    insert_old_rows(&bed);
+    let (without_counter_key, migrations): (_, &[&str]) = match db {
+        Db::Postgres => (
+            "DROP CONSTRAINT events_pkey",
+            &[
+                "ADD created_at timestamptz NOT NULL DEFAULT now()",
+                "ALTER payload TYPE jsonb USING payload::jsonb",
+            ],
+        ),
+        _ => (
+            "DROP PRIMARY KEY, ADD UNIQUE (seq)",
+            &["ADD created_at TIMESTAMP(6) NOT NULL DEFAULT CURRENT_TIMESTAMP(6)"],
+        ),
+    };
+    bed.app().run(&format!(
+        "ALTER TABLE events DROP created_at, {without_counter_key}, ADD PRIMARY KEY (id)"
+    ));
+    let mut relay = kept_rows::relay(&bed, "latest", REFILL);
+    relay.start_ready();
+    eventually(DEADLINE, "a horizon", || {
+        relay.position().is_some_and(|saved| saved.reached_horizon().is_some())
+    });
+    relay.stop();
+    wait_for_next_second(&bed);
+    for migration in migrations {
+        bed.app().run(&format!("ALTER TABLE events {migration}"));
+    }
+    relay.checked(0, &["may wait for --refill", "was altered lately"]);
+    kept_rows::insert(&mut bed.app(), 0..1);
+    bed.drop_log();
+    assert_waits_for_operator(&bed, &mut relay, LEFT_OUT, 0);
+}
+
+over_each!(a_backfill_does_not_follow_a_counter_that_a_migration_has_added: mariadb, postgres, #[ignore] mysql);
+fn a_backfill_does_not_follow_a_counter_that_a_migration_has_added(db: Db) {
+    let bed = kept_rows::bed(db);
+    bed.app().run("ALTER TABLE events DROP seq, ADD PRIMARY KEY (id)");
+    // The ids of one key's rows sort in another order than they are written.
+    for n in 0..12 {
+        kept_rows::insert(&mut bed.app(), n * 1000..n * 1000 + 1);
+    }
+    bed.app().run("UPDATE events SET aggregate_id = '0' WHERE id = 'e0'");
+    wait_for_next_second(&bed);
+    bed.app().run(match db {
+        Db::Postgres => "ALTER TABLE events ADD seq bigint GENERATED ALWAYS AS IDENTITY",
+        _ => "ALTER TABLE events ADD seq BIGINT AUTO_INCREMENT UNIQUE",
+    });
+    kept_rows::relay(&bed, "{backfill: true}", "").run_once();
+    let mut reader = bed.committed_reader(&["events"]);
+    let ids = Vec::from_iter(
+        reader
+            .all()
+            .iter()
+            .map(|record| record.header("df-event-id").unwrap().to_owned()),
+    );
+    assert_eq!(ids, Vec::from_iter((0..12).map(|n| format!("e{}", n * 1000))));
+}

@@ -146,6 +146,9 @@ fn offer_refill(
         "if this is the right server and its outbox keeps the rows, start once with {} to send them",
         identity.flag_for_next_start(RecoveryFlag::Refill)
     );
+    if survey.hides_deleted_rows {
+        remedy += ". If the server is busy, first let it keep its log longer than now";
+    }
     remedy.extend(halt.remedy.map(|rest| format!(". Other ways: {rest}")));
     if let Some(flag) = error.fault().ways_out.first() {
         let flag = identity.flag_for_next_start(*flag);

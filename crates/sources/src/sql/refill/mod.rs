@@ -1,6 +1,6 @@
 //! Gathers the facts about a refill from the tables of an SQL database.
 
-pub(crate) mod added_counter;
+pub(crate) mod migration;
 pub(crate) mod rows;
 
 use tailpost_base::config::pipeline::find_column;
@@ -14,7 +14,8 @@ use crate::backfill::refill::doubts::{OutboxOutlook, OutboxTraits, OutboxWords, 
 use crate::backfill::refill::survey::{MAY_MISS_TABLES, PipelinePast, RefillOutlook, RefillSurvey};
 use crate::error::GapKind;
 use crate::sql::{ColumnUse, SqlDialect, TableConnection, TableDescription, TableError, TimeColumn};
-use rows::{before_bound_condition, is_dated_by_server};
+use migration::{before_bound_despite_migration, is_altered_after};
+use rows::is_dated_by_server;
 
 const POSTGRES: OutboxWords = OutboxWords {
     rows: "rows",
@@ -163,8 +164,8 @@ async fn count_rows_to_refill(
         .and_then(|layout| table.rows_marked_sent_sql_filter(layout));
     let conditions = [
         "TRUE".to_owned(),
-        before_bound_condition(table, time.as_ref(), known.start_of_unbroken_delivery()),
-        before_bound_condition(table, time.as_ref(), known.end_of_deleted_rows()),
+        before_bound_despite_migration(connection, table, time.as_ref(), known.start_of_unbroken_delivery()).await?,
+        before_bound_despite_migration(connection, table, time.as_ref(), known.end_of_deleted_rows()).await?,
         marked_sent.unwrap_or("FALSE".to_owned()),
     ];
     let conditions = conditions.map(|condition| format!("{wanted} AND {condition}"));
@@ -316,5 +317,17 @@ async fn find_doubts_about_table(
         .layout
         .is_some_and(|layout| table.rows_marked_sent_sql_filter(layout).is_some());
     let marked = is_marked.then(|| Diagnosis::from_message("can have rows that their library has marked as sent"));
-    Ok(Vec::from_iter(evidence.doubt().into_iter().chain(marked)))
+    let is_altered = match reached {
+        Some(horizon) => is_altered_after(connection, table, horizon).await?,
+        None => false,
+    };
+    let altered = is_altered.then(|| {
+        Diagnosis::from_message(
+            "was altered lately, so its old rows can look new. Remedy: let the pipeline deliver a later event, and end any \
+             transaction that has been open since the migration",
+        )
+    });
+    Ok(Vec::from_iter(
+        [evidence.doubt(), marked, altered].into_iter().flatten(),
+    ))
 }

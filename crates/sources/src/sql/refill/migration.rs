@@ -1,0 +1,147 @@
+//! Finds the rows whose counter or time comes from a migration, and so shows neither their order nor their age.
+//!
+//! ALTER TABLE numbers the old rows in the order of their storage, and gives them its own time.
+
+use jiff::Timestamp;
+use tailpost_base::model::position::Horizon;
+
+use super::rows::before_bound_condition;
+use crate::SourceError;
+use crate::backfill::refill::bounds::RowBound;
+use crate::sql::{SqlDialect, TableConnection, TableDescription, TimeColumn, TimeRange};
+
+const SECOND_US: i64 = 1_000_000;
+
+/// MySQL remembers only the second in which a table was last created or altered. Returns its start.
+async fn query_last_build_us(connection: &mut TableConnection, table: &TableDescription) -> Result<i64, SourceError> {
+    let statement = format!(
+        "SELECT coalesce(max(floor(UNIX_TIMESTAMP(CREATE_TIME))), 0) FROM information_schema.TABLES \
+         WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {}",
+        table.dialect.quote_literal(&table.table.schema),
+        table.dialect.quote_literal(&table.table.name)
+    );
+    Ok(connection.query_number(table, &statement).await? as i64 * SECOND_US)
+}
+
+/// PostgreSQL's query for `value` of each column that is younger than its table, or was altered. `ctid` is as old as the table.
+fn altered_columns_sql(table: &TableDescription, value: &str, only: Option<usize>) -> String {
+    let name = table.dialect.quote_literal(&table.quoted);
+    let only = only.map_or(String::new(), |at| {
+        format!(
+            "AND altered.attname = {}",
+            table.dialect.quote_literal(&table.table.columns[at].name)
+        )
+    });
+    format!(
+        "SELECT {value} FROM pg_attribute altered JOIN pg_attribute first USING (attrelid) \
+         WHERE attrelid IN (SELECT relid FROM pg_partition_tree({name}::regclass) UNION SELECT {name}::regclass) \
+         AND first.attname = 'ctid' AND NOT altered.xmin = first.xmin {only}"
+    )
+}
+
+/// Whether several of the `wanted` rows may have got their value in the column `at` from a migration.
+pub(crate) async fn has_rows_older_than_counter(
+    connection: &mut TableConnection,
+    table: &TableDescription,
+    at: usize,
+    time: Option<&TimeColumn>,
+    wanted: &str,
+) -> Result<bool, SourceError> {
+    if !table.is_counter(at) || table.key.contains(&at) {
+        return Ok(false);
+    }
+    let is_older = match (table.dialect, time) {
+        // The transaction that adds the column writes every row anew.
+        (SqlDialect::Postgres, _) => format!("xmin IN ({})", altered_columns_sql(table, "altered.xmin", Some(at))),
+        (SqlDialect::Mysql, None) => "TRUE".to_owned(),
+        (SqlDialect::Mysql, Some(time)) => {
+            let built_us = query_last_build_us(connection, table).await?;
+            let until = Timestamp::from_microsecond(built_us).unwrap_or_default();
+            let before_build = table.time_condition(time, TimeRange { since: None, until });
+            if connection.count_rows_up_to(table, &before_build, 1).await? == 0 {
+                return Ok(false);
+            }
+            let end_of_second = RowBound {
+                time_us: Some(built_us + SECOND_US),
+                key: None,
+            };
+            before_bound_condition(table, Some(time), Some(end_of_second))
+        }
+    };
+    let older = format!("{wanted} AND {is_older}");
+    Ok(connection.count_rows_up_to(table, &older, 2).await? == 2)
+}
+
+/// Whether a migration has probably given the counter its first values. On MySQL, those follow the primary key. With a random
+/// key, that tells it from an old counter in a table that was altered or restored.
+pub(crate) async fn has_counted_by_storage(
+    connection: &mut TableConnection,
+    table: &TableDescription,
+    at: usize,
+) -> Result<bool, SourceError> {
+    const COMPARED: usize = 8;
+    if table.dialect == SqlDialect::Postgres {
+        return Ok(true);
+    }
+    let (counter, key) = (&table.columns[at].quoted, table.order_by_sql(&table.key));
+    let statement = format!(
+        "SELECT count(*) FROM (SELECT row_number() OVER (ORDER BY {key}) <> row_number() OVER (ORDER BY {counter}) differs \
+         FROM (SELECT {counter}, {key} FROM {} ORDER BY {counter} LIMIT {COMPARED}) oldest) compared WHERE differs",
+        table.quoted
+    );
+    Ok(connection.query_number(table, &statement).await? == 0)
+}
+
+/// Like [`before_bound_condition`], but a time that a migration may have given to a row does not count.
+pub(crate) async fn before_bound_despite_migration(
+    connection: &mut TableConnection,
+    table: &TableDescription,
+    time: Option<&TimeColumn>,
+    bound: Option<RowBound>,
+) -> Result<String, SourceError> {
+    let (Some(column), Some(mut place)) = (time, bound) else {
+        return Ok(before_bound_condition(table, time, bound));
+    };
+    if table.dialect == SqlDialect::Mysql {
+        let built_us = query_last_build_us(connection, table).await?;
+        place.time_us = place.time_us.map(|time_us| {
+            if built_us > time_us {
+                built_us + SECOND_US
+            } else {
+                time_us
+            }
+        });
+        return Ok(before_bound_condition(table, time, Some(place)));
+    }
+    // The catalog has the value of the rows that are older than the column, until a migration writes all rows anew.
+    let old_value = altered_columns_sql(table, "(altered.attmissingval::text::text[])[1]", Some(column.at));
+    let is_migrated = format!(
+        "({}::text IN ({old_value}) OR EXISTS ({}) AND xmin IN ({})) IS TRUE",
+        table.columns[column.at].quoted,
+        altered_columns_sql(table, "1", Some(column.at)),
+        altered_columns_sql(table, "altered.xmin", None)
+    );
+    Ok(format!(
+        "({} OR {is_migrated} AND {})",
+        before_bound_condition(table, time, bound),
+        before_bound_condition(table, None, bound)
+    ))
+}
+
+/// Whether a refill would meet the rows that a migration has changed.
+pub(crate) async fn is_altered_after(
+    connection: &mut TableConnection,
+    table: &TableDescription,
+    horizon: &Horizon,
+) -> Result<bool, SourceError> {
+    if table.dialect == SqlDialect::Mysql {
+        return Ok(query_last_build_us(connection, table).await? > horizon.time_us);
+    }
+    let Some(xid) = horizon.xid else { return Ok(false) };
+    let columns = altered_columns_sql(table, "age(altered.xmin) since", None);
+    let statement = format!(
+        "SELECT count(*) FROM ({columns}) columns WHERE since BETWEEN 0 AND age('{}'::xid)",
+        xid as u32
+    );
+    Ok(connection.query_number(table, &statement).await? > 0)
+}
