@@ -337,7 +337,9 @@ mod tests {
         let pattern = OutboxPattern::parse("orders_outbox").unwrap();
         assert!(pattern.matches_prefix("orders_outbox") && pattern.matches_table("any", "orders_outbox"));
         let pattern = OutboxPattern::parse("a.b.c").unwrap();
-        assert!(pattern.matches_prefix("a.b.c") && !pattern.matches_table("a", "b.c"));
+        assert!(
+            pattern.matches_prefix("a.b.c") && pattern.matches_table("a", "b.c") && !pattern.matches_table("a.b", "c")
+        );
     }
 
     #[test]
