@@ -636,9 +636,9 @@ fn delivery_waits_for_write_permission_on_the_dead_letter_topic() {
 fn killed_around_dead_letters(bed: &Bed, pipeline: &str, points: &[&str]) -> usize {
     const COUNT: usize = 300;
     let mut relay = started(bed, [TOPIC_LIMIT, ROOMY], pipeline);
-    // The later starts must go on from a position before the events.
-    eventually(DEADLINE, "the first checkpoint", || relay.position().is_some());
-    relay.sigkill();
+    // This saves a position before the events, from which the later starts go on.
+    relay.stop();
+    relay.run_once();
     let is_dead = |number: usize| number.is_multiple_of(3);
     let event = |number: usize| match number {
         number if is_dead(number) => good(number).event_type("sold out").id(number.to_string()),

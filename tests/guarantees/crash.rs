@@ -8,6 +8,7 @@ use rand::Rng;
 use crate::support::beds::app::Door;
 use crate::support::load::{Load, Plan};
 use crate::support::mysql::Flavor;
+use crate::support::relay::event_position::with_derived_ids;
 use crate::support::relay::runs::{Start, assert_ids_stay, assert_saved_is_not_repeated};
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, eventually, heavy, over_each};
@@ -65,7 +66,7 @@ fn sigkill_at_random_moments_loses_nothing_and_repeats_only_what_was_not_saved(d
     let server = server(db);
     let bed = Bed::with(db, server.as_ref(), None);
     bed.kafka.create_topic(&bed.events(), 4, &[]);
-    let mut relay = bed.relay(ANY_OUTBOX);
+    let mut relay = bed.relay(&with_derived_ids(ANY_OUTBOX));
     let Trial { plan, runs, large } = trial(db);
     relay.start();
     relay.wait_ready();

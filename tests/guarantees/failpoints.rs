@@ -3,6 +3,7 @@
 
 use crate::support::load::{Committed, Load, Plan};
 use crate::support::relay::Relay;
+use crate::support::relay::event_position::with_derived_ids;
 use crate::support::relay::runs::{Start, assert_ids_stay, assert_saved_is_not_repeated};
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, eventually, over_each};
 
@@ -54,7 +55,7 @@ fn a_kill_between_send_ack_save_and_confirm_repeats_only_unsaved_events(db: Db) 
     let bed = Bed::new(db);
     let mut starts = Vec::new();
     let mut before = None;
-    let committed = killed_at_each(&bed, ANY_OUTBOX, &points, |run, relay| match run {
+    let committed = killed_at_each(&bed, &with_derived_ids(ANY_OUTBOX), &points, |run, relay| match run {
         ProcessRun::Begins => {
             before = confirmed(&bed);
             starts.push(Start::of_next(&bed, relay));

@@ -8,7 +8,7 @@ use tailpost_base::model::position::Position;
 use crate::support::beds::topics::Plot;
 use crate::support::kafka::Record;
 use crate::support::relay::Relay;
-use crate::support::relay::event_position::Place;
+use crate::support::relay::event_position::{Place, with_derived_ids};
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, eventually, found, heavy, over_each, reaches};
 
 /// A pipeline that sends each event to the topic in its field `gate`. A missing topic blocks the sink just before that
@@ -221,10 +221,12 @@ over_each!(a_kill_inside_a_transaction_of_50_000_rows_repeats_only_unsaved_event
 fn a_kill_inside_a_transaction_of_50_000_rows_repeats_only_unsaved_events(db: Db) {
     let bed = Bed::new(db);
     const COUNT: usize = 50_000;
-    let gated = ANY_OUTBOX.edit("'<topic>'", "'<name>.${event_type}'").edit(
-        "brokers: '<brokers>'",
-        "brokers: '<brokers>', client_conf: {allow.auto.create.topics: false}",
-    );
+    let gated = with_derived_ids(ANY_OUTBOX)
+        .edit("'<topic>'", "'<name>.${event_type}'")
+        .edit(
+            "brokers: '<brokers>'",
+            "brokers: '<brokers>', client_conf: {allow.auto.create.topics: false}",
+        );
     let pipeline = format!("{gated}  delivery: {{<delivery>}}\n");
     killed_inside_a_large_transaction(&bed, &pipeline, COUNT, || {
         let mut app = bed.app();

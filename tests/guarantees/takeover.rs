@@ -43,7 +43,7 @@ metadata: {name: <name>}
 spec:
   source: {type: <type>, config: {<source>, outbox: {<outbox>}}}
   processors:
-    - {type: outbox, topic: '<topic>', raw_payload: true}
+    - {type: outbox, columns: {event_id: null}, topic: '<topic>', raw_payload: true}
   sinks:
     - {type: kafka, config: {id: k1, brokers: '<brokers>'<more>}}
   checkpoint: {type: kafka, config: {topic: '<name>.positions', replication_factor: 1}}

@@ -46,7 +46,9 @@ impl Door {
     }
 
     fn whole(&self, dsn: &str) -> String {
-        let dsn = dsn.edit("<tls>", &self.tls).edit("<sockets>", &self.socket_dir);
+        let dsn = dsn
+            .edit_if_present("<tls>", &self.tls)
+            .edit_if_present("<sockets>", &self.socket_dir);
         format!("port={} dbname={} {dsn}", self.port, self.bed.name)
     }
 

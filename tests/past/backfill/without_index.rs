@@ -146,7 +146,7 @@ fn a_backfill_goes_on_page_by_page_if_the_server_has_no_space_for_the_sort() {
         .run(&format!("ALTER DATABASE {} SET temp_file_limit = 0", bed.name));
     let mut relay = kept_rows::relay(&bed, ALL, "");
     relay.run_once();
-    assert_eq!(relay.count_log("create an index on (seq, id)"), 1);
+    assert_eq!(relay.count_log("create an index on (created_at, seq, id)"), 1);
     assert_eq!(relay.count_log("backfill started"), 1);
     assert_published_in_order(&bed, 0..100_000);
 }

@@ -68,9 +68,9 @@ impl MongodbBed {
         }
     }
 
-    /// Replaces the placeholders in a text with the bed's names. With `<outbox>`, the id is the field `id`, or derived.
+    /// Replaces the placeholders in a text with the bed's names. With `<outbox>`, the id is the field `id` by default.
     pub fn fill(&self, template: &str) -> String {
-        let processor = if template.contains("<outbox>") {
+        let processor = if template.contains("<outbox>") && !template.contains("event_id: null") {
             "type: outbox, columns: {event_id: id},"
         } else {
             "type: outbox,"

@@ -5,6 +5,8 @@ use tailpost_base::model::position::{
     Lsn, MongodbEventPosition, MysqlBase, MysqlPosition, Position, PostgresPosition, TransactionId,
 };
 
+use crate::support::EditText;
+
 /// An event's location in the log, parsed from its derived id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Place {
@@ -94,4 +96,9 @@ fn is_done_in_mysql(position: &MysqlPosition, transaction: &TransactionId, table
     let mut inside = position.partial.iter();
     let inside = inside.find(|partial| partial.transaction == *transaction);
     whole || inside.is_some_and(|partial| partial.rows.0.get(table).is_some_and(|done| *done >= row))
+}
+
+/// The pipeline with ids that name the events' places. On MongoDB, an event without an id would get its `_id`.
+pub fn with_derived_ids(pipeline: &str) -> String {
+    pipeline.edit("type: outbox,", "type: outbox, columns: {event_id: null},")
 }
