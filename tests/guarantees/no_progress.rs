@@ -28,9 +28,15 @@ fn assert_down_until_healed(bed: &Bed, relay: &mut Relay, proxy: &Proxy) {
         let alerts = tailpost(["alert", "check", "--stalled", "3s", "--http", &relay.http()]).stdout;
         alerts.contains(": down: ")
     });
-    // With the slow proxy, the next stream is open for a while, and gets no further.
-    proxy.slow(std::time::Duration::from_millis(100));
-    relay.wait_not_ready("attempts have failed at the same place");
+    // Keep a stream open before the large event. If a keep-alive has moved its position, that is progress, and it must fail anew.
+    eventually(DEADLINE, "an open stream is not ready", || {
+        let readiness = relay.get("/readyz").unwrap();
+        match readiness.code {
+            200 => proxy.limit(LARGE / 2),
+            _ => proxy.clog(LARGE / 2),
+        }
+        readiness.body.contains("attempts have failed at the same place")
+    });
     proxy.heal();
     assert_eq!(bed.values(1)[0].len(), LARGE);
     relay.wait_ready();

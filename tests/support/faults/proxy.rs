@@ -33,6 +33,7 @@ enum Mode {
     Silent,
     Slow(Duration),
     Limited(usize),
+    Clogged(usize),
 }
 
 /// A client's connection, and the matching connection to the server if there is one.
@@ -119,6 +120,11 @@ impl Proxy {
         self.turn(Mode::Limited(bytes));
     }
 
+    /// Holds back what a connection carries beyond this many bytes in one direction, until [`Proxy::heal`].
+    pub fn clog(&self, bytes: usize) {
+        self.turn(Mode::Clogged(bytes));
+    }
+
     /// Lets everything through again.
     pub fn heal(&self) {
         self.turn(Mode::Open);
@@ -147,15 +153,18 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits while traffic is blocked. Returns the target and the delay, or `None` if the connection must be closed.
-    fn way(&self) -> Option<(SocketAddr, Duration)> {
+    /// Waits while traffic is blocked for a connection with `carried` bytes. Returns the target and the delay, or `None` if
+    /// the connection must be closed.
+    fn way(&self, carried: usize) -> Option<(SocketAddr, Duration)> {
         let mut state = self.state();
         loop {
             match (state.mode, state.target) {
                 (Mode::Cut, _) => return None,
+                (Mode::Limited(most), _) if carried > most => return None,
                 (Mode::Open | Mode::Limited(_), Some(target)) => return Some((target, Duration::ZERO)),
+                (Mode::Clogged(most), Some(target)) if carried <= most => return Some((target, Duration::ZERO)),
                 (Mode::Slow(delay), Some(target)) => return Some((target, delay)),
-                (Mode::Silent, _) | (_, None) => {
+                (Mode::Silent | Mode::Clogged(_), _) | (_, None) => {
                     state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
                 }
             }
@@ -207,7 +216,9 @@ fn accept(listener: &TcpListener, shared: &Arc<Shared>) {
 
 /// Connects to the server and forwards bytes both ways until one side closes.
 fn join(link: &Arc<Link>, shared: &Arc<Shared>) -> std::io::Result<()> {
-    let Some((target, _)) = shared.way() else { return Ok(()) };
+    let Some((target, _)) = shared.way(0) else {
+        return Ok(());
+    };
     let far = TcpStream::connect(target)?;
     far.set_nodelay(true)?;
     link.near.set_nodelay(true)?;
@@ -257,10 +268,7 @@ fn carry(from: TcpStream, mut to: TcpStream, link: &Link, shared: &Shared) {
         let mut carried = 0;
         while let Ok(count @ 1..) = from.read(&mut buffer) {
             carried += count;
-            if matches!(shared.state().mode, Mode::Limited(most) if carried > most) {
-                break;
-            }
-            let Some((_, delay)) = shared.way() else { break };
+            let Some((_, delay)) = shared.way(carried) else { break };
             thread::sleep(delay);
             if link.is_half()
                 || sender
