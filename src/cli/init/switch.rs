@@ -1,5 +1,6 @@
 //! Plans the switch from the application's own poller: which present rows the first start sends, and the steps for that.
 
+use tailpost_base::config::BackfillConfig;
 use tailpost_sources::database::DatabaseDiscovery;
 use tailpost_sources::discovery::{DiscoveredSourceSettings, FoundColumn, FoundTable, StoredType};
 use tailpost_sources::{SourceError, SqlDialect};
@@ -144,7 +145,7 @@ fn note_work_of_poller(marks: &[&str], table: &FoundTable, dialogue: &mut UserDi
 
 fn describe_rows(condition: &str) -> String {
     match condition {
-        "true" => "all present rows".to_owned(),
+        BackfillConfig::EVERY_ROW => "all present rows".to_owned(),
         _ => format!("the present rows where {condition}"),
     }
 }

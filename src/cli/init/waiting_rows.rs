@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use tailpost_base::config::lowercase_alphanumerics;
+use tailpost_base::config::{BackfillConfig, lowercase_alphanumerics};
 use tailpost_sources::discovery::{FoundColumn, FoundTable, RowGroup, StoredType};
 
 use super::condition::ConditionSyntax;
@@ -25,7 +25,6 @@ const CLAIMS: &str = "attempt retry retries tries lock lease leader claim acquir
 const LONGEST_QUEUE: u64 = 10_000;
 /// The beginnings of the values that some languages store for a time that is not set.
 const ZERO_TIMES: [&str; 4] = ["0000-", "0001-01-01", "1970-01-01", "-infinity"];
-const ALL_ROWS: &str = "true";
 
 /// The columns in which a poller may mark a row as sent.
 pub(super) struct SentMarks<'t> {
@@ -50,7 +49,7 @@ impl WaitingRows {
 
     fn all_with_doubt(doubt: String) -> Self {
         Self {
-            condition: ALL_ROWS.to_owned(),
+            condition: BackfillConfig::EVERY_ROW.to_owned(),
             doubt: Some(doubt),
         }
     }

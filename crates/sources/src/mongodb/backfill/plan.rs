@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bson::{Document, doc};
-use tailpost_base::config::{MongodbSourceConfig, Pipeline};
+use tailpost_base::config::{BackfillConfig, MongodbSourceConfig, Pipeline};
 use tailpost_base::model::position::{BackfillScope, TableCursor};
 use tailpost_base::model::row::{NameCase, Table};
 
@@ -45,7 +45,7 @@ impl Collection {
 /// The value of `start.backfill.where`.
 pub(crate) fn parse_filter(condition: &str) -> Result<Document, MongodbError> {
     match condition {
-        "true" => Ok(Document::new()),
+        BackfillConfig::EVERY_ROW => Ok(Document::new()),
         _ => parse_extended_json(condition).map_err(MongodbError::Filter),
     }
 }
