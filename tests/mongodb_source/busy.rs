@@ -1,16 +1,11 @@
 //! The server is busy with other collections, and its limits are shorter than our work.
 
-use mongodb::bson::{Document, doc};
+use mongodb::bson::doc;
 
-use super::{PIPELINE, assert_arrived, with_start, write};
+use super::{PIPELINE, assert_arrived, fail_commands, with_start, write};
 use crate::support::beds::mongodb::MongodbBed;
 use crate::support::server::OwnServer;
 use crate::support::{DEADLINE, EditText, eventually};
-
-fn set_failpoint(bed: &MongodbBed, mode: &str, data: Document) {
-    bed.admin()
-        .administer(doc! {"configureFailPoint": "failCommand", "mode": mode, "data": data});
-}
 
 /// The number of documents and oplog entries that the server has read for anybody.
 fn count_scanned(bed: &MongodbBed) -> i64 {
@@ -53,7 +48,7 @@ fn a_backfill_and_verify_outlast_the_servers_snapshots() {
     write(&bed, 1..=DOCUMENTS);
     let outbox = format!("{}.outbox", bed.name);
     let slow = doc! {"failCommands": ["aggregate", "getMore"], "namespace": outbox, "blockConnection": true, "blockTimeMS": 300};
-    set_failpoint(&bed, "alwaysOn", slow);
+    fail_commands(&bed, "alwaysOn", slow);
     let mut relay = bed.relay(&with_start("{backfill: {order_by: [payload]}}"));
     relay.start_ready();
     let mut last = DOCUMENTS;
@@ -120,7 +115,7 @@ fn a_query_that_the_server_will_always_refuse_halts_with_a_remedy() {
     let bed = MongodbBed::on(&server);
     write(&bed, 1..=3);
     let outbox = format!("{}.outbox", bed.name);
-    set_failpoint(
+    fail_commands(
         &bed,
         "alwaysOn",
         doc! {"failCommands": ["aggregate"], "namespace": outbox, "errorCode": SORT_TOO_LARGE},

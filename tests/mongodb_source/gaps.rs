@@ -1,12 +1,9 @@
 //! The ways in which a change stream would skip events without an error.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use mongodb::bson::doc;
 use rustix::process::Signal;
 
-use super::{PIPELINE, assert_arrived, assert_halts, numbered, run_once_with, with_start, write};
+use super::{PIPELINE, assert_arrived, assert_halts, numbered, run_once_with, to_http, with_start, write};
 use crate::support::beds::mongodb::{MongodbBed, address_of};
 use crate::support::faults::disk_copy::DiskCopy;
 use crate::support::server::OwnServer;
@@ -111,27 +108,43 @@ fn a_backfill_of_every_document_lets_a_gap_heal_but_a_refill_that_outlasts_the_o
     let (_server, bed) = small_oplog();
     let old = doc! {"_id": 0, "aggregate_id": "k", "payload": 0, "created_at": mongodb::bson::DateTime::from_millis(1)};
     bed.app().insert("outbox", [old]);
-    let is_away = Arc::new(AtomicBool::new(false));
-    let target = Target::new({
-        let is_away = Arc::clone(&is_away);
-        move |_, _| Answer::Status(if is_away.load(Ordering::SeqCst) { 503 } else { 200 })
-    });
-    let sink = format!("{{type: http, config: {{id: t, url: '{}'}}}}", target.url());
-    let pipeline = with_start("{backfill: {where: 'true', order_by: [payload]}}")
-        .edit("topic: '<topic>', ", "")
-        .edit("{type: kafka, config: {id: k1, brokers: '<brokers>'}}", &sink);
+    let target = Target::new(|_, _| Answer::Status(200));
+    let pipeline = to_http("{backfill: {where: 'true', order_by: [payload]}}", &target, "");
     let mut relay = bed.relay(&(pipeline + "  refill: true\n"));
     relay.checked(0, &["heals by itself"]);
     relay.run_once();
     relay.checked(0, &["heals by itself"]);
     write(&bed, 1..=1);
     roll_over(&bed);
-    is_away.store(true, Ordering::SeqCst);
+    target.behave(|_, _| Answer::Status(503));
     relay.start();
     relay.wait_log("refill started");
     roll_over(&bed);
-    is_away.store(false, Ordering::SeqCst);
+    target.behave(|_, _| Answer::Status(200));
     relay.wait_halted(&["the log has expired during the last refill", "--refill"]);
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn an_operators_refill_ends_although_the_oplog_rolls_over_meanwhile() {
+    let (_server, bed) = small_oplog();
+    let target = Target::new(|_, _| Answer::Status(503));
+    let mut relay = bed.relay(&to_http("earliest", &target, ", ordering: source"));
+    relay.run_once();
+    write(&bed, 1..=2);
+    roll_over(&bed);
+    write(&bed, 3..=3);
+    relay.start_with(&["--refill"]);
+    relay.wait_log("refill started");
+    roll_over(&bed);
+    // The first try has left the third document to the oplog, which has now dropped it.
+    target.behave(|_, _| Answer::Status(200));
+    relay.wait_log("so this one goes on at the end of the log");
+    let has_arrived = |number| target.requests().iter().any(|request| request.text() == number);
+    eventually(DEADLINE, "the third document", || has_arrived("3"));
+    write(&bed, 4..=4);
+    eventually(DEADLINE, "the next event", || has_arrived("4"));
+    assert!(has_arrived("1") && has_arrived("2"));
 }
 
 /// The server's reply can name a later time than its search has reached.

@@ -16,12 +16,13 @@ mod values;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-use mongodb::bson::{Document, doc};
+use mongodb::bson::{Bson, Document, doc};
 
 use crate::support::DEADLINE;
 use crate::support::EditText;
 use crate::support::beds::mongodb::MongodbBed;
 use crate::support::relay::Relay;
+use crate::support::target::Target;
 
 /// The id of each event is its `_id`.
 const PIPELINE: &str = "
@@ -36,6 +37,20 @@ spec:
 
 fn with_start(start: &str) -> String {
     PIPELINE.edit("<source>", &format!("id: src1, dsn: '<dsn>', start: {start}"))
+}
+
+/// Like [`with_start`], with an HTTP sink that has these further `settings`.
+fn to_http(start: &str, target: &Target, settings: &str) -> String {
+    let sink = format!("{{type: http, config: {{id: t, url: '{}'{settings}}}}}", target.url());
+    with_start(start)
+        .edit("topic: '<topic>', ", "")
+        .edit("{type: kafka, config: {id: k1, brokers: '<brokers>'}}", &sink)
+}
+
+/// Lets the server fail the commands that `data` describes.
+fn fail_commands(bed: &MongodbBed, mode: impl Into<Bson>, data: Document) {
+    bed.admin()
+        .administer(doc! {"configureFailPoint": "failCommand", "mode": mode.into(), "data": data});
 }
 
 /// An event whose payload is its number.

@@ -8,8 +8,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
-use super::{assert_arrived, with_start};
-use crate::support::EditText;
+use super::{assert_arrived, to_http, with_start};
 use crate::support::beds::mongodb::MongodbBed;
 use crate::support::target::{Answer, Target};
 
@@ -74,13 +73,7 @@ fn interrupt_at_every_place(seed: u64, count: u64, collation: Document) {
             Answer::Status(200)
         }
     });
-    let sink = format!(
-        "{{type: http, config: {{id: t, url: '{}', ordering: source}}}}",
-        target.url()
-    );
-    let pipeline = with_start("{backfill: {order_by: [at, in.m0]}}")
-        .edit("topic: '<topic>', ", "")
-        .edit("{type: kafka, config: {id: k1, brokers: '<brokers>'}}", &sink);
+    let pipeline = to_http("{backfill: {order_by: [at, in.m0]}}", &target, ", ordering: source");
     let mut relay = bed.relay(&(pipeline + "  delivery: {max_in_flight_bytes: 64KiB}\n"));
     for _ in 1..count {
         may_take.store(true, Ordering::SeqCst);

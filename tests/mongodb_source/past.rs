@@ -2,11 +2,11 @@
 
 use mongodb::bson::{DateTime, doc};
 
-use super::{PIPELINE, assert_arrived, with_start, write};
+use super::{PIPELINE, assert_arrived, to_http, with_start, write};
 use crate::support::beds::mongodb::MongodbBed;
 use crate::support::load::{Load, Plan};
 use crate::support::target::{Answer, Target};
-use crate::support::{DEADLINE, EditText, eventually, heavy};
+use crate::support::{DEADLINE, eventually, heavy};
 
 #[test]
 #[ignore = "make test-all"]
@@ -46,11 +46,7 @@ fn the_count_of_a_backfill_is_saved_even_if_the_target_takes_nothing() {
     let bed = MongodbBed::new();
     write(&bed, 1..=3);
     let target = Target::new(|_, _| Answer::Status(503));
-    let sink = format!("{{type: http, config: {{id: t, url: '{}'}}}}", target.url());
-    let pipeline = with_start("{backfill: true}")
-        .edit("topic: '<topic>', ", "")
-        .edit("{type: kafka, config: {id: k1, brokers: '<brokers>'}}", &sink);
-    let mut relay = bed.relay(&pipeline);
+    let mut relay = bed.relay(&to_http("{backfill: true}", &target, ""));
     relay.start();
     eventually(DEADLINE, "the count in the checkpoint", || {
         relay

@@ -2,7 +2,7 @@
 
 use mongodb::bson::{DateTime, Document, doc};
 
-use super::{PIPELINE, assert_arrived, assert_halts, numbered, with_start, write};
+use super::{PIPELINE, assert_arrived, assert_halts, fail_commands, numbered, with_start, write};
 use crate::support::EditText;
 use crate::support::beds::mongodb::{MongodbBed, address_of};
 use crate::support::cli::{Ended, tailpost};
@@ -138,10 +138,9 @@ fn a_shutdown_during_the_login_and_a_refused_status_are_not_blamed_on_the_user()
     let server = OwnServer::mongodb(&[]);
     let bed = MongodbBed::on(&server);
     write(&bed, 1..=1);
-    let admin = bed.admin();
     let fail = |mode: mongodb::bson::Bson, command: &str, code: i32| {
         let data = doc! {"failCommands": [command], "errorCode": code, "appName": "tailpost"};
-        admin.administer(doc! {"configureFailPoint": "failCommand", "mode": mode, "data": data});
+        fail_commands(&bed, mode, data);
     };
     let mut relay = bed.relay(PIPELINE);
     fail(doc! {"times": 1}.into(), "saslContinue", 91);

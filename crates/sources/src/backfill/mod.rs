@@ -30,7 +30,7 @@ pub(crate) use plan::BackfillPlan;
 pub use plan::BackfillPurpose;
 pub(crate) use preflight::check_new_tables;
 pub(crate) use refill::preflight::{check_halt, check_refill};
-pub(crate) use refill::{DecidedRefill, GapResponse, respond_to_halt};
+pub(crate) use refill::{BeforeHalt, DecidedRefill, GapResponse, respond_to_halt};
 pub use replay::RowReplay;
 pub(crate) use start_decision::ExistingRowsDecision;
 use tailpost_base::model::batch::LogBatch;

@@ -7,7 +7,9 @@ use tailpost_base::config::SourceConfig;
 use tailpost_io::stores::checkpoints::lock::CheckpointLock;
 
 use super::source_of;
-use crate::backfill::{Backfill, BackfillPlan, BackfillPurpose, DecidedRefill, GapResponse, respond_to_halt};
+use crate::backfill::{
+    Backfill, BackfillPlan, BackfillPurpose, BeforeHalt, DecidedRefill, GapResponse, respond_to_halt,
+};
 use crate::contract::{AcceptedGapEnd, StreamRequest};
 use crate::{LogChannel, PipelineIdentity, RecoveryOverride, SourceError, SourceOptions, TableCoverageReport};
 
@@ -63,11 +65,11 @@ impl SourceFactory {
         log.batches.set_outbox_fields(source.outbox_fields());
         log.batches.records_horizons = !self.identity.is_temporary_reader() && source.events_without_rows().is_none();
         let mut may_be_stale = log.may_have_stale_checkpoint();
-        let (mut refused, mut refill) = (None::<String>, None);
+        let (mut refused, mut refill) = (None::<String>, None::<Box<DecidedRefill>>);
         loop {
             let streams = log.source_status.stream_start_count();
-            let is_refill = refill.is_some();
-            let mut has_tried_to_pass = refused.is_some() || is_refill;
+            let after_refill = refill.as_ref().map(|decided| decided.before_next_halt);
+            let mut has_tried_to_pass = refused.is_some() || refill.is_some();
             let connecting = self.backfill_then_stream(options, refused.as_deref(), refill.take(), lock, log);
             let Err(error) = Box::pin(connecting).await else {
                 return Ok(());
@@ -87,17 +89,20 @@ impl SourceFactory {
                     continue;
                 }
             }
-            let has_flag = options.recovery == RecoveryOverride::RefillFlag;
-            let responding = respond_to_halt(
+            let before = match after_refill {
+                // A refill has one stream of its own.
+                Some(before) if log.source_status.stream_start_count() == streams + 1 => before,
+                _ if options.recovery == RecoveryOverride::RefillFlag => BeforeHalt::Flag,
+                _ => BeforeHalt::Nothing,
+            };
+            let checkpoint = log.batches.last_sent_position();
+            let responding = Box::pin(respond_to_halt(
                 source_of(source),
                 &self.identity,
                 error,
-                log.batches.last_sent_position(),
-                has_flag,
-                // A refill has one stream of its own.
-                is_refill && log.source_status.stream_start_count() == streams + 1,
-            );
-            let responding = Box::pin(responding);
+                checkpoint,
+                before,
+            ));
             let response = tokio::select! {
                 biased; // a stop must not hide an error that needs no look at the rows
                 response = responding => response,

@@ -176,7 +176,7 @@ impl OplogStart<'_> {
     }
 
     /// The rest of the oplog may have events whose documents are gone. But a busy server can drop its oldest entries during
-    /// each refill, so an unattended one does without them: its key promises that no document is deleted.
+    /// each refill. So an operator's second try does without them, as does a refill whose key promises that none is deleted.
     async fn find_refill_start(
         self,
         recovery: RecoveryOverride,

@@ -30,6 +30,18 @@ pub(crate) enum GapResponse {
     Fail(SourceError),
 }
 
+/// What has gone before a halt in this start.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum BeforeHalt {
+    Nothing,
+    /// The start was given `--refill`.
+    Flag,
+    /// The log was never read beyond the last refill.
+    Refill,
+    /// The same, and that refill began at the oldest log only as a precaution. The operator's flag covers one more.
+    CautiousRefill,
+}
+
 /// A refill that the next connection begins.
 #[derive(Debug)]
 pub(crate) struct DecidedRefill {
@@ -38,6 +50,8 @@ pub(crate) struct DecidedRefill {
     pub(crate) next: (Option<Horizon>, HighestKeys),
     /// See [`RecoveryOverride::Refill`](crate::RecoveryOverride::Refill).
     pub(crate) reads_rest_of_log: bool,
+    /// What this refill means for a halt that follows it at once.
+    pub(crate) before_next_halt: BeforeHalt,
     /// The checkpoint, if the decision holds only as long as no key has two rows.
     checkpoint_for_second_look: Option<Position>,
 }
@@ -62,15 +76,13 @@ impl DecidedRefill {
     }
 }
 
-/// Decides whether a refill follows `error`. `has_flag` says whether this start was given `--refill`. `follows_refill` says
-/// whether the log was never read beyond the last refill.
+/// Decides whether a refill follows `error`.
 pub(crate) async fn respond_to_halt(
     rows: &dyn Rows,
     identity: &PipelineIdentity,
     error: SourceError,
     checkpoint: Option<&Position>,
-    has_flag: bool,
-    follows_refill: bool,
+    before: BeforeHalt,
 ) -> GapResponse {
     let (gap_kind @ Some(_), Some(pipeline)) = (error.fault().gap, identity.pipeline()) else {
         return GapResponse::Fail(identity.explain_ways_out(error));
@@ -90,19 +102,20 @@ pub(crate) async fn respond_to_halt(
         Ok(survey) => survey,
         Err(passing) if passing.recovery_action() != RecoveryAction::Halt => return GapResponse::Fail(passing),
         Err(obstacle) => {
-            let is_wanted = has_flag || pipeline.refill;
+            let is_wanted = before == BeforeHalt::Flag || pipeline.refill;
             return GapResponse::Fail(explain_obstacle(identity, error, &obstacle, is_wanted));
         }
     };
     let mut doubts = survey.doubts(past);
     // A refill of all rows would take as long as the last one, and so they would never end.
-    if follows_refill && survey.outboxes.iter().any(|rows| rows.are_all) {
+    if before == BeforeHalt::Refill && survey.outboxes.iter().any(|rows| rows.are_all) {
         doubts.push(
             "the log has expired during the last refill, and will do so again unless you first let the server keep it longer"
                 .to_owned(),
         );
     }
-    let has_flag = has_flag && identity.used_flag().is_none();
+    let is_second_try = before == BeforeHalt::CautiousRefill && gap_kind == Some(GapKind::LostLog);
+    let has_flag = before == BeforeHalt::Flag && identity.used_flag().is_none() || is_second_try;
     if !(has_flag || pipeline.refill && doubts.is_empty()) {
         return GapResponse::Fail(offer_refill(identity, error, &survey, &doubts));
     }
@@ -115,13 +128,25 @@ pub(crate) async fn respond_to_halt(
     for doubt in doubts {
         tracing::warn!("the operator has asked for this refill, although {doubt}");
     }
+    if is_second_try {
+        tracing::warn!(
+            "the server has dropped its oldest log during the last refill, so this one goes on at the end of the log. It \
+             lacks the events whose rows are deleted. Remedy: if there are such, send them with `tailpost replay --from log`"
+        );
+    }
     let has_known_order = survey.outboxes.iter().all(|rows| rows.traits.has_known_order);
-    let reads_rest_of_log = survey.may_have_events_without_rows || has_flag && survey.hides_deleted_rows;
+    let is_cautious = has_flag && survey.hides_deleted_rows && !is_second_try;
+    let reads_rest_of_log = survey.may_have_events_without_rows || is_cautious;
     let (horizon, keys) = survey.next;
     GapResponse::Refill(Box::new(DecidedRefill {
         before: survey.before,
         next: (horizon.filter(|_| !reads_rest_of_log), keys),
         reads_rest_of_log,
+        before_next_halt: if is_cautious {
+            BeforeHalt::CautiousRefill
+        } else {
+            BeforeHalt::Refill
+        },
         checkpoint_for_second_look: past.saved.filter(|_| !has_flag && !has_known_order).cloned(),
     }))
 }
@@ -146,9 +171,6 @@ fn offer_refill(
         "if this is the right server and its outbox keeps the rows, start once with {} to send them",
         identity.flag_for_next_start(RecoveryFlag::Refill)
     );
-    if survey.hides_deleted_rows {
-        remedy += ". If the server is busy, first let it keep its log longer than now";
-    }
     remedy.extend(halt.remedy.map(|rest| format!(". Other ways: {rest}")));
     if let Some(flag) = error.fault().ways_out.first() {
         let flag = identity.flag_for_next_start(*flag);

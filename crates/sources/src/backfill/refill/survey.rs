@@ -27,7 +27,7 @@ pub(crate) struct RefillSurvey {
     pub(crate) next: (Option<Horizon>, HighestKeys),
     /// Whether the application seems to delete the rows of an outbox at once, so that only the log has its events.
     pub(crate) may_have_events_without_rows: bool,
-    /// Whether the database cannot show that, so that an operator's refill must assume it.
+    /// Whether the database cannot show that, so that an operator's refill first tries to read the rest of the log.
     pub(crate) hides_deleted_rows: bool,
 }
 
