@@ -1,10 +1,11 @@
 //! The rules and errors of Pub/Sub that its emulator lacks, on a strict mock.
 
 use super::{event, values};
-use crate::support::faults::denial::outlast_denial;
+use crate::support::faults::denial::{ONE_ATTEMPT, outlast_denial};
 use crate::support::load::{Load, Plan};
-use crate::support::queues::pubsub_mock::{DENIED, PubsubMock};
-use crate::support::{Bed, DEADLINE, Db, Event, eventually};
+use crate::support::queues::QUICK;
+use crate::support::queues::pubsub_mock::{DENIED, MockTopic, PubsubMock};
+use crate::support::{Bed, DEADLINE, Db, EditText, Event, eventually};
 
 #[test]
 fn each_request_has_one_ordering_key_and_kills_lose_nothing() {
@@ -177,4 +178,41 @@ fn check_bears_a_role_that_may_only_publish_and_a_role_without_that_right_halts(
     relay.start_ready();
     bed.app().emit(&event("orders", "k", "1"));
     relay.wait_halted(&["PERMISSION_DENIED", "roles/pubsub.publisher"]);
+}
+
+#[test]
+fn the_events_for_a_new_topic_wait_for_its_subscription_although_it_has_a_retention() {
+    let (bed, mock) = (Bed::new(Db::Postgres), PubsubMock::start());
+    let mut relay = mock.relay(&bed, "");
+    let file = std::fs::read_to_string(relay.pipeline_file()).unwrap();
+    relay.rewrite(&file.edit(ONE_ATTEMPT, QUICK));
+    mock.state().topic = MockTopic::Unsubscribed;
+    relay.checked(0, &["has no subscription", "seek back"]);
+    mock.state().topic = MockTopic::Subscribed;
+    relay.start_ready();
+    bed.app().emit(&event("orders", "k", "1"));
+    relay.wait_published(1);
+    mock.state().topic = MockTopic::Missing;
+    bed.app().emit(&event("orders", "k", "2"));
+    relay.wait_log("create it with a subscription");
+    mock.state().topic = MockTopic::Unsubscribed;
+    relay.wait_log("has no subscription yet");
+    mock.state().topic = MockTopic::Subscribed;
+    relay.wait_published(2);
+    assert_eq!(values(&mock.state().messages), ["1", "2"]);
+}
+
+#[test]
+fn a_failed_look_at_the_subscriptions_is_repeated_with_the_next_event() {
+    let (bed, mock) = (Bed::new(Db::Postgres), PubsubMock::start());
+    mock.state().topic = MockTopic::Unsubscribed;
+    let mut relay = mock.relay(&bed, "");
+    relay.start_ready();
+    relay.wait_log("has no subscription");
+    mock.state().look_error = Some((503, "UNAVAILABLE", "The service was unable to fulfill your request"));
+    for count in 1..=2 {
+        bed.app().emit(&event("routed", "k", "1"));
+        relay.wait_published(count);
+    }
+    relay.wait_log("`routed` has no subscription");
 }

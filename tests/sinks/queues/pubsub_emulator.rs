@@ -25,9 +25,9 @@ fn check_finds_a_topic_that_is_missing_drops_its_messages_or_loses_their_order()
     let mut relay = relay(&bed, &emulator, "orders", "", "");
     relay.checked(1, &["is an emulator", "create it with a subscription"]);
     emulator.client(&["topic", "orders"]);
-    relay.checked(0, &["acknowledges and drops each message"]);
+    relay.checked(0, &["nobody gets it"]);
     relay.start();
-    relay.wait_log("acknowledges and drops each message");
+    relay.wait_log("nobody gets it");
     emulator.client(&["topic", "routed"]);
     bed.app().emit(&event("routed", "k", "1"));
     relay.wait_log("`routed` has no subscription");

@@ -100,3 +100,20 @@ fn a_file_that_fails_is_named_and_no_other_identity_takes_its_place() {
     relay.checked(1, &["key.json", "invalid_grant"]);
     assert!(mock.server.requests().iter().all(|request| request.path == "/token"));
 }
+
+#[test]
+fn the_quota_project_of_the_variable_or_else_of_the_file_is_sent() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("key.json");
+    let bed = Bed::new(Db::Postgres);
+    for (in_file, variable, sent) in [("", "", None), ("a", "", Some("a")), ("a", "b", Some("b"))] {
+        let mock = PubsubMock::start();
+        let mut account = mock.service_account_file();
+        account["quota_project_id"] = in_file.into();
+        std::fs::write(&file, account.to_string()).unwrap();
+        let relay = mock.relay(&bed, &format!(", credentials_file: '{}'", file.display()));
+        relay.env("GOOGLE_CLOUD_QUOTA_PROJECT", variable).checked(0, &[]);
+        let requests = mock.server.requests();
+        assert_eq!(requests.last().unwrap().header("x-goog-user-project"), sent);
+    }
+}

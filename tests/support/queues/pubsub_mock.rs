@@ -1,5 +1,4 @@
-//! Plays Pub/Sub for a role that may only publish, and Google's three sources of tokens. It checks the rules that the
-//! emulator lacks.
+//! Plays Pub/Sub, and Google's three sources of tokens. It checks the rules that the emulator lacks.
 
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard};
 
@@ -25,10 +24,26 @@ pub const SUBJECT_TOKEN: &str = "token-of-the-workload";
 
 static KEY: LazyLock<PKey<Private>> = LazyLock::new(|| PKey::from_rsa(Rsa::generate(2048).unwrap()).unwrap());
 
+/// What the account sees of a topic.
+#[derive(Default, Clone, Copy, PartialEq)]
+pub enum MockTopic {
+    /// The account may only publish. The topic has a subscription.
+    #[default]
+    Hidden,
+    Missing,
+    /// The topic has a retention. As at Google, a later subscription still gets none of its messages.
+    Unsubscribed,
+    Subscribed,
+}
+
 #[derive(Default)]
 pub struct MockState {
+    pub topic: MockTopic,
+    /// The answer to the next look at the topic.
+    pub look_error: Option<ServiceError>,
     /// The answer to each publish.
     pub error: Option<ServiceError>,
+    /// What the subscription has got.
     pub messages: Vec<Record>,
     /// The number of messages in each accepted request.
     pub request_sizes: Vec<usize>,
@@ -66,6 +81,9 @@ impl PubsubMock {
             let state = &mut shared.lock().unwrap();
             match request.path.strip_prefix("/v1/projects/shop/topics/") {
                 Some(path) => state.answer_for_topic(path, request),
+                None if request.path.starts_with("/v1/projects/shop/subscriptions/") => {
+                    ok(&json!({"enableMessageOrdering": true}))
+                }
                 None => state.issue_token(request),
             }
         });
@@ -127,6 +145,7 @@ fn find_broken_rule(request: &Request, messages: &[Value]) -> Option<&'static st
     let is_bad = |(name, value): (&String, &Value)| {
         !(1..=256).contains(&name.len())
             || name.to_lowercase().starts_with("goog")
+                && !["googclient_traceparent", "googclient_tracestate"].contains(&&**name)
             || value.as_str().unwrap().len() > 1024
     };
     let rules = [
@@ -180,11 +199,24 @@ impl MockState {
             ));
         }
         match (path.split_once(':'), self.error) {
+            _ if self.topic == MockTopic::Missing => {
+                error_answer((404, "NOT_FOUND", "Resource not found (resource=orders)."))
+            }
+            (None, _) if self.topic != MockTopic::Hidden => self.describe_topic(path),
             (Some((_, "testIamPermissions")), Some(DENIED)) => ok(&json!({})),
             (Some((_, "testIamPermissions")), _) => ok(&json!({"permissions": ["pubsub.topics.publish"]})),
             (Some((_, "publish")), Some(error)) => error_answer(error),
             (Some((topic, "publish")), None) => self.publish(topic, request),
             _ => error_answer(DENIED),
+        }
+    }
+
+    fn describe_topic(&mut self, path: &str) -> Answer {
+        match (self.look_error.take(), path.ends_with("/subscriptions"), self.topic) {
+            (Some(error), ..) => error_answer(error),
+            (_, false, _) => ok(&json!({"messageRetentionDuration": "86400s"})),
+            (_, true, MockTopic::Subscribed) => ok(&json!({"subscriptions": ["projects/shop/subscriptions/reader"]})),
+            (_, true, _) => ok(&json!({})),
         }
     }
 
@@ -209,7 +241,9 @@ impl MockState {
             let error = json!({"status": "INVALID_ARGUMENT", "message": message, "details": details});
             return Answer::Full(400, String::new(), json!({"error": error}).to_string());
         }
-        self.messages.extend(records);
+        if self.topic != MockTopic::Unsubscribed {
+            self.messages.extend(records);
+        }
         self.request_sizes.push(messages.len());
         ok(&json!({"messageIds": vec!["1"; messages.len()]}))
     }

@@ -35,8 +35,10 @@ pub struct GoogleTokens {
 }
 
 #[derive(Clone)]
-struct CachedToken {
-    text: Arc<str>,
+pub struct GoogleToken {
+    pub text: Arc<str>,
+    /// The project whose quota the calls use, if it is not the account's own.
+    pub quota_project: Option<Arc<str>>,
     renew_at: SystemTime,
     ends_at: SystemTime,
 }
@@ -53,66 +55,72 @@ impl GoogleTokens {
     }
 
     /// A valid token. The last one stays in use while its source fails.
-    pub fn token(&self) -> BoxFuture<'_, Result<Arc<str>, DeliveryError>> {
+    pub fn token(&self) -> BoxFuture<'_, Result<GoogleToken, DeliveryError>> {
         Box::pin(async move {
             let last = || {
                 self.memory
-                    .with_private_cache(|last: &mut Option<CachedToken>| last.clone())
+                    .with_private_cache(|last: &mut Option<GoogleToken>| last.clone())
             };
             let fresh = || last().filter(|token| SystemTime::now() < token.renew_at);
             if let Some(token) = fresh() {
-                return Ok(token.text);
+                return Ok(token);
             }
             let _permit = self.renewing.acquire().await;
             if let Some(token) = fresh() {
-                return Ok(token.text);
+                return Ok(token);
             }
             let fetched = Box::pin(self.fetch_token()).await;
-            let (text, ends_at) = match (fetched, last().filter(|token| SystemTime::now() < token.ends_at)) {
-                (Ok(new), _) => {
-                    let end = new.expires_at.and_then(|end| u64::try_from(end.as_second()).ok());
-                    let end = end.map_or(SystemTime::now() + USUAL_LIFE, |end| {
-                        UNIX_EPOCH + Duration::from_secs(end)
-                    });
-                    (new.access_token.into(), end)
-                }
-                (Err(error), Some(last)) => {
-                    tracing::warn!(error, "cannot renew the Google token; the last one is still valid");
-                    (last.text, last.ends_at)
-                }
-                // A service that hands out tokens may be away for a moment, so this is no reason to stop.
-                (Err(why), None) => {
-                    return Err(DeliveryError::unavailable(format!(
-                        "got no Google token {why}. Remedy: mend that source, or name a service account's file in \
+            let (text, quota_project, ends_at) =
+                match (fetched, last().filter(|token| SystemTime::now() < token.ends_at)) {
+                    (Ok((new, quota_project)), _) => {
+                        let end = new.expires_at.and_then(|end| u64::try_from(end.as_second()).ok());
+                        let end = end.map_or(SystemTime::now() + USUAL_LIFE, |end| {
+                            UNIX_EPOCH + Duration::from_secs(end)
+                        });
+                        (new.access_token.into(), quota_project, end)
+                    }
+                    (Err(error), Some(last)) => {
+                        tracing::warn!(error, "cannot renew the Google token; the last one is still valid");
+                        (last.text, last.quota_project, last.ends_at)
+                    }
+                    // A service that hands out tokens may be away for a moment, so this is no reason to stop.
+                    (Err(why), None) => {
+                        return Err(DeliveryError::unavailable(format!(
+                            "got no Google token {why}. Remedy: mend that source, or name a service account's file in \
                      `credentials_file`. For an emulator, set PUBSUB_EMULATOR_HOST"
-                    )));
-                }
-            };
+                        )));
+                    }
+                };
             let life = ends_at.duration_since(SystemTime::now()).unwrap_or_default();
-            let token = CachedToken {
-                text: Arc::clone(&text),
+            let token = GoogleToken {
+                text,
+                quota_project,
                 renew_at: ends_at - AHEAD.min(life / 2),
                 ends_at,
             };
-            self.memory.with_private_cache(|last| *last = Some(token));
-            Ok(text)
+            self.memory.with_private_cache(|last| *last = Some(token.clone()));
+            Ok(token)
         })
     }
 
     /// Makes the next request fetch a new token, because a server has refused this one.
     pub fn forget(&self, refused: &str) {
         self.memory
-            .with_private_cache(|last: &mut Option<CachedToken>| last.take_if(|last| *last.text == *refused));
+            .with_private_cache(|last: &mut Option<GoogleToken>| last.take_if(|last| *last.text == *refused));
     }
 
-    /// Asks only the first source that exists. The library's own search would go on after a failure, with another identity.
-    async fn fetch_token(&self) -> Result<Token, String> {
+    /// Returns a token and its quota project. Asks only the first source that exists: the library's own search would go on
+    /// after a failure, with another identity.
+    async fn fetch_token(&self) -> Result<(Token, Option<Arc<str>>), String> {
+        let mut quota_project = std::env::var("GOOGLE_CLOUD_QUOTA_PROJECT")
+            .ok()
+            .filter(|name| !name.is_empty());
         let http = WatchedRequests(self.http.clone(), Arc::default());
         let context = offline_credential_context().with_http_send(http.clone());
         let (source, found) = match self.file.clone().or_else(find_credentials_file) {
             Some(file) => (
                 format!("with `{}`", file.display()),
-                fetch_with_file(&file, &context).await,
+                fetch_with_file(&file, &context, &mut quota_project).await,
             ),
             None => {
                 let found = VmMetadataCredentialProvider::new().provide_credential(&context).await;
@@ -120,7 +128,7 @@ impl GoogleTokens {
             }
         };
         let why = match found.map(|credential| credential?.token) {
-            Ok(Some(token)) => return Ok(token),
+            Ok(Some(token)) => return Ok((token, quota_project.filter(|name| !name.is_empty()).map(Into::into))),
             Ok(None) => "the answer has no token".to_owned(),
             Err(error) => error_chain(&*error),
         };
@@ -142,13 +150,18 @@ fn find_credentials_file() -> Option<PathBuf> {
     })
 }
 
+/// Also sets `quota_project` to the file's, unless it is set.
 async fn fetch_with_file(
     file: &Path,
     context: &Context,
+    quota_project: &mut Option<String>,
 ) -> Result<Option<Credential>, Box<dyn std::error::Error + Send + Sync>> {
     let text = String::from_utf8(read_small_file_async(file).await?)?;
     let text = text.trim_start_matches('\u{FEFF}');
     let members: Value = serde_json::from_str(text)?;
+    *quota_project = quota_project
+        .take()
+        .or(members["quota_project_id"].as_str().map(str::to_owned));
     let credential = StaticCredentialProvider::new(text).provide_credential(context).await?;
     let Some(key) = credential.as_ref().and_then(|found| found.service_account.clone()) else {
         return Ok(credential);

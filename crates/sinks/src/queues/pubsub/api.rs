@@ -1,6 +1,5 @@
 //! Calls the REST API of Pub/Sub or of its emulator.
 
-use std::sync::Arc;
 use std::time::SystemTime;
 
 use bytes::Bytes;
@@ -11,7 +10,7 @@ use serde_json::Value;
 use tailpost_base::config::PubsubConfig;
 use tailpost_base::model::delivery::DeliveryError;
 use tailpost_base::model::report::error_text::error_chain;
-use tailpost_io::clients::google::GoogleTokens;
+use tailpost_io::clients::google::{GoogleToken, GoogleTokens};
 use tailpost_io::clients::http::{self as http_client, HttpClientError, RESERVED};
 
 use super::errors::{CallError, PubsubError};
@@ -61,7 +60,7 @@ impl PubsubApi {
         self.tokens.is_none()
     }
 
-    pub(super) async fn token(&self) -> Result<Option<Arc<str>>, DeliveryError> {
+    pub(super) async fn token(&self) -> Result<Option<GoogleToken>, DeliveryError> {
         match &self.tokens {
             Some(tokens) => tokens.token().await.map(Some),
             None => Ok(None),
@@ -71,18 +70,18 @@ impl PubsubApi {
     /// Sends a POST with this body, or else a GET. `path` is within the project, unless it begins with `projects/`.
     pub(super) async fn call(&self, path: &str, body: Option<Bytes>) -> Result<Value, CallError> {
         let token = self.token().await?;
-        let answer = self.send(path, body.clone(), token.as_deref()).await;
+        let answer = self.send(path, body.clone(), token.as_ref()).await;
         match (&answer, &self.tokens, token) {
             // Google can end a token early.
             (Err(CallError::Service(error)), Some(tokens), Some(refused)) if error.http_status == 401 => {
-                tokens.forget(&refused);
+                tokens.forget(&refused.text);
                 self.send(path, body, Some(&tokens.token().await?)).await
             }
             _ => answer,
         }
     }
 
-    async fn send(&self, path: &str, body: Option<Bytes>, token: Option<&str>) -> Result<Value, CallError> {
+    async fn send(&self, path: &str, body: Option<Bytes>, token: Option<&GoogleToken>) -> Result<Value, CallError> {
         let Self { endpoint, project, .. } = self;
         let url = if path.starts_with("projects/") {
             format!("{endpoint}/v1/{path}")
@@ -94,7 +93,10 @@ impl PubsubApi {
             None => self.http.get(url),
         };
         if let Some(token) = token {
-            request = request.bearer_auth(token);
+            request = request.bearer_auth(&token.text);
+            if let Some(project) = &token.quota_project {
+                request = request.header("x-goog-user-project", &**project);
+            }
         }
         let broken = |error: reqwest::Error| {
             let (is_unsent, why) = (error.is_connect(), error_chain(&error.without_url()));

@@ -16,6 +16,8 @@ const MOST_ATTRIBUTES: usize = 100;
 const LONGEST_NAME: usize = 256;
 /// For an attribute's value, and for an ordering key.
 const LONGEST_VALUE: usize = 1024;
+/// Google's own clients carry a trace in these. It refuses other names that begin with `goog`.
+const TRACE_ATTRIBUTES: [&str; 2] = ["googclient_traceparent", "googclient_tracestate"];
 
 #[derive(Debug, Serialize)]
 struct PublishRequest<'a> {
@@ -109,7 +111,7 @@ fn find_broken_limit(message: &PubsubMessage<'_>) -> Option<String> {
         return Some("the event has neither a value nor a header, and Pub/Sub needs one of them".to_owned());
     }
     message.attributes.iter().find_map(|(name, value)| {
-        let is_reserved = name.get(..4).is_some_and(|start| start.eq_ignore_ascii_case("goog"));
+        let is_reserved = name.get(..4).is_some_and(|start| start.eq_ignore_ascii_case("goog")) && !TRACE_ATTRIBUTES.contains(name);
         if is_reserved || !(1..=LONGEST_NAME).contains(&name.len()) {
             return Some(format!(
                 "a header's name is not valid in Pub/Sub: expected 1 to {LONGEST_NAME} bytes that do not begin with `goog`"
@@ -165,9 +167,15 @@ mod tests {
         let named = |names: &[String]| request(&Vec::from_iter(names.iter().map(|name| (&**name, Some(&b""[..])))));
         let numbers = Vec::from_iter((0..=MOST_ATTRIBUTES).map(|number| number.to_string()));
         assert!(named(&numbers[1..]).is_ok() && named(&["n".repeat(256), "gooé".into()]).is_ok());
+        assert!(named(&["googclient_traceparent".into(), "googclient_tracestate".into()]).is_ok());
         assert!(named(&numbers).unwrap_err().contains("101 headers"));
         assert!(named(&[]).unwrap_err().contains("neither a value nor a header"));
-        for name in ["n".repeat(257), "Google-Id".into(), String::new()] {
+        for name in [
+            "n".repeat(257),
+            "Google-Id".into(),
+            "googclient_id".into(),
+            String::new(),
+        ] {
             assert!(named(&[name]).unwrap_err().contains("a header's name"));
         }
     }

@@ -37,6 +37,7 @@ pub(in crate::queues) async fn check_pubsub_sink(
         _ if api.is_emulator() => Finding::warning(endpoint, "is an emulator, because PUBSUB_EMULATOR_HOST is set"),
         _ => Finding::good(endpoint, "accepts the credentials"),
     }];
+    findings.extend(warn_of_global_endpoint(&api.endpoint, ordering));
     for topic in pipeline.dynamic_topic_patterns("FIELD").union(topics) {
         let about = format!("Pub/Sub topic {topic}");
         if !PubsubConfig::is_valid_topic_name(topic) {
@@ -55,6 +56,13 @@ pub(in crate::queues) async fn check_pubsub_sink(
         }
     }
     Ok(findings)
+}
+
+fn warn_of_global_endpoint(endpoint: &str, ordering: &OrderingConfig) -> Option<Finding> {
+    let text = "chooses a region by the publisher's place, and a key's order holds only within one region. Remedy: set `endpoint` \
+                to https://REGION-pubsub.googleapis.com, or set `ordering: none`";
+    (endpoint == PubsubConfig::GLOBAL_ENDPOINT && *ordering != OrderingConfig::Unordered)
+        .then(|| Finding::warning(format!("Pub/Sub {endpoint}"), text))
 }
 
 /// `None` if the account may not read this.
@@ -90,9 +98,8 @@ async fn check_topic(
 pub(super) enum Readers {
     /// The account may not read this.
     Unknown,
+    /// A later subscription gets only later messages, even if the topic retains the earlier ones.
     Nobody,
-    /// A later subscription, because the topic keeps its messages for this time.
-    Later(String),
     OnlyUnordered,
     Subscribed,
 }
@@ -106,12 +113,9 @@ impl Readers {
             ),
             Self::Nobody => Finding::warning(
                 about,
-                "has no subscription and no retention, so it acknowledges and drops each message. Remedy: subscribe, \
-                 and replay the events that were sent before",
+                "has no subscription, so it acknowledges each message, and nobody gets it. Remedy: subscribe, and replay the \
+                 events that were sent before. If the topic has a retention, the subscription can seek back instead",
             ),
-            Self::Later(time) => {
-                Finding::good(about, format!("has no subscription, but keeps its messages for {time}"))
-            }
             Self::OnlyUnordered => Finding::warning(
                 about,
                 "has no subscription with message ordering, so consumers get a key's events in any order. Remedy: \
@@ -127,9 +131,9 @@ pub(super) async fn find_readers(
     topic: &str,
     ordering: &OrderingConfig,
 ) -> Result<Readers, CallError> {
-    let Some(settings) = read_if_allowed(api, &topic_path(topic, "")).await? else {
+    if read_if_allowed(api, &topic_path(topic, "")).await?.is_none() {
         return Ok(Readers::Unknown);
-    };
+    }
     let Some(listed) = read_if_allowed(api, &topic_path(topic, "/subscriptions")).await? else {
         return Ok(Readers::Unknown);
     };
@@ -141,8 +145,7 @@ pub(super) async fn find_readers(
             .filter_map(Value::as_str),
     );
     if subscriptions.is_empty() {
-        let retention = settings["messageRetentionDuration"].as_str();
-        return Ok(retention.map_or(Readers::Nobody, |time| Readers::Later(time.to_owned())));
+        return Ok(Readers::Nobody);
     }
     if *ordering != OrderingConfig::Unordered && are_all_unordered(api, &subscriptions).await {
         return Ok(Readers::OnlyUnordered);
@@ -162,4 +165,20 @@ async fn are_all_unordered(api: &PubsubApi, subscriptions: &[&str]) -> bool {
         }
     }
     subscriptions.len() <= MOST_SUBSCRIPTIONS
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_order_on_the_global_endpoint_gets_a_warning() {
+        let warns = |endpoint, ordering| warn_of_global_endpoint(endpoint, &ordering).is_some();
+        assert!(warns("https://pubsub.googleapis.com", OrderingConfig::Source));
+        assert!(!warns("https://pubsub.googleapis.com", OrderingConfig::Unordered));
+        assert!(!warns(
+            "https://europe-west1-pubsub.googleapis.com",
+            OrderingConfig::Source
+        ));
+    }
 }

@@ -2,7 +2,7 @@
 //! subscription can expire or be deleted later.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tailpost_base::config::OrderingConfig;
@@ -10,6 +10,7 @@ use tailpost_base::model::report::finding::FindingLevel;
 use tokio::time::Instant;
 
 use super::api::PubsubApi;
+use super::errors::PubsubErrorCause;
 use super::preflight::find_readers;
 
 /// Each look uses the project's quota for administrative calls.
@@ -23,20 +24,30 @@ pub(super) struct SubscriptionWatch(Mutex<HashMap<String, Instant>>);
 
 impl SubscriptionWatch {
     pub(super) async fn warn_if_due(&self, api: &PubsubApi, topic: &str, ordering: &OrderingConfig) {
-        // If the look fails, the publish reports what is wrong.
-        if self.take_turn(topic)
-            && let Ok(readers) = find_readers(api, topic, ordering).await
-        {
-            let finding = readers.to_finding(topic);
-            if finding.verdict == FindingLevel::Warning {
-                tracing::warn!("Pub/Sub topic `{topic}` {}", finding.diagnosis);
-            }
+        if !self.take_turn(topic) {
+            return;
         }
+        match find_readers(api, topic, ordering).await {
+            Ok(readers) => {
+                let finding = readers.to_finding(topic);
+                if finding.verdict == FindingLevel::Warning {
+                    tracing::warn!("Pub/Sub topic `{topic}` {}", finding.diagnosis);
+                }
+            }
+            // A look with each request would keep the quota used up.
+            Err(error) if error.cause() == Some(PubsubErrorCause::Throttled) => {}
+            // The publish reports what is wrong, and the next one looks again.
+            Err(_) => _ = self.lock_looks().remove(topic),
+        }
+    }
+
+    fn lock_looks(&self) -> MutexGuard<'_, HashMap<String, Instant>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// True for one request to a topic in each interval.
     fn take_turn(&self, topic: &str) -> bool {
-        let mut looks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut looks = self.lock_looks();
         let is_recent = |time: &Instant| time.elapsed() < LOOK_EVERY;
         if looks.get(topic).is_some_and(is_recent) {
             return false;

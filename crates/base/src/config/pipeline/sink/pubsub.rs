@@ -28,7 +28,7 @@ keys! {
         project: String = project_parser().required(),
         /// The service's URL. The order of a key needs a [regional one](../connect/queues.md#google-pubsub).
         endpoint: Url = base_url_parser("an http or https URL", "the URL contains credentials: remove them")
-            .with_default("https://pubsub.googleapis.com"),
+            .with_default(PubsubConfig::GLOBAL_ENDPOINT),
         /// The JSON file of a service account or of a workload identity. It is read for each new token.
         credentials_file: Option<PathBuf> = file_path().optional().with_documented_default("found as Google's clients find it"),
         tls: TlsSettings = define_tls_key(),
@@ -38,6 +38,7 @@ keys! {
 }
 
 impl PubsubConfig {
+    pub const GLOBAL_ENDPOINT: &str = "https://pubsub.googleapis.com";
     pub const NAME: &str =
         "3 to 255 characters from a-z A-Z 0-9 - _ . ~ + %, with a letter at the start, but not `goog`";
 
