@@ -9,7 +9,7 @@ use tailpost_base::model::client_cache::ClientCache;
 /// The broker addresses of the pipeline file.
 #[derive(Debug, Clone)]
 pub struct BootstrapBrokers {
-    addresses: String,
+    pub(super) addresses: String,
     pub(super) memory: ClientCache,
 }
 

@@ -55,10 +55,16 @@ pub enum ConnectionProblem {
 impl ConnectionProblem {
     /// Classifies an error that librdkafka reports; `None` if the error can be ignored.
     pub fn from_error(error: &KafkaError, reason: &str, brokers: &BootstrapBrokers) -> Option<Self> {
-        // A connection that breaks during the SASL handshake is reported as an authentication failure too.
-        let broke = ["Broker transport failure", "Timed out", "Host resolution"]
-            .iter()
-            .any(|cause| reason.contains(cause));
+        // A connection that breaks during the SASL handshake is reported as an authentication failure too. So is one that
+        // Amazon MSK turns away because too many come at once.
+        let broke = [
+            "Broker transport failure",
+            "Timed out",
+            "Host resolution",
+            "Too many connects",
+        ]
+        .iter()
+        .any(|cause| reason.contains(cause));
         let remedy = match error.rdkafka_error_code()? {
             RDKafkaErrorCode::Authentication | RDKafkaErrorCode::SaslAuthenticationFailed if !broke => {
                 login::request_new_tokens(brokers);
@@ -105,4 +111,23 @@ pub(crate) fn server_timeout_message(brokers: &BootstrapBrokers) -> String {
 pub(crate) fn normalize_error_reason(reason: &str) -> &str {
     let reason = reason.rsplit_once("/bootstrap: ").map_or(reason, |(_, rest)| rest);
     reason.split(" (after ").next().unwrap_or(reason)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_limit_on_new_connections_is_no_refused_login() {
+        let brokers = BootstrapBrokers {
+            addresses: "127.0.0.1:9098".to_owned(),
+            memory: tailpost_base::model::client_cache::ClientCache::default(),
+        };
+        let problem = |answer| {
+            let reason = format!("sasl_ssl://127.0.0.1:9098/1: SASL authentication error: [1f]: {answer} (after 9ms)");
+            ConnectionProblem::from_error(&KafkaError::Global(RDKafkaErrorCode::Authentication), &reason, &brokers)
+        };
+        assert_eq!(problem("Too many connects"), None);
+        assert!(matches!(problem("Access denied"), Some(ConnectionProblem::Refused(_))));
+    }
 }
