@@ -139,6 +139,8 @@ pub struct SinkReport {
     pub(crate) skipped_by_policy: u64,
     /// Number of events that this sink missed because the pipeline does not wait for it.
     pub lost: u64,
+    /// How many producers the sink uses; null unless its target is Kafka.
+    pub(crate) producers: Option<usize>,
     pub(crate) in_flight_records: u64,
     pub(crate) oldest_unpublished_seconds: f64,
 }
@@ -158,6 +160,7 @@ impl From<SinkSnapshot> for SinkReport {
             dead: sink.dead_lettered,
             skipped_by_policy: sink.skipped_by_policy,
             lost: sink.lost,
+            producers: sink.producers,
             in_flight_records: sink.in_flight_records,
             oldest_unpublished_seconds: sink.oldest_unpublished_seconds,
         }

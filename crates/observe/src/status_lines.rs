@@ -91,6 +91,10 @@ pub(super) fn status_detail_lines(pipeline: &PipelineReport) -> Vec<StatusLine> 
         let age = age.map(|age| format!(" ({} ago)", format_seconds(age)));
         say(about, place.clone().map(|place| place + &age.unwrap_or_default()));
     }
+    for sink in &p.sinks {
+        let several = sink.producers.filter(|count| *count > 1);
+        say("producers", several.map(|count| format!("{count} in sink {}", sink.id)));
+    }
     if p.sinks.len() > 1 {
         p.sinks.iter().for_each(|one| say("sink", Some(describe_sink(one))));
     }

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use crate::support::cli::tailpost;
 use crate::support::kafka::Record;
 use crate::support::kafka::broker_proxy::{BrokerProxy, SentBatch};
 use crate::support::load::{Load, Plan};
@@ -16,6 +17,12 @@ const APPEND_TIME: (&str, &str) = ("message.timestamp.type", "LogAppendTime");
 const DEAD_LETTERS: &str = "  dead_letter: {type: kafka, config: {topic: '<name>.dead'}}\n";
 /// Each Kafka client has one thread of this name.
 const CLIENT_THREAD: &str = "rdk:main";
+const ENDLESS: Plan = Plan {
+    connections: 2,
+    keys: 100,
+    messages: u64::MAX,
+    batch: 10,
+};
 
 /// Two brokers. tailpost reaches them through proxies.
 struct Cluster {
@@ -26,11 +33,11 @@ struct Cluster {
 impl Cluster {
     /// A slow machine does not make a broker leave this cluster.
     fn start() -> Self {
-        Self::with_session_timeout_ms(60_000)
+        Self::with_settings("")
     }
 
-    fn with_session_timeout_ms(timeout: u32) -> Self {
-        let options = format!("{SLOW_REPLICAS} broker.session.timeout.ms={timeout}");
+    fn with_settings(settings: &str) -> Self {
+        let options = format!("{SLOW_REPLICAS} broker.session.timeout.ms=60000 {settings}");
         let common = [("OPTS", &*options), ("PROXIED", "1")];
         let first = OwnServer::start("kafka", &common);
         let second = OwnServer::start("kafka", &[common, [("JOINS", first.name()), ("NODE", "2")]].concat());
@@ -45,25 +52,39 @@ impl Cluster {
 
     /// A running pipeline whose topic has 12 partitions. `sink_keys` ends with a comma.
     fn pipeline(&self, sink_keys: &str) -> Pipeline<'_> {
-        let bed = Bed::with(Db::Postgres, None, Some(&self.servers[0]));
+        let bed = self.bed();
         bed.kafka.create_topic(&bed.events(), 12, &[APPEND_TIME]);
+        self.run(bed, sink_keys)
+    }
+
+    /// Like [`Self::pipeline`]. The second broker only follows.
+    fn pipeline_with_one_leader(&self) -> Pipeline<'_> {
+        let bed = self.bed();
+        bed.kafka.create_topic_on(&bed.events(), 12, &[1, 2]);
+        bed.kafka.alter_topic(&bed.events(), &[APPEND_TIME]);
+        self.run(bed, "")
+    }
+
+    fn bed(&self) -> Bed {
+        Bed::with(Db::Postgres, None, Some(&self.servers[0]))
+    }
+
+    fn pipeline_text(&self, sink_keys: &str) -> String {
+        let sink = format!("{sink_keys} brokers: '{}'", self.proxies[0].address());
+        ANY_OUTBOX.edit("brokers: '<brokers>'", &sink)
+    }
+
+    fn run(&self, bed: Bed, sink_keys: &str) -> Pipeline<'_> {
         bed.kafka.create_topic(&bed.topic("dead"), 1, &[]);
         eventually(DEADLINE, "the partitions are open", || {
             bed.kafka.ends(&bed.events()).len() == 12
         });
-        let sink = format!("{sink_keys} brokers: '{}'", self.proxies[0].address());
-        let mut relay = bed.relay(&(ANY_OUTBOX.edit("brokers: '<brokers>'", &sink) + DEAD_LETTERS));
+        let mut relay = bed.relay(&(self.pipeline_text(sink_keys) + DEAD_LETTERS));
         relay.start_ready();
         self.proxies.iter().for_each(BrokerProxy::record_requests);
-        let plan = Plan {
-            connections: 2,
-            keys: 100,
-            messages: u64::MAX,
-            batch: 10,
-        };
         Pipeline {
             cluster: self,
-            load: Load::start_held(&bed, plan),
+            load: Load::start_held(&bed, ENDLESS),
             relay,
             bed,
         }
@@ -92,6 +113,12 @@ impl Pipeline<'_> {
 
     fn producers(&self) -> usize {
         HashSet::<i64>::from_iter(self.batches().iter().map(|batch| batch.producer_id)).len()
+    }
+
+    fn producers_in_status(&self) -> u64 {
+        self.relay.status()["pipelines"][0]["sinks"][0]["producers"]
+            .as_u64()
+            .unwrap()
     }
 
     fn write_until_spread(&self) {
@@ -147,14 +174,14 @@ fn producers_come_and_go_with_the_load(cluster: &Cluster) {
             pipeline.relay.published() == count
         });
     }
-    assert_eq!(pipeline.producers(), 1);
+    assert_eq!((pipeline.producers(), pipeline.producers_in_status()), (1, 1));
 
     pipeline.write_until_spread();
     pipeline.write_until("the extra producers have threads", || {
-        pipeline.relay.threads(CLIENT_THREAD) >= clients + 3
+        pipeline.relay.threads(CLIENT_THREAD) >= clients + 3 && pipeline.producers_in_status() >= 4
     });
     eventually(DEADLINE, "the extra producers are closed", || {
-        pipeline.relay.threads(CLIENT_THREAD) <= clients
+        pipeline.relay.threads(CLIENT_THREAD) <= clients && pipeline.producers_in_status() == 1
     });
     let earlier = pipeline.producers();
     pipeline.write_until("new producers have sent records", || pipeline.producers() > earlier + 1);
@@ -242,7 +269,7 @@ fn events_without_a_key_reach_several_partitions(cluster: &Cluster) {
 #[ignore = "make test-all"]
 fn all_producers_leave_a_frozen_broker_without_a_restart() {
     let _heavy = heavy();
-    let cluster = Cluster::with_session_timeout_ms(6000);
+    let cluster = Cluster::with_settings("broker.session.timeout.ms=6000");
     let mut pipeline = cluster.pipeline("");
     pipeline.relay.expect_error("librdkafka");
     pipeline.write_until_spread();
@@ -260,7 +287,7 @@ fn all_producers_leave_a_frozen_broker_without_a_restart() {
 #[ignore = "make test-all"]
 fn a_single_producer_leaves_a_frozen_leader_before_its_request_times_out_and_calls_no_broker_dead() {
     let _heavy = heavy();
-    let cluster = Cluster::with_session_timeout_ms(6000);
+    let cluster = Cluster::with_settings("broker.session.timeout.ms=6000");
     let mut pipeline = cluster.pipeline("client_conf: {max.in.flight: 5, socket.timeout.ms: 300000},");
     pipeline.relay.expect_error("librdkafka");
     pipeline.write_until("both brokers have records", || pipeline.relay.published() > 200);
@@ -284,7 +311,66 @@ fn the_sink_restarts_if_a_connection_gets_no_answer_and_no_cause_is_known() {
     pipeline.write_until_spread();
     cluster.proxies[1].withhold_batches();
     pipeline.load.allow(300);
-    pipeline.relay.wait_log("has had no answer for 30 s");
+    eventually(DEADLINE * 2, "the restart", || {
+        pipeline.relay.count_log("has had no answer for 50 s") > 0
+    });
     cluster.proxies[1].withhold_next_batches(0);
     pipeline.stop_and_count_repeats();
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn an_unreachable_broker_that_leads_nothing_prevents_no_producer() {
+    let _heavy = heavy();
+    let cluster = Cluster::start();
+    let mut pipeline = cluster.pipeline_with_one_leader();
+    pipeline.relay.expect_error("librdkafka");
+    cluster.proxies[1].refuse_connections(true);
+    pipeline.write_until_spread();
+    let shown = tailpost(["status", "--http", &pipeline.relay.http()]).stdout;
+    assert!(shown.contains("producers"), "{shown}");
+    assert_eq!(pipeline.stop_and_count_repeats(), 0);
+}
+
+/// The leader waits 30 to 45 s for its replica, and then goes on without it.
+#[test]
+#[ignore = "make test-all"]
+fn a_frozen_replica_does_not_restart_the_sink() {
+    let _heavy = heavy();
+    let cluster = Cluster::start();
+    let mut pipeline = cluster.pipeline_with_one_leader();
+    pipeline.relay.expect_error("librdkafka");
+    pipeline.write_until_spread();
+    let frozen = cluster.servers[1].freeze();
+    let published = pipeline.relay.published();
+    pipeline.load.allow(1000);
+    eventually(DEADLINE * 2, "the events are published", || {
+        pipeline.relay.published() >= published + 1000
+    });
+    frozen.thaw();
+    assert_eq!(pipeline.restarts(), 0.0);
+    assert_eq!(pipeline.stop_and_count_repeats(), 0);
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn the_log_says_when_the_pipelines_have_no_threads_for_a_further_producer() {
+    let _heavy = heavy();
+    // With such replicas, a few events keep all producers busy.
+    let cluster = Cluster::with_settings("replica.fetch.wait.max.ms=400");
+    let (beds, text) = ([(); 6].map(|()| cluster.bed()), cluster.pipeline_text(""));
+    let mut relay = beds[0].relay(&text).with_folder();
+    for bed in &beds {
+        bed.kafka.create_topic(&bed.events(), 24, &[]);
+        relay.write_file(&bed.name, &bed.fill(&text));
+    }
+    relay.start_ready();
+    let loads = beds.each_ref().map(|bed| Load::start_held(bed, ENDLESS));
+    eventually(DEADLINE, "a sink wants more", || {
+        loads.iter().for_each(|load| load.allow(4));
+        relay.count_log("move some busy pipelines to another process") > 0
+    });
+    for load in loads {
+        load.stop();
+    }
 }

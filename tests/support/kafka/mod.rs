@@ -107,9 +107,20 @@ impl Kafka {
         let topic = configs
             .iter()
             .fold(topic, |topic, (name, value)| topic.set(name, value));
+        self.create(&topic);
+    }
+
+    /// Creates a topic whose partitions all have these replicas. The first one leads.
+    pub fn create_topic_on(&self, name: &str, partitions: i32, brokers: &[i32]) {
+        let replicas = vec![brokers; partitions as usize];
+        self.create(&NewTopic::new(name, partitions, TopicReplication::Variable(&replicas)));
+    }
+
+    fn create(&self, topic: &NewTopic<'_>) {
+        let (name, partitions) = (topic.name, topic.num_partitions);
         let options = AdminOptions::new().operation_timeout(Some(ANSWER));
         let admin = self.admin();
-        let results = wait(admin.create_topics([&topic], &options)).expect("create a topic");
+        let results = wait(admin.create_topics([topic], &options)).expect("create a topic");
         for result in results {
             result.unwrap_or_else(|(name, error)| panic!("create topic {name}: {error}"));
         }

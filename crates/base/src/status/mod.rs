@@ -109,6 +109,8 @@ pub struct StatusFields {
     replica_doubt: Option<ReplicaDoubt>,
     /// When all replicas were last seen to have every write.
     replicas_complete_at: Option<jiff::Timestamp>,
+    /// How many producers a Kafka sink uses.
+    producers: Option<usize>,
     checkpoint_trouble: Option<String>,
     audit_trouble: Option<String>,
     /// Why a schema registry does not answer.
@@ -267,6 +269,7 @@ impl PipelineStatus {
                 loss_store: None,
                 replica_doubt: None,
                 replicas_complete_at: None,
+                producers: None,
                 checkpoint_trouble: None,
                 audit_trouble: None,
                 registry_trouble: None,
@@ -409,6 +412,10 @@ impl PipelineStatus {
         }
         drop(inner);
         self.enter_state(State::Streaming);
+    }
+
+    pub fn set_producer_count(&self, count: usize) {
+        self.lock_fields().producers = Some(count);
     }
 
     /// Notes that a stream of the source has begun, and has then failed.

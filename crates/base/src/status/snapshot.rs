@@ -108,6 +108,8 @@ pub struct SinkSnapshot {
     pub failed: u64,
     pub network_errors: u64,
     pub timeouts: u64,
+    /// `None` unless the target is Kafka.
+    pub producers: Option<usize>,
     pub in_flight_records: u64,
     /// Age of the sink's oldest unsettled event; 0 if there is none.
     pub oldest_unpublished_seconds: f64,
@@ -167,6 +169,7 @@ impl PipelineStatus {
             failed: totals.failed,
             network_errors: totals.network_errors,
             timeouts: totals.timeouts,
+            producers: inner.producers,
             in_flight_records: self.in_flight_records.load(Ordering::Relaxed),
             oldest_unpublished_seconds: age_seconds(self.oldest_us.load(Ordering::Relaxed)),
         }

@@ -135,6 +135,7 @@ impl KafkaSink {
         } = parts;
         // Clear the problem that the previous session reported. If it persists, the new producer reports it again.
         status.set_sink_problem(None);
+        status.set_producer_count(1);
         let transactions = positions.map(|positions| KafkaTransactionState::new(positions, &config));
         let settings = ProducerSettings {
             max_events,

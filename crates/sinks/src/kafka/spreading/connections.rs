@@ -78,6 +78,11 @@ impl ConnectionLoads {
         loads.map(|load| load.groups).sum()
     }
 
+    /// The brokers that have got groups.
+    pub(super) fn brokers(&self) -> Vec<i32> {
+        self.0.keys().copied().collect()
+    }
+
     /// Counts one look, and returns the most looks in a row that found one connection without an answer.
     pub(super) fn look_for_silent_connection(&mut self) -> u32 {
         let mut most = 0;

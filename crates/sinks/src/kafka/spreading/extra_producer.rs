@@ -19,6 +19,7 @@ use tailpost_io::clients::kafka::native::tuning::ThrottleListener;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
+use super::MOST_THREADS;
 use crate::kafka::client::SinkProducerContext;
 use crate::kafka::error::KafkaSinkError;
 use crate::kafka::first_record::LastWrite;
@@ -55,10 +56,15 @@ pub(super) enum ExtraProducerError {
     Creation(#[from] KafkaSinkError),
     #[error("a further connection to the brokers gets no answer: {0}")]
     NoAnswer(RDKafkaErrorCode),
+    #[error(
+        "the further producers of this process have all {MOST_THREADS} threads that they may have, so this sink's events wait \
+         longer. Remedy: move some busy pipelines to another process"
+    )]
+    NoThreads,
 }
 
 impl ExtraProducer {
-    /// Creates a producer, and connects it to each broker by asking for `topic`. This call blocks.
+    /// Creates a producer, and connects it to each of the `leaders` by asking for `topic`. This call blocks.
     ///
     /// # Errors
     /// When a broker does not answer. It may limit its connections, or refuse a password that has changed since the
@@ -66,6 +72,7 @@ impl ExtraProducer {
     pub(super) fn connect(
         parts: &ExtraProducerParts,
         topic: &str,
+        leaders: &[i32],
         threads: OwnedSemaphorePermit,
     ) -> Result<Self, ExtraProducerError> {
         let context = ExtraProducerContext {
@@ -78,11 +85,17 @@ impl ExtraProducer {
         let metadata = client.fetch_metadata(Some(topic), REQUEST).map_err(|error| {
             ExtraProducerError::NoAnswer(error.rdkafka_error_code().unwrap_or(RDKafkaErrorCode::Unknown))
         })?;
-        let brokers = BrokerQuestion {
-            brokers: metadata.brokers().iter().map(MetadataBroker::id).collect(),
+        let question_to = |is_asked: &dyn Fn(&i32) -> bool| BrokerQuestion {
+            brokers: metadata
+                .brokers()
+                .iter()
+                .map(MetadataBroker::id)
+                .filter(is_asked)
+                .collect(),
             topic: topic.to_owned(),
         };
-        for request in brokers.ask(client) {
+        let brokers = question_to(&|_| true);
+        for request in question_to(&|broker| leaders.contains(broker)).ask(client) {
             request.wait().map_err(ExtraProducerError::NoAnswer)?;
         }
         let extra = Self {
@@ -141,7 +154,7 @@ impl ExtraProducer {
 
 struct ExtraProducerContext {
     main: Arc<SinkProducerContext>,
-    /// False until the producer has reached all brokers. Before that, its problems are not the sink's.
+    /// False until the producer has reached the leaders. Before that, its problems are not the sink's.
     is_in_use: AtomicBool,
 }
 

@@ -37,15 +37,15 @@ const MOST_THREADS: usize = 128;
 const OWN_THREADS: u32 = 2;
 /// An extra producer stays this long after it was last needed, because the brokers remember each new one for a day.
 const KEEP_UNNEEDED: Duration = Duration::from_secs(10 * 60);
-/// The pause after a producer could not connect.
+/// The pause after a producer could not be added.
 const CONNECT_AGAIN_AFTER: Duration = Duration::from_secs(60);
 /// The interval between two looks for producers that are not needed, or get no answer.
 const LOOK: Duration = Duration::from_secs(1);
 /// While a connection gets no answer, the producers ask for metadata again after this many looks.
 const LOOKS_BETWEEN_QUESTIONS: u32 = 3;
 /// The sink restarts if a connection gets no answer for this many looks, and no cause is known. That is longer than the
-/// election of a new leader takes.
-const MOST_SILENT_LOOKS: u32 = 30;
+/// election of a new leader takes, and than the 45 s for which a leader may wait for a slow replica.
+const MOST_SILENT_LOOKS: u32 = 50;
 
 /// The threads that extra producers may still start. All pipelines share them.
 struct ThreadBudget(Arc<Semaphore>);
@@ -64,7 +64,7 @@ pub(super) struct ExtraProducers {
     /// Number of producers that get new groups, including the main one. The others are closed when they are idle.
     in_use: usize,
     connecting: Option<oneshot::Receiver<Result<ExtraProducer, ExtraProducerError>>>,
-    /// When the last attempt to connect failed; `None` if it succeeded.
+    /// When the last attempt to add a producer failed; `None` if it succeeded.
     failed_at: Option<Instant>,
     threads: Arc<Semaphore>,
     keep_unneeded: Duration,
@@ -131,7 +131,7 @@ impl ExtraProducers {
     /// Handles the waiting reports, and adds or closes producers. Must be called each second, within a runtime.
     pub(super) fn poll(&mut self) {
         let now = Instant::now();
-        self.add_connected_producer(now);
+        self.add_connected_producer();
         self.producers.iter().for_each(ExtraProducer::handle_reports);
         if now - self.looked_at >= LOOK {
             self.looked_at = now;
@@ -148,7 +148,7 @@ impl ExtraProducers {
 
     /// Closes all extra producers, and drops the records that they have in flight. Must be called within a runtime.
     pub(super) fn close_all(&mut self) -> Vec<JoinHandle<()>> {
-        self.in_use = 1;
+        self.use_producers(1);
         self.connecting = None;
         self.producers.drain(..).map(close_in_background).collect()
     }
@@ -156,43 +156,49 @@ impl ExtraProducers {
     fn start_connecting(&mut self, topic: &Arc<str>) {
         let threads = self.parts.main.bootstrap.broker_ids().len() as u32 + OWN_THREADS;
         let Ok(threads) = Arc::clone(&self.threads).try_acquire_many_owned(threads) else {
-            return;
+            return self.go_on_without_further_producer(&ExtraProducerError::NoThreads);
         };
-        let parts = self.parts.clone();
+        let (parts, leaders) = (self.parts.clone(), self.loads.brokers());
         let topic = Arc::clone(topic);
         let (sender, connecting) = oneshot::channel();
         // If the sink has ended meanwhile, this thread closes the producer.
-        tokio::task::spawn_blocking(move || drop(sender.send(ExtraProducer::connect(&parts, &topic, threads))));
+        tokio::task::spawn_blocking(move || {
+            drop(sender.send(ExtraProducer::connect(&parts, &topic, &leaders, threads)))
+        });
         self.connecting = Some(connecting);
     }
 
-    fn add_connected_producer(&mut self, now: Instant) {
+    fn add_connected_producer(&mut self) {
         let Some(Ok(result)) = self.connecting.as_mut().map(oneshot::Receiver::try_recv) else {
             return;
         };
         self.connecting = None;
-        let status = &self.parts.settings.status;
-        let pipeline = &status.name;
-        let sink = &status.sink;
         match result {
             Ok(producer) => {
                 self.producers.push(producer);
-                self.in_use = 1 + self.producers.len();
+                self.use_producers(1 + self.producers.len());
                 self.failed_at = None;
-                tracing::debug!(pipeline, sink, producers = self.in_use, "added a Kafka producer");
             }
-            Err(error) => {
-                if self.failed_at.replace(now).is_none() {
-                    let producers = self.in_use;
-                    tracing::info!(pipeline, sink, producers, %error, "the sink goes on without a further Kafka producer");
-                }
-            }
+            Err(error) => self.go_on_without_further_producer(&error),
         }
+    }
+
+    fn go_on_without_further_producer(&mut self, error: &ExtraProducerError) {
+        if self.failed_at.replace(Instant::now()).is_none() {
+            let status = &self.parts.settings.status;
+            let (pipeline, sink, producers) = (&status.name, &status.sink, self.in_use);
+            tracing::info!(pipeline, sink, producers, %error, "the sink goes on without a further Kafka producer");
+        }
+    }
+
+    fn use_producers(&mut self, count: usize) {
+        self.in_use = count;
+        self.parts.settings.status.set_producer_count(count);
     }
 
     fn close_unneeded_producers(&mut self, now: Instant) {
         let needed = self.demand.producers_needed_within(self.keep_unneeded, now);
-        self.in_use = needed.min(1 + self.producers.len());
+        self.use_producers(needed.min(1 + self.producers.len()));
         while self.producers.len() >= needed
             && let Some(producer) = self.producers.pop_if(|producer| producer.is_idle())
         {
