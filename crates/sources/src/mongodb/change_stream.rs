@@ -195,7 +195,8 @@ impl MongodbServer {
         };
         match probing.await {
             Err(error) if error.has_code(HISTORY_LOST) => Ok(false),
-            Err(error) if error.has_code(TIME_LIMIT) => Ok(true),
+            // Both come after the server has accepted the time.
+            Err(error) if error.has_code(TIME_LIMIT) || error.has_code(EVENT_TOO_LARGE) => Ok(true),
             Ok(()) | Err(MongodbError::StreamEnded) => Ok(true),
             Err(error) => Err(error),
         }
