@@ -24,7 +24,7 @@ pub const SUBJECT_TOKEN: &str = "token-of-the-workload";
 
 static KEY: LazyLock<PKey<Private>> = LazyLock::new(|| PKey::from_rsa(Rsa::generate(2048).unwrap()).unwrap());
 
-/// What the account sees of a topic.
+/// The state of the mock's topics, which decides how it answers a request for their settings or subscriptions.
 #[derive(Default, Clone, Copy, PartialEq)]
 pub enum MockTopic {
     /// The account may only publish. The topic has a subscription.
@@ -43,7 +43,7 @@ pub struct MockState {
     pub look_error: Option<ServiceError>,
     /// The answer to each publish.
     pub error: Option<ServiceError>,
-    /// What the subscription has got.
+    /// The messages that were published while the topic had a subscription.
     pub messages: Vec<Record>,
     /// The number of messages in each accepted request.
     pub request_sizes: Vec<usize>,

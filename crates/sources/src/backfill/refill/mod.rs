@@ -30,15 +30,16 @@ pub(crate) enum GapResponse {
     Fail(SourceError),
 }
 
-/// What has gone before a halt in this start.
+/// Says whether a halt follows `--refill` or an earlier refill. That decides whether a refill may begin now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum BeforeHalt {
     Nothing,
     /// The start was given `--refill`.
     Flag,
-    /// The log was never read beyond the last refill.
+    /// A refill has just run, and the source has halted before it could go on with the log.
     Refill,
-    /// The same, and that refill began at the oldest log only as a precaution. The operator's flag covers one more.
+    /// An operator's refill has just run from the oldest log, in case that log has events of deleted rows. If the server has
+    /// dropped that log meanwhile, one more refill may begin without a new flag.
     CautiousRefill,
 }
 
@@ -50,7 +51,7 @@ pub(crate) struct DecidedRefill {
     pub(crate) next: (Option<Horizon>, HighestKeys),
     /// See [`RecoveryOverride::Refill`](crate::RecoveryOverride::Refill).
     pub(crate) reads_rest_of_log: bool,
-    /// What this refill means for a halt that follows it at once.
+    /// [`respond_to_halt`] gets this value if the source halts again before it goes on with the log.
     pub(crate) before_next_halt: BeforeHalt,
     /// The checkpoint, if the decision holds only as long as no key has two rows.
     checkpoint_for_second_look: Option<Position>,
