@@ -64,7 +64,7 @@ impl Machine {
     /// The short names of this machine's pipelines in this state, or in any state.
     pub fn pipelines(&self, state: Option<&str>) -> Vec<String> {
         let status = self.status();
-        let all = status["pipelines"].as_array().into_iter().flatten();
+        let all = items(&status["pipelines"]).iter();
         let chosen = all.filter(|pipeline| state.is_none_or(|state| pipeline["source"]["state"] == state));
         let short = |pipeline: &Value| {
             pipeline["name"]
@@ -84,17 +84,32 @@ impl Machine {
 }
 
 /// Waits until these machines stream `count` pipelines in all, in even shares, and run no others.
+///
+/// A machine that was frozen still shows its old pipelines for a moment. So all machines must also report the same
+/// assignment, and each must stream its own part of it.
 pub fn wait_spread(machines: &[&Machine], count: usize) {
-    eventually(
-        3 * DEADLINE,
-        &format!("{count} pipelines on {} machines", machines.len()),
-        || {
-            let has_share = |machine: &&Machine| {
-                [machine.streaming().len(), machine.pipelines(None).len()] == [count / machines.len(); 2]
-            };
-            machines.iter().all(has_share)
-        },
-    );
+    let what = format!("{count} pipelines on {} machines", machines.len());
+    eventually(3 * DEADLINE, &what, || {
+        let statuses: Vec<Value> = machines.iter().map(|machine| machine.status()).collect();
+        let streams_its_share = |status: &Value| {
+            let (group, pipelines) = (&status["group"], items(&status["pipelines"]));
+            let own = items(&group["members"])
+                .iter()
+                .find(|member| member["name"] == group["member"]);
+            let assigned = own.map_or(&[][..], |own| items(&own["pipelines"]));
+            let is_streamed_here =
+                |pipeline: &Value| pipeline["source"]["state"] == "streaming" && assigned.contains(&pipeline["name"]);
+            group["members"] == statuses[0]["group"]["members"]
+                && [assigned.len(), pipelines.len()] == [count / machines.len(); 2]
+                && pipelines.iter().all(is_streamed_here)
+        };
+        statuses.iter().all(streams_its_share)
+    });
+}
+
+/// The items of a JSON array, or none if the value is missing.
+fn items(array: &Value) -> &[Value] {
+    array.as_array().map_or(&[], Vec::as_slice)
 }
 
 fn kafka_pipelines(bed: &Bed, count: usize) -> Vec<(String, String)> {
