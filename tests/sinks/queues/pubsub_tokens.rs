@@ -106,7 +106,13 @@ fn the_quota_project_of_the_variable_or_else_of_the_file_is_sent() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("key.json");
     let bed = Bed::new(Db::Postgres);
-    for (in_file, variable, sent) in [("", "", None), ("a", "", Some("a")), ("a", "b", Some("b"))] {
+    let cases = [
+        ("", "", None),
+        ("a", "", Some("a")),
+        ("a", "b", Some("b")),
+        ("a", "b\r\n", Some("b")),
+    ];
+    for (in_file, variable, sent) in cases {
         let mock = PubsubMock::start();
         let mut account = mock.service_account_file();
         account["quota_project_id"] = in_file.into();
@@ -116,4 +122,9 @@ fn the_quota_project_of_the_variable_or_else_of_the_file_is_sent() {
         let requests = mock.server.requests();
         assert_eq!(requests.last().unwrap().header("x-goog-user-project"), sent);
     }
+    let mock = PubsubMock::start();
+    std::fs::write(&file, mock.service_account_file().to_string()).unwrap();
+    let relay = mock.relay(&bed, &format!(", credentials_file: '{}'", file.display()));
+    let refusal = "GOOGLE_CLOUD_QUOTA_PROJECT is `a\\nb`, expected a project's id";
+    relay.env("GOOGLE_CLOUD_QUOTA_PROJECT", "a\nb").checked(1, &[refusal]);
 }

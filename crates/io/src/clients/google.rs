@@ -112,23 +112,21 @@ impl GoogleTokens {
     /// Returns a token and its quota project. Asks only the first source that exists: the library's own search would go on
     /// after a failure, with another identity.
     async fn fetch_token(&self) -> Result<(Token, Option<Arc<str>>), String> {
-        let mut quota_project = std::env::var("GOOGLE_CLOUD_QUOTA_PROJECT")
-            .ok()
-            .filter(|name| !name.is_empty());
         let http = WatchedRequests(self.http.clone(), Arc::default());
         let context = offline_credential_context().with_http_send(http.clone());
         let (source, found) = match self.file.clone().or_else(find_credentials_file) {
             Some(file) => (
                 format!("with `{}`", file.display()),
-                fetch_with_file(&file, &context, &mut quota_project).await,
+                fetch_with_file(&file, &context).await,
             ),
             None => {
                 let found = VmMetadataCredentialProvider::new().provide_credential(&context).await;
+                let found = found.map(|credential| (credential, None));
                 ("from the metadata server".to_owned(), found.map_err(Into::into))
             }
         };
-        let why = match found.map(|credential| credential?.token) {
-            Ok(Some(token)) => return Ok((token, quota_project.filter(|name| !name.is_empty()).map(Into::into))),
+        let why = match found.map(|(credential, quota_project)| Some((credential?.token?, quota_project))) {
+            Ok(Some((token, in_file))) => return Ok((token, choose_quota_project(in_file.as_deref())?)),
             Ok(None) => "the answer has no token".to_owned(),
             Err(error) => error_chain(&*error),
         };
@@ -150,27 +148,44 @@ fn find_credentials_file() -> Option<PathBuf> {
     })
 }
 
-/// Also sets `quota_project` to the file's, unless it is set.
+/// The quota project that the environment names, or else the one that the credentials file names.
+fn choose_quota_project(in_file: Option<&str>) -> Result<Option<Arc<str>>, String> {
+    const VARIABLE: &str = "GOOGLE_CLOUD_QUOTA_PROJECT";
+    let in_variable = std::env::var(VARIABLE).unwrap_or_default();
+    let (source, name) = match in_variable.trim() {
+        "" => (
+            "`quota_project_id` of the credentials file",
+            in_file.unwrap_or_default().trim(),
+        ),
+        name => (VARIABLE, name),
+    };
+    if !name.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err(format!(
+            "because {source} is `{}`, expected a project's id",
+            name.escape_debug()
+        ));
+    }
+    Ok((!name.is_empty()).then(|| name.into()))
+}
+
+/// Returns the credential and the quota project that the file names.
 async fn fetch_with_file(
     file: &Path,
     context: &Context,
-    quota_project: &mut Option<String>,
-) -> Result<Option<Credential>, Box<dyn std::error::Error + Send + Sync>> {
+) -> Result<(Option<Credential>, Option<String>), Box<dyn std::error::Error + Send + Sync>> {
     let text = String::from_utf8(read_small_file_async(file).await?)?;
     let text = text.trim_start_matches('\u{FEFF}');
     let members: Value = serde_json::from_str(text)?;
-    *quota_project = quota_project
-        .take()
-        .or(members["quota_project_id"].as_str().map(str::to_owned));
+    let quota_project = members["quota_project_id"].as_str().map(str::to_owned);
     let credential = StaticCredentialProvider::new(text).provide_credential(context).await?;
     let Some(key) = credential.as_ref().and_then(|found| found.service_account.clone()) else {
-        return Ok(credential);
+        return Ok((credential, quota_project));
     };
     let mut exchange = ServiceAccountTokenCredentialProvider::new(key);
     if let Some(address) = members["token_uri"].as_str() {
         exchange = exchange.with_token_uri(address)?;
     }
-    Ok(exchange.provide_credential(context).await?)
+    Ok((exchange.provide_credential(context).await?, quota_project))
 }
 
 /// Remembers why a request for a token has failed, because the library's errors leave that out.
