@@ -114,7 +114,9 @@ fn find_broken_limit(message: &PubsubMessage<'_>) -> Option<String> {
         let is_reserved = name.get(..4).is_some_and(|start| start.eq_ignore_ascii_case("goog")) && !TRACE_ATTRIBUTES.contains(name);
         if is_reserved || !(1..=LONGEST_NAME).contains(&name.len()) {
             return Some(format!(
-                "a header's name is not valid in Pub/Sub: expected 1 to {LONGEST_NAME} bytes that do not begin with `goog`"
+                "a header's name is not valid in Pub/Sub: expected 1 to {LONGEST_NAME} bytes that do not begin with `goog`, \
+                 or one of {}",
+                TRACE_ATTRIBUTES.join(" and ")
             ));
         }
         let (name, bytes) = (name.escape_debug(), value.len());
