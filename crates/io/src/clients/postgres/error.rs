@@ -192,6 +192,7 @@ impl PostgresServerError {
                 Some(replication_grant_remedy(self.hosting))
             }
             "42501" => Some("grant the missing privilege to the role, or let an administrator run the statement"),
+            "53400" if self.message.contains("temp_file_limit") => Some("raise temp_file_limit for the role"),
             "53400" | "53300" => Some("raise max_replication_slots, max_wal_senders or max_connections"),
             _ => pooler::remedy_for_refusal(self),
         }
@@ -226,5 +227,28 @@ fn replication_grant_remedy(hosting: DatabaseHosting) -> &'static str {
             "ALTER ROLE ... REPLICATION; on Supabase before PostgreSQL 17, log in as `postgres` instead"
         }
         DatabaseHosting::CloudSql | DatabaseHosting::AlloyDb | DatabaseHosting::Azure => "ALTER ROLE ... REPLICATION",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_limits_with_one_error_code_have_their_own_remedies() {
+        let remedy_for = |message: &str| {
+            let error = PostgresServerError {
+                severity: "ERROR".to_owned(),
+                code: "53400".to_owned(),
+                message: message.to_owned(),
+                detail: None,
+                hint: None,
+                routine: String::new(),
+                hosting: DatabaseHosting::default(),
+            };
+            error.remedy().unwrap()
+        };
+        assert!(remedy_for("temporary file size exceeds temp_file_limit (0kB)").contains("temp_file_limit"));
+        assert!(remedy_for("all replication slots are in use").contains("max_replication_slots"));
     }
 }
