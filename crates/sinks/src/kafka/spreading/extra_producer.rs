@@ -85,17 +85,20 @@ impl ExtraProducer {
         let metadata = client.fetch_metadata(Some(topic), REQUEST).map_err(|error| {
             ExtraProducerError::NoAnswer(error.rdkafka_error_code().unwrap_or(RDKafkaErrorCode::Unknown))
         })?;
-        let question_to = |is_asked: &dyn Fn(&i32) -> bool| BrokerQuestion {
-            brokers: metadata
-                .brokers()
+        let brokers = BrokerQuestion {
+            brokers: metadata.brokers().iter().map(MetadataBroker::id).collect(),
+            topic: topic.to_owned(),
+        };
+        let leaders = BrokerQuestion {
+            brokers: brokers
+                .brokers
                 .iter()
-                .map(MetadataBroker::id)
-                .filter(is_asked)
+                .copied()
+                .filter(|id| leaders.contains(id))
                 .collect(),
             topic: topic.to_owned(),
         };
-        let brokers = question_to(&|_| true);
-        for request in question_to(&|broker| leaders.contains(broker)).ask(client) {
+        for request in leaders.ask(client) {
             request.wait().map_err(ExtraProducerError::NoAnswer)?;
         }
         let extra = Self {
