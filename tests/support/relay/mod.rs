@@ -237,15 +237,17 @@ impl Relay {
         self.log().lines().filter(|line| line.contains(text)).count()
     }
 
-    /// Asserts that the current run has logged no warning. A new slot may wait, because on a shared server it must also
-    /// wait for the transactions of other tests.
+    /// Asserts that the current run has logged no warning, apart from those that other tests can cause on a shared server.
+    /// A new slot waits for their transactions, and the binlog has their statements.
     pub fn assert_no_warning(&self) {
+        const FROM_OTHER_TESTS: [&str; 2] = [
+            "the creation of the replication slot waits",
+            "a change was written to the binlog as a statement",
+        ];
         let log = self.log();
         let mut warnings = log.lines().filter(|line| line.contains("WARN"));
-        assert!(
-            warnings.all(|line| line.contains("the creation of the replication slot waits")),
-            "{log}"
-        );
+        let is_foreign = |line: &str| FROM_OTHER_TESTS.iter().any(|text| line.contains(text));
+        assert!(warnings.all(is_foreign), "{log}");
     }
 
     /// Starts a run that must fail permanently: exit code 1, no restart, and one ERROR line that repeats none of its
