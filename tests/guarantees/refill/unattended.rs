@@ -15,7 +15,7 @@ use crate::support::target::{Answer, Target};
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, eventually, heavy, over_each, reaches};
 
 fn wait_for_more_rows(writer: &Writer, rows: u64) {
-    reaches(writer.next() + rows, "rows", || writer.next());
+    reaches(writer.ask_for(rows), "rows", || writer.next());
 }
 
 over_each!(lost_log_is_refilled_under_load_in_spite_of_kills_and_a_long_transaction:

@@ -36,7 +36,7 @@ fn cleanup_deletes_no_undelivered_row_while_the_target_is_down(db: Db) {
     // A target that hangs leaves the pipeline ready, so only the position holds the clean-up back.
     target.behave(|_, _| Answer::Hold);
     let first_undelivered = writer.next() + 10;
-    let goal = first_undelivered + 5_000;
+    let goal = writer.ask_for(5_010);
     eventually(DEADLINE, "5,000 more rows", || {
         let committed = writer.next();
         let rest = format!("events WHERE seq > {first_undelivered}");

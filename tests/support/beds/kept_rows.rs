@@ -170,9 +170,14 @@ pub fn account(rows: u64, records: &[Record]) -> Account {
     Committed::by(vec![written]).account(records)
 }
 
-/// Writes 1,000 rows a second, ten in a transaction, until it is stopped.
+/// Writes rows, ten in a transaction, until it is stopped.
+///
+/// It writes 1,000 a second for its first 10,000 rows and for those that a test asks for, and otherwise 100 a second. At
+/// full pace, a slow machine would get more rows the slower it is, and miss its deadlines.
 pub struct Writer {
     next: Arc<AtomicU64>,
+    /// The rows before this number are written at full pace.
+    quick_until: Arc<AtomicU64>,
     is_stopped: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
@@ -181,10 +186,12 @@ impl Writer {
     /// Begins with row `first`. With `deletes`, the rows of every fourth transaction are deleted right after it.
     pub fn start(bed: &Bed, first: u64, deletes: bool) -> Self {
         let (next, is_stopped) = (Arc::new(AtomicU64::new(first)), Arc::new(AtomicBool::new(false)));
-        let (mut app, shared) = (bed.app(), (Arc::clone(&next), Arc::clone(&is_stopped)));
+        let quick_until = Arc::new(AtomicU64::new(first + 10_000));
+        let shared = (Arc::clone(&next), Arc::clone(&quick_until), Arc::clone(&is_stopped));
+        let mut app = bed.app();
         let thread = thread::spawn(move || {
-            let ((next, is_stopped), begun) = (shared, Instant::now());
-            for round in (0..).take_while(|_| !is_stopped.load(Ordering::Relaxed)) {
+            let ((next, quick_until, is_stopped), mut due) = (shared, Instant::now());
+            for round in (0_u64..).take_while(|_| !is_stopped.load(Ordering::Relaxed)) {
                 let number = next.load(Ordering::Relaxed);
                 insert(&mut app, number..number + 10);
                 next.store(number + 10, Ordering::Relaxed);
@@ -193,11 +200,14 @@ impl Writer {
                     app.run(&format!("DELETE FROM events WHERE seq > {last} - 10"));
                 }
                 // This sets the pace of the load, and waits for nothing.
-                thread::sleep((Duration::from_millis(10) * round).saturating_sub(begun.elapsed()));
+                let is_quick = number < quick_until.load(Ordering::Relaxed);
+                due += Duration::from_millis(if is_quick { 10 } else { 100 });
+                thread::sleep(due.saturating_duration_since(Instant::now()));
             }
         });
         Self {
             next,
+            quick_until,
             is_stopped,
             thread: Some(thread),
         }
@@ -206,6 +216,13 @@ impl Writer {
     /// The number of the first row that is not committed.
     pub fn next(&self) -> u64 {
         self.next.load(Ordering::Relaxed)
+    }
+
+    /// Has this many further rows written at full pace. Returns the number after the last of them.
+    pub fn ask_for(&self, rows: u64) -> u64 {
+        let end = self.next() + rows;
+        self.quick_until.fetch_max(end, Ordering::Relaxed);
+        end
     }
 
     /// Returns the number after the last row.
