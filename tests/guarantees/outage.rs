@@ -353,7 +353,7 @@ fn a_frozen_database_times_out_and_delivery_resumes_when_it_recovers(db: Db) {
     relay.wait_log(match db {
         Db::Postgres => "the server was silent for",
         // The lock's connection is checked more often than the stream's silence timeout, so it notices first.
-        Db::Mysql | Db::Mariadb => "the server did not answer for",
+        Db::Mysql | Db::Mariadb => "out was lost: the server",
         Db::Mongodb => "is started again",
     });
     relay.wait_not_ready("waiting: ");
