@@ -98,7 +98,8 @@ fn play_seeds(db: Db, play: fn(&Servers, u64)) {
     let seeds = (first.unwrap_or(1)..).take(count.unwrap_or(if minutes.is_some() { usize::MAX } else { 2 }));
     let seeds = seeds.take_while(|_| minutes.is_none_or(|minutes| begun.elapsed().as_secs() < minutes * 60));
     let fails = |seed: &u64| catch_unwind(AssertUnwindSafe(|| play(&servers, *seed))).is_err();
-    let failed: Vec<u64> = seeds.filter(fails).collect();
+    // If a server has died, each further seed fails at once.
+    let failed: Vec<u64> = seeds.filter(fails).take(10).collect();
     assert_eq!(failed, [0; 0], "these seeds failed on {db:?}");
 }
 
