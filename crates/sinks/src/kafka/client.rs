@@ -468,7 +468,7 @@ impl ProducerContext for SinkProducerContext {
 /// assumes that they were written and only the answers were lost, because a broker accepts batches only in order. But
 /// in a new or recreated partition the broker has no sequence number to compare with. It can refuse the first batch and
 /// accept the second, and the first is lost. The two cases look alike, so the record is sent again: a duplicate is
-/// better than a loss. (librdkafka 2.12, `rd_kafka_dr_implicit_ack`.)
+/// better than a loss. (librdkafka 2.16, `rd_kafka_dr_implicit_ack`.)
 fn missing_offset_error(topic: &str) -> DeliveryError {
     DeliveryError::new(
         DeliveryErrorKind::Unavailable,

@@ -1,7 +1,7 @@
 //! Fetches metadata, and recovers a client that has forgotten all its brokers.
 //!
 //! librdkafka drops each broker that a metadata response does not list. Just after all brokers restart, a response can
-//! list none. The client then stops sending for good, without an error (librdkafka issue 5301, in 2.12 and 2.13). So
+//! list none. The client then stops sending for good, without an error (librdkafka issue 5301, still in 2.16). So
 //! after unanswered requests, this module adds the configured brokers again.
 
 use std::sync::atomic::{AtomicU32, Ordering};
