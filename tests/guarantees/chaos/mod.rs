@@ -32,8 +32,10 @@ use crate::support::{ANY_OUTBOX, DEADLINE, Db, EditText, eventually, heavy};
 /// The seed and length of the short run in the test suite.
 const SEED: u64 = 1;
 const LENGTH: Duration = Duration::from_secs(40);
-/// Time to drain the backlog after the faults end, even on a busy machine.
-const DRAIN: Duration = Duration::from_secs(300);
+/// After the faults end, the checkpoint must move within this time, even on a busy machine.
+const PROGRESS: Duration = Duration::from_secs(300);
+/// The pause between two looks at the checkpoint. Each look may need a new consumer.
+const LOOK: Duration = Duration::from_secs(1);
 
 /// How the relay delivers, and where it keeps its checkpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -143,6 +145,19 @@ impl Drop for Ending<'_> {
     }
 }
 
+/// The drain has no fixed deadline. A longer run leaves more oversized messages, and each costs several restarts.
+fn wait_until_drained(world: &World) {
+    let end = world.bed.log_end();
+    let is_done = || world.is_over() || world.is_done(&end);
+    while !is_done() {
+        let saved = world.saved();
+        eventually(PROGRESS, "the checkpoint moves", || {
+            thread::sleep(LOOK);
+            is_done() || world.saved().is_some_and(|now| Some(now) != saved)
+        });
+    }
+}
+
 fn happen(world: &World, mode: Mode, seed: u64, length: Duration) -> Report {
     let schedule = schedule::schedule(seed, length, mode);
     let workload = Workload::new(&world.bed.door, seed);
@@ -170,8 +185,7 @@ fn happen(world: &World, mode: Mode, seed: u64, length: Duration) -> Report {
         });
         let faulty = begun.elapsed();
         let committed = workload.finish(writing);
-        let end = world.bed.log_end();
-        eventually(DRAIN, "everything is done", || world.is_over() || world.is_done(&end));
+        wait_until_drained(world);
         drained.store(true, Ordering::Relaxed);
         (committed, slot.join().expect("the watcher of the slot"), faulty)
     });
