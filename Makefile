@@ -190,6 +190,8 @@ ONLY ?=
 QUICK ?=
 # PEERS=1 also measures Debezium, and downloads about 100 MB for it.
 PEERS ?=
+# BESIDE=old,older also runs these binaries of tailpost in the rows with a network or replicas, and prints the ratios.
+BESIDE ?=
 # The folder whose performance.json takes the measured rows. Its other rows stay.
 RESULTS ?= $(if $(ONLY)$(QUICK)$(filter 1 2 3 4,$(PAIRS)),$$target/bench,docs)
 BENCH_SERVERS ?= $(or $(TMPDIR),/tmp)/tailpost-bench-$(shell id -u)
@@ -202,7 +204,7 @@ bench: ## run the benchmarks and write docs/performance.md (PAIRS=5); ONLY=postg
 	cargo build --profile published --package tailpost-bench $(LOCKED)
 	@set -e; target=$$(cargo metadata --format-version 1 --no-deps $(LOCKED) | sed 's/.*"target_directory":"\([^"]*\)".*/\1/'); \
 	export TAILPOST="$$target/published/tailpost" RESULTS="$(RESULTS)"; \
-	export PAIRS="$(PAIRS)" ONLY="$(ONLY)" QUICK="$(QUICK)" TAILPOST_SERVERS="$(BENCH_SERVERS)"; \
+	export PAIRS="$(PAIRS)" ONLY="$(ONLY)" QUICK="$(QUICK)" BESIDE="$(BESIDE)" TAILPOST_SERVERS="$(BENCH_SERVERS)"; \
 	$(if $(PEERS),DEBEZIUM=$$(tools/servers/debezium.sh); export DEBEZIUM;) \
 	export KAFKA_JIT=full KAFKA_HEAP=1g KAFKA_PROXIED=1 KAFKA_OPTS="$(BENCH_KAFKA)" MYSQL_OPTS=--innodb-buffer-pool-size=512M; \
 	for version in 14 15 16 17 18 19; do export "PG$${version}_OPTS=$(BENCH_PG)"; done; \

@@ -1,5 +1,6 @@
 //! The context of every measurement: the settings, the binary and the broker.
 
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tempfile::TempDir;
@@ -16,6 +17,8 @@ use crate::settings::Settings;
 pub struct Bench {
     pub settings: Settings,
     pub tailpost: Tailpost,
+    /// The builds of [`Settings::other_builds`].
+    pub other_builds: Vec<Tailpost>,
     pub broker: Broker,
     pub folder: TempDir,
     names: AtomicU64,
@@ -25,12 +28,14 @@ impl Bench {
     pub fn new(settings: Settings) -> Result<Self, BenchError> {
         let address = variable("TAILPOST_TEST_KAFKA")?;
         let folder = tempfile::tempdir().tried("make a folder")?;
+        let build = |binary: &PathBuf| Tailpost {
+            binary: binary.clone(),
+            folder: folder.path().to_owned(),
+            brokers: address.clone(),
+        };
         Ok(Self {
-            tailpost: Tailpost {
-                binary: settings.tailpost.clone(),
-                folder: folder.path().to_owned(),
-                brokers: address.clone(),
-            },
+            tailpost: build(&settings.tailpost),
+            other_builds: settings.other_builds.iter().map(build).collect(),
             broker: Broker::connect(&address)?,
             settings,
             folder,
@@ -45,7 +50,7 @@ impl Bench {
     }
 
     /// The file for a program's output, which is quoted if the program fails.
-    pub fn log(&self, name: &str) -> std::path::PathBuf {
+    pub fn log(&self, name: &str) -> PathBuf {
         self.folder.path().join(format!("{name}.log"))
     }
 

@@ -156,7 +156,7 @@ fn measure_one(
         row: row.to_owned(),
         title: title.to_owned(),
         per_second: 1_000,
-        sides: in_turn(bench, database, &cleaning, plain)?,
+        sides: in_turn(bench, database, &cleaning, plain)?.into(),
     });
     let drains = pace::drain(bench, database, [&cleaning, plain], (row, title))?;
     results

@@ -114,7 +114,7 @@ pub struct Contender<'a> {
     commit: Commit<'a>,
     /// Number of events that were written so far.
     pub count: u64,
-    /// A process of this side that uses the CPU even without events. It is frozen during the other side's rounds.
+    /// A process of this side that uses the CPU even without events. It is frozen during the other sides' rounds.
     pub polling_process: Option<Pid>,
 }
 
@@ -147,22 +147,22 @@ impl<'a> Contender<'a> {
     }
 }
 
-/// Runs rounds of both sides in turn, at each of these rates.
+/// Runs rounds of all sides in turn, at each of these rates.
 pub fn in_turn(
     bench: &Bench,
     row: &str,
     title: &str,
     rates: &[Rate],
     brokers: &BrokerProcesses,
-    sides: &mut [Contender<'_>; 2],
+    sides: &mut [Contender<'_>],
 ) -> Result<Vec<Latency>, BenchError> {
     let (mut latencies, began) = (Vec::new(), Instant::now());
     for &rate in rates {
         let (per_second, batch) = (rate.events_per_second, rate.events_per_transaction);
-        let mut counted = sides.each_ref().map(|side| LatencySide {
+        let mut counted = Vec::from_iter(sides.iter().map(|side| LatencySide {
             name: side.name.to_owned(),
             rounds: Vec::new(),
-        });
+        }));
         let (mut settling, mut is_settled) = (Settling::new(), false);
         while counted[0].rounds.len() < bench.settings.pairs {
             let length = match (bench.settings.quick, is_settled) {
@@ -170,17 +170,17 @@ pub fn in_turn(
                 (false, true) => ROUND.max(rate.time_for(FEWEST_EVENTS)),
                 (false, false) => WARM_UP.max(rate.time_for(FEWEST_EVENTS / 4)),
             };
-            let frozen = sides[1].polling_process.map(Frozen::new).transpose()?;
-            let ours = sides[0].round(length, rate, brokers)?;
-            drop(frozen);
-            let theirs = sides[1].round(length, rate, brokers)?;
-            let note = if is_settled { "" } else { " (warm-up)" };
-            eprintln!("{row} at {per_second}/s{note}: {ours}; {}: {theirs}", sides[1].name);
-            if is_settled {
-                counted[0].rounds.push(ours);
-                counted[1].rounds.push(theirs);
+            let (note, mut medians) = (if is_settled { "" } else { " (warm-up)" }, 0.0);
+            for (at, counted) in counted.iter_mut().enumerate() {
+                let others = sides.iter().enumerate().filter(|(other, _)| *other != at);
+                let polling = others.filter_map(|(_, side)| side.polling_process);
+                let _frozen = polling.map(Frozen::new).collect::<Result<Vec<_>, _>>()?;
+                let round = sides[at].round(length, rate, brokers)?;
+                eprintln!("{row} at {per_second}/s{note}: {}: {round}", counted.name);
+                medians += round.p50;
+                counted.rounds.extend(is_settled.then_some(round));
             }
-            let is_warm = began.elapsed() > SHORTEST_WARM_UP && !settling.goes_on(ours.p50 + theirs.p50);
+            let is_warm = began.elapsed() > SHORTEST_WARM_UP && !settling.goes_on(medians);
             is_settled = is_settled || bench.settings.quick || is_warm;
         }
         latencies.push(Latency {

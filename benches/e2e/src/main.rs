@@ -83,7 +83,7 @@ fn measure() -> Result<(), BenchError> {
         Mysql::from_environment(Flavor::Mysql)?,
         Mysql::from_environment(Flavor::Mariadb)?,
     ];
-    let mut report = Report::open(&bench.settings, machine::describe(&bench, &server, &mysqls)?)?;
+    let mut report = Report::open(&bench, machine::describe(&bench, &server, &mysqls)?)?;
     let events = bench.settings.events(backlogs_postgres::EVENTS);
     if !bench.settings.is_warm
         && !bench.settings.wants_only(&[

@@ -110,6 +110,11 @@ impl Tailpost {
         Running::start(&mut self.command(&run, &[]), &run.join("log"))
     }
 
+    /// The name of the binary's file, which tells builds apart.
+    pub fn name(&self) -> String {
+        self.binary.file_name().unwrap_or_default().display().to_string()
+    }
+
     pub fn version(&self) -> Result<String, BenchError> {
         let output = Command::new(&self.binary)
             .arg("--version")

@@ -6,8 +6,10 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use crate::bench::Bench;
 use crate::error::{BenchError, Tried};
-use crate::results::{Origin, Results};
+use crate::pipeline::Tailpost;
+use crate::results::{Origin, Results, median};
 use crate::settings::Settings;
 use crate::{page, targets};
 
@@ -17,12 +19,15 @@ pub struct Report {
     folder: PathBuf,
     all: Results,
     origin: Origin,
+    /// The names of the sides that are printed, but not saved.
+    other_builds: Vec<String>,
     measured: BTreeSet<String>,
     failures: usize,
 }
 
 impl Report {
-    pub fn open(settings: &Settings, origin: Origin) -> Result<Self, BenchError> {
+    pub fn open(bench: &Bench, origin: Origin) -> Result<Self, BenchError> {
+        let settings = &bench.settings;
         let folder = settings.results.clone();
         if folder.ends_with("docs") && !settings.is_thorough() {
             return Err(BenchError::Setting {
@@ -36,6 +41,7 @@ impl Report {
             all: read(&folder)?,
             folder,
             origin,
+            other_builds: bench.other_builds.iter().map(Tailpost::name).collect(),
             measured: BTreeSet::new(),
             failures: 0,
         })
@@ -56,9 +62,33 @@ impl Report {
         targets::judge(&mut new);
         println!("== {} ({} s)", rows.join(", "), since.elapsed().as_secs());
         print(&new);
+        self.print_and_remove_other_builds(&mut new);
         self.measured.extend(rows);
         self.all.merge(new, &self.origin);
         write(&self.all, &self.folder)
+    }
+
+    /// Prints the median of the pairs' ratios against each other build.
+    fn print_and_remove_other_builds(&self, results: &mut Results) {
+        for build in &self.other_builds {
+            for of in &mut results.comparisons {
+                if let Some(at) = of.sides.iter().rposition(|side| side.name == *build) {
+                    let ratio = median(of.ratios([0, at], |run| of.rate(run)));
+                    println!("   {}: {ratio:.2} times the rate of {build}", of.row);
+                    of.sides.remove(at);
+                }
+            }
+            for of in &mut results.latencies {
+                if let Some(at) = of.sides.iter().rposition(|side| side.name == *build) {
+                    let ratio = median(of.ratios(at, |round| round.p50));
+                    println!(
+                        "   {} at {}/s: {ratio:.2} times the median of {build}",
+                        of.row, of.per_second
+                    );
+                    of.sides.remove(at);
+                }
+            }
+        }
     }
 
     /// # Errors

@@ -50,8 +50,8 @@ pub struct Latency {
     pub row: String,
     pub title: String,
     pub per_second: u64,
-    /// tailpost, and the ping or a peer.
-    pub sides: [LatencySide; 2],
+    /// tailpost first, then the ping or a peer, then any other builds.
+    pub sides: Vec<LatencySide>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -231,10 +231,10 @@ impl Comparison {
 }
 
 impl Latency {
-    /// How many times as long the first side takes as the second, for each pair of rounds.
-    pub fn ratios(&self, quantile: fn(&Quantiles) -> f64) -> Vec<f64> {
-        let pairs = self.sides[0].rounds.iter().zip(&self.sides[1].rounds);
-        pairs.map(|(ours, ping)| quantile(ours) / quantile(ping)).collect()
+    /// How many times as long the first side takes as the `other` one, for each pair of rounds.
+    pub fn ratios(&self, other: usize, quantile: fn(&Quantiles) -> f64) -> Vec<f64> {
+        let pairs = self.sides[0].rounds.iter().zip(&self.sides[other].rounds);
+        pairs.map(|(ours, theirs)| quantile(ours) / quantile(theirs)).collect()
     }
 
     /// Lists a quantile for each round of each side, to show how much it varies.

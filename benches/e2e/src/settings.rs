@@ -21,6 +21,8 @@ pub struct Settings {
     pub is_warm: bool,
     /// The release binary.
     pub tailpost: PathBuf,
+    /// Other builds of tailpost, which run as further sides in the rows with a network or replicas.
+    pub other_builds: Vec<PathBuf>,
     /// The folder with Debezium's jars; `None` if the run has no peers.
     pub debezium: Option<String>,
     /// Where the results go.
@@ -52,6 +54,9 @@ impl Settings {
         let results = text("RESULTS").ok_or(BenchError::Variable {
             name: "RESULTS, the folder of the results".to_owned(),
         })?;
+        // Use absolute paths, because child processes run in other folders.
+        let binary = |path: &str| std::fs::canonicalize(path).tried(format!("the binary {path}"));
+        let other_builds = text("BESIDE").unwrap_or_default();
         Ok(Self {
             pairs: number("PAIRS", if quick { 1 } else { 5 })?,
             cap: Duration::from_secs(number("CAP", 10)? as u64),
@@ -69,8 +74,11 @@ impl Settings {
                 .map(str::to_owned)
                 .collect(),
             quick,
-            // Use an absolute path, because child processes run in other folders.
-            tailpost: std::fs::canonicalize(&tailpost).tried(format!("the binary {tailpost}"))?,
+            tailpost: binary(&tailpost)?,
+            other_builds: other_builds
+                .split_terminator(',')
+                .map(binary)
+                .collect::<Result<_, _>>()?,
             debezium: text("DEBEZIUM"),
             results: results.into(),
         })

@@ -4,11 +4,12 @@ use crate::process::Usage;
 use crate::results::{Comparison, Latency, Quantiles, Results, Side, Verdict, median};
 
 /// The rows that `ONLY=targets` selects.
-pub const ROWS: [&str; 13] = [
+pub const ROWS: [&str; 14] = [
     "partitions",
     "peers-zones",
     "peers-replicated",
     "peers-loopback",
+    "peers-partitions",
     "peers-2ms",
     "peers-20ms",
     "topics",
@@ -75,12 +76,12 @@ fn of_backlog(of: &Comparison) -> Vec<Verdict> {
 
 fn of_latency(of: &Latency) -> Vec<Verdict> {
     let judge = |name: &str, quantile: fn(&Quantiles) -> f64, most| {
-        let [one, other] = of.sides.each_ref().map(|side| &side.name);
+        let [one, other] = [0, 1].map(|at| &of.sides[at].name);
         let what = format!("{name} latency at {}/s: {one} against {other}", of.per_second);
         verdict(
             &of.row,
             what,
-            &of.ratios(quantile),
+            &of.ratios(1, quantile),
             Bound::AtMost(most),
             of.rounds(quantile),
         )
@@ -93,7 +94,8 @@ fn of_latency(of: &Latency) -> Vec<Verdict> {
         "peers-zones-latency" => vec![median(0.8), p99(1.0)],
         "peers-replicated-latency" => vec![median(1.0)],
         "peers-2ms-latency" | "peers-20ms-latency" => vec![median(1.0), p99(1.0)],
-        "peers-loopback-latency" => vec![p99(1.0)],
+        "peers-loopback-latency" => vec![median(1.0), p99(1.0)],
+        "peers-partitions-latency" => vec![median(2.5)],
         _ => Vec::new(),
     }
 }

@@ -106,7 +106,7 @@ pub fn of_mysql(bench: &Bench, results: &mut Results, server: &Mysql) -> Result<
 fn run(bench: &Bench, pipeline: Pipeline, topics: &TopicSet<'_>, rows: u64) -> Result<Usage, BenchError> {
     let expected = Expected::written(0..rows, PAD);
     let verify = |usage| Arrivals::new(topics, &expected).verify(usage);
-    drain::verified(bench, &[pipeline], bench.settings.cap * LONG_CAP, verify)
+    drain::verified(&bench.tailpost, &[pipeline], bench.settings.cap * LONG_CAP, verify)
 }
 
 fn compare(bench: &Bench, results: &mut Results, row: &str, title: &str, ways: Vec<Way<'_>>) -> Result<(), BenchError> {

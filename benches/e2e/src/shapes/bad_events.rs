@@ -82,7 +82,9 @@ pub fn measure(bench: &Bench, results: &mut Results, server: &Postgres, kind: &K
             ),
             ..outbox.pipeline(name, &topics.by_aggregate_type(), sink)?
         };
-        let usage = drain::verified(bench, &[pipeline], bench.settings.cap, |usage| arrivals.verify(usage))?;
+        let usage = drain::verified(&bench.tailpost, &[pipeline], bench.settings.cap, |usage| {
+            arrivals.verify(usage)
+        })?;
         outbox.drop_slot(name).map(|()| usage)
     };
     let arrivals = || Arrivals::new(&topics, &clean.expected);

@@ -47,7 +47,7 @@ pub fn measure(bench: &Bench, results: &mut Results, postgres: &Postgres) -> Res
             QueueServer::new("nats", server.address()).create(name),
         )?;
         let pipeline = outbox.pipeline(name, name, QueueServer::new("nats", &proxy.address).sink(""))?;
-        let usage = drain::verified(bench, &[pipeline], bench.settings.cap, |usage| {
+        let usage = drain::verified(&bench.tailpost, &[pipeline], bench.settings.cap, |usage| {
             let mut account = Account::new(name, &outbox.expected);
             let last_ms = wait_for("read a stream", read_and_delete(server.address(), name, &mut account))?;
             let usage = drain::counted(usage, &account)?;

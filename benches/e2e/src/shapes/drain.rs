@@ -7,10 +7,9 @@ use rdkafka::message::Message;
 
 use super::topic_set::TopicSet;
 use crate::account::{Account, EventNumberReader};
-use crate::bench::Bench;
 use crate::error::BenchError;
 use crate::event::Expected;
-use crate::pipeline::Pipeline;
+use crate::pipeline::{Pipeline, Tailpost};
 use crate::process::Usage;
 
 /// Records can become visible after their producer's exit, because the broker writes transaction markers later.
@@ -18,17 +17,17 @@ const SETTLING: Duration = Duration::from_millis(500);
 
 /// Runs tailpost, then `verify`. Prints the end of tailpost's log if the verification fails.
 pub fn verified(
-    bench: &Bench,
+    tailpost: &Tailpost,
     pipelines: &[Pipeline],
     cap: Duration,
     verify: impl FnOnce(Usage) -> Result<Usage, BenchError>,
 ) -> Result<Usage, BenchError> {
-    let usage = verify(bench.tailpost.drain_capped(pipelines, cap)?).inspect_err(|_| {
-        let log = bench.tailpost.log(pipelines);
+    let usage = verify(tailpost.drain_capped(pipelines, cap)?).inspect_err(|_| {
+        let log = tailpost.log(pipelines);
         let lines: Vec<&str> = log.lines().collect();
         eprintln!("{}", lines[lines.len().saturating_sub(40)..].join("\n"));
     })?;
-    bench.tailpost.clear(pipelines)?;
+    tailpost.clear(pipelines)?;
     Ok(usage)
 }
 

@@ -67,7 +67,9 @@ pub fn measure(bench: &Bench, results: &mut Results, server: &Postgres, load: &L
             pipeline.topic.clone_from(topic);
         }
         let cap = bench.settings.cap * LONG_CAP;
-        let usage = drain::verified(bench, &pipelines, cap, |usage| verify(usage, &topics, &expected))?;
+        let usage = drain::verified(&bench.tailpost, &pipelines, cap, |usage| {
+            verify(usage, &topics, &expected)
+        })?;
         backlog.borrow_mut().drop_slots_of(&pipelines).map(|()| usage)
     });
     let row = Row::new(load.row, load.title, &expected);

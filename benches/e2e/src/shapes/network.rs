@@ -13,7 +13,7 @@ use crate::debezium::{self, Tuning};
 use crate::error::BenchError;
 use crate::event::Keys;
 use crate::latency::{self, Contender};
-use crate::pipeline::{Delivery, Pipeline, kafka_sink};
+use crate::pipeline::{Delivery, Pipeline, Tailpost, kafka_sink};
 use crate::postgres::Postgres;
 use crate::process::Usage;
 use crate::results::{Comparison, Latency, Results};
@@ -46,10 +46,18 @@ pub fn measure(
         Baseline::AtLeastOnce => (["exactly once", "at least once"].map(str::to_owned), layout),
         Baseline::Debezium => (["tailpost", debezium::NAME].map(str::to_owned), layout),
     };
-    let topics = [
-        TopicSet::create(bench, &cluster, layout, &[])?,
-        TopicSet::create(bench, &cluster, their_layout, &[])?,
-    ];
+    let others = bench.other_builds.iter();
+    let names = Vec::from_iter(names.into_iter().chain(others.map(Tailpost::name)));
+    let topics = (0..names.len())
+        .map(|side| {
+            TopicSet::create(
+                bench,
+                &cluster,
+                if side == BASELINE { their_layout } else { layout },
+                &[],
+            )
+        })
+        .collect::<Result<_, _>>()?;
     let sides = Sides {
         bench,
         server,
@@ -80,21 +88,31 @@ fn describe(Layout { topics, partitions }: Layout) -> String {
 
 const MEASURED: usize = 0;
 const BASELINE: usize = 1;
+const FIRST_OTHER_BUILD: usize = 2;
 
-/// The measured side and the baseline, in this order.
+/// The measured side, the baseline and any other builds, in this order.
 struct Sides<'a> {
     bench: &'a Bench,
     server: &'a Postgres,
     peer: &'a Peer<'a>,
     scenario: &'a Scenario,
-    names: [String; 2],
-    topics: [TopicSet<'a>; 2],
+    names: Vec<String>,
+    topics: Vec<TopicSet<'a>>,
 }
 
 impl Sides<'_> {
     fn outbox(&self, events: u64) -> Result<Outbox<'_>, BenchError> {
         let cells = Cells::new(Keys::Many, self.topics[0].names().len());
         Outbox::fill(self.bench, self.server, &cells, events)
+    }
+
+    /// The binary that a side runs; `None` for Debezium.
+    fn build(&self, side: usize) -> Option<&Tailpost> {
+        match side {
+            BASELINE if self.scenario.baseline == Baseline::Debezium => None,
+            MEASURED | BASELINE => Some(&self.bench.tailpost),
+            _ => self.bench.other_builds.get(side - FIRST_OTHER_BUILD),
+        }
     }
 
     fn pipeline(&self, name: &str, outbox: &Outbox<'_>, side: usize) -> Result<[Pipeline; 1], BenchError> {
@@ -108,6 +126,9 @@ impl Sides<'_> {
     }
 
     fn drain(&self, name: &str, outbox: &Outbox<'_>, side: usize) -> Result<Usage, BenchError> {
+        let Some(build) = self.build(side) else {
+            return self.peer.drain(name, outbox, &self.topics[side]);
+        };
         let cap = self.bench.settings.cap * self.scenario.own_brokers.map_or(1, |_| LONG_CAP);
         let (topics, pipeline) = (&self.topics[side], self.pipeline(name, outbox, side)?);
         let broker_cpu = topics.cluster.processes.start_cpu_clock();
@@ -118,18 +139,14 @@ impl Sides<'_> {
             };
             Arrivals::new(topics, &outbox.expected).verify(usage)
         };
-        let usage = drain::verified(self.bench, &pipeline, cap, verify)?;
+        let usage = drain::verified(build, &pipeline, cap, verify)?;
         outbox.drop_slot(name).map(|()| usage)
     }
 
     fn backlog(&self, row: &str, outbox: &Outbox<'_>) -> Result<Comparison, BenchError> {
-        let ways = vec![
-            Way::new(&self.names[MEASURED], |name| self.drain(name, outbox, MEASURED)),
-            Way::new(&self.names[BASELINE], |name| match self.scenario.baseline {
-                Baseline::OneTopic | Baseline::AtLeastOnce => self.drain(name, outbox, BASELINE),
-                Baseline::Debezium => self.peer.drain(name, outbox, &self.topics[BASELINE]),
-            }),
-        ];
+        let sides = self.names.iter().enumerate();
+        let ways =
+            Vec::from_iter(sides.map(|(side, label)| Way::new(label, move |name| self.drain(name, outbox, side))));
         alternate(self.bench, Row::new(row, self.scenario.title, &outbox.expected), ways)
     }
 
@@ -156,22 +173,24 @@ impl Sides<'_> {
             topics,
             ..
         } = self;
-        let (mut ours, mut theirs) = (self.outbox(0)?, self.outbox(0)?);
-        let (our_name, their_name) = (bench.unique_name(), bench.unique_name());
+        let mut outboxes = names.iter().map(|_| self.outbox(0)).collect::<Result<Vec<_>, _>>()?;
+        let slots = Vec::from_iter(names.iter().map(|_| bench.unique_name()));
         let (mut processes, mut connector) = (Vec::new(), None);
-        match scenario.baseline {
-            Baseline::OneTopic | Baseline::AtLeastOnce => {
-                processes.push(bench.tailpost.start(&self.pipeline(&their_name, &theirs, BASELINE)?)?);
+        for (side, (outbox, slot)) in outboxes.iter().zip(&slots).enumerate() {
+            match self.build(side) {
+                Some(build) => processes.push(build.start(&self.pipeline(slot, outbox, side)?)?),
+                None => connector = Some(self.peer.add(slot, outbox, &topics[side], Tuning::Latency)?),
             }
-            Baseline::Debezium => connector = Some(self.peer.add(&their_name, &theirs, &topics[1], Tuning::Latency)?),
         }
-        processes.push(bench.tailpost.start(&self.pipeline(&our_name, &ours, MEASURED)?)?);
-        let mut to_us = |first, past| ours.append(first..past);
-        let mut to_them = |first, past| theirs.append(first..past);
-        let mut contenders = [
-            Contender::new(&names[0], topics[0].consumer()?, &mut to_us)?,
-            Contender::new(&names[1], topics[1].consumer()?, &mut to_them)?,
-        ];
+        let mut commits = Vec::from_iter(
+            outboxes
+                .iter_mut()
+                .map(|outbox| |first, past| outbox.append(first..past)),
+        );
+        let mut contenders = Vec::new();
+        for ((name, topics), commit) in names.iter().zip(topics).zip(&mut commits) {
+            contenders.push(Contender::new(name, topics.consumer()?, commit)?);
+        }
         contenders[BASELINE].polling_process = connector.as_ref().map(RunningConnector::worker_pid);
         let brokers = &topics[0].cluster.processes;
         let latencies = latency::in_turn(bench, row, scenario.title, scenario.rates, brokers, &mut contenders)?;
@@ -179,8 +198,8 @@ impl Sides<'_> {
         for process in processes {
             process.stop()?;
         }
-        for ((outbox, name), topics) in [(&ours, &our_name), (&theirs, &their_name)].into_iter().zip(topics) {
-            outbox.drop_slot(name)?;
+        for ((outbox, slot), topics) in outboxes.iter().zip(&slots).zip(topics) {
+            outbox.drop_slot(slot)?;
             Arrivals::new(topics, &outbox.expected).verify(Usage::default())?;
         }
         Ok(latencies)

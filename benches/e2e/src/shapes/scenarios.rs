@@ -98,7 +98,7 @@ const ZONES: Scenario = Scenario {
     ..PEERS
 };
 
-pub const ALL: [Scenario; 16] = [
+pub const ALL: [Scenario; 17] = [
     PARTITIONS,
     Scenario {
         name: "partitions-exactly-once",
@@ -131,6 +131,13 @@ pub const ALL: [Scenario; 16] = [
         layout: ONE_TOPIC,
         events: 1_000_000,
         rates: RATES,
+        ..PEERS
+    },
+    Scenario {
+        name: "peers-partitions",
+        title: "20 topics of 12 partitions, loopback",
+        round_trip_ms: 0,
+        rates: &[Rate::new(4_000, 2), Rate::new(1_000, 1)],
         ..PEERS
     },
     Scenario {

@@ -81,7 +81,7 @@ pub fn measure(bench: &Bench, results: &mut Results, server: &Postgres) -> Resul
         };
         let arrivals = Arrivals::new(&topics, &outbox.expected).with_number_reader(read_number);
         let cap = bench.settings.cap * LONG_CAP;
-        let usage = drain::verified(bench, &[pipeline], cap, |usage| arrivals.verify(usage))?;
+        let usage = drain::verified(&bench.tailpost, &[pipeline], cap, |usage| arrivals.verify(usage))?;
         outbox.drop_slot(name).map(|()| usage)
     };
     let spec_key = format!("schema_registry: {{url: '{}'}}", registry.address());
