@@ -82,6 +82,10 @@ pub trait ExactlyOnce: Send {
     /// The longest time that a record may wait for its commit.
     fn max_commit_delay(&self) -> Duration;
 
+    /// Tells the sink that the relay cannot go on without acknowledgements. Until then, the sink may hold the records of
+    /// a transaction back for its commit.
+    fn stop_holding_records(&mut self) {}
+
     /// Starts to commit the records taken since the last commit, together with the position after them. The relay sends
     /// nothing until [`Sink::ready`] returns. The sink acknowledges `seq` like a record, and reports the commit through
     /// [`Acks::report_committed_through`](tailpost_base::model::acks::Acks::report_committed_through).

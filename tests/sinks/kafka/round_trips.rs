@@ -3,7 +3,7 @@
 use rand::distr::{Alphanumeric, SampleString};
 
 use crate::support::kafka::acl::{AUTHORIZER, create_secretly_compacted};
-use crate::support::kafka::broker_proxy::{BrokerProxy, DESCRIBE_CONFIGS, METADATA, PRODUCE};
+use crate::support::kafka::broker_proxy::{BrokerProxy, DESCRIBE_CONFIGS, END_TXN, METADATA, PRODUCE};
 use crate::support::load::{Load, Plan};
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
@@ -21,6 +21,7 @@ fn broker_requests_stay_bounded_with_many_topics_partitions_or_invalid_events() 
     proxy.forward_to(&broker.brokers());
     let new_bed = || Bed::with(Db::Postgres, None, Some(&broker));
     bad_events_cause_no_restart_no_repeat_and_few_lookups(&new_bed(), &proxy);
+    a_transaction_sends_each_partition_one_request(&new_bed(), &proxy);
     let bed = new_bed();
     let mut relay = relay_with_slot(&bed, "batch.num.messages: 1");
     the_topics_of_a_batch_are_looked_up_together(&bed, &mut relay, &proxy);
@@ -88,6 +89,27 @@ fn bad_events_cause_no_restart_no_repeat_and_few_lookups(bed: &Bed, proxy: &Brok
         bed.app().emit(&event_for("missing"));
         relay.published() > ROUNDS as u64
     });
+}
+
+fn a_transaction_sends_each_partition_one_request(bed: &Bed, proxy: &BrokerProxy) {
+    const PARTITIONS: usize = 20;
+    const ROUNDS: u64 = 5;
+    const EVENTS: u64 = 1500;
+    bed.kafka.create_topic(&bed.events(), PARTITIONS as i32, &[]);
+    let mut relay = bed.relay(&ANY_OUTBOX.edit("brokers:", "exactly_once: true, brokers:"));
+    relay.start_ready();
+    // The source hands this many events over in several batches.
+    let events = Vec::from_iter((0..EVENTS).map(|key| event_for("events").key(key.to_string())));
+    proxy.record_requests();
+    for round in 1..=ROUNDS {
+        bed.app().emit_all(&events).unwrap();
+        relay.wait_published(round * EVENTS);
+    }
+    let batches = proxy.count_requests_between(END_TXN, PRODUCE, &bed.events());
+    // A transaction that stays open for a second sends early, and a busy machine can cause that.
+    let within_limit = batches.iter().filter(|count| (1..=PARTITIONS).contains(count)).count();
+    let over_limit = batches.iter().filter(|count| **count > PARTITIONS).count();
+    assert!(within_limit > 2 * over_limit, "{batches:?}");
 }
 
 fn the_topics_of_a_batch_are_looked_up_together(bed: &Bed, relay: &mut Relay, proxy: &BrokerProxy) {

@@ -23,6 +23,7 @@ use std::thread;
 pub const PRODUCE: i16 = 0;
 const FETCH: i16 = 1;
 pub const METADATA: i16 = 3;
+pub const END_TXN: i16 = 26;
 pub const DESCRIBE_CONFIGS: i16 = 32;
 /// The first flexible versions.
 const FLEXIBLE_PRODUCE: i16 = 9;
@@ -178,6 +179,19 @@ impl BrokerProxy {
             .flatten()
             .filter(|(key, frame)| *key == api && names(frame, text))
             .count()
+    }
+
+    /// Like [`Self::count_requests`], but with one count for each stretch between two requests of the kind `divider`.
+    pub fn count_requests_between(&self, divider: i16, api: i16, text: &str) -> Vec<usize> {
+        let requests = lock(&self.shared.requests);
+        let stretches = requests
+            .as_deref()
+            .unwrap_or_default()
+            .split(|(key, _)| *key == divider);
+        let is_wanted = |(key, frame): &&RecordedRequest| *key == api && names(frame, text);
+        stretches
+            .map(|stretch| stretch.iter().filter(is_wanted).count())
+            .collect()
     }
 
     /// The recorded batches for a topic.

@@ -111,6 +111,9 @@ impl<S: Sink> Relay<S> {
             + RECORD_OVERHEAD;
         let limit = self.search.choose_in_flight_limit(&unsent);
         if self.window.event_count() as u64 >= limit.max_in_flight() || !self.window.has_room(bytes) {
+            if let Some(sink) = self.sink.as_exactly_once() {
+                sink.stop_holding_records();
+            }
             self.unsent = Some(unsent);
             return false;
         }

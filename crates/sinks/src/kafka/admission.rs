@@ -11,8 +11,8 @@ use tailpost_io::clients::kafka::native::topic_handle::TopicHandle;
 use super::KafkaSink;
 use super::error::{missing_key_error, unknown_partition_error};
 use super::exactly_once::committing::KafkaTransactionState;
-use super::partition_queues::TopicWriter;
 use super::size::{SizeVerdict, single_record_batch_bytes};
+use super::topic_writer::TopicWriter;
 use super::topics::timestamps::now_ms;
 use super::trial::{TrialSend, TrialStage};
 use crate::ReturnReason;
@@ -154,10 +154,10 @@ impl KafkaSink {
             });
         }
         let opaque = context.track_in_flight_record(seq.0, size);
-        if let Err(error) =
-            self.reports
-                .lock_partition_queues()
-                .send_or_hold(writer, record, opaque, self.transactions.is_some())
+        if let Err(error) = self
+            .reports
+            .lock_partition_queues()
+            .send_or_hold(writer, record, opaque)
         {
             context.activity.untrack_outstanding_record(opaque);
             return Err(DeferReason::Producer(error));

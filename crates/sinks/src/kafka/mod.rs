@@ -14,6 +14,7 @@ mod diagnosis;
 mod error;
 mod exactly_once;
 mod first_record;
+mod group_limit;
 mod linger;
 mod partition_queues;
 pub(crate) mod parts;
@@ -24,6 +25,7 @@ mod reports;
 mod request_limit;
 mod size;
 mod spreading;
+mod topic_writer;
 mod topics;
 mod trial;
 

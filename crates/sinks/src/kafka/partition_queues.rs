@@ -5,23 +5,20 @@
 //! librdkafka sends a partition no further request while five of its records are in flight, and its thread spins while
 //! further records wait. So they wait here.
 //!
-//! With many partitions, each has one group in flight, and the oldest records go next. Left alone, librdkafka would
-//! queue five tiny requests for each partition.
+//! When a broker has room for a group, the partition with the oldest record goes next: see the module `group_limit`.
 //!
-//! A replicated partition always has one group in flight, because each request costs a replication round. The module
-//! `spreading` chooses the producer for each of its groups.
+//! A replicated partition has one group in flight, because each request costs a replication round. The module
+//! `spreading` chooses the producer for each of its groups. For the same reason, the records of a transaction wait for its
+//! commit, so that each partition gets one request.
 
 use std::cmp::Reverse;
-use std::collections::{BinaryHeap, HashMap};
+use std::collections::{BTreeMap, BinaryHeap, HashMap};
 use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
 use rdkafka::error::KafkaError;
-use tailpost_base::config::pipeline::KeyHash;
 use tailpost_base::model::record::Record;
-use tailpost_io::clients::kafka::metadata::TopicPartitions;
-use tailpost_io::clients::kafka::native::calls::partition_for_key;
 use tailpost_io::clients::kafka::native::topic_handle::TopicHandle;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -29,55 +26,51 @@ use tokio::time::Instant;
 use super::client::{GroupEnd, SinkProducerContext};
 use super::diagnosis::producer_activity::{GROUP_END, SEQ};
 use super::first_record::LastWrite;
+use super::group_limit::{CountedGroup, GroupLimit};
 use super::spreading::{Connection, ExtraProducers, ProducerRange};
+use super::topic_writer::TopicWriter;
 
-/// While a producer uses no more partitions than this, each may have several groups in flight.
-const FEW_PARTITIONS: usize = 16;
 /// librdkafka sends a partition's next request only while fewer records than this are in flight.
 const FULL_PIPELINE: usize = 5;
-/// A broker works on one request after the other, so more groups would only be smaller.
-const MOST_GROUPS_IN_FLIGHT: usize = 128;
-/// After this time a group no longer counts for that limit, so that stuck partitions do not hold up the others.
-const OVERDUE_AFTER: Duration = Duration::from_secs(2);
-
-/// The main producer's way to one topic.
-pub(super) struct TopicWriter {
-    key_hash: KeyHash,
-    handle: Arc<TopicHandle>,
-    /// The partitions that the records in flight were sent by. A later look-up may have found others.
-    pub(super) shape: TopicPartitions,
-    /// For each partition that has had a record, the index of its queue.
-    partitions: Vec<Option<usize>>,
-    /// The index of the queue for the records that go to a random partition. Only a spread topic has that queue.
-    keyless: Option<usize>,
-    /// The index of the topic's first queue.
-    first_queue: Option<usize>,
-}
+/// Records wait no longer than this for their commit, because a longer wait would look like a stall.
+const LONGEST_WAIT_FOR_COMMIT: Duration = Duration::from_secs(1);
+/// The leader of a partition that has had no answer yet.
+const UNKNOWN_BROKER: i32 = -1;
 
 /// The queues of all partitions that a sink uses. The in-flight window bounds their records.
-#[derive(Default)]
 pub(super) struct PartitionQueues {
     queues: Vec<PartitionQueue>,
-    /// The queues that have records and may send them, by the sequence number of their first record.
-    ready: BinaryHeap<Reverse<(usize, usize)>>,
+    /// By the broker's id.
+    brokers: BTreeMap<i32, BrokerLine>,
     /// The groups in flight, by the sequence number of their last record.
     in_flight: HashMap<usize, SentGroup>,
-    /// The groups that have left `in_flight` without a report.
-    overdue: HashMap<usize, SentGroup>,
-    /// No group in flight is overdue before this time.
-    next_overdue_at: Option<Instant>,
     /// Whether the main producer has got a record since the last flush.
     pub(super) needs_flush: bool,
     /// `None` if the sink must have only one producer.
     pub(super) extras: Option<ExtraProducers>,
-    /// Whether records always wait for `linger.ms`. Then each group would wait for it again, so with few partitions
-    /// librdkafka gets the records at once.
-    has_fixed_linger: bool,
+    /// `None` if the sink uses no transactions.
+    transaction: Option<TransactionRecords>,
+}
+
+/// Whether the records of the open transaction wait for its commit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum TransactionRecords {
+    NoneYet,
+    HeldUntil(Instant),
+    Released,
+}
+
+/// The partitions that wait for room at one broker.
+struct BrokerLine {
+    /// The queues that have records and may send them, by the sequence number of their first record.
+    ready: BinaryHeap<Reverse<(usize, usize)>>,
+    limit: GroupLimit,
 }
 
 struct SentGroup {
     queue: usize,
-    overdue_at: Instant,
+    broker: i32,
+    counted: CountedGroup,
     /// Number of records in the group. A record that must go alone counts as five, so that no other group follows it.
     in_pipeline: usize,
     /// `None` if the topic is not spread.
@@ -90,8 +83,10 @@ struct PartitionQueue {
     records: Vec<(Record, usize)>,
     /// Number of records in the groups in flight. A record that must go alone counts as five.
     in_pipeline: usize,
-    /// Whether the queue is in [`PartitionQueues::ready`].
+    /// Whether the queue is in a broker's line.
     is_ready: bool,
+    /// The broker that answered last.
+    leader: i32,
     /// The main producer's last write; `None` in transactions, where a refused record aborts those behind it too.
     last_write: Option<LastWrite>,
     /// `None` if the topic is not spread over several producers.
@@ -99,45 +94,7 @@ struct PartitionQueue {
     last_connection: Connection,
 }
 
-impl TopicWriter {
-    pub(super) fn new(handle: TopicHandle, shape: TopicPartitions, key_hash: KeyHash) -> Self {
-        Self {
-            key_hash,
-            handle: Arc::new(handle),
-            shape,
-            partitions: vec![None; shape.partitions],
-            keyless: None,
-            first_queue: None,
-        }
-    }
-
-    /// No record of the topic may be in flight. A key could otherwise reach its new partition while an earlier record
-    /// fails in the old one, and is sent again.
-    pub(super) fn change_shape(&mut self, shape: TopicPartitions) {
-        self.shape = shape;
-        self.partitions.resize(shape.partitions, None);
-    }
-
-    /// `None` if the record goes to a random partition.
-    ///
-    /// The sink places a key itself. librdkafka would move the key whenever its metadata changes, past earlier records
-    /// that have failed, and each producer would do so at another time.
-    pub(super) fn choose_partition(&self, record: &Record) -> Option<i32> {
-        match record.partition {
-            Some(named) => Some(named),
-            None if self.partitions.len() == 1 => Some(0),
-            None => partition_for_key(self.key_hash, record.key.as_ref()?, self.partitions.len()),
-        }
-    }
-}
-
 impl PartitionQueue {
-    /// Whether a record would follow no held record and no group, and need not go alone.
-    fn may_send_at_once(&self) -> bool {
-        let must_go_alone = |last: &LastWrite| last.next_must_go_alone(Instant::now());
-        self.in_pipeline == 0 && self.records.is_empty() && !self.last_write.as_ref().is_some_and(must_go_alone)
-    }
-
     /// Returns whether the first record of this write must go alone.
     fn note_main_write(&mut self) -> bool {
         (self.last_write.as_mut()).is_some_and(|last| last.note_write(Instant::now()))
@@ -145,11 +102,14 @@ impl PartitionQueue {
 }
 
 impl PartitionQueues {
-    pub(super) fn new(extras: Option<ExtraProducers>, has_fixed_linger: bool) -> Self {
+    pub(super) fn new(extras: Option<ExtraProducers>, is_transactional: bool) -> Self {
         Self {
+            queues: Vec::new(),
+            brokers: BTreeMap::new(),
+            in_flight: HashMap::new(),
+            needs_flush: false,
             extras,
-            has_fixed_linger,
-            ..Self::default()
+            transaction: is_transactional.then_some(TransactionRecords::NoneYet),
         }
     }
 
@@ -158,13 +118,13 @@ impl PartitionQueues {
         self.extras.as_mut().map(ExtraProducers::close_all).unwrap_or_default()
     }
 
-    /// Gives the record to librdkafka, or moves its contents into its partition's queue.
+    /// Moves the record's contents into its partition's queue. A record for a random partition goes to librdkafka at
+    /// once, unless its topic is spread.
     pub(super) fn send_or_hold(
         &mut self,
         topic: &mut TopicWriter,
         record: &mut Record,
         opaque: usize,
-        is_transactional: bool,
     ) -> Result<(), KafkaError> {
         let partition = topic.choose_partition(record);
         let is_spread = topic.shape.is_replicated && self.extras.is_some();
@@ -172,99 +132,127 @@ impl PartitionQueues {
             Some(number) => usize::try_from(number).ok().and_then(|at| topic.partitions.get_mut(at)),
             None => is_spread.then_some(&mut topic.keyless),
         };
-        if let Some(slot) = slot {
-            let index = *slot.get_or_insert_with(|| {
-                self.queues.push(PartitionQueue {
-                    handle: Arc::clone(&topic.handle),
-                    records: Vec::new(),
-                    in_pipeline: 0,
-                    is_ready: false,
-                    last_write: (!is_transactional).then(LastWrite::default),
-                    producers: None,
-                    last_connection: Connection::UNKNOWN,
-                });
-                self.queues.len() - 1
+        let Some(slot) = slot else {
+            self.needs_flush = true;
+            return topic.handle.send(record, partition, opaque);
+        };
+        let index = *slot.get_or_insert_with(|| {
+            self.queues.push(PartitionQueue {
+                handle: Arc::clone(&topic.handle),
+                records: Vec::new(),
+                in_pipeline: 0,
+                is_ready: false,
+                leader: UNKNOWN_BROKER,
+                last_write: self.transaction.is_none().then(LastWrite::default),
+                producers: None,
+                last_connection: Connection::UNKNOWN,
             });
-            self.queues[index].producers = is_spread.then(|| ProducerRange {
-                first: *topic.first_queue.get_or_insert(index),
-                partitions: topic.shape.partitions,
-            });
-            let is_grouped = self.is_grouped(index);
-            let queue = &mut self.queues[index];
-            if is_grouped || !queue.may_send_at_once() {
-                let held = take_record_with_partition(record, partition);
-                queue.records.push((held, opaque));
-                self.mark_ready_if_it_has_room(index);
-                return Ok(());
-            }
-            queue.note_main_write();
+            self.queues.len() - 1
+        });
+        let queue = &mut self.queues[index];
+        queue.producers = is_spread.then(|| ProducerRange {
+            first: *topic.first_queue.get_or_insert(index),
+            partitions: topic.shape.partitions,
+        });
+        queue
+            .records
+            .push((take_record_with_partition(record, partition), opaque));
+        if self.transaction == Some(TransactionRecords::NoneYet) {
+            self.transaction = Some(TransactionRecords::HeldUntil(Instant::now() + LONGEST_WAIT_FOR_COMMIT));
         }
-        self.needs_flush = true;
-        topic.handle.send(record, partition, opaque)
+        self.join_line_if_ready(index);
+        Ok(())
     }
 
     /// Takes note of the groups that are reported, and sends the next ones.
     pub(super) fn send_ready_record_groups(&mut self, context: &SinkProducerContext) {
-        for GroupEnd { seq, answering_broker } in context.take_group_ends() {
-            let Some(group) = self.in_flight.remove(&seq).or_else(|| self.overdue.remove(&seq)) else {
-                continue;
-            };
-            let index = group.queue;
-            let queue = &mut self.queues[group.queue];
-            if let (Some(extras), Some(connection)) = (&mut self.extras, group.connection) {
-                queue.last_connection = extras.end_group(connection, answering_broker);
-            }
-            queue.in_pipeline -= group.in_pipeline;
-            self.mark_ready_if_it_has_room(index);
+        let now = Instant::now();
+        for end in context.take_group_ends() {
+            self.end_group(end, now);
         }
-        if self.next_send_attempt_at().is_some_and(|at| at <= Instant::now()) {
-            let now = Instant::now();
-            self.overdue
-                .extend(self.in_flight.extract_if(|_, group| group.overdue_at <= now));
-            self.next_overdue_at = self.in_flight.values().map(|group| group.overdue_at).min();
+        if self.held_until().is_some_and(|until| now < until) {
+            return;
         }
-        while self.in_flight.len() < MOST_GROUPS_IN_FLIGHT
-            && let Some(Reverse((_, index))) = self.ready.pop()
+        self.release_transaction();
+        let is_transactional = self.transaction.is_some();
+        while let Some(index) = self
+            .brokers
+            .values_mut()
+            .find_map(|line| line.take_next_queue(is_transactional, now))
         {
-            self.send_queued_records(index, context);
+            self.send_queued_records(index, context, now);
         }
     }
 
-    /// When a waiting group may get room even without a report; `None` if no group waits for room.
+    /// When a waiting group may go even without a report; `None` if no group waits.
     pub(super) fn next_send_attempt_at(&self) -> Option<Instant> {
-        self.next_overdue_at.filter(|_| !self.ready.is_empty())
+        let waiting = self.brokers.values().filter(|line| !line.ready.is_empty());
+        self.held_until()
+            .or_else(|| waiting.map(|line| line.limit.silence_ends_at()).min())
+    }
+
+    /// Lets the records of the open transaction go without waiting for its commit.
+    pub(super) fn release_transaction(&mut self) {
+        if self.held_until().is_some() {
+            self.transaction = Some(TransactionRecords::Released);
+        }
     }
 
     /// A commit must come after all records of its transaction.
     pub(super) fn send_all_before_commit(&mut self, context: &SinkProducerContext) {
-        self.ready.clear();
-        (0..self.queues.len()).for_each(|index| self.send_queued_records(index, context));
+        self.transaction = Some(TransactionRecords::NoneYet);
+        self.brokers.values_mut().for_each(|line| line.ready.clear());
+        let now = Instant::now();
+        (0..self.queues.len()).for_each(|index| self.send_queued_records(index, context, now));
     }
 
-    fn has_one_group_at_a_time(&self, index: usize) -> bool {
-        self.queues.len() > FEW_PARTITIONS || self.queues[index].producers.is_some()
+    fn held_until(&self) -> Option<Instant> {
+        match self.transaction {
+            Some(TransactionRecords::HeldUntil(until)) => Some(until),
+            _ => None,
+        }
     }
 
-    fn is_grouped(&self, index: usize) -> bool {
-        !self.has_fixed_linger || self.has_one_group_at_a_time(index)
+    fn end_group(&mut self, GroupEnd { seq, answering_broker }: GroupEnd, now: Instant) {
+        let Some(group) = self.in_flight.remove(&seq) else {
+            return;
+        };
+        let queue = &mut self.queues[group.queue];
+        let mut connections = 1;
+        if let (Some(extras), Some(connection)) = (&mut self.extras, group.connection) {
+            queue.last_connection = extras.end_group(connection, answering_broker);
+            connections = extras.producers_in_use();
+        }
+        queue.in_pipeline -= group.in_pipeline;
+        queue.leader = answering_broker;
+        self.line_of(group.broker)
+            .limit
+            .count_answer(group.counted, connections, now);
+        self.join_line_if_ready(group.queue);
     }
 
-    fn mark_ready_if_it_has_room(&mut self, index: usize) {
-        let is_one_at_a_time = self.has_one_group_at_a_time(index);
-        let room = if is_one_at_a_time { 1 } else { FULL_PIPELINE };
+    fn line_of(&mut self, broker: i32) -> &mut BrokerLine {
+        self.brokers.entry(broker).or_insert_with(|| BrokerLine {
+            ready: BinaryHeap::new(),
+            limit: GroupLimit::new(Instant::now()),
+        })
+    }
+
+    fn join_line_if_ready(&mut self, index: usize) {
         let queue = &mut self.queues[index];
+        let room = if queue.producers.is_some() { 1 } else { FULL_PIPELINE };
         if !queue.is_ready
             && queue.in_pipeline < room
-            && let Some((_, opaque)) = queue.records.first()
+            && let Some(&(_, opaque)) = queue.records.first()
         {
             queue.is_ready = true;
-            self.ready.push(Reverse((opaque & SEQ, index)));
+            let leader = queue.leader;
+            self.line_of(leader).ready.push(Reverse((opaque & SEQ, index)));
         }
     }
 
     /// After any failure the queue's records fail too, so that none overtakes.
-    fn send_queued_records(&mut self, index: usize, context: &SinkProducerContext) {
-        let is_grouped = self.is_grouped(index);
+    fn send_queued_records(&mut self, index: usize, context: &SinkProducerContext, now: Instant) {
         let queue = &mut self.queues[index];
         queue.is_ready = false;
         let Some((first, _)) = queue.records.first() else {
@@ -282,22 +270,36 @@ impl PartitionQueues {
         let in_pipeline = if goes_alone { FULL_PIPELINE } else { queue.records.len() };
         let mut records = mem::take(&mut queue.records).into_iter();
         while let Some((record, opaque)) = records.next() {
-            let ends_group = goes_alone || (is_grouped && records.len() == 0);
+            let ends_group = goes_alone || records.len() == 0;
             let flag = if ends_group { GROUP_END } else { 0 };
             if context.produce_held_back_record(handle, &record, opaque | flag) && ends_group {
-                let overdue_at = Instant::now() + OVERDUE_AFTER;
-                self.next_overdue_at.get_or_insert(overdue_at);
+                queue.in_pipeline += in_pipeline;
+                queue.records.extend(records);
+                let broker = queue.leader;
                 let group = SentGroup {
                     queue: index,
-                    overdue_at,
+                    broker,
+                    counted: self.line_of(broker).limit.count_sent_group(now),
                     in_pipeline,
                     connection,
                 };
                 self.in_flight.insert(opaque & SEQ, group);
-                queue.in_pipeline += in_pipeline;
-                return queue.records.extend(records);
+                return;
             }
         }
+    }
+}
+
+impl BrokerLine {
+    /// The queue with the oldest record, if the broker has room for a group.
+    ///
+    /// A transaction gets all the room that there is. librdkafka adds each new set of partitions to it by a request of its
+    /// own, so they should go together.
+    fn take_next_queue(&mut self, is_transactional: bool, now: Instant) -> Option<usize> {
+        self.limit.forget_groups_if_silent(now);
+        let waiting = if is_transactional { usize::MAX } else { self.ready.len() };
+        let Reverse((_, index)) = self.limit.has_room(waiting).then(|| self.ready.pop())??;
+        Some(index)
     }
 }
 

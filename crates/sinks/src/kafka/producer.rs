@@ -81,7 +81,7 @@ impl ProducerSettings {
                 signal: signal.clone(),
             })
         });
-        let queues = PartitionQueues::new(extras, self.has_fixed_linger());
+        let queues = PartitionQueues::new(extras, self.transactional);
         let reports = DeliveryReportQueue::new(&producer, signal, arrived, queues);
         Ok((producer, reports))
     }

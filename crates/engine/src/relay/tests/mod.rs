@@ -48,6 +48,8 @@ struct Script {
     rejected: Vec<(String, RecordFault)>,
     commits: bool,
     committing: Vec<(Seq, Position)>,
+    /// Number of sent records when the sink was last told to stop holding them back.
+    released: Option<usize>,
     ready: VecDeque<Result<(), SinkError>>,
 }
 
@@ -61,6 +63,11 @@ impl ExactlyOnce for ScriptedSink {
 
     fn max_commit_delay(&self) -> Duration {
         Duration::from_secs(30)
+    }
+
+    fn stop_holding_records(&mut self) {
+        let mut script = self.0.lock().unwrap();
+        script.released = Some(script.sent.len());
     }
 
     fn commit(&mut self, seq: Seq, position: &Position) {

@@ -96,6 +96,16 @@ async fn acknowledgements_let_the_relay_send_more_records_before_the_transaction
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_sink_may_hold_records_back_for_their_commit_unless_the_window_is_full() {
+    for (events, released) in [(100, None), (101, Some(100))] {
+        let bench = start("", 0, committing());
+        bench.give(committed_at(i64::MAX, batch(1..=events, None))).await;
+        bench.commit(0).await;
+        assert_eq!(bench.sink.0.lock().unwrap().released, released);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn reaching_the_limit_of_uncommitted_records_commits_mid_batch_at_the_last_sent_event() {
     // At most 250 records may be uncommitted.
     let mut bench = start("", 0, committing());

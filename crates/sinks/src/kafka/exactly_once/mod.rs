@@ -29,6 +29,10 @@ impl ExactlyOnce for KafkaSink {
         transaction_timeout(&self.settings.config) / 2
     }
 
+    fn stop_holding_records(&mut self) {
+        self.reports.lock_partition_queues().release_transaction();
+    }
+
     fn commit(&mut self, seq: Seq, position: &Position) {
         if let Some(transactions) = &mut self.transactions {
             self.reports

@@ -128,6 +128,11 @@ impl ExtraProducers {
         self.loads.remove_group(sent_on, answering_broker)
     }
 
+    /// Number of producers that get new groups, including the main one.
+    pub(super) fn producers_in_use(&self) -> usize {
+        self.in_use
+    }
+
     /// Handles the waiting reports, and adds or closes producers. Must be called each second, within a runtime.
     pub(super) fn poll(&mut self) {
         let now = Instant::now();

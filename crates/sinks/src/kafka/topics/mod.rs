@@ -28,8 +28,8 @@ use tokio::task::JoinHandle;
 
 use super::RETRY;
 use super::client::configured_client_property;
-use super::partition_queues::TopicWriter;
 use super::producer::SharedProducer;
+use super::topic_writer::TopicWriter;
 
 const CURRENT: Duration = Duration::from_secs(2);
 /// A topic is looked up again after this time, for added partitions and changed settings. `client_conf` can shorten it.
