@@ -21,6 +21,7 @@ use tailpost_io::clients::kafka::metadata::unavailable_error;
 use tailpost_io::clients::kafka::native::calls::answering_broker;
 use tailpost_io::clients::kafka::native::topic_handle::TopicHandle;
 use tailpost_io::clients::kafka::native::tuning::ThrottleListener;
+use tailpost_io::clients::kafka::transaction::is_fenced;
 use tailpost_io::clients::kafka::wait_reason::{KafkaWaitReason, SinkWaitReason, throttled_message};
 
 use super::diagnosis::Destinations;
@@ -479,11 +480,10 @@ fn missing_offset_error(topic: &str) -> DeliveryError {
     )
 }
 
-/// Whether a record was dropped because something else failed.
+/// Whether a record failed because its whole transaction has failed.
 fn is_caused_by_other_failure(error: &KafkaError) -> bool {
     use RDKafkaErrorCode as Code;
-    matches!(
-        error.rdkafka_error_code(),
-        Some(Code::PurgeQueue | Code::PurgeInflight | Code::Fatal | Code::State)
-    )
+    error.rdkafka_error_code().is_some_and(|code| {
+        is_fenced(code) || matches!(code, Code::PurgeQueue | Code::PurgeInflight | Code::Fatal | Code::State)
+    })
 }
