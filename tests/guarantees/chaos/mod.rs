@@ -159,6 +159,8 @@ fn wait_until_drained(world: &World) {
 }
 
 fn happen(world: &World, mode: Mode, seed: u64, length: Duration) -> Report {
+    // A new slot shows its own start as confirmed, even before the relay has saved anything.
+    eventually(DEADLINE, "the first checkpoint", || world.saved().is_some());
     let schedule = schedule::schedule(seed, length, mode);
     let workload = Workload::new(&world.bed.door, seed);
     let begun = Instant::now();
