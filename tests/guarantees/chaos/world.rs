@@ -95,6 +95,11 @@ impl World {
         let limit = MAX_MESSAGE_BYTES.to_string();
         bed.kafka
             .create_topic(&bed.events(), partitions, &[("max.message.bytes", &limit)]);
+        if mode.is_shared() {
+            // The verdict needs every saved position, and Kafka would compact them after ten minutes.
+            let settings = [("cleanup.policy", "compact"), ("min.compaction.lag.ms", "604800000")];
+            bed.kafka.create_topic(&bed.topic("positions"), 1, &settings);
+        }
         if db == Db::Postgres {
             bed.app().run(
                 "CREATE TABLE outbox (number bigserial PRIMARY KEY, id text, aggregate_type text, aggregate_id text, \
