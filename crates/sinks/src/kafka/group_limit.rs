@@ -31,7 +31,7 @@ pub(super) struct GroupLimit {
     silences: u64,
 }
 
-/// What [`GroupLimit`] must know of a group when its answer comes.
+/// When a group was sent, and how many groups were in flight then.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct CountedGroup {
     sent_at: Instant,
@@ -54,6 +54,11 @@ impl GroupLimit {
     /// Whether a further group may go while this many partitions wait for the broker.
     pub(super) fn has_room(&self, waiting: usize) -> bool {
         self.in_flight < (self.limit + waiting / WAITING_FOR_A_FURTHER_GROUP).min(MOST_GROUPS)
+    }
+
+    /// Whether a further group may go, however late the answers are.
+    pub(super) fn is_below_highest_limit(&self) -> bool {
+        self.in_flight < MOST_GROUPS
     }
 
     pub(super) fn count_sent_group(&mut self, now: Instant) -> CountedGroup {
@@ -199,6 +204,6 @@ mod tests {
             limit.count_sent_group(now + SILENCE);
         }
         limit.count_answer(stuck[0], 1, now + SILENCE);
-        assert!(!limit.has_room(usize::MAX));
+        assert!(!limit.is_below_highest_limit());
     }
 }

@@ -34,8 +34,6 @@ use super::topic_writer::TopicWriter;
 const FULL_PIPELINE: usize = 5;
 /// Records wait no longer than this for their commit, because a longer wait would look like a stall.
 const LONGEST_WAIT_FOR_COMMIT: Duration = Duration::from_secs(1);
-/// The leader of a partition that has had no answer yet.
-const UNKNOWN_BROKER: i32 = -1;
 
 /// The queues of all partitions that a sink uses. The in-flight window bounds their records.
 pub(super) struct PartitionQueues {
@@ -85,12 +83,11 @@ struct PartitionQueue {
     in_pipeline: usize,
     /// Whether the queue is in a broker's line.
     is_ready: bool,
-    /// The broker that answered last.
-    leader: i32,
     /// The main producer's last write; `None` in transactions, where a refused record aborts those behind it too.
     last_write: Option<LastWrite>,
     /// `None` if the topic is not spread over several producers.
     producers: Option<ProducerRange>,
+    /// The connection of the last answer. Its broker counts as the partition's leader.
     last_connection: Connection,
 }
 
@@ -142,7 +139,6 @@ impl PartitionQueues {
                 records: Vec::new(),
                 in_pipeline: 0,
                 is_ready: false,
-                leader: UNKNOWN_BROKER,
                 last_write: self.transaction.is_none().then(LastWrite::default),
                 producers: None,
                 last_connection: Connection::UNKNOWN,
@@ -224,7 +220,7 @@ impl PartitionQueues {
             connections = extras.producers_in_use();
         }
         queue.in_pipeline -= group.in_pipeline;
-        queue.leader = answering_broker;
+        queue.last_connection.broker = answering_broker;
         self.line_of(group.broker)
             .limit
             .count_answer(group.counted, connections, now);
@@ -246,7 +242,7 @@ impl PartitionQueues {
             && let Some(&(_, opaque)) = queue.records.first()
         {
             queue.is_ready = true;
-            let leader = queue.leader;
+            let leader = queue.last_connection.broker;
             self.line_of(leader).ready.push(Reverse((opaque & SEQ, index)));
         }
     }
@@ -275,7 +271,7 @@ impl PartitionQueues {
             if context.produce_held_back_record(handle, &record, opaque | flag) && ends_group {
                 queue.in_pipeline += in_pipeline;
                 queue.records.extend(records);
-                let broker = queue.leader;
+                let broker = queue.last_connection.broker;
                 let group = SentGroup {
                     queue: index,
                     broker,
@@ -297,8 +293,12 @@ impl BrokerLine {
     /// own, so they should go together.
     fn take_next_queue(&mut self, is_transactional: bool, now: Instant) -> Option<usize> {
         self.limit.forget_groups_if_silent(now);
-        let waiting = if is_transactional { usize::MAX } else { self.ready.len() };
-        let Reverse((_, index)) = self.limit.has_room(waiting).then(|| self.ready.pop())??;
+        let has_room = if is_transactional {
+            self.limit.is_below_highest_limit()
+        } else {
+            self.limit.has_room(self.ready.len())
+        };
+        let Reverse((_, index)) = has_room.then(|| self.ready.pop())??;
         Some(index)
     }
 }

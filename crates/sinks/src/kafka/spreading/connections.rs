@@ -9,7 +9,7 @@ use super::MOST_PRODUCERS;
 pub(in crate::kafka) struct Connection {
     /// The main producer has the number 0.
     pub(super) producer: usize,
-    broker: i32,
+    pub(in crate::kafka) broker: i32,
 }
 
 impl Connection {
