@@ -36,6 +36,7 @@ impl KeylessEventTracker {
             return;
         }
         let slot = match &mapping.key {
+            Some(KeySource::Absent) => return,
             Some(KeySource::Field(field)) => field.slot,
             _ => mapping.columns.aggregate_id,
         };

@@ -292,6 +292,7 @@ impl OutboxProcessor {
         let key = config.key.as_ref().map(|key| match key {
             KeyRule::Template(key) => KeySource::Template(CompiledTemplate::new(key, |path| names.register_path(path))),
             KeyRule::Field(field) => KeySource::Field(FormedField::new(field, &mut names)),
+            KeyRule::Absent => KeySource::Absent,
         });
         let mut place = |path: &[String]| OutboxField::new(path, &mut names);
         let sink_key = sink.key.map(|template| CompiledTemplate::new(template, &mut place));

@@ -52,6 +52,7 @@ pub(super) struct RecordMapping {
 pub(super) enum KeySource {
     Template(CompiledTemplate<FieldPath>),
     Field(FormedField),
+    Absent,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -636,6 +637,7 @@ impl RecordMapping {
                 })?;
                 take_key_if_complete(rendering, &mut key)
             }
+            Some(KeySource::Absent) => None,
             None => aggregate_id.filter(|id| self.keep_empty_key || !id.is_empty()),
         };
         match (own, &self.sink_key) {

@@ -112,7 +112,7 @@ pub(super) fn field_that_separates_orders(outbox: &OutboxConfig, sinks: &[&SinkC
         _ if outbox.layout.is_some() || !sinks.iter().all(uses_record_key) => None,
         None => Some(outbox.columns.aggregate_id.clone()),
         Some(KeyRule::Field(field)) => Some(field.name.clone()),
-        Some(KeyRule::Template(_)) => None,
+        Some(KeyRule::Template(_) | KeyRule::Absent) => None,
     }
 }
 
@@ -138,7 +138,7 @@ pub(super) fn fields_needed_for_record(outbox: &OutboxConfig, sinks: &[&SinkConf
             fields.extend(fields_needed_by_template(outbox, OUTBOX_PROCESSOR, "key", key, of_key));
         }
         Some(KeyRule::Field(field)) => fields.push(named("key", &field.name, of_key)),
-        None => {}
+        Some(KeyRule::Absent) | None => {}
     }
     for (header, field) in &outbox.additional_headers {
         fields.push(named(&format!("additional_headers.{header}"), &field.name, additional));

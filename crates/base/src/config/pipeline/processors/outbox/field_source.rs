@@ -1,8 +1,9 @@
 //! Says from which field a part of a record comes, and in which form: a name, or `{from: NAME, as: FORM}`.
 
+use crate::config::document::NodeValue;
 use crate::config::key::{
-    ConfigKey, ConfigValueParser, Section, constant_section, is_mapping, is_text, keys, keyword_enum, list, mapping,
-    non_empty_text,
+    ConfigKey, ConfigValueParser, Section, ValueDescription, constant_section, is_mapping, is_text, keys, keyword_enum,
+    list, mapping, non_empty_text,
 };
 use crate::config::pipeline::template::template_parser;
 use crate::config::syntax::template::Template;
@@ -54,19 +55,21 @@ impl From<String> for HeadersSource {
 pub enum KeyRule {
     Template(Template),
     Field(FieldSource),
+    /// The records have no key of their own, even if the event has an aggregate id.
+    Absent,
 }
 
 impl KeyRule {
     pub fn template(&self) -> Option<&Template> {
         match self {
             Self::Template(template) => Some(template),
-            Self::Field(_) => None,
+            Self::Field(_) | Self::Absent => None,
         }
     }
 
     pub fn field(&self) -> Option<&FieldSource> {
         match self {
-            Self::Template(_) => None,
+            Self::Template(_) | Self::Absent => None,
             Self::Field(field) => Some(field),
         }
     }
@@ -117,8 +120,10 @@ pub(super) fn field_source_parser() -> ConfigValueParser<FieldSource> {
 }
 
 pub(super) fn key_rule_parser() -> ConfigValueParser<KeyRule> {
+    let null = ConfigValueParser::new(ValueDescription::Null, |_, _| Ok(KeyRule::Absent));
     template_parser()
         .map(KeyRule::Template)
+        .or(null, |value| matches!(value, NodeValue::Null))
         .or(single_field_mapping_parser().map(KeyRule::Field), is_mapping)
 }
 

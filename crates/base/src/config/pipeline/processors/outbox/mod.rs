@@ -53,7 +53,7 @@ keys! {
         // Always a valid topic name.
         /// The topic for events whose fields give none.
         default_topic: Option<String> = non_checkpoint_topic_parser().optional(),
-        /// The record's key.
+        /// The record's key; `null` for none.
         key: Option<KeyRule> = field_source::key_rule_parser().optional().with_documented_default("the aggregate id"),
         /// With `json`, the key is a JSON number, boolean or string, or `null` if it is missing.
         key_as: KeyEncoding = keyword_enum([("text", KeyEncoding::Text), ("json", KeyEncoding::Json)]).with_default("text"),
