@@ -2,7 +2,7 @@
 
 pub(super) mod sink_payload;
 
-use tailpost_base::config::syntax::template::{Template, TemplatePart};
+use tailpost_base::config::syntax::template::{FieldConversion, Template, TemplatePart};
 
 use super::error::EventProblem;
 use super::field::FieldText;
@@ -16,7 +16,11 @@ pub(super) struct CompiledTemplate<F> {
 #[derive(Debug)]
 enum TemplatePiece<F> {
     Text(String),
-    Field { place: F, name: String },
+    Field {
+        place: F,
+        name: String,
+        conversion: Option<FieldConversion>,
+    },
 }
 
 /// Whether a template could be rendered completely.
@@ -29,12 +33,15 @@ pub(super) enum RenderOutcome<'t> {
 
 impl<F> CompiledTemplate<F> {
     pub(super) fn new(template: &Template, mut place: impl FnMut(&[String]) -> F) -> Self {
+        let mut field = |path: &[String], conversion| TemplatePiece::Field {
+            place: place(path),
+            name: path.join("."),
+            conversion,
+        };
         let pieces = template.parts().iter().map(|part| match part {
             TemplatePart::Literal(text) => TemplatePiece::Text(text.clone()),
-            TemplatePart::Field(path) => TemplatePiece::Field {
-                place: place(path),
-                name: path.join("."),
-            },
+            TemplatePart::Field(path) => field(path, None),
+            TemplatePart::Converted(conversion, path) => field(path, Some(*conversion)),
         });
         Self {
             pieces: pieces.collect(),
@@ -50,7 +57,7 @@ impl<F> CompiledTemplate<F> {
         for piece in &self.pieces {
             match piece {
                 TemplatePiece::Text(text) => out.push_str(text),
-                TemplatePiece::Field { place, name } => match text(place, name)? {
+                TemplatePiece::Field { place, name, .. } => match text(place, name)? {
                     Some(text) if !text.as_str().is_empty() => out.push_str(text.as_str()),
                     _ => return Ok(RenderOutcome::Lacks(name)),
                 },
@@ -63,12 +70,16 @@ impl<F> CompiledTemplate<F> {
     pub(super) fn render_bytes_with(
         &self,
         out: &mut Vec<u8>,
-        mut field: impl FnMut(&mut Vec<u8>, &F, &str) -> Result<(), EventProblem>,
+        mut field: impl FnMut(&mut Vec<u8>, &F, &str, Option<FieldConversion>) -> Result<(), EventProblem>,
     ) -> Result<(), EventProblem> {
         for piece in &self.pieces {
             match piece {
                 TemplatePiece::Text(text) => out.extend_from_slice(text.as_bytes()),
-                TemplatePiece::Field { place, name } => field(out, place, name)?,
+                TemplatePiece::Field {
+                    place,
+                    name,
+                    conversion,
+                } => field(out, place, name, *conversion)?,
             }
         }
         Ok(())
@@ -78,7 +89,7 @@ impl<F> CompiledTemplate<F> {
     pub(super) fn placeholders(&self) -> impl Iterator<Item = (&F, &str)> {
         self.pieces.iter().filter_map(|piece| match piece {
             TemplatePiece::Text(_) => None,
-            TemplatePiece::Field { place, name } => Some((place, name.as_str())),
+            TemplatePiece::Field { place, name, .. } => Some((place, name.as_str())),
         })
     }
 

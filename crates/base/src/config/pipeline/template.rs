@@ -171,7 +171,7 @@ pub(super) fn topic_template_parser() -> ConfigValueParser<Template> {
             .iter()
             .filter_map(|part| match part {
                 TemplatePart::Literal(text) => Some(text.as_str()),
-                TemplatePart::Field(_) => None,
+                TemplatePart::Field(_) | TemplatePart::Converted(..) => None,
             })
             .collect();
         let legal = if template.is_constant() {

@@ -92,7 +92,9 @@ impl RegexRewrite {
         let regex = compile_anchored(regex)?;
         let piece = |part: &TemplatePart| match part {
             TemplatePart::Literal(text) => Ok(RewritePiece::Text(text.clone())),
-            TemplatePart::Field(path) => capture_group_index(&regex, &path.join(".")).map(RewritePiece::Group),
+            TemplatePart::Field(path) | TemplatePart::Converted(_, path) => {
+                capture_group_index(&regex, &path.join(".")).map(RewritePiece::Group)
+            }
         };
         let pieces = replacement.parts().iter().map(piece).collect::<Result<_, _>>()?;
         Ok(Self { regex, pieces })

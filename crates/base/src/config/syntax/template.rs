@@ -21,6 +21,27 @@ pub enum TemplatePart {
     Literal(String),
     /// The path of an event field, outermost name first. There is at least one name, and no name is empty.
     Field(Vec<String>),
+    /// A field that is written as a JSON value. Only a `payload_template` has this.
+    Converted(FieldConversion, Vec<String>),
+}
+
+/// How a `payload_template` makes a JSON value of a field.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FieldConversion {
+    /// A document loses its whitespace, even in a text column. Other text gets quotes.
+    Json,
+    /// A time becomes a string of RFC 3339, in UTC.
+    Time,
+}
+
+impl FieldConversion {
+    /// The start of the placeholder, as in `${json:payload}`.
+    pub fn prefix(self) -> &'static str {
+        match self {
+            Self::Json => "json:",
+            Self::Time => "time:",
+        }
+    }
 }
 
 /// The reason why a text is not a valid template.
@@ -77,7 +98,7 @@ impl Template {
             .iter()
             .map(|part| match part {
                 TemplatePart::Literal(text) => text,
-                TemplatePart::Field(_) => value,
+                TemplatePart::Field(_) | TemplatePart::Converted(..) => value,
             })
             .collect()
     }
@@ -89,10 +110,27 @@ impl Template {
             match part {
                 TemplatePart::Literal(literal) => template.push_literal(literal),
                 TemplatePart::Field(path) if *path == [name] => template.push_literal(text),
-                TemplatePart::Field(_) => template.parts.push(part.clone()),
+                TemplatePart::Field(_) | TemplatePart::Converted(..) => template.parts.push(part.clone()),
             }
         }
         template
+    }
+
+    /// Takes `${json:field}` and `${time:field}` as conversions, instead of as fields with such names.
+    pub(crate) fn with_conversions(mut self) -> Self {
+        for part in &mut self.parts {
+            for conversion in [FieldConversion::Json, FieldConversion::Time] {
+                if let TemplatePart::Field(path) = part
+                    && let Some(name) = path[0]
+                        .strip_prefix(conversion.prefix())
+                        .filter(|name| !name.is_empty())
+                {
+                    path[0] = name.to_owned();
+                    *part = TemplatePart::Converted(conversion, std::mem::take(path));
+                }
+            }
+        }
+        self
     }
 
     /// Parses a template whose placeholders are all event fields.
@@ -150,7 +188,7 @@ impl Template {
     /// Returns the paths of the event fields that the template uses, in order.
     pub fn fields(&self) -> impl Iterator<Item = &[String]> {
         self.parts.iter().filter_map(|part| match part {
-            TemplatePart::Field(path) => Some(path.as_slice()),
+            TemplatePart::Field(path) | TemplatePart::Converted(_, path) => Some(path.as_slice()),
             TemplatePart::Literal(_) => None,
         })
     }
@@ -180,6 +218,7 @@ impl fmt::Display for Template {
             match part {
                 TemplatePart::Literal(text) => f.write_str(&text.replace('$', "$$"))?,
                 TemplatePart::Field(path) => write!(f, "${{{}}}", path.join("."))?,
+                TemplatePart::Converted(to, path) => write!(f, "${{{}{}}}", to.prefix(), path.join("."))?,
             }
         }
         Ok(())

@@ -119,7 +119,7 @@ keys! {
         /// The field that [this sink sends](#a-payload-for-each-sink) as its payload.
         payload_field: Option<String> = non_empty_text().optional(),
         /// The [value for this sink](#a-payload-for-each-sink), instead of payload and envelope.
-        payload_template: Option<Template> = template_with_metadata_parser().optional(),
+        payload_template: Option<Template> = template_with_metadata_parser().map(Template::with_conversions).optional(),
     }
 }
 
