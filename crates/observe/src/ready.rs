@@ -19,7 +19,7 @@ pub struct ReadinessLimits {
 }
 
 impl ReadinessLimits {
-    /// Returns a reason for each limit that the pipeline has exceeded.
+    /// Returns a reason for each limit that the pipeline has exceeded, and for each sink whose events were all refused.
     pub(super) fn not_ready_reasons(&self, snapshot: &StatusSnapshot) -> Vec<NotReady> {
         let of_pipeline = |reason| NotReady::new(PipelinePart::Pipeline, reason);
         let of_sinks = self
@@ -29,7 +29,14 @@ impl ReadinessLimits {
         let of_sinks = of_sinks.map(|reason| NotReady::new(PipelinePart::Sink, reason));
         let lag = self.max_lag.and_then(|max| max.violation_message(snapshot));
         let letters = self.max_dead_letters.and_then(|max| max.violation_message(snapshot));
+        let unpublished = snapshot
+            .sinks
+            .iter()
+            .filter(|sink| sink.required && sink.published == 0);
+        let refused =
+            unpublished.filter_map(|sink| Some(format!("nothing was published: {}", sink.refuses_all.as_ref()?)));
         of_sinks
+            .chain(refused.map(of_pipeline))
             .chain(lag.map(of_pipeline))
             .chain(letters.map(of_pipeline))
             .collect()

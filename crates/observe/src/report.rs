@@ -191,6 +191,9 @@ pub struct SinkRetryReport {
     pub(crate) next_in_seconds: f64,
     /// Number of blocked ordering keys. Each event without a key counts as one.
     pub keys: u64,
+    /// Whether the target answers and allows access, and only one key is blocked. Only the page uses this.
+    #[serde(skip)]
+    pub(crate) may_be_fault_of_event: bool,
 }
 
 impl From<SinkRetry> for SinkRetryReport {
@@ -200,6 +203,7 @@ impl From<SinkRetry> for SinkRetryReport {
             next_at: unix_seconds(retry.at),
             next_in_seconds: seconds_until(retry.at),
             keys: retry.keys,
+            may_be_fault_of_event: retry.is_reached && !retry.is_denied && retry.keys == 1,
         }
     }
 }
@@ -335,6 +339,13 @@ impl PipelineReport {
     /// Number of events that an error policy skipped, summed over all sinks.
     pub(super) fn skipped_by_policy_count(&self) -> u64 {
         self.sinks.iter().map(|sink| sink.skipped_by_policy).sum()
+    }
+
+    /// Number of events that were read and wait to be published. Events in flight count once the oldest is a second old,
+    /// because a healthy pipeline under load has many of them, but only briefly.
+    pub(super) fn count_waiting_events(&self) -> u64 {
+        let is_overdue = self.oldest_unpublished_seconds >= 1.0;
+        self.states.pending.events_read + if is_overdue { self.states.claimed } else { 0 }
     }
 
     /// One line for each sink whose target refuses every event in the same way.

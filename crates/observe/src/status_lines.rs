@@ -220,7 +220,7 @@ fn describe_pending_events(p: &PipelineReport) -> String {
     let bytes = pending.bytes.map_or("not known yet".to_owned(), |bytes| {
         format!("{} of log", format_size(bytes))
     });
-    format!("{bytes}; events read and waiting: {}", pending.events_read)
+    format!("{bytes}; events read and waiting: {}", p.count_waiting_events())
 }
 
 /// The sum, followed by the count of each reason that has occurred.

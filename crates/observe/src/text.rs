@@ -2,8 +2,10 @@
 
 use std::fmt::Write as _;
 
+use tailpost_base::status::State;
 use tailpost_base::status::group_view::GroupView;
 
+use super::page::health::is_pipeline_stuck;
 use super::report::Report;
 use super::status_lines::{describe_state_and_age, status_detail_lines};
 
@@ -16,7 +18,13 @@ pub fn render(report: &Report) -> String {
         return "no pipelines\n".to_owned();
     }
     let pipelines = report.pipelines.iter().map(|pipeline| {
-        let mut text = format!("{}: {}\n", pipeline.name, describe_state_and_age(pipeline, report.now));
+        let state = describe_state_and_age(pipeline, report.now);
+        // The source of a stuck pipeline may still stream, but that word would hide the fault.
+        let state = match pipeline.source {
+            State::Streaming if is_pipeline_stuck(pipeline) => "stuck, but connected to the database",
+            _ => &state,
+        };
+        let mut text = format!("{}: {state}\n", pipeline.name);
         for fact in status_detail_lines(pipeline) {
             // Writing to a string cannot fail.
             let _ = writeln!(text, "  {:WIDTH$}  {}", fact.about, fact.text);
@@ -77,7 +85,7 @@ mod tests {
             "  ready               no: waiting: connect to <PostgreSQL> & fail",
             "  next retry          attempt 2 of the source in ",
             "  published           12, ",
-            "  pending             32.0 KiB of log; events read and waiting: 0",
+            "  pending             32.0 KiB of log; events read and waiting: 3",
             "  claimed             3 in flight; with the sink: 2, 900 B",
             "  dead                2 (poison_message 2)",
             "  skipped             3 (foreign_prefix 3)",

@@ -239,6 +239,10 @@ async fn run_pipelines(
     if let HttpAddress(Some(address)) = arguments.http {
         match http::listen(address).await {
             Ok(listener) => {
+                tracing::info!(
+                    "the status page is at http://{}/",
+                    listener.local_addr().unwrap_or(address)
+                );
                 let shown = EndpointState {
                     pipeline_registry: pipelines.subscribe_to_pipeline_registry(),
                     reload: (!arguments.once).then_some(reload),

@@ -282,14 +282,7 @@ fn raise_limit_alerts(p: &PipelineReport, t: &AlertThresholds, mut alert: impl F
         let last = p.last_error.as_ref().map(|error| format!("; last error: {error}"));
         alert(AlertKind::Restarts, text + &last.unwrap_or_default());
     }
-    // Count events in flight only once the oldest is a second old: a healthy pipeline under load has many, but only
-    // briefly.
-    let overdue = if p.oldest_unpublished_seconds >= 1.0 {
-        p.states.claimed
-    } else {
-        0
-    };
-    let waiting = p.states.pending.events_read + overdue;
+    let waiting = p.count_waiting_events();
     if let Some(limit) = t.pending_events.limit_if_reached(waiting) {
         let text = counted(waiting, "events were read and are waiting to be published", limit);
         alert(AlertKind::PendingEvents, text);

@@ -12,13 +12,15 @@ pub(super) fn render_fault_causes(view: &PipelineView<'_>) -> String {
     view.health.causes.iter().map(|cause| remedy::render(cause)).collect()
 }
 
-/// Says how to put the oldest event aside. `None` unless a sink with a fault holds that event back.
+/// Says how to put the oldest event aside. `None` unless the target's answers may be about that event alone.
 pub(super) fn render_give_up_advice(view: &PipelineView<'_>) -> Option<String> {
     let pipeline = view.report;
     let event = pipeline
         .oldest_event
         .as_ref()
         .filter(|event| event.last_error.is_some() && pipeline.source == State::Streaming)?;
+    let sink = pipeline.sinks.iter().find(|sink| sink.id == event.sink)?;
+    sink.retry.as_ref().filter(|retry| retry.may_be_fault_of_event)?;
     // An id comes from the application, so it could be harmful in a command that is copied.
     let is_plain = |id: &&String| {
         id.starts_with(char::is_alphanumeric) && id.chars().all(|c| c.is_alphanumeric() || "-_./:".contains(c))
