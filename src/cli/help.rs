@@ -47,16 +47,24 @@ pub(super) fn group_commands_by_task(program: Command) -> Command {
     ))
 }
 
-/// Answers `tailpost backfill` with the key that starts a backfill. clap would suggest the command `tail`.
-pub(super) fn explain_backfill_as_command(error: Error) -> Error {
-    match error.get(ContextKind::InvalidSubcommand) {
-        Some(ContextValue::String(word)) if word == "backfill" => Error::raw(
-            ErrorKind::InvalidSubcommand,
-            "`backfill` is not a command. Remedy: set `start.backfill` in the pipeline file before its first start, as \
-             `tailpost init --backfill` does; docs/operate/backfill.md has the steps\n",
-        ),
-        _ => error,
-    }
+/// Answers the words for which clap would suggest a wrong command, such as `status` for `start`.
+pub(super) fn explain_word_that_is_no_command(error: Error) -> Error {
+    let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand) else {
+        return error;
+    };
+    let remedy = match word.as_str() {
+        "backfill" => {
+            "set `start.backfill` in the pipeline file before its first start, as `tailpost init --backfill` does; \
+             docs/operate/backfill.md has the steps"
+        }
+        "start" => "use `tailpost run FILE`",
+        "stop" => "send SIGTERM to the process, or use `tailpost pause` for one pipeline",
+        _ => return error,
+    };
+    Error::raw(
+        ErrorKind::InvalidSubcommand,
+        format!("`{word}` is not a command. Remedy: {remedy}\n"),
+    )
 }
 
 #[cfg(test)]

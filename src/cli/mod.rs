@@ -243,7 +243,7 @@ pub fn main() -> ExitCode {
 fn parse_arguments() -> Result<Arguments, clap::Error> {
     let matches = help::group_commands_by_task(Arguments::command())
         .try_get_matches()
-        .map_err(help::explain_backfill_as_command)?;
+        .map_err(help::explain_word_that_is_no_command)?;
     Arguments::from_arg_matches(&matches)
 }
 

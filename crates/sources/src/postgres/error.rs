@@ -97,11 +97,15 @@ pub enum PostgresError {
         remedy: String,
     },
     #[error(
-        "no table matches `{pattern}`, which the pipeline lists. Rows written to such a table before it is in \
+        "no table matches `{pattern}`, which the pipeline lists{hint}. Rows written to such a table before it is in \
          publication `{publication}` are lost. Remedy: if it was renamed, add its new name to the list. Otherwise \
          create it and start again, or remove the pattern from the list"
     )]
-    ListedTableMissing { pattern: String, publication: String },
+    ListedTableMissing {
+        pattern: String,
+        hint: String,
+        publication: String,
+    },
     #[error(
         "the log has a row of `{table}`, which was an outbox until it was renamed or detached, and the pipeline does not \
          select this name. Remedy: add `{table}` to `outbox.tables`, and start again. To skip its rows, such as copies \

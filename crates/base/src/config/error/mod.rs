@@ -119,7 +119,7 @@ pub enum FileProblem {
         found: String,
         remedy: Option<String>,
     },
-    #[error("environment variable `{name}` is not set, and has no default (`${{{name}:-default}}`)")]
+    #[error("environment variable `{name}` is not set, and has no default (`${{{name}:-default}}`){}", field_hint(.name))]
     MissingVariable { name: String },
     #[error("file `{path}` cannot be read: {}", describe_read_error(*.kind))]
     SecretFile { path: String, kind: io::ErrorKind },
@@ -145,6 +145,14 @@ impl FileProblem {
     pub fn is_missing_variable_or_file(&self) -> bool {
         matches!(self, Self::MissingVariable { .. } | Self::SecretFile { .. })
     }
+}
+
+/// A name in small letters is more often meant as a field.
+fn field_hint(name: &str) -> String {
+    if name.contains(|letter: char| letter.is_ascii_uppercase()) {
+        return String::new();
+    }
+    format!("; if you mean the event's field, write `{name}` without `${{}}`, because this setting takes no template")
 }
 
 fn unknown_key_hint(suggestion: Option<&str>, known: &[&str]) -> String {

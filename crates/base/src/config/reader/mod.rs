@@ -311,7 +311,12 @@ impl<'e> ConfigReader<'e> {
                 Some("ssl" | "security") if mapping.known.contains(&"tls") => "tls",
                 _ => entry.name,
             };
+            let is_property = ["partitioner", "acks"].contains(&meant) || meant.contains('.');
             let suggestion = closest_match(meant, mapping.known.iter().copied()).map(str::to_owned);
+            let suggestion = suggestion.or_else(|| {
+                (is_property && mapping.known.contains(&"client_conf"))
+                    .then(|| format!("client_conf: {{{meant}: ...}}"))
+            });
             let known = mapping.known.clone();
             self.report_at_key(&entry.field, FileProblem::UnknownKey { suggestion, known });
         }

@@ -198,6 +198,8 @@ fn is_selected_by_name(selector: &ChangeSelector, table: &RelationName) -> bool 
 #[derive(Debug, Default)]
 pub(in crate::postgres) struct MatchedRelations {
     pub(in crate::postgres) tables: Vec<TableFacts>,
+    /// The names of the database's tables, as `schema.table`. Empty unless a table's name in the file matches nothing.
+    pub(super) all_names: Vec<String>,
 }
 
 impl MatchedRelations {
@@ -272,7 +274,19 @@ impl MatchedRelations {
             });
         }
         tables.retain(|table| table.selected_own_or_ancestor_name(selector).is_some());
-        Ok(Self { tables })
+        let mut matched = Self {
+            tables,
+            all_names: Vec::new(),
+        };
+        if matched
+            .unmatched_patterns(selector)
+            .iter()
+            .any(|(pattern, _)| pattern.is_literal())
+        {
+            let sql = "SELECT ARRAY(SELECT schemaname || '.' || tablename FROM pg_tables LIMIT 10000)";
+            matched.all_names = first_cell(&control.query_rows(ACTION, sql, &[]).await?, ACTION)?;
+        }
+        Ok(matched)
     }
 
     /// The tables that the publication must have. A partition is left out if a selected ancestor covers it.

@@ -258,6 +258,7 @@ impl<'a> PublicationCoverage<'a> {
             } else if pattern.is_literal() || selects_nothing {
                 CaptureGap::Fault(PostgresError::ListedTableMissing {
                     pattern: pattern.to_string(),
+                    hint: pattern.hint_at_similar_table(&self.catalog.all_names),
                     publication: self.config.publication.clone(),
                 })
             } else {

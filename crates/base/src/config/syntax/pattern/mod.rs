@@ -79,6 +79,23 @@ pub struct NamePattern {
 }
 
 impl NamePattern {
+    /// Returns " (did you mean ...?)" if one of the names, given as `schema.table`, is nearly this pattern. Otherwise the text
+    /// is empty.
+    pub fn hint_at_similar_table(&self, names: &[String]) -> String {
+        let has_schema = self.as_str().contains('.');
+        let names = names.iter().filter_map(|name| {
+            if has_schema {
+                Some(&**name)
+            } else {
+                Some(name.split_once('.')?.1)
+            }
+        });
+        let similar = closest_match(self.as_str(), names.filter(|name| *name != self.as_str()));
+        similar
+            .map(|name| format!(" (did you mean `{name}`?)"))
+            .unwrap_or_default()
+    }
+
     /// Parses a pattern for table names. Each name may be in the quotes of SQL.
     ///
     /// # Errors

@@ -227,8 +227,9 @@ async fn explain_unmatched_pattern(
         return Ok(());
     }
     let text = format!(
-        "`{pattern}` matches no table that the DSN's user can see. Remedy: correct its name in the pipeline \
+        "`{pattern}` matches no table that the DSN's user can see{}. Remedy: correct its name in the pipeline \
          file, create the table, or run {}",
+        pattern.hint_at_similar_table(&Vec::from_iter(tables.iter().map(ListedTable::full_name))),
         build_grant_select_sql(pattern, dsn)
     );
     let is_gone = if pattern.is_literal() {
