@@ -36,6 +36,7 @@ use tailpost_base::model::position::Position;
 use tailpost_base::model::scope::Scope;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
 
 pub use crate::contract::AcceptedGapEnd;
@@ -150,7 +151,7 @@ impl MysqlSource {
             Box::pin(monitor.poll_server_state(0)).await?;
         }
         let stop_monitor = CancellationToken::new();
-        let watching = self.spawn_monitor(monitor, &options, log, stop_monitor.clone());
+        let watching = AbortOnDropHandle::new(self.spawn_monitor(monitor, &options, log, stop_monitor.clone()));
         let stream = BinlogStream::new(started, assembler, &options);
         let result = Box::pin(stream.run(log, watched, &options)).await;
         stop_monitor.cancel();
@@ -274,8 +275,12 @@ impl MysqlSource {
         .await?;
         connection.gap = connection.gap.or(skipped);
         if from.is_none() && connection.gap.is_none() && !identity.is_temporary_reader() {
-            let notice =
-                start::ownership::first_start_notice(&connection.endpoint, &self.config.start, &connection.position);
+            let notice = start::ownership::first_start_notice(
+                identity,
+                &connection.endpoint,
+                &self.config.start,
+                &connection.position,
+            );
             let notice = connection.held.keep_alive_during(Box::pin(notice)).await?;
             tracing::warn!("{notice}");
         }

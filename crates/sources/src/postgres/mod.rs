@@ -35,6 +35,7 @@ use tailpost_base::config;
 use tailpost_base::model::position::Position;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
 
 use crate::select::ChangeSelector;
@@ -135,11 +136,11 @@ impl PostgresSource {
             horizons,
         };
         let stop_monitor = CancellationToken::new();
-        let watching = tokio::spawn(
+        let watching = AbortOnDropHandle::new(tokio::spawn(
             monitor
                 .run(control, observed_sender, requests, stop_monitor.clone())
                 .in_current_span(),
-        );
+        ));
         let options = WalStreamOptions {
             slot: self.config.slot.clone(),
             publication: self.config.publication.clone(),

@@ -68,7 +68,7 @@ pub(super) async fn check_start_position(
         Some(LogPosition::Postgres(_) | LogPosition::Mongodb(_)) => {}
         None => {
             let position = resolve_start_position(config, config.start.clone()).await?;
-            let notice = first_start_notice(endpoint, &config.start, &position).await;
+            let notice = first_start_notice(identity, endpoint, &config.start, &position).await;
             findings.push(Finding::warning("first start", notice));
         }
     }

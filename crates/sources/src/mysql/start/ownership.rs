@@ -179,6 +179,7 @@ fn other_server_error(saved: &MysqlPosition, facts: &MysqlServerInfo) -> Option<
 /// Says from which date a first start at `position` publishes. A binlog keeps no trace of its readers, so only the operator
 /// can know whether the pipeline has run before.
 pub(crate) async fn first_start_notice(
+    identity: &PipelineIdentity,
     endpoint: &MysqlEndpoint,
     start: &MysqlStart,
     position: &MysqlPosition,
@@ -193,7 +194,9 @@ pub(crate) async fn first_start_notice(
         _ => first_commit.await,
     };
     let since = since.unwrap_or_else(Timestamp::now).strftime("%Y-%m-%d %H:%M:%S UTC");
+    let has_backfill = identity.pipeline().is_some_and(|pipeline| pipeline.backfill.is_some());
     let does = match start {
+        _ if has_backfill => format!("sends the rows that `start.backfill` selects, and the events after {since}"),
         MysqlStart::Earliest => format!("sends all events that the binlog has, which begins at {since}"),
         _ => format!("skips the binlog's events before {since}, and sends the later ones"),
     };
