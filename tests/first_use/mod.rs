@@ -1,10 +1,12 @@
 //! The way from a database to the first record: `tailpost init`, and the guide.
 
+mod clear_answers;
 mod guide;
 mod kafka_login;
 mod known_tables;
 mod newcomer;
 mod options;
+mod poller_records;
 mod poller_switch;
 mod poller_tables;
 mod second_runs;

@@ -84,10 +84,6 @@ fn following_the_poller_guide_loses_no_event_and_keeps_key_value_and_partition(d
     user.bed.kafka.create_topic(topic, 6, &[]);
     let page = with_own_names(PAGE, &user).edit("--for 10m", "--events 50 --wait 15s");
     let [init, rehearse, run, verify] = snippets(&page).map(|script| format!("export DSN='{}'\n{script}", user.dsn));
-    let init = init.edit(
-        &format!("kafka://{brokers}"),
-        &format!("'kafka://{brokers}?partitioner=consistent_random'"),
-    );
     let (written, [stop_load, stop_poller]) = (AtomicU64::new(0), [false; 2].map(AtomicBool::new));
     let mut reader = user.bed.reader(&["events"]);
     thread::scope(|scope| {

@@ -49,6 +49,25 @@ impl YamlMapping {
         });
     }
 
+    /// Replaces or adds the entry at the end of a path through nested mappings. `None` removes the entry, and each mapping
+    /// that becomes empty.
+    pub fn set_at_path(&mut self, path: &[impl AsRef<str>], node: Option<YamlNode>, comment: &str) {
+        let Some((key, rest)) = path.split_first() else { return };
+        let key = key.as_ref();
+        let (node, comment) = if rest.is_empty() {
+            (node, comment)
+        } else {
+            let mut inner = self.mapping_for_key(key).cloned().unwrap_or_default();
+            inner.set_at_path(rest, node, comment);
+            ((!inner.is_empty()).then_some(YamlNode::Mapping(inner)), "")
+        };
+        match (self.entries.iter_mut().find(|entry| entry.key == key), node) {
+            (Some(entry), Some(node)) => (entry.node, entry.comment) = (node, comment.to_owned()),
+            (None, Some(node)) => self.set(key, node, comment),
+            (_, None) => drop(self.remove(key)),
+        }
+    }
+
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }

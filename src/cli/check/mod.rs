@@ -1,5 +1,6 @@
 //! `tailpost check`: checks, before a pipeline runs, everything that it needs on the servers and on the local disk.
 
+mod present_records;
 mod report;
 mod row_dry_run;
 mod schemas;
@@ -164,7 +165,15 @@ async fn collect_findings(
     database::check_rows(pipeline, saved, &mut findings).await;
     database::insert_db_user_into_advice(&pipeline.source, &mut findings).await;
     findings.extend(delivered::check_delivered_row_store(pipeline).await);
-    findings.extend(tailpost_sinks::check_sink_setup(pipeline, &trial.records).await);
+    if is_first_start == Some(true) && !has_failed && pipeline.source.has_start_position() {
+        findings.extend(Box::pin(present_records::count_events_of_first_start(pipeline)).await);
+    }
+    let of_sinks = tailpost_sinks::check_sink_setup(pipeline, &trial.records).await;
+    let has_sink_failed = of_sinks.iter().any(|finding| finding.verdict == FindingLevel::Bad);
+    findings.extend(of_sinks);
+    if !has_sink_failed {
+        findings.extend(Box::pin(present_records::compare_with_topics(pipeline, &trial.records, saved)).await);
+    }
     findings.extend(Box::pin(schemas::check_registries_and_subjects(pipeline)).await);
     findings.extend(checkpoints::check_checkpoint_store(pipeline, state_dir));
     findings.extend(of_checkpoint);

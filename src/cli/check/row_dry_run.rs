@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tailpost_base::config::pipeline::KeyRule;
 use tailpost_base::config::syntax::template::column_of_path;
 use tailpost_base::config::{ErrorPolicy, Pipeline, ProcessorConfig, SinkConfig};
 use tailpost_base::model::event::{ChangeEvent, SelectedAs};
@@ -11,7 +12,7 @@ use tailpost_base::model::report::finding::Finding;
 use tailpost_engine::readers::schemas::{ProcessedEvent, process_to_end};
 use tailpost_io::clients::schema_registry::{RegistryError, SchemaRequest};
 use tailpost_processors::{ProcessError, ProcessorChain};
-use tailpost_sources::backfill::sample::{RowChoice, SampledRows, TableSample};
+use tailpost_sources::backfill::sample::{RowChoice, SampledRows, TableSample, WantedRows};
 use tailpost_sources::database::{self, RowSampler};
 
 use super::schemas::ReadOnlySchemaFetcher;
@@ -21,6 +22,10 @@ use crate::cli::shared::output::format_count_with_noun;
 const SUBJECT: &str = "rows";
 /// A wildcard can select thousands of tables.
 const MOST_TABLES: usize = 20;
+const TRIED_ROWS: WantedRows<'_> = WantedRows {
+    most: 10,
+    condition: None,
+};
 
 #[derive(Default)]
 pub(super) struct SampleRowDryRun {
@@ -76,7 +81,7 @@ impl SampleRowDryRun {
             self.findings.push(Finding::good(SUBJECT, text));
         }
         for _ in 0..MOST_TABLES {
-            let Some(sample) = sampler.sample_next_table().await else {
+            let Some(sample) = sampler.sample_next_table(TRIED_ROWS).await else {
                 break;
             };
             self.dry_run_sampled_rows(pipeline, &sample).await;
@@ -209,7 +214,10 @@ impl ProcessedRows {
                         unique column in `columns.event_id`, or `null` for ids from the log";
             findings.push(Finding::bad(subject, text));
         }
-        let is_key_named = outboxes().all(|outbox| outbox.key.is_some() || outbox.columns.aggregate_id.contains('.'));
+        let is_key_named = outboxes().all(|outbox| match &outbox.key {
+            Some(key) => *key != KeyRule::Absent,
+            None => outbox.columns.aggregate_id.contains('.'),
+        });
         if is_key_named && !self.records.is_empty() && self.records.iter().all(|record| record.key.is_none()) {
             let text = "no record has a key, so events have no order. Remedy: correct `key` or `columns.aggregate_id`";
             findings.push(Finding::warning(subject, text));

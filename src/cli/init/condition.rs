@@ -51,6 +51,14 @@ impl ConditionSyntax<'_> {
         }
     }
 
+    /// For a flag that a poller clears, such as `pending`.
+    pub(super) fn uncleared_flag(self, flag: &FoundColumn) -> String {
+        match self {
+            Self::Sql(quote) => format!("{} IS NOT FALSE", quote(&flag.name)),
+            Self::Filter => json!({&flag.name: {"$ne": false}}).to_string(),
+        }
+    }
+
     /// The values are plain words or numbers.
     pub(super) fn none_of(self, column: &FoundColumn, values: &[&str]) -> String {
         let is_number = column.stored_as == StoredType::Integer;

@@ -61,9 +61,12 @@ impl PipelineFileDraft {
         }
         let inherited =
             std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-        let own = self
-            .secret_variables()
-            .map(|variable| (variable.name.clone(), variable.value.clone()));
+        let own = self.secret_variables().map(|variable| {
+            (
+                variable.name.clone(),
+                variable.value.clone().unwrap_or_else(|| "any password".to_owned()),
+            )
+        });
         let environment: BTreeMap<String, String> = inherited.chain(own).collect();
         match config::load_text(Path::new(""), &text, &environment) {
             Ok(loaded) => Ok((text, loaded.pipeline)),
@@ -101,6 +104,13 @@ impl PipelineFileDraft {
             "source",
             YamlNode::Mapping(type_and_config_mapping(self.source_type, self.source_config_yaml())),
         );
+        if self.switch.skips_present_rows {
+            spec.set(
+                "existing_rows",
+                YamlNode::text("skip"),
+                "the rows from before the first start are not sent",
+            );
+        }
         if let Some(registry) = &self.target.registry {
             spec.set("schema_registry", YamlNode::Mapping(registry.clone()), "");
         }

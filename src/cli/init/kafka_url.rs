@@ -9,6 +9,7 @@ use super::error::InitError;
 use super::placeholder::{format_placeholder, text_node_with_dollars_escaped};
 use super::variable::SecretVariable;
 
+pub(super) const KAFKA_PASSWORD: &str = "KAFKA_PASSWORD";
 const OPTIONS: [&str; 8] = [
     "auth",
     "tls",
@@ -72,7 +73,7 @@ impl<'a> KafkaUrl<'a> {
         match (self.login, self.option("auth")) {
             (Some(login), kind) => {
                 let kind = kind.unwrap_or("scram-sha-512").to_lowercase();
-                let auth = login_keys(&kind, login, ("KAFKA_PASSWORD", "the password for Kafka"), variables);
+                let auth = login_keys(&kind, login, (KAFKA_PASSWORD, "the password for Kafka"), variables);
                 sink.set("auth", YamlNode::Mapping(auth), "");
             }
             (None, Some("aws-iam")) => sink.set("auth", mapping_of([("type", "aws-iam")]), ""),

@@ -99,6 +99,11 @@ impl<'t> ColumnMapping<'t> {
         self.given.iter().any(|choice| choice.field == field)
     }
 
+    /// Whether `--column` has named a key, or has said that there is none.
+    pub(super) fn is_key_given(&self) -> bool {
+        self.is_given(EventField::Key) || self.is_given(EventField::AggregateId)
+    }
+
     /// The field that gives a record its key.
     pub(super) fn key_field(&self) -> EventField {
         self.column_path(EventField::Key)
@@ -378,11 +383,11 @@ impl<'t> ColumnMapping<'t> {
             let Some(reason) = field.reason_to_reject_column(column) else {
                 return true;
             };
-            let field = field.name();
-            let name = &column.name;
-            dialogue.add_warning(format!(
-                "`{name}` does not give the {field}, because {reason}. To use it, add --column {field}={name}."
-            ));
+            let is_unreadable = field == EventField::Headers && column.non_null_samples().next().is_some();
+            let (field, name) = (field.name(), &column.name);
+            let advice = (!is_unreadable).then(|| format!(" To use it, add --column {field}={name}."));
+            let advice = advice.unwrap_or_default();
+            dialogue.add_warning(format!("`{name}` does not give the {field}, because {reason}.{advice}"));
             false
         });
         let best = best_ranked_columns(named.into_iter());

@@ -1,11 +1,12 @@
 //! `tailpost init`: finds the outbox in a database, and prints a pipeline file with the SQL that it needs.
 //!
-//! The file goes to stdout. Questions, notes and the SQL go to stderr. No output has a password, or a cell's value
-//! other than a poller's status.
+//! The file goes to stdout. Questions, notes and the SQL go to stderr. No output has a password, or a value
+//! other than a poller's status and the constants in its records.
 
 mod condition;
 mod dialogue;
 mod error;
+mod evidence;
 mod field;
 mod file;
 mod forms;
@@ -31,20 +32,22 @@ use clap::Args;
 use clap::builder::PossibleValuesParser;
 use dialogue::UserDialogue;
 use error::InitError;
+use evidence::TopicEvidence;
 use field::ColumnChoice;
 use file::PipelineFileDraft;
-use switch::PollerSwitch;
+use switch::{PolledOutbox, PollerSwitch};
 use table_choice::TableChoice;
 use tailpost_base::config::dsn::DatabaseDsn;
 use tailpost_base::config::{ProcessEnvironment, TableLayout};
 use tailpost_base::model::report::error_text::error_chain;
 use tailpost_sources::database::{self, DatabaseDiscovery};
 use tailpost_sources::discovery::{FoundTable, NewOutbox, OutboxPlan, ServerSetup};
-use target::SinkTarget;
+use target::{SinkTarget, SinkType};
 use variable::SecretVariable;
 
 use super::shared::new_file::{DRAFT_LINE, write_new_file};
 use super::shared::output::print_and_return_exit_code;
+use super::shared::sent_records::read_newest_rows;
 
 pub(super) const EXAMPLE: &str = "Example:\n  tailpost init \"$POSTGRES_DSN\" --to kafka://localhost:9092 --sql \
     setup.sql > orders.yaml\n\nExit codes: 0 the file was written; 1 an answer or a privilege is missing, or the database cannot be \
@@ -57,7 +60,7 @@ const NONE: &str = "none";
 pub(super) struct InitArguments {
     /// The database, with the role that the pipeline will use. URLs of Prisma, JDBC, SQLAlchemy and Rails work too.
     dsn: String,
-    #[arg(long, value_name = "TARGET", help = format!(
+    #[arg(long, value_name = "TARGET", help = "Where the events go, such as kafka://HOST:9092. --help lists all targets", long_help = format!(
         "Where the events go: {}. Kafka can have a login and options, as in \
          'kafka://USER:PASSWORD@HOST:9093?auth=plain&ca=ca.pem&registry=https://USER:PASSWORD@HOST'",
         target::FORMS
@@ -66,7 +69,9 @@ pub(super) struct InitArguments {
     /// The outbox table, as `table` or `schema.table`.
     #[arg(long)]
     table: Option<String>,
-    /// The column for a field, such as `payload=body` or `headers=none`. The fields are payload, topic, aggregate_type,
+    /// The column for a field, such as `payload=body` or `headers=none`.
+    ///
+    /// The fields are payload, topic, aggregate_type,
     /// aggregate_id, key, event_type, event_id, headers, trace, timestamp and partition. A form can follow, as in
     /// `key=k:base64` or `key=k:bytes`. Can be repeated.
     #[arg(long = "column", value_name = "FIELD=COLUMN")]
@@ -86,13 +91,15 @@ pub(super) struct InitArguments {
     /// The exchange in RabbitMQ.
     #[arg(long, hide_short_help = true)]
     exchange: Option<String>,
-    /// The SQL condition for the present rows that are sent, such as 'sent_at IS NULL', 'true' or 'none'. The default is
-    /// the rows that wait for a poller. For MongoDB, a filter as JSON.
+    /// The SQL condition for the present rows that are sent, such as 'sent_at IS NULL', 'true' or 'none'.
+    ///
+    /// The default is the rows that wait for a poller. For MongoDB, a filter as JSON.
     #[arg(long, value_name = "CONDITION")]
     backfill: Option<String>,
-    /// The pipeline's name, which also gives the names of its slot and publication. The default differs for each table and
-    /// `--to`, but not for each `--topic`.
-    #[arg(long, hide_short_help = true)]
+    /// The pipeline's name, which also gives the names of its slot and publication.
+    ///
+    /// The default differs for each table and `--to`, but not for each `--topic`.
+    #[arg(long)]
     name: Option<String>,
     /// Write the pipeline to this file instead of stdout. An existing file is replaced only if it is a draft.
     #[arg(long, value_name = "FILE")]
@@ -148,15 +155,8 @@ async fn generate_pipeline_file_and_sql(arguments: &InitArguments) -> Result<Exi
         warnings::warn_of_pipelines_on_same_outbox(&outbox_name, &name, &mut dialogue);
     }
     let source = database.query_source_settings(&outbox).await?;
-    let processor = processor::plan_processor(&outbox, arguments, &target, &outbox_name, &mut dialogue)?;
-    let given = arguments.backfill.as_deref();
-    let switch = match (&outbox, &processor.unsent_columns) {
-        (OutboxPlan::Table(table), Some(names)) => {
-            let unsent = Vec::from_iter(table.columns.iter().filter(|column| names.contains(&column.name)));
-            PollerSwitch::plan(&mut *database, &source, (table, &unsent), given, &mut dialogue).await?
-        }
-        _ => PollerSwitch::as_given(given),
-    };
+    let mut guesses = UserDialogue::default();
+    let processor = processor::plan_processor(&outbox, arguments, &target, &outbox_name, &mut guesses)?;
     let mut draft = PipelineFileDraft {
         id_prefix: format!(
             "{:08x}-",
@@ -169,14 +169,43 @@ async fn generate_pipeline_file_and_sql(arguments: &InitArguments) -> Result<Exi
             "the DSN",
         ),
         source,
-        switch,
+        switch: PollerSwitch::as_given(arguments.backfill.as_deref()),
         processor,
         name,
         target,
     };
+    let evidence = match &outbox {
+        OutboxPlan::Table(table) => look_at_topics(&draft, table, &mut dialogue).await?,
+        OutboxPlan::New(_) => None,
+    };
+    if evidence.as_ref().is_some_and(|evidence| !evidence.pairs.is_empty()) {
+        // The comparison with the records answers the questions and doubts of the guess.
+        dialogue.notes.append(&mut guesses.notes);
+    } else {
+        draft.processor = processor::plan_processor(&outbox, arguments, &draft.target, &outbox_name, &mut dialogue)?;
+    }
+    if let Some(evidence) = &evidence {
+        evidence::adopt_partitioner(evidence, &mut draft, &mut dialogue);
+        evidence::adopt_record_settings(evidence, &mut draft, &arguments.columns, &mut dialogue);
+    }
+    if let OutboxPlan::Table(table) = &outbox {
+        let given = arguments.backfill.as_deref();
+        plan_switch(
+            &mut draft,
+            &mut *database,
+            (table, evidence.as_ref()),
+            given,
+            &mut dialogue,
+        )
+        .await?;
+    }
     let (text, pipeline) = draft.render_and_validate()?;
     if let OutboxPlan::Table(table) = &outbox {
         PipelineFileDraft::compare_with_table(&pipeline, table)?;
+        if table.has_samples() {
+            let rows = read_newest_rows(&pipeline, None).await.unwrap_or_default();
+            evidence::warn_of_refused_rows(&pipeline, &rows, &mut dialogue);
+        }
     }
     let setup = database
         .plan_setup(&pipeline.source, &outbox, draft.switch.backfill.is_some())
@@ -184,6 +213,62 @@ async fn generate_pipeline_file_and_sql(arguments: &InitArguments) -> Result<Exi
     warnings::add_target_and_start_warnings(&mut draft, &setup, &mut dialogue);
     database.close().await;
     print_file_and_report(arguments, &draft, &text, &setup, dialogue)
+}
+
+/// `None` if no records of a poller can be read. A note then says why.
+async fn look_at_topics(
+    draft: &PipelineFileDraft,
+    table: &FoundTable,
+    dialogue: &mut UserDialogue,
+) -> Result<Option<TopicEvidence>, InitError> {
+    let (_, guess) = draft.render_and_validate()?;
+    PipelineFileDraft::compare_with_table(&guess, table)?;
+    let evidence = if draft.target.kind != SinkType::Kafka {
+        Err("only Kafka shows what a poller has sent".to_owned())
+    } else if table.is_read_denied {
+        Err("the role may not read the rows".to_owned())
+    } else if draft.target.lacks_kafka_password() {
+        Err("KAFKA_PASSWORD is not set".to_owned())
+    } else {
+        let rows = read_newest_rows(&guess, None).await.unwrap_or_default();
+        Box::pin(TopicEvidence::gather(guess, rows)).await
+    };
+    match &evidence {
+        Ok(evidence) => evidence.warn_of_unpaired_rows(dialogue),
+        // A poller that sends to Kafka may use any key, headers and wrapper.
+        Err(reason) if draft.target.kind == SinkType::Kafka && table.has_samples() => dialogue.add_warning(format!(
+            "Key, headers, value and partition are guessed from the table alone, because {reason}."
+        )),
+        Err(reason) => dialogue.add_note(format!(
+            "The records are guessed from the table alone, because {reason}."
+        )),
+    }
+    Ok(evidence.ok())
+}
+
+/// Has no effect on a library's table, whose columns tell nothing about a poller.
+async fn plan_switch(
+    draft: &mut PipelineFileDraft,
+    database: &mut dyn DatabaseDiscovery,
+    (table, evidence): (&FoundTable, Option<&TopicEvidence>),
+    given: Option<&str>,
+    dialogue: &mut UserDialogue,
+) -> Result<(), InitError> {
+    table
+        .warning
+        .inspect(|text| dialogue.add_warning(format!("In the samples, {text}.")));
+    let Some(names) = &draft.processor.unsent_columns else {
+        return Ok(());
+    };
+    let unsent = Vec::from_iter(table.columns.iter().filter(|column| names.contains(&column.name)));
+    warnings::add_table_warnings(table, &unsent, dialogue);
+    let outbox = PolledOutbox {
+        table,
+        unsent: &unsent,
+        evidence,
+    };
+    draft.switch = PollerSwitch::plan(database, &draft.source, outbox, given, dialogue).await?;
+    Ok(())
 }
 
 fn print_file_and_report(

@@ -62,9 +62,6 @@ pub(super) fn plan_processor(
         return Ok(plan);
     };
     dialogue.add_note(format!("The outbox is `{}`.", table.full_name()));
-    table
-        .warning
-        .inspect(|text| dialogue.add_warning(format!("In the samples, {text}.")));
     if let Some(layout) = choose_table_layout(table, arguments, dialogue)? {
         plan.add_table_layout_settings(layout, target.kind, dialogue);
         if arguments.backfill.is_none() {
@@ -201,7 +198,15 @@ impl ProcessorPlan {
             }
             (path, form) => path.map(|path| field_source_node(&[path], form)),
         };
+        let is_keyless = key.is_none() && mapping.column_path(key_field).is_none() && mapping.is_key_given();
         let has_key = key.is_some();
+        if is_keyless {
+            self.keys.set(
+                "key",
+                YamlNode::Plain("null".to_owned()),
+                "the records have no key, and no order",
+            );
+        }
         if let Some(key) = key {
             self.keys.set("key", key, ORDER);
         }
@@ -220,9 +225,10 @@ impl ProcessorPlan {
                     let fields = Vec::from_iter(names.into_iter().chain([path]));
                     (field_source_node(&fields, forms.headers), String::new())
                 }
-                (EventField::AggregateId, Some(path)) if !has_key => {
-                    (text_node_with_dollars_escaped(path), format!("the key: {ORDER}"))
-                }
+                (EventField::AggregateId, Some(path)) if !has_key => (
+                    text_node_with_dollars_escaped(path),
+                    format!("the default key: {ORDER}"),
+                ),
                 (_, Some(path)) => (text_node_with_dollars_escaped(path), String::new()),
             };
             columns.set(field.name(), node, comment);

@@ -2,20 +2,31 @@
 
 use tailpost_base::config::BackfillConfig;
 use tailpost_sources::database::DatabaseDiscovery;
-use tailpost_sources::discovery::{DiscoveredSourceSettings, FoundColumn, FoundTable, StoredType};
+use tailpost_sources::discovery::{DiscoveredSourceSettings, FoundColumn, FoundTable};
 use tailpost_sources::{SourceError, SqlDialect};
 
 use super::NONE;
 use super::condition::ConditionSyntax;
 use super::dialogue::{UserDialogue, quoted_list};
-use super::field::EventField;
-use super::waiting_rows::{SentMarks, WaitingRows};
+use super::evidence::{ConditionVerdict, TopicEvidence};
+use super::waiting_rows::{SentMarks, WaitingRows, find_creation_time};
+
+/// The application's own outbox.
+#[derive(Clone, Copy)]
+pub(super) struct PolledOutbox<'a> {
+    pub(super) table: &'a FoundTable,
+    /// The columns that no part of a record comes from.
+    pub(super) unsent: &'a [&'a FoundColumn],
+    pub(super) evidence: Option<&'a TopicEvidence>,
+}
 
 #[derive(Default)]
 pub(super) struct PollerSwitch {
     /// The condition for the present rows that are sent.
     pub(super) backfill: Option<String>,
-    /// Whether the table shows that a poller works on it.
+    /// Whether the user has said that no present row is to be sent.
+    pub(super) skips_present_rows: bool,
+    /// Whether the table or the topic shows that a poller works on the outbox.
     has_poller: bool,
     /// Whether a pipeline of this name has run, so that there is no first start.
     pub(super) has_run: bool,
@@ -28,15 +39,19 @@ impl PollerSwitch {
     pub(super) fn as_given(given: Option<&str>) -> Self {
         Self {
             backfill: given.filter(|condition| *condition != NONE).map(str::to_owned),
+            skips_present_rows: given == Some(NONE),
             ..Self::default()
         }
     }
 
-    /// `unsent` are the columns that no part of a record comes from.
     pub(super) async fn plan(
         database: &mut dyn DatabaseDiscovery,
         source: &DiscoveredSourceSettings,
-        (table, unsent): (&FoundTable, &[&FoundColumn]),
+        PolledOutbox {
+            table,
+            unsent,
+            evidence,
+        }: PolledOutbox<'_>,
         given: Option<&str>,
         dialogue: &mut UserDialogue,
     ) -> Result<Self, SourceError> {
@@ -50,36 +65,54 @@ impl PollerSwitch {
         let marks = SentMarks::find(table, unsent);
         let [status, time] = [marks.status, marks.time].map(|column| column.map(|column| column.name.as_str()));
         let groups = database.count_row_groups(table, status, time).await?;
-        let proposal = marks.propose_waiting_rows(&groups, syntax);
+        let by_table = marks.propose_waiting_rows(&groups, syntax);
+        let time_column = find_creation_time(table).map(|column| column.name.clone());
         let mut switch = Self {
-            has_poller: proposal.is_some(),
-            time_column: find_creation_time(table),
+            has_poller: marks.shows_poller() || evidence.is_some(),
+            time_column: time_column.filter(|name| SqlDialect::is_simple_name(name)),
             ..Self::as_given(given)
         };
         if switch.has_poller {
             note_work_of_poller(&marks.column_names(), table, dialogue);
         }
-        match proposal {
-            _ if given.is_some() => {}
-            Some(_) if !(table.allows_backfill && source.allows_backfill) => dialogue.add_warning(
+        let evidence = evidence.filter(|evidence| !evidence.pairs.is_empty());
+        if given.is_some() {
+            if let (Some(evidence), Some(condition)) = (evidence, &switch.backfill)
+                && let Some(fault) = describe_fault(evidence.test_condition(condition).await)
+            {
+                dialogue.add_note(format!("The file has your --backfill, although {fault}."));
+            }
+            return Ok(switch);
+        }
+        if switch.has_poller && !(table.allows_backfill && source.allows_backfill) {
+            dialogue.add_warning(
                 "The rows that wait for your poller are not sent, because a backfill needs a primary key, and on MySQL also \
-                 InnoDB and gtid_mode = ON. So the poller must send them.",
-            ),
+                 InnoDB and gtid_mode = ON. So the poller must send them. Confirm that with --backfill none.",
+            );
+            return Ok(switch);
+        }
+        let choice = match evidence {
+            Some(evidence) => choose_by_records(by_table, &marks, evidence, syntax).await,
+            None => by_table.map(|WaitingRows { condition, doubt }| WaitingRows {
+                condition,
+                doubt: doubt
+                    .or_else(|| Some("only your poller's query can show that these are the waiting rows".to_owned())),
+            }),
+        };
+        match choice {
             Some(WaitingRows { condition, doubt }) => {
-                let doubt = doubt.as_deref().unwrap_or("only your poller's query can show that these are the waiting rows");
-                dialogue.add_warning(format!(
-                    "The first start sends {}, but {doubt}. Confirm or correct it with --backfill CONDITION.",
-                    describe_rows(&condition)
-                ));
+                let rows = describe_rows(&condition);
+                match doubt {
+                    Some(doubt) => dialogue.add_warning(format!(
+                        "The first start sends {rows}, but {doubt}. Confirm or correct it with --backfill CONDITION."
+                    )),
+                    None => dialogue.add_note(format!(
+                        "The first start sends {rows}. The poller's records confirm that these wait."
+                    )),
+                }
                 switch.backfill = Some(condition);
             }
-            None if table.has_documents => dialogue.add_warning(
-                r#"The present documents are not sent. If some wait for a poller, add a filter such as --backfill '{"FIELD": false}'. Else add --backfill none."#,
-            ),
-            None if table.has_samples() => dialogue.add_warning(
-                "The present rows are not sent, because nothing shows which of them wait. If your poller deletes sent rows, \
-                 add --backfill true. If it keeps a position, add for example --backfill 'id > 123'. Else add --backfill none.",
-            ),
+            None if table.has_samples() || switch.has_poller => warn_of_unknown_waiting_rows(&marks, table, dialogue),
             None => dialogue.add_note("Rows from before the first start are not sent. --backfill sends them."),
         }
         Ok(switch)
@@ -97,7 +130,10 @@ impl PollerSwitch {
         let mut steps =
             Vec::from_iter((can_verify && (self.has_poller || self.backfill.is_some())).then(|| REHEARSE.to_owned()));
         match (&self.backfill, self.has_poller) {
-            _ if self.has_run => steps.push(run("continues the earlier pipeline, and sends no present rows")),
+            (backfill, has_poller) if self.has_run => {
+                steps.extend((backfill.is_some() || has_poller).then(|| STOP_FIRST.to_owned()));
+                steps.push(run("continues the earlier pipeline, and sends no present rows"));
+            }
             (None, false) => steps.push(run("write events once it logs `streaming`")),
             (None, true) => steps.extend([run("wait until it logs `streaming`"), STOP_LATER.to_owned()]),
             (Some(condition), _) => {
@@ -117,11 +153,71 @@ impl PollerSwitch {
     }
 }
 
-fn find_creation_time(table: &FoundTable) -> Option<String> {
-    let is_time = |column: &&FoundColumn| matches!(column.stored_as, StoredType::Instant | StoredType::LocalTime);
-    let mut times = table.columns.iter().filter(is_time);
-    let found = times.find(|column| EventField::Timestamp.name_match_rank(&column.name).is_some());
-    Some(found?.name.clone()).filter(|name| SqlDialect::is_simple_name(name))
+/// Takes the first condition that the records confirm, and otherwise the best one with its doubt. `by_table` is the
+/// condition that the names of the columns give.
+async fn choose_by_records(
+    by_table: Option<WaitingRows>,
+    marks: &SentMarks<'_>,
+    evidence: &TopicEvidence,
+    syntax: ConditionSyntax<'_>,
+) -> Option<WaitingRows> {
+    const MOST_TESTS: usize = 3;
+    let mut fallback = None;
+    if let Some(mut waiting) = by_table.filter(|waiting| waiting.condition != BackfillConfig::EVERY_ROW) {
+        match evidence.test_condition(&waiting.condition).await {
+            ConditionVerdict::Holds => {
+                waiting.doubt.take_if(|_| marks.has_seen_unmarked_row(evidence));
+                return Some(waiting);
+            }
+            ConditionVerdict::Repeats(rows) if rows == evidence.pairs.len() => {}
+            verdict => {
+                fallback = Some(WaitingRows {
+                    doubt: describe_fault(verdict),
+                    ..waiting
+                })
+            }
+        }
+    }
+    // If the sent rows vanish, the poller deletes them.
+    let all = WaitingRows {
+        condition: BackfillConfig::EVERY_ROW.to_owned(),
+        doubt: None,
+    };
+    let mut others = marks.propose_from_sent_rows(evidence, syntax);
+    others.sort_by_key(|waiting| waiting.doubt.is_some());
+    for waiting in others.into_iter().take(MOST_TESTS).chain([all]) {
+        if evidence.test_condition(&waiting.condition).await == ConditionVerdict::Holds {
+            return Some(waiting);
+        }
+    }
+    fallback
+}
+
+/// `None` if the condition holds.
+fn describe_fault(verdict: ConditionVerdict) -> Option<String> {
+    match verdict {
+        ConditionVerdict::Holds => None,
+        ConditionVerdict::Skips(rows) => Some(format!(
+            "it leaves out {rows} of the newest rows that have no record, unless your poller sends them to another topic"
+        )),
+        ConditionVerdict::Repeats(rows) => Some(format!("{rows} of the rows that it selects have a record already")),
+        ConditionVerdict::Untested => Some("it could not be tried on the rows".to_owned()),
+    }
+}
+
+fn warn_of_unknown_waiting_rows(marks: &SentMarks<'_>, table: &FoundTable, dialogue: &mut UserDialogue) {
+    let by_mark = match quoted_list(marks.possible_marks()) {
+        names if names.is_empty() => names,
+        names => format!(" If your poller marks them in {names}, add --backfill with its condition."),
+    };
+    let others = if table.has_documents {
+        r#"A filter is written as in --backfill '{"FIELD": false}'."#
+    } else {
+        "If your poller deletes sent rows, add --backfill true. If it keeps a position, add for example --backfill 'id > 123'."
+    };
+    dialogue.add_warning(format!(
+        "The present rows are not sent, because nothing shows which of them wait.{by_mark} {others} Else add --backfill none."
+    ));
 }
 
 fn note_work_of_poller(marks: &[&str], table: &FoundTable, dialogue: &mut UserDialogue) {

@@ -3,7 +3,7 @@
 use tailpost_convert::yaml::{YamlMapping, YamlNode};
 
 use super::error::InitError;
-use super::kafka_url::KafkaUrl;
+use super::kafka_url::{KAFKA_PASSWORD, KafkaUrl};
 use super::placeholder::text_node_with_dollars_escaped;
 use super::variable::SecretVariable;
 
@@ -175,6 +175,12 @@ impl SinkTarget {
         self.topic = self.topic.or(topic.map(str::to_owned));
         self.exchange = exchange.map(str::to_owned);
         Ok(self)
+    }
+
+    pub(super) fn lacks_kafka_password(&self) -> bool {
+        self.variables
+            .iter()
+            .any(|variable| variable.name == KAFKA_PASSWORD && variable.value.is_none())
     }
 
     pub(super) fn has_partitions(&self) -> bool {

@@ -142,7 +142,6 @@ fn init_leaves_an_uncertain_column_unmapped_and_suggests_the_column_flag() {
     for (columns, flag) in [
         ("event_id=a|a", "event_id=event_id"),
         ("event_id:int", "event_id=event_id"),
-        ("headers:json=[1]", "headers=headers"),
         ("metadata:text", "headers=metadata"),
         ("topic=NULL", "topic=topic"),
         ("queue channel", "topic=channel"),
@@ -160,6 +159,20 @@ fn init_leaves_an_uncertain_column_unmapped_and_suggests_the_column_flag() {
             "{columns}"
         );
     }
+}
+
+#[test]
+fn init_advises_no_flag_for_headers_that_would_make_dead_letters() {
+    let mut dialogue = UserDialogue::default();
+    assert_eq!(
+        mapped("o id payload headers:json=[1]", &mut dialogue),
+        "payload=payload event_id=id"
+    );
+    let doubts = dialogue.doubts.concat();
+    assert!(
+        doubts.contains("`headers` does not give") && !doubts.contains("--column"),
+        "{doubts}"
+    );
 }
 
 #[test]
@@ -292,9 +305,9 @@ fn the_condition_for_the_waiting_rows_leaves_out_only_rows_that_are_known_to_be_
         ("status:int processed_at:time", "2@ 0", "status <> 2"),
         ("status:int processed_at:time", "2@ 1@ 0", "status <> 2?"),
         ("status:int", "2 1", "status <> 2?"),
-        ("status:int", "1", "true?"),
-        ("status", "PENDING PROCESSING", "true?"),
-        ("status processed_at:time", "FAILED@ NEW", "true?"),
+        ("status:int", "1", "nothing"),
+        ("status", "PENDING PROCESSING", "nothing"),
+        ("status processed_at:time", "FAILED@ NEW", "nothing"),
         ("attempts:int locked_until:time", "", "true?"),
         (
             "saga_status trace_state times_sent:int last_sent_at:time publish_at:time",

@@ -5,6 +5,7 @@
 
 use std::collections::HashSet;
 
+use bytes::Bytes;
 use tailpost_base::config::syntax::route::compile_anchored;
 use tailpost_convert::yaml::{YamlMapping, YamlNode};
 use tailpost_sources::discovery::{FoundColumn, StoredType};
@@ -74,7 +75,11 @@ pub(super) fn add_topic_rule(
             YamlNode::text(format!("{prefix}{}", format_placeholder(path))),
             "",
         );
-        if column.is_none_or(|column| column.is_nullable || column.non_null_samples().any(<[u8]>::is_empty)) {
+        let is_blank = |sample: &Option<Bytes>| sample.as_ref().is_none_or(Bytes::is_empty);
+        if column.is_some_and(|column| column.samples.iter().any(is_blank)) {
+            dialogue.add_warning(format!(
+                "Some rows have no `{path}`, so their events go to `{fallback}`. See `default_topic`."
+            ));
             keys.set(
                 "default_topic",
                 text_node_with_dollars_escaped(fallback),

@@ -2,8 +2,8 @@
 
 pub(super) struct SecretVariable {
     pub(super) name: String,
-    /// The value with which the file is validated. It is never printed.
-    pub(super) value: String,
+    /// `None` if the value is unknown. It is never printed.
+    pub(super) value: Option<String>,
     /// Describes the value that the user must export; `None` if the variable has it already.
     pub(super) missing: Option<&'static str>,
 }
@@ -14,7 +14,9 @@ impl SecretVariable {
         let is_set = std::env::var(name).is_ok_and(|found| password.is_empty() || found == password);
         Self {
             name: name.to_owned(),
-            value: "any password".to_owned(),
+            value: Some(password.to_owned())
+                .filter(|given| !given.is_empty())
+                .or_else(|| std::env::var(name).ok()),
             missing: (!is_set).then_some(description),
         }
     }
@@ -31,7 +33,7 @@ impl SecretVariable {
         Self {
             missing: found.is_none().then_some(description),
             name: found.unwrap_or_else(|| usual_name.to_owned()),
-            value: value.to_owned(),
+            value: Some(value.to_owned()),
         }
     }
 }

@@ -1,16 +1,19 @@
 //! Finds out how a poller tells the waiting rows from the sent ones, and gives the condition for the waiting rows.
 //!
 //! A condition names the rows that seem finished, and takes all others, so a state that no row has shown yet loses no event.
-//! No table proves what its marks mean, so the user must confirm each condition.
+//! No table proves what its marks mean. Only the poller's records or the user can confirm a condition.
 
 use std::collections::BTreeSet;
 
+use jiff::{SignedDuration, Timestamp};
 use tailpost_base::config::{BackfillConfig, lowercase_alphanumerics};
+use tailpost_base::model::time::time_format::TimeFormat;
 use tailpost_sources::discovery::{FoundColumn, FoundTable, RowGroup, StoredType};
 
 use super::condition::ConditionSyntax;
 use super::dialogue::quoted_list;
-use super::field::{matches_any_ignoring_affixes, name_contains_any_part};
+use super::evidence::TopicEvidence;
+use super::field::{EventField, matches_any_ignoring_affixes, name_contains_any_part};
 
 /// The words for a sent row, in the name of a column or as a status. The clearest come first.
 const SENT: &str = "sent published dispatched delivered relayed forwarded produced emitted processed completed handled \
@@ -21,14 +24,19 @@ const SENDING_TIMES: &str = "sendtime senddate publishtime publishdate dispatcht
 const GIVEN_UP: &str = "dead dlq discard cancel skip expire abandon poison";
 /// Parts of the names of the columns in which a poller claims a row or counts its attempts.
 const CLAIMS: &str = "attempt retry retries tries lock lease leader claim acquired";
-/// A table with more rows is no queue that a poller keeps empty.
-const LONGEST_QUEUE: u64 = 10_000;
+/// Parts of the names of the columns that can also change when an attempt fails.
+const OTHER_UPDATES: &str = "updat modif version error fail last next";
+/// A table with more rows, or with an older row, has a history. It is no queue that a poller keeps empty.
+const LONGEST_QUEUE: u64 = 100;
+const OLDEST_IN_QUEUE: SignedDuration = SignedDuration::from_hours(24);
 /// The beginnings of the values that some languages store for a time that is not set.
 const ZERO_TIMES: [&str; 4] = ["0000-", "0001-01-01", "1970-01-01", "-infinity"];
 
 /// The columns in which a poller may mark a row as sent.
 pub(super) struct SentMarks<'t> {
     table: &'t FoundTable,
+    /// The columns that no part of a record comes from, without those of claims and other updates.
+    candidates: Vec<&'t FoundColumn>,
     pub(super) status: Option<&'t FoundColumn>,
     flag: Option<&'t FoundColumn>,
     pub(super) time: Option<&'t FoundColumn>,
@@ -46,13 +54,6 @@ impl WaitingRows {
     fn plain(condition: String) -> Self {
         Self { condition, doubt: None }
     }
-
-    fn all_with_doubt(doubt: String) -> Self {
-        Self {
-            condition: BackfillConfig::EVERY_ROW.to_owned(),
-            doubt: Some(doubt),
-        }
-    }
 }
 
 impl<'t> SentMarks<'t> {
@@ -65,6 +66,11 @@ impl<'t> SentMarks<'t> {
             .chain(SENDING_TIMES.split(' '));
         Self {
             table,
+            candidates: Vec::from_iter(columns().filter(|column| {
+                !column.is_unique
+                    && !name_contains_any_part(&column.name, CLAIMS)
+                    && !name_contains_any_part(&column.name, OTHER_UPDATES)
+            })),
             status: columns().find(|column| is_status(column)),
             flag: columns().find(|column| is_flag(column)),
             time: time_words.find_map(|word| columns().find(|column| is_time_named(column, word))),
@@ -77,7 +83,64 @@ impl<'t> SentMarks<'t> {
         columns.map(|column| column.name.as_str()).collect()
     }
 
-    /// `None` if nothing shows that a poller marks or deletes rows.
+    pub(super) fn shows_poller(&self) -> bool {
+        self.has_claims || self.table.has_deleted_rows || !self.column_names().is_empty()
+    }
+
+    /// The columns in which a poller may mark its rows, although their names do not say so.
+    pub(super) fn possible_marks(&self) -> Vec<&'t str> {
+        let is_possible = |column: &&&FoundColumn| {
+            let is_flag = column.stored_as == StoredType::Boolean
+                || (column.stored_as == StoredType::Integer
+                    && column.all_samples_match(|value| matches!(value, b"0" | b"1")));
+            is_flag || is_status(column) || is_optional_time(column)
+        };
+        self.candidates
+            .iter()
+            .filter(is_possible)
+            .map(|column| &*column.name)
+            .collect()
+    }
+
+    /// A condition for each column that has one mark in the older half of the sent rows. The conditions of the columns in
+    /// which a newer row lacks the mark have no doubt. Of the others, only the status counts.
+    pub(super) fn propose_from_sent_rows(
+        &self,
+        evidence: &TopicEvidence,
+        syntax: ConditionSyntax<'_>,
+    ) -> Vec<WaitingRows> {
+        let propose = |column: &&FoundColumn| {
+            let (mark, is_seen_unset) = find_mark_of_sent_rows(column, evidence)?;
+            let condition = match (column.stored_as, &*mark) {
+                (StoredType::Boolean, "t") => syntax.unset_flag(column),
+                (StoredType::Boolean, _) => syntax.uncleared_flag(column),
+                (StoredType::Instant | StoredType::LocalTime, _) => syntax.unset_time(column, has_zero_times(column)),
+                _ => syntax.none_of(column, &[&mark]),
+            };
+            let doubt = (!is_seen_unset).then(|| format!("no waiting row has shown another `{}`", column.name));
+            (is_seen_unset || is_status(column)).then_some(WaitingRows { condition, doubt })
+        };
+        self.candidates.iter().filter_map(propose).collect()
+    }
+
+    /// Whether a newer row lacks the mark that the sent rows have in a column whose name fits.
+    pub(super) fn has_seen_unmarked_row(&self, evidence: &TopicEvidence) -> bool {
+        let mut columns = [self.status, self.flag, self.time].into_iter().flatten();
+        columns.any(|column| find_mark_of_sent_rows(column, evidence).is_some_and(|(_, is_seen_unset)| is_seen_unset))
+    }
+
+    fn has_history(&self, groups: &[RowGroup]) -> bool {
+        let oldest_us = (Timestamp::now() - OLDEST_IN_QUEUE).as_microsecond();
+        let is_old = |time: &[u8]| {
+            TimeFormat::default()
+                .parse_epoch_micros(time)
+                .is_some_and(|us| us < oldest_us)
+        };
+        groups.iter().map(|group| group.rows).sum::<u64>() > LONGEST_QUEUE
+            || find_creation_time(self.table).is_some_and(|column| column.non_null_samples().any(is_old))
+    }
+
+    /// `None` if the table does not show which rows wait.
     pub(super) fn propose_waiting_rows(&self, groups: &[RowGroup], syntax: ConditionSyntax<'_>) -> Option<WaitingRows> {
         let status = self.status.map(|column| StatusValues { column, groups, syntax });
         let by_flag = self.flag.map(|flag| syntax.unset_flag(flag));
@@ -99,19 +162,47 @@ impl<'t> SentMarks<'t> {
         if let Some(waiting) = by_rows.or(by_time.filter(|_| !has_timed_failure)) {
             return Some(waiting);
         }
-        if let Some(status) = status {
-            return Some(WaitingRows::all_with_doubt(format!(
-                "no row shows which value of `{}` marks a sent row{}",
-                status.column.name,
-                status.describe_counts()
-            )));
-        }
-        let is_short = groups.iter().map(|group| group.rows).sum::<u64>() < LONGEST_QUEUE;
-        let deletes = self.has_claims || (self.table.has_deleted_rows && is_short);
-        deletes.then(|| {
-            WaitingRows::all_with_doubt("no column marks a sent row, so your poller seems to delete it".to_owned())
+        let deletes = status.is_none() && (self.has_claims || self.table.has_deleted_rows) && !self.has_history(groups);
+        deletes.then(|| WaitingRows {
+            condition: BackfillConfig::EVERY_ROW.to_owned(),
+            doubt: Some("no column marks a sent row, so your poller seems to delete it".to_owned()),
         })
     }
+}
+
+pub(super) fn find_creation_time(table: &FoundTable) -> Option<&FoundColumn> {
+    let mut times = table.columns.iter().filter(|column| is_time(column));
+    times.find(|column| EventField::Timestamp.name_match_rank(&column.name).is_some())
+}
+
+/// The value that the older half of the sent rows has, and whether a newer row lacks it. All times count as one value.
+fn find_mark_of_sent_rows(column: &FoundColumn, evidence: &TopicEvidence) -> Option<(String, bool)> {
+    let mark_in = |at: usize| {
+        let (table, row) = evidence.rows[at].change.inserted_row()?;
+        let text = str::from_utf8(row.values.get(table.column_index(&column.name)?)?.bytes()?).ok()?;
+        match column.stored_as {
+            StoredType::Boolean | StoredType::Integer | StoredType::ShortText | StoredType::LongText => {
+                Some(text.trim_end()).filter(|text| is_plain(text))
+            }
+            _ => (is_optional_time(column) && !is_zero_time(text)).then_some("a time"),
+        }
+    };
+    let older = &evidence.pairs[evidence.pairs.len() / 2..];
+    let mark = mark_in(older.first()?.row).filter(|mark| older.iter().all(|pair| mark_in(pair.row) == Some(mark)))?;
+    Some((mark.to_owned(), (0..older[0].row).any(|at| mark_in(at) != Some(mark))))
+}
+
+fn is_time(column: &FoundColumn) -> bool {
+    matches!(column.stored_as, StoredType::Instant | StoredType::LocalTime)
+}
+
+/// A default such as `now()` fills a column before any poller does.
+fn starts_unset(column: &FoundColumn) -> bool {
+    column.default.as_deref().map_or(column.is_nullable, is_zero_time)
+}
+
+fn is_optional_time(column: &FoundColumn) -> bool {
+    is_time(column) && starts_unset(column) && EventField::Timestamp.name_match_rank(&column.name).is_none()
 }
 
 fn is_status(column: &FoundColumn) -> bool {
@@ -142,8 +233,7 @@ fn is_time_named(column: &FoundColumn, word: &str) -> bool {
         _ => false,
     };
     let has_name = name_contains_any_part(&column.name, word) && !name_contains_any_part(&column.name, "last next");
-    // A default such as `now()` fills the column before any poller does.
-    is_time && has_name && column.default.as_deref().map_or(column.is_nullable, is_zero_time)
+    is_time && has_name && starts_unset(column)
 }
 
 fn is_zero_time(value: &str) -> bool {

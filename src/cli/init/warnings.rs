@@ -34,6 +34,14 @@ pub(super) fn add_target_and_start_warnings(
     if let Some(doubt) = draft.target.doubt {
         dialogue.add_warning(doubt);
     }
+    let has_gap =
+        |topic: &&String| topic.starts_with(['.', '-']) || topic.ends_with(['.', '-', '_']) || topic.contains("..");
+    if let Some(topic) = draft.target.topic.as_ref().filter(has_gap) {
+        dialogue.add_warning(format!(
+            "The topic `{topic}` seems to lack a part. A shell removes ${{...}} unless it is in single quotes, as in \
+             --topic 'shop.${{event_type}}'."
+        ));
+    }
     let earlier_run = match &setup.existing_slot {
         Some(slot) => Some(format!("The slot `{slot}`")),
         None => has_checkpoint_file(&draft.name).then(|| format!("A checkpoint of `{}`", draft.name)),
@@ -41,8 +49,9 @@ pub(super) fn add_target_and_start_warnings(
     draft.switch.has_run = earlier_run.is_some();
     if let Some(sign) = earlier_run {
         dialogue.add_warning(format!(
-            "{sign} exists, so this file continues an earlier pipeline and takes its events. A further pipeline needs \
-             another --name."
+            "{sign} exists, so this file continues an earlier pipeline and takes its events. Those that a poller has \
+             sent meanwhile arrive twice. End a trial with `tailpost remove FILE --yes --force`, and run `init` again. A further \
+             pipeline needs another --name."
         ));
     }
     match (&draft.switch.backfill, &draft.source.start) {
@@ -85,6 +94,16 @@ pub(super) fn warn_of_pipelines_on_same_outbox(outbox_name: &str, name: &str, di
     }
 }
 
+/// Adds the doubts that a poller's records cannot remove. `unsent` are the columns that no part of a record comes from.
+pub(super) fn add_table_warnings(table: &FoundTable, unsent: &[&FoundColumn], dialogue: &mut UserDialogue) {
+    warn_of_unreadable_data(table, dialogue);
+    warn_of_delays(table, unsent, dialogue);
+    if !unsent.is_empty() {
+        let names = quoted_list(unsent.iter().map(|column| &column.name));
+        dialogue.add_note(format!("These columns are not sent: {names}."));
+    }
+}
+
 /// `unsent` are the columns that no part of a record comes from.
 pub(super) fn add_column_mapping_warnings(
     mapping: &ColumnMapping<'_>,
@@ -92,9 +111,7 @@ pub(super) fn add_column_mapping_warnings(
     unsent: &[&FoundColumn],
     dialogue: &mut UserDialogue,
 ) {
-    warn_of_unreadable_data(mapping, dialogue);
     add_record_key_warnings(mapping, forms, dialogue);
-    warn_of_delays(mapping.table, unsent, dialogue);
     if forms.payload != FieldForm::Base64 {
         warn_of_unusual_payload(mapping.column(EventField::Payload), dialogue);
     }
@@ -175,9 +192,6 @@ fn warn_of_unsent_columns(unsent: &[&FoundColumn], dialogue: &mut UserDialogue) 
             .map(|column| &column.name);
         Some(quoted_list(names)).filter(|names| !names.is_empty())
     };
-    if let Some(names) = list(&|_| true) {
-        dialogue.add_note(format!("These columns are not sent: {names}."));
-    }
     if let Some(names) = list(&|column| name_contains_any_part(&column.name, ENCODINGS)) {
         dialogue.add_warning(format!(
             "tailpost sends the payload as it is stored, and does not decode it by {names}."
@@ -228,8 +242,7 @@ fn warn_of_unsent_columns(unsent: &[&FoundColumn], dialogue: &mut UserDialogue) 
     }
 }
 
-fn warn_of_unreadable_data(mapping: &ColumnMapping<'_>, dialogue: &mut UserDialogue) {
-    let table = mapping.table;
+fn warn_of_unreadable_data(table: &FoundTable, dialogue: &mut UserDialogue) {
     if table.is_read_denied {
         dialogue.add_warning("The role may not read the rows yet, and they can change this file.");
     } else if !table.has_samples() {
@@ -246,8 +259,7 @@ fn warn_of_unreadable_data(mapping: &ColumnMapping<'_>, dialogue: &mut UserDialo
 }
 
 fn add_record_key_warnings(mapping: &ColumnMapping<'_>, forms: &StoredForms, dialogue: &mut UserDialogue) {
-    let is_chosen = mapping.is_given(EventField::Key) || mapping.is_given(EventField::AggregateId);
-    if mapping.column_path(mapping.key_field()).is_none() && !is_chosen {
+    if mapping.column_path(mapping.key_field()).is_none() && !mapping.is_key_given() {
         let payload = mapping.column_path(EventField::Payload).unwrap_or_default();
         dialogue.add_warning(format!(
             "Records have no key, so they may arrive in any order. --column aggregate_id=COLUMN sets one, also \

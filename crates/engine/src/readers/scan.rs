@@ -94,6 +94,13 @@ impl EventScan {
         Self::new(&reader, DirectSource::start(&reader, COMMAND, plan, ReadUntil::LogEnd))
     }
 
+    /// Reads from the position in the file's `start` to the present end of the log.
+    pub fn open_events_of_first_start(pipeline: &Pipeline) -> Self {
+        let reader = pipeline_without_side_effects(pipeline.clone(), COMMAND, &TemporaryReaderStart::GivenStart);
+        let plan = SourcePlan::whole_log_from(None);
+        Self::new(&reader, DirectSource::start(&reader, COMMAND, plan, ReadUntil::LogEnd))
+    }
+
     /// Counts the selected events that the log has after the checkpoint, except those that the file skips.
     pub async fn count_waiting_events(pipeline: &Pipeline, events: PastEventSelection) -> Result<u64, ScanError> {
         let range = events.times;

@@ -213,6 +213,33 @@ impl KafkaReader {
         Ok(spots)
     }
 
+    /// `None` if the topic does not exist, or is hidden from the user.
+    pub(super) fn partition_count(&self, topic: &str) -> Option<usize> {
+        self.cluster.partition_counts.get(topic).copied()
+    }
+
+    /// Reads the last `count` offsets of each partition.
+    pub(super) fn read_last_records(
+        &self,
+        topic: &str,
+        count: i64,
+        mut take: impl FnMut(Record),
+    ) -> Result<(), DeliveryError> {
+        let mut read = || {
+            let ends = self.list_offsets(&self.consumer, topic, Offset::End)?;
+            let starts = self.list_offsets(&self.consumer, topic, Offset::Beginning)?;
+            let mut ranges = nonempty_offset_ranges(&starts, &ends);
+            for range in ranges.values_mut() {
+                range.start = range.start.max(range.end - count);
+            }
+            self.read_offset_ranges(topic, ranges, |record, _, _| {
+                take(record);
+                true
+            })
+        };
+        read().map_err(|error| explain_read_error(topic, &error))
+    }
+
     pub(super) fn add_ranges_of_earlier_compaction(&mut self, spots: &mut UnverifiableRangesByTopic) {
         let ranges = std::mem::take(&mut self.with_empty_offsets);
         for (topic, partition) in find_partitions_with_removed_records(&self.config, ranges) {

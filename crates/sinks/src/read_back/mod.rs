@@ -5,6 +5,7 @@ mod jetstream;
 mod kafka;
 mod newest_records;
 mod redis;
+mod topic_sample;
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -19,6 +20,7 @@ use tailpost_base::config::{Pipeline, QueueTarget, SinkConfig};
 use tailpost_base::model::delivery::DeliveryError;
 use tailpost_base::model::record::Record;
 use tokio::task::block_in_place;
+pub use topic_sample::{TopicSample, TopicSampler};
 
 use self::redis::RedisReader;
 

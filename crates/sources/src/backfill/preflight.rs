@@ -55,8 +55,9 @@ pub(crate) async fn check_new_tables(
         && backfills.is_empty()
         && checkpoint.is_some_and(|saved| !pipeline.has_same_targets_as_last_run(saved))
     {
-        let text = "the pipeline has run before, so the backfill sends its new target no rows. Remedy: if that run was a \
-                    trial, give this pipeline another `metadata.name`";
+        let text = "the pipeline has run before, so the backfill sends its new target no rows. It gets all events since \
+                    that run, which arrive twice if a poller has sent them. Remedy: if that run was a trial, end it with \
+                    `tailpost remove FILE --yes --force`, or give this pipeline another `metadata.name`";
         findings.push(Finding::warning(BACKFILL, text));
     }
     let mut grants = Vec::new();

@@ -8,7 +8,13 @@ use tailpost_base::model::row::Table;
 
 use crate::SourceError;
 
-pub(crate) const SAMPLED_ROWS: usize = 10;
+/// Which of a table's newest rows are wanted.
+#[derive(Debug, Clone, Copy)]
+pub struct WantedRows<'a> {
+    pub most: usize,
+    /// A condition as in `start.backfill.where`; `None` for all rows.
+    pub condition: Option<&'a str>,
+}
 
 pub struct TableSample {
     pub table: Arc<Table>,

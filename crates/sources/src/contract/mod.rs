@@ -32,7 +32,7 @@ use crate::backfill::log_redirect::BackfillChannels;
 use crate::backfill::preflight::ExistingRowsCheck;
 use crate::backfill::refill::survey::{PipelinePast, RefillOutlook, RefillSurvey};
 use crate::backfill::row_sender::RowSender;
-use crate::backfill::sample::TableSample;
+use crate::backfill::sample::{TableSample, WantedRows};
 use crate::discovery::{DiscoveredSourceSettings, FoundTable, OutboxPlan, RowGroup, ServerSetup};
 use crate::select::ChangeSelector;
 use crate::sql::{SqlDatabase, SqlDialect};
@@ -185,12 +185,12 @@ pub(crate) trait LockWatch: Send {
     async fn close(self: Box<Self>) {}
 }
 
-/// Makes events of the newest rows of each selected table, so that `tailpost check` can try them. The outboxes come first.
+/// Makes events of the newest rows of each selected table, so that `check` and `init` can try them. The outboxes come first.
 #[async_trait]
 pub trait RowSampler: Send {
     fn remaining_table_count(&self) -> usize;
 
-    async fn sample_next_table(&mut self) -> Option<TableSample>;
+    async fn sample_next_table(&mut self, wanted: WantedRows<'_>) -> Option<TableSample>;
 
     async fn close(self: Box<Self>) {}
 }

@@ -39,6 +39,8 @@ pub struct FirstStart<'a> {
 #[derive(Debug, Clone)]
 pub enum TemporaryReaderStart {
     LogEnd,
+    /// At the position that `start` in the pipeline file names.
+    GivenStart,
     /// At a position that the caller gives. The log is there from the pipeline's checkpoint on.
     Checkpoint,
     /// At the oldest log that the slot for replays keeps.

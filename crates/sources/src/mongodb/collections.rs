@@ -182,7 +182,20 @@ impl MongodbServer {
         collection: &Collection,
         most: u32,
     ) -> Result<Vec<RawDocumentBuf>, MongodbError> {
-        let stages = vec![doc! {"$sort": {"_id": -1}}, doc! {"$limit": most}];
+        self.read_last_matches(collection, Document::new(), most).await
+    }
+
+    pub(crate) async fn read_last_matches(
+        &self,
+        collection: &Collection,
+        filter: Document,
+        most: u32,
+    ) -> Result<Vec<RawDocumentBuf>, MongodbError> {
+        let stages = vec![
+            doc! {"$match": filter},
+            doc! {"$sort": {"_id": -1}},
+            doc! {"$limit": most},
+        ];
         self.aggregate(collection, stages, ReadTime::Now).await?.collect().await
     }
 

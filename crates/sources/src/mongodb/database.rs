@@ -100,6 +100,7 @@ impl Database for MongodbSourceConfig {
     fn to_temporary_reader(&self, _command: &str, start: &TemporaryReaderStart) -> SourceConfig {
         let start = match start {
             TemporaryReaderStart::ClusterTime(time) => MongodbStart::At(*time),
+            TemporaryReaderStart::GivenStart => self.start,
             _ => MongodbStart::Latest,
         };
         SourceConfig::Mongodb(Box::new(Self { start, ..self.clone() }))

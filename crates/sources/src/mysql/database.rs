@@ -125,6 +125,7 @@ impl Database for MysqlSourceConfig {
                     file: file.clone(),
                     position: BinlogCoordinates::FILE_START,
                 },
+                TemporaryReaderStart::GivenStart => self.start.clone(),
                 _ => MysqlStart::Latest,
             },
             ..self.clone()

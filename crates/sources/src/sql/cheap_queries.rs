@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{ColumnUse, PlannedSort, QueryRow, SqlConnection, SqlDialect, TableDescription, join_with_and};
 use crate::SourceError;
-use crate::backfill::sample::RowChoice;
+use crate::backfill::sample::{RowChoice, WantedRows};
 
 const QUERY_TIME_LIMIT: Duration = Duration::from_secs(3);
 /// A table with this many rows is not sorted without an index.
@@ -23,13 +23,13 @@ impl dyn SqlConnection {
         &mut self,
         table: &TableDescription,
         time: Option<usize>,
-        count: usize,
+        wanted: WantedRows<'_>,
         take: &mut (dyn FnMut(QueryRow) + Send),
     ) -> Result<RowChoice, SourceError> {
         let select = table.select_sql(&Vec::from_iter(0..table.columns.len()), &[]);
         let query = |condition: Option<String>, order: &str| {
-            let condition = join_with_and([table.published.clone(), condition]);
-            format!("{select} WHERE {condition} {order} LIMIT {count}")
+            let condition = join_with_and([table.published.clone(), wanted.condition.map(str::to_owned), condition]);
+            format!("{select} WHERE {condition} {order} LIMIT {}", wanted.most)
         };
         let is_small = self.count_rows_up_to(table, "TRUE", MOST_SORTED).await? < MOST_SORTED;
         let mut queries = Vec::new();

@@ -13,7 +13,7 @@ use tailpost_base::model::time::future::{SampledTimes, TimeColumnType, columns_w
 
 use super::backfill::chunks::row_to_change;
 use super::{ColumnUse, TableConnection, TableDescription};
-use crate::backfill::sample::{SAMPLED_ROWS, SampledRows, TableSample, UnreadRows};
+use crate::backfill::sample::{SampledRows, TableSample, UnreadRows, WantedRows};
 use crate::layouts::LayoutUnpacker;
 use crate::{RowSampler, SourceError};
 
@@ -35,7 +35,11 @@ impl<'a> SqlRowSampler<'a> {
         })
     }
 
-    async fn read_rows(&mut self, table: &TableDescription) -> Result<SampledRows, SourceError> {
+    async fn read_rows(
+        &mut self,
+        table: &TableDescription,
+        wanted: WantedRows<'_>,
+    ) -> Result<SampledRows, SourceError> {
         let source = self.source;
         let database = self.connection.database_kind();
         let time = find_column(
@@ -51,7 +55,7 @@ impl<'a> SqlRowSampler<'a> {
         };
         let choice = self
             .connection
-            .for_each_newest_row(table, time, SAMPLED_ROWS, &mut take)
+            .for_each_newest_row(table, time, wanted, &mut take)
             .await?;
         let count = rows.len();
         let rows: Vec<_> = rows.into_iter().collect::<Result<_, _>>()?;
@@ -84,7 +88,7 @@ impl RowSampler for SqlRowSampler<'_> {
         self.tables.len()
     }
 
-    async fn sample_next_table(&mut self) -> Option<TableSample> {
+    async fn sample_next_table(&mut self, wanted: WantedRows<'_>) -> Option<TableSample> {
         let table = self.tables.next()?;
         let denied = UnreadRows::Denied {
             grant: table.grant_select_sql(),
@@ -92,7 +96,7 @@ impl RowSampler for SqlRowSampler<'_> {
         let rows = if table.hides_columns || table.hides_rows {
             Err(denied)
         } else {
-            self.read_rows(&table).await.map_err(|error| {
+            self.read_rows(&table, wanted).await.map_err(|error| {
                 if error.fault().is_table_denied {
                     denied
                 } else {

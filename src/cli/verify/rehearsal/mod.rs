@@ -1,6 +1,5 @@
 //! `tailpost verify --follow`: compares new events with the records that another relay, such as Debezium, sends for them.
 
-mod difference;
 mod pairing;
 mod report;
 
@@ -25,6 +24,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{VerifyArguments, VerifyError, VerifyVerdict};
 use crate::cli::shared::progress::ProgressBar;
+use crate::cli::shared::record_difference::rejected_event_difference;
 use crate::cli::shared::signals::stop_on_signals;
 
 /// The time between two reads of the target.
@@ -42,7 +42,7 @@ pub(super) struct RehearsalArguments {
     #[arg(long, conflicts_with_all = ["since", "until", "conditions", "ids", "id_file", "from", "time_column", "order_by", "before_start"])]
     pub(super) follow: bool,
     /// End after this time, such as 10m.
-    #[arg(long = "for", value_name = "DURATION", value_parser = parse_duration_argument, conflicts_with = "since", hide_short_help = true)]
+    #[arg(long = "for", value_name = "DURATION", value_parser = parse_duration_argument, conflicts_with = "since")]
     duration: Option<Duration>,
     /// End after this many events.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..), conflicts_with = "since", hide_short_help = true)]
@@ -163,7 +163,7 @@ impl LiveComparison<'_> {
             }
             ScanOutcome::Filtered(_) => report.counts.skipped += 1,
             ScanOutcome::Refused(error, _) => {
-                report.add_event(&event.id, vec![difference::rejected_event_difference(&error)]);
+                report.add_event(&event.id, vec![rejected_event_difference(&error)]);
             }
         }
     }

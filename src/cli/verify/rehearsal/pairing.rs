@@ -11,8 +11,8 @@ use tailpost_engine::readers::comparison::reencoder::Reencoder;
 use tailpost_sinks::RECORD_OVERHEAD;
 use tailpost_sinks::read_back::{RecordPlace, TargetReader};
 
-use super::difference;
 use super::report::RehearsalReport;
+use crate::cli::shared::record_difference::{compare_records, extra_record_difference, missing_record_difference};
 
 /// The memory for the unpaired records of each side.
 const MOST_BYTES: u64 = 32 << 20;
@@ -229,15 +229,13 @@ impl RecordPairing {
                 self.report.counts.other_schema_version += 1;
             }
             self.report
-                .add_event(&event.origin, difference::compare_records(&event.record, &found));
+                .add_event(&event.origin, compare_records(&event.record, &found));
         }
         for event in due.into_iter().filter_map(|number| self.expected.remove(number)) {
             self.has_overflowed |= now.duration_since(event.since) < self.wait;
             if !self.has_overflowed {
-                self.report.add_event(
-                    &event.origin,
-                    vec![difference::missing_record_difference(&event.record)],
-                );
+                self.report
+                    .add_event(&event.origin, vec![missing_record_difference(&event.record)]);
             }
         }
         // The event of a record may come late, and then waits itself.
@@ -266,10 +264,8 @@ impl RecordPairing {
                 && found.record.timestamp_ms >= self.first_event_ms
                 && span.is_some_and(|span| span.contains(&found.origin))
             {
-                self.report.add_difference(
-                    &found.origin.to_string(),
-                    difference::extra_record_difference(&found.record),
-                );
+                self.report
+                    .add_difference(&found.origin.to_string(), extra_record_difference(&found.record));
             }
         }
     }

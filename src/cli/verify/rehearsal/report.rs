@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use serde_json::json;
 
-use super::difference::{DifferenceKind, RecordDifference};
 use crate::cli::shared::output::escape_control_chars;
+use crate::cli::shared::record_difference::{DifferenceKind, RecordDifference};
 use crate::cli::verify::{VerifyError, VerifyVerdict, print_json, print_lines};
 
 /// The most kinds for each part of a record. An application can make up topics and header names.
@@ -69,7 +69,7 @@ impl RehearsalReport {
             .for_each(|difference| self.add_difference(id, difference));
     }
 
-    pub(super) fn add_difference(&mut self, example: &str, RecordDifference { kind, values }: RecordDifference) {
+    pub(super) fn add_difference(&mut self, example: &str, RecordDifference { kind, values, .. }: RecordDifference) {
         if let Some(known) = self.differences.get_mut(&kind) {
             known.count += 1;
         } else if self.differences.keys().filter(|known| known.part == kind.part).count() < MOST_KINDS {

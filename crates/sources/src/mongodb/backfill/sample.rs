@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use jiff::Timestamp;
-use tailpost_base::config::MongodbSourceConfig;
+use tailpost_base::config::{BackfillConfig, MongodbSourceConfig};
 use tailpost_base::model::event::{Change, ChangeEvent, Operation, SelectedAs};
 use tailpost_base::model::position::{BackfilledRow, DatabaseKind, EventPosition, RowIdentity};
 
 use super::document_identity;
-use crate::backfill::sample::{RowChoice, SAMPLED_ROWS, SampledRows, TableSample, UnreadRows};
+use super::plan::parse_filter;
+use crate::backfill::sample::{RowChoice, SampledRows, TableSample, UnreadRows, WantedRows};
 use crate::mongodb::{Collection, DocumentDecoder, MongodbServer};
 use crate::{RowSampler, SourceError};
 
@@ -37,10 +38,17 @@ impl RowSampler for DocumentSampler<'_> {
         self.collections.len()
     }
 
-    async fn sample_next_table(&mut self) -> Option<TableSample> {
+    async fn sample_next_table(&mut self, wanted: WantedRows<'_>) -> Option<TableSample> {
         let collection = self.collections.next()?;
         let (database, name) = (&collection.database, &collection.name);
-        let documents = self.server.read_last_documents(&collection, SAMPLED_ROWS as u32).await;
+        let documents = match parse_filter(wanted.condition.unwrap_or(BackfillConfig::EVERY_ROW)) {
+            Ok(filter) => {
+                self.server
+                    .read_last_matches(&collection, filter, wanted.most as u32)
+                    .await
+            }
+            Err(error) => Err(error),
+        };
         let mut decoder = DocumentDecoder::new(self.config);
         let rows = documents.map(|documents| SampledRows {
             count: documents.len(),

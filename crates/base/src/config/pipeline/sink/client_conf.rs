@@ -77,7 +77,7 @@ pub enum KeyHash {
 
 impl KeyHash {
     /// Each hash with the name of librdkafka's partitioner. The other partitioners do not spread records without a key.
-    pub(super) const NAMED: [(&str, Self); 3] = [
+    pub const NAMED: [(&str, Self); 3] = [
         ("murmur2_random", Self::Murmur2),
         ("consistent_random", Self::Crc32),
         ("fnv1a_random", Self::Fnv1a),

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use crate::config::outbox_fields::OutboxFields;
 use crate::config::pipeline::{
-    MongodbSourceConfig, MysqlSourceConfig, OnUpdate, PostgresSourceConfig, ProcessorConfig, SharedStorage, StateTable,
+    MongodbSourceConfig, MongodbStart, MysqlSourceConfig, MysqlStart, OnUpdate, PostgresSourceConfig, ProcessorConfig,
+    SharedStorage, StateTable,
 };
 use crate::config::syntax::pattern::NamePattern;
 use crate::model::position::UnprefixedIdOutbox;
@@ -25,6 +26,15 @@ impl SourceConfig {
         match self {
             Self::Postgres(postgres) => postgres.replay_keep,
             Self::Mysql(_) | Self::Mongodb(_) => None,
+        }
+    }
+
+    /// Whether `start` names a place in the log.
+    pub fn has_start_position(&self) -> bool {
+        match self {
+            Self::Postgres(_) => false,
+            Self::Mysql(mysql) => matches!(mysql.start, MysqlStart::Gtid(_) | MysqlStart::File { .. }),
+            Self::Mongodb(mongodb) => matches!(mongodb.start, MongodbStart::At(_)),
         }
     }
 

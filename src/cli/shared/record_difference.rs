@@ -1,9 +1,12 @@
-//! Describes how the target's record differs from the built one, and which key of the pipeline file removes that.
+//! Describes how the target's record differs from the built one, and which setting of the pipeline file removes that.
+//!
+//! `verify --follow` prints the setting, and `init` tries it.
 
 use std::collections::BTreeMap;
 
 use serde::Serialize;
 use serde_json::Value;
+use tailpost_base::json;
 use tailpost_base::model::record::Record;
 use tailpost_engine::readers::comparison::fingerprint::headers_stable_across_deliveries;
 use tailpost_engine::readers::comparison::format_bytes_preview;
@@ -16,7 +19,7 @@ const CONTEXT_BYTES: usize = 200;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum RecordPart {
+pub(in crate::cli) enum RecordPart {
     Record,
     Topic,
     Partition,
@@ -27,16 +30,23 @@ pub(super) enum RecordPart {
 
 /// Names topics and headers, but has none of an event's values.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub(super) struct DifferenceKind {
-    pub(super) part: RecordPart,
-    pub(super) text: String,
-    pub(super) remedy: String,
+pub(in crate::cli) struct DifferenceKind {
+    pub(in crate::cli) part: RecordPart,
+    pub(in crate::cli) text: String,
+    pub(in crate::cli) remedy: String,
 }
 
-pub(super) struct RecordDifference {
-    pub(super) kind: DifferenceKind,
+/// A name and its value.
+type ProcessorSetting = (&'static str, &'static str);
+
+pub(in crate::cli) struct RecordDifference {
+    pub(in crate::cli) kind: DifferenceKind,
     /// The built value and the target's value.
-    pub(super) values: Option<(String, String)>,
+    pub(in crate::cli) values: Option<(String, String)>,
+    /// `None` unless one setting of the outbox processor should remove the difference.
+    pub(in crate::cli) setting: Option<ProcessorSetting>,
+    /// Whether both sides have the same JSON.
+    pub(in crate::cli) is_only_spelling: bool,
 }
 
 impl RecordPart {
@@ -48,6 +58,19 @@ impl RecordPart {
                 remedy: remedy.into(),
             },
             values: None,
+            setting: None,
+            is_only_spelling: false,
+        }
+    }
+
+    fn into_difference_with_setting(
+        self,
+        text: impl Into<String>,
+        (name, value): ProcessorSetting,
+    ) -> RecordDifference {
+        RecordDifference {
+            setting: Some((name, value)),
+            ..self.into_difference(text, format!("set `{name}: {value}`"))
         }
     }
 }
@@ -69,25 +92,25 @@ impl RecordDifference {
     }
 }
 
-pub(super) fn missing_record_difference(built: &Record) -> RecordDifference {
+pub(in crate::cli) fn missing_record_difference(built: &Record) -> RecordDifference {
     let remedy = format!("check that the other relay runs, or {TOPIC_KEYS}. --topics finds records that go elsewhere");
     RecordPart::Record.into_difference(format!("no record arrived in `{}` within --wait", built.topic), remedy)
 }
 
-pub(super) fn extra_record_difference(found: &Record) -> RecordDifference {
+pub(in crate::cli) fn extra_record_difference(found: &Record) -> RecordDifference {
     RecordPart::Record.into_difference(
         format!("`{}` got a record that this file does not make", found.topic),
         "unless it is a repeat or comes from another producer, check `outbox` and `tables` of the source, and the filters",
     )
 }
 
-pub(super) fn rejected_event_difference(error: &ProcessError) -> RecordDifference {
+pub(in crate::cli) fn rejected_event_difference(error: &ProcessError) -> RecordDifference {
     let remedy = format!("correct the file; otherwise `{}` decides", error.policy_config_key());
     RecordPart::Record.into_difference(format!("this file makes no record: {}", error.problem), remedy)
 }
 
 /// `built` has the partition that the sink would choose.
-pub(super) fn compare_records(built: &Record, found: &Record) -> Vec<RecordDifference> {
+pub(in crate::cli) fn compare_records(built: &Record, found: &Record) -> Vec<RecordDifference> {
     let mut differences = Vec::new();
     if built.topic != found.topic {
         let text = format!("the topic is `{}`, and this file gives `{}`", found.topic, built.topic);
@@ -126,7 +149,10 @@ fn compare_headers(built: &Record, found: &Record) -> Vec<RecordDifference> {
     {
         let [ours, theirs] = [&built, &found].map(|headers| headers.get(name).map(Vec::as_slice).unwrap_or_default());
         let subject = format!("the header `{name}`");
-        let (text, remedy) = match (ours, theirs) {
+        let fixed_by =
+            |text, setting| RecordPart::Header.into_difference_with_setting(format!("{subject} {text}"), setting);
+        let advise = |text, remedy: String| RecordPart::Header.into_difference(format!("{subject} {text}"), remedy);
+        let difference = match (ours, theirs) {
             _ if ours.len() == theirs.len() => {
                 differences.extend(
                     ours.iter()
@@ -135,27 +161,20 @@ fn compare_headers(built: &Record, found: &Record) -> Vec<RecordDifference> {
                 );
                 continue;
             }
-            ([], [None]) => ("is null, and this file leaves it out", "set `on_null: keep`".to_owned()),
-            ([None], []) => (
-                "is left out, and this file sends null",
-                "set `on_null: skip`".to_owned(),
-            ),
-            ([], _) => ("is not sent by this file", format!("name it in {NAMES}")),
+            ([], [None]) => fixed_by("is null, and this file leaves it out", ("on_null", "keep")),
+            ([None], []) => fixed_by("is left out, and this file sends null", ("on_null", "skip")),
+            ([], _) => advise("is not sent by this file", format!("name it in {NAMES}")),
             (_, []) if *name == "Nats-Msg-Id" => continue,
             // A poller sends none of the standard headers, and its consumers ignore them.
             (_, []) if is_standard(name) && !found.keys().any(is_standard) => continue,
-            (_, []) => ("is sent only by this file", format!("remove it with {NAMES}")),
-            _ => (
+            (_, []) => advise("is sent only by this file", format!("remove it with {NAMES}")),
+            _ => advise(
                 "occurs another number of times",
                 format!("check `columns.headers`, {NAMES}"),
             ),
         };
         let [ours, theirs] = [ours, theirs].map(|values| values.last().copied().flatten());
-        differences.push(
-            RecordPart::Header
-                .into_difference(format!("{subject} {text}"), remedy)
-                .with_values(ours, theirs),
-        );
+        differences.push(difference.with_values(ours, theirs));
     }
     differences
 }
@@ -163,8 +182,8 @@ fn compare_headers(built: &Record, found: &Record) -> Vec<RecordDifference> {
 /// The keys of the outbox processor that shape one part of a record.
 struct RecordPartConfigKeys {
     part: RecordPart,
-    quoted: &'static str,
-    unquoted: &'static str,
+    quoted: ProcessorSetting,
+    unquoted: ProcessorSetting,
     schema: &'static str,
     empty: &'static str,
     spacing: &'static str,
@@ -176,8 +195,8 @@ struct RecordPartConfigKeys {
 const KEY: RecordPartConfigKeys = RecordPartConfigKeys {
     part: RecordPart::Key,
     encoding: Some("key_encoding"),
-    quoted: "`key_as: json`",
-    unquoted: "`key_as: text`",
+    quoted: ("key_as", "json"),
+    unquoted: ("key_as", "text"),
     schema: "`key_schema`",
     empty: "`keep_empty_key` or `key_as`; `key: {from: COLUMN}` keeps an empty key too",
     spacing: "`column_formats`",
@@ -186,8 +205,8 @@ const KEY: RecordPartConfigKeys = RecordPartConfigKeys {
 const HEADER: RecordPartConfigKeys = RecordPartConfigKeys {
     part: RecordPart::Header,
     encoding: None,
-    quoted: "`headers_as: json`",
-    unquoted: "`headers_as: text`",
+    quoted: ("headers_as", "json"),
+    unquoted: ("headers_as", "text"),
     schema: "`header_schema`",
     empty: "`headers_as`",
     spacing: "`json_as`; for a number, `column_formats`",
@@ -196,8 +215,8 @@ const HEADER: RecordPartConfigKeys = RecordPartConfigKeys {
 const VALUE: RecordPartConfigKeys = RecordPartConfigKeys {
     part: RecordPart::Value,
     encoding: Some("encoding"),
-    quoted: "`payload_as: json_string`",
-    unquoted: "`payload_as` to `expanded`, `raw` or `text`",
+    quoted: ("payload_as", "json_string"),
+    unquoted: ("payload_as", "text"),
     schema: "`payload_schema`",
     empty: "`tombstone_on_empty`",
     spacing: "`payload_as`: Debezium's expanded JSON needs `expanded`",
@@ -206,18 +225,21 @@ const VALUE: RecordPartConfigKeys = RecordPartConfigKeys {
 
 impl RecordPartConfigKeys {
     fn find_difference(&self, subject: &str, built: Option<&[u8]>, found: Option<&[u8]>) -> Option<RecordDifference> {
-        let (text, remedy) = (built != found).then(|| {
-            self.explain_schema_id_difference(built, found).unwrap_or_else(|| {
-                let (text, remedy) =
-                    self.explain_content_difference(&parse_json_or_text(built), &parse_json_or_text(found));
-                (text.to_owned(), remedy)
-            })
-        })?;
-        Some(
-            self.part
-                .into_difference(format!("{subject} {text}"), remedy)
-                .with_values(built, found),
-        )
+        if built == found {
+            return None;
+        }
+        let mut difference = match self.explain_schema_id_difference(built, found) {
+            Some((text, remedy)) => self.part.into_difference(text, remedy),
+            None if self.part == RecordPart::Value && is_compact_form(found, built) => RecordDifference {
+                is_only_spelling: true,
+                ..self
+                    .part
+                    .into_difference_with_setting("is the same JSON without spaces", ("payload_as", "compact"))
+            },
+            None => self.explain_content_difference(&parse_json_or_text(built), &parse_json_or_text(found)),
+        };
+        difference.kind.text.insert_str(0, &format!("{subject} "));
+        Some(difference.with_values(built, found))
     }
 
     /// `None` unless the two begin with different schema ids, or only one has an id.
@@ -240,27 +262,25 @@ impl RecordPartConfigKeys {
         })
     }
 
-    fn explain_content_difference(&self, built: &JsonOrText, found: &JsonOrText) -> (&'static str, String) {
-        let change = |keys: &str| format!("change {keys}");
+    fn explain_content_difference(&self, built: &JsonOrText, found: &JsonOrText) -> RecordDifference {
+        let part = self.part;
+        let change = |text: &str, keys: &str| part.into_difference(text, format!("change {keys}"));
         if found.is_stringified_form_of(built) {
-            return (
-                "is a JSON string, and this file gives its content",
-                format!("set {}", self.quoted),
-            );
+            return part.into_difference_with_setting("is a JSON string, and this file gives its content", self.quoted);
         }
         if built.is_stringified_form_of(found) {
-            return (
-                "has no quotes, and this file gives a JSON string",
-                format!("set {}", self.unquoted),
-            );
+            return part
+                .into_difference_with_setting("has no quotes, and this file gives a JSON string", self.unquoted);
         }
         if built.is_blank() && found.is_blank() {
-            return ("is empty or null in another way", change(self.empty));
+            return change("is empty or null in another way", self.empty);
         }
         match (built.schema_and_payload(), found.schema_and_payload()) {
-            (None, Some(_)) => return ("has a schema, and this file gives none", format!("set {}", self.schema)),
+            (None, Some(_)) => {
+                return part.into_difference("has a schema, and this file gives none", format!("set {}", self.schema));
+            }
             (Some(_), None) => {
-                return (
+                return part.into_difference(
                     "has no schema, and this file gives one",
                     format!("remove {}", self.schema),
                 );
@@ -272,25 +292,36 @@ impl RecordPartConfigKeys {
                 );
             }
             (Some(ours), Some(theirs)) if ours.0 != theirs.0 => {
-                return (
-                    "has another schema",
-                    format!("change {} or `not_null_columns`", self.schema),
-                );
+                return change("has another schema", &format!("{} or `not_null_columns`", self.schema));
             }
             _ => {}
         }
         let of_json = match (built, found) {
             (JsonOrText::Json(ours), JsonOrText::Json(theirs)) if is_same_json(ours, theirs, |_| false) => {
-                Some(("is the same JSON in another spelling", self.spacing))
+                return RecordDifference {
+                    // Another spelling of a key chooses another partition.
+                    is_only_spelling: part != RecordPart::Key,
+                    ..change("is the same JSON in another spelling", self.spacing)
+                };
             }
-            (JsonOrText::Json(ours), JsonOrText::Json(theirs)) if self.part == RecordPart::Value => {
+            (JsonOrText::Json(ours), JsonOrText::Json(theirs)) if part == RecordPart::Value => {
                 explain_payload_difference(ours, theirs)
             }
             _ => None,
         };
         let (text, keys) = of_json.unwrap_or(("has another content", self.content));
-        (text, change(keys))
+        change(text, keys)
     }
+}
+
+fn is_compact_form(compact: Option<&[u8]>, of: Option<&[u8]>) -> bool {
+    let text = of.and_then(|bytes| str::from_utf8(bytes).ok());
+    compact.is_some() && text.and_then(|text| json::compact(text, Default::default())).as_deref() == compact
+}
+
+fn has_as_member(wrapper: &Value, payload: &Value) -> bool {
+    let mut members = wrapper.as_object().into_iter().flat_map(|members| members.values());
+    members.any(|member| is_same_json(member, payload, Value::is_null) || has_as_member(member, payload))
 }
 
 /// The difference between two payloads, and its keys; `None` if it has no known pattern.
@@ -322,6 +353,8 @@ fn explain_payload_difference(built: &Value, found: &Value) -> Option<(&'static 
             "differs in the members beside the payload",
             "`envelope_fields` or `column_formats`",
         )
+    } else if has_as_member(found, built) {
+        ("has the payload inside a wrapper", "the sink's `payload_template`")
     } else {
         return None;
     })
@@ -375,7 +408,7 @@ fn is_null_or_empty_array(value: &Value) -> bool {
 }
 
 /// Compares numbers by their value. An ignored member may be absent on the other side.
-fn is_same_json(one: &Value, other: &Value, is_ignored: fn(&Value) -> bool) -> bool {
+pub(in crate::cli) fn is_same_json(one: &Value, other: &Value, is_ignored: fn(&Value) -> bool) -> bool {
     match (one, other) {
         (Value::Object(one), Value::Object(other)) => {
             let has_partner = |(name, value)| {
@@ -420,6 +453,13 @@ mod tests {
                 "`column_formats`",
             ),
             (&VALUE, r#"{"a": 1.00}"#, r#"{"a":1.0}"#, "`expanded`"),
+            (&VALUE, r#"{"a": 1.00}"#, r#"{"a":1.00}"#, "`payload_as: compact`"),
+            (
+                &VALUE,
+                r#"{"a": 1}"#,
+                r#"{"type":"T","data":{"a":1}}"#,
+                "`payload_template`",
+            ),
             (&VALUE, r#"{"a":1}"#, r#""{\"a\": 1}""#, "`payload_as: json_string`"),
             (
                 &VALUE,

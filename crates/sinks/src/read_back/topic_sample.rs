@@ -1,0 +1,61 @@
+//! Reads the newest records of Kafka topics, to learn what their present producer sends.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use tailpost_base::config::{KafkaConfig, Pipeline};
+use tailpost_base::model::delivery::DeliveryError;
+use tailpost_base::model::record::Record;
+use tokio::task::block_in_place;
+
+use super::ReadPurpose;
+use super::kafka::KafkaReader;
+
+/// All partitions of a read share these two limits.
+const MOST_RECORDS: usize = 2_000;
+const MOST_BYTES: usize = 64 << 20;
+const MOST_TOPICS: usize = 20;
+
+pub struct TopicSample {
+    pub topic: Arc<str>,
+    pub partitions: usize,
+    /// The newest first. Each has its partition.
+    pub records: Vec<Record>,
+}
+
+pub struct TopicSampler(KafkaReader);
+
+impl TopicSampler {
+    pub fn connect(kafka: &KafkaConfig, pipeline: &Pipeline) -> Result<Self, DeliveryError> {
+        block_in_place(|| KafkaReader::connect(kafka, pipeline, ReadPurpose::Following)).map(Self)
+    }
+
+    /// Leaves out the topics that do not exist, and those after the first twenty.
+    pub fn read_newest_records(&self, topics: &[Arc<str>]) -> Result<Vec<TopicSample>, DeliveryError> {
+        let existing = topics
+            .iter()
+            .filter_map(|topic| Some((topic, self.0.partition_count(topic)?)));
+        let existing = Vec::from_iter(existing.take(MOST_TOPICS));
+        let all_partitions = existing.iter().map(|(_, partitions)| partitions).sum();
+        let read = |(topic, partitions): (&Arc<str>, usize)| {
+            let mut kept = BTreeMap::<_, (VecDeque<Record>, usize)>::new();
+            let count = MOST_RECORDS.div_ceil(all_partitions) as i64;
+            self.0.read_last_records(topic, count, |record| {
+                let (records, bytes) = kept.entry(record.partition).or_default();
+                *bytes += record.byte_len();
+                records.push_front(record);
+                while *bytes > MOST_BYTES / all_partitions && records.len() > 1 {
+                    *bytes -= records.pop_back().map_or(0, |oldest| oldest.byte_len());
+                }
+            })?;
+            let mut records = Vec::from_iter(kept.into_values().flat_map(|(records, _)| records));
+            records.sort_by_key(|record| std::cmp::Reverse(record.timestamp_ms));
+            Ok(TopicSample {
+                topic: Arc::clone(topic),
+                partitions,
+                records,
+            })
+        };
+        block_in_place(|| existing.into_iter().map(read).collect())
+    }
+}

@@ -1,0 +1,60 @@
+//! Looks at an outbox's newest rows, and at the records that another relay has sent for them.
+
+mod pairing;
+mod placement;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+pub(in crate::cli) use pairing::{RecordPair, pair_rows_with_records};
+pub(in crate::cli) use placement::KeyPlacement;
+use tailpost_base::config::{Pipeline, ProcessorConfig};
+use tailpost_base::model::event::{ChangeEvent, SelectedAs};
+use tailpost_base::model::record::Record;
+use tailpost_processors::{ProcessError, ProcessOutcome, ProcessorChain};
+use tailpost_sources::backfill::sample::WantedRows;
+use tailpost_sources::database;
+
+pub(in crate::cli) const MOST_ROWS: usize = 300;
+
+/// The newest rows of the first outbox that meet the condition, the newest first. `None` if they cannot be read.
+pub(in crate::cli) async fn read_newest_rows(pipeline: &Pipeline, condition: Option<&str>) -> Option<Vec<ChangeEvent>> {
+    let mut sampler = database::open_row_sampler(&pipeline.source).await.ok()?;
+    let sample = sampler
+        .sample_next_table(WantedRows {
+            most: MOST_ROWS,
+            condition,
+        })
+        .await;
+    sampler.close().await;
+    Some(
+        sample
+            .filter(|sample| sample.selection == SelectedAs::Outbox)?
+            .rows
+            .ok()?
+            .events,
+    )
+}
+
+/// `None` if the file skips the row, or needs a schema for it.
+pub(in crate::cli) fn build_record(pipeline: &Pipeline, row: &ChangeEvent) -> Option<Result<Record, ProcessError>> {
+    match ProcessorChain::new(pipeline).process(row.clone()) {
+        Ok(ProcessOutcome::Publish(record)) => Some(Ok(record)),
+        Ok(ProcessOutcome::Skip(_) | ProcessOutcome::Wait) => None,
+        Err(error) => Some(Err(error)),
+    }
+}
+
+/// The topics that the file names, and those of its records.
+pub(in crate::cli) fn list_topics(pipeline: &Pipeline, built: impl IntoIterator<Item = Record>) -> Vec<Arc<str>> {
+    let mut topics = BTreeSet::from_iter(built.into_iter().map(|record| record.topic));
+    topics.extend(pipeline.literal_topics().into_iter().map(Arc::from));
+    Vec::from_iter(topics)
+}
+
+/// Whether the record has the header in which this file sends an event's id.
+pub(in crate::cli) fn has_own_id_header(pipeline: &Pipeline, record: &Record) -> bool {
+    let outboxes = pipeline.processors.iter().filter_map(ProcessorConfig::as_outbox);
+    let mut names = outboxes.filter_map(|outbox| outbox.header_names.event_id.as_deref());
+    names.any(|name| record.headers.iter().any(|header| *header.name == *name))
+}

@@ -1,0 +1,63 @@
+//! Finds the partitioner that has put a topic's keys into their partitions.
+
+use std::collections::HashSet;
+
+use tailpost_base::config::pipeline::KeyHash;
+use tailpost_io::clients::kafka::native::calls::partition_for_key;
+use tailpost_sinks::read_back::TopicSample;
+
+/// A partitioner fits if it moves at most one of this many keys. A few keys can come from another producer.
+const KEYS_FOR_ONE_OUTLIER: usize = 20;
+
+pub(in crate::cli) struct KeyPlacement {
+    /// Number of keys in the topics that have several partitions.
+    pub(in crate::cli) keys: usize,
+    /// The number of keys that each of [`KeyHash::NAMED`] would move.
+    moved: [usize; KeyHash::NAMED.len()],
+}
+
+impl KeyPlacement {
+    /// Only the newest record of each key counts.
+    pub(in crate::cli) fn of(topics: &[TopicSample]) -> Self {
+        let mut placement = Self { keys: 0, moved: [0; _] };
+        for topic in topics.iter().filter(|topic| topic.partitions > 1) {
+            let mut seen = HashSet::new();
+            for record in &topic.records {
+                let Some(key) = record.key.as_ref().filter(|key| !key.is_empty() && seen.insert(*key)) else {
+                    continue;
+                };
+                placement.keys += 1;
+                for ((_, hash), moved) in KeyHash::NAMED.into_iter().zip(&mut placement.moved) {
+                    *moved += usize::from(partition_for_key(hash, key, topic.partitions) != record.partition);
+                }
+            }
+        }
+        placement
+    }
+
+    /// The partitioners that keep the keys in their partitions, the default first.
+    pub(in crate::cli) fn fitting_partitioners(&self) -> Vec<(&'static str, KeyHash)> {
+        let named = KeyHash::NAMED.into_iter().zip(self.moved);
+        let fitting = named.filter(|(_, moved)| moved * KEYS_FOR_ONE_OUTLIER <= self.keys);
+        fitting.map(|(partitioner, _)| partitioner).collect()
+    }
+
+    /// Says how many keys this hash would move, with the remedy; `None` if it fits.
+    pub(in crate::cli) fn describe_moved_keys(&self, hash: KeyHash) -> Option<String> {
+        let (_, moved) = KeyHash::NAMED
+            .into_iter()
+            .zip(self.moved)
+            .find(|((_, named), _)| *named == hash)?;
+        let remedy = match &self.fitting_partitioners()[..] {
+            fitting if fitting.iter().any(|(_, fits)| *fits == hash) => return None,
+            [(name, _), ..] => format!("set `partitioner: {name}` in the sink's `client_conf`"),
+            [] => "no `partitioner` gives the present partitions, so let the consumers catch up before tailpost starts"
+                .to_owned(),
+        };
+        Some(format!(
+            "this file puts {moved} of {} present keys into other partitions, so their new records can overtake the old ones. \
+             Remedy: {remedy}",
+            self.keys
+        ))
+    }
+}
