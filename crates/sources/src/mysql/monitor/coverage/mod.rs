@@ -226,10 +226,22 @@ async fn explain_unmatched_pattern(
         });
         return Ok(());
     }
+    let mut names = Vec::new();
+    if pattern.is_literal() {
+        let statement = "SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME) FROM information_schema.TABLES LIMIT 10000";
+        names.extend(
+            client
+                .query("list the tables", statement)
+                .await?
+                .into_iter()
+                .flatten()
+                .flatten(),
+        );
+    }
     let text = format!(
         "`{pattern}` matches no table that the DSN's user can see{}. Remedy: correct its name in the pipeline \
          file, create the table, or run {}",
-        pattern.hint_at_similar_table(&Vec::from_iter(tables.iter().map(ListedTable::full_name))),
+        pattern.hint_at_similar_table(&names),
         build_grant_select_sql(pattern, dsn)
     );
     let is_gone = if pattern.is_literal() {
