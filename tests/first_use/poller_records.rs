@@ -11,12 +11,13 @@ use crate::support::{DEADLINE, Db, EditText, over_each};
 const SENT: u32 = 30;
 const TOKEN: &str = "Bearer 8f3a9c1d77e0";
 
-/// The application, and a poller with librdkafka's partitioner. Row N has the id N, and is about order 1000 + N.
+/// The application and its poller. Row N has the id N, and is about order 1000 + N.
 struct Shop {
     user: Newcomer,
     topic: String,
     /// `init` waits for further records only if the newest one is young.
     record_age_ms: i64,
+    partitioner: &'static str,
 }
 
 impl Shop {
@@ -32,6 +33,7 @@ impl Shop {
             user,
             topic,
             record_age_ms: 600_000,
+            partitioner: "consistent_random",
         }
     }
 
@@ -47,6 +49,7 @@ impl Shop {
     fn send(&self, rows: impl Iterator<Item = u32>, shape: impl Fn(u32) -> Shape) {
         let producer: BaseProducer = ClientConfig::new()
             .set("bootstrap.servers", &self.user.bed.kafka.brokers)
+            .set("partitioner", self.partitioner)
             .create()
             .unwrap();
         for Shape { key, value, headers } in rows.map(shape) {
@@ -77,6 +80,7 @@ impl Shop {
         let options = [&["--to", &target, "--topic", &self.topic], flags].concat();
         let relay = self.user.set_up(&options);
         let ended = self.user.init(&options);
+        assert!(!ended.stdout.starts_with("# Draft"), "{ended:?}");
         (relay, ended.stdout + &ended.stderr)
     }
 }
@@ -162,7 +166,7 @@ fn check_names_the_partitioner_before_keys_move_and_init_finds_it_without_rows()
     shop.send(1..=SENT, plain);
     let (mut relay, said) = shop.init(&[]);
     assert!(said.contains("Unsure: No record in Kafka has the payload"), "{said}");
-    relay.checked(0, &["the present keys stay"]);
+    relay.checked(0, &["the partitioner fits the topic's keys, but no new row"]);
     relay.rewrite(
         &std::fs::read_to_string(relay.pipeline_file())
             .unwrap()
@@ -277,6 +281,25 @@ fn rows_that_go_to_another_topic_are_unsure_and_a_header_from_the_payload_brings
 
 #[test]
 #[ignore = "make test-all"]
+fn the_records_of_another_producer_change_neither_partitioner_nor_constants() {
+    let mut shop = Shop::new(Db::Postgres, "");
+    shop.write(1..=SENT);
+    shop.send(1..=SENT, |n| Shape {
+        headers: vec![("app", "shop".to_owned())],
+        ..plain(n)
+    });
+    shop.partitioner = "murmur2_random";
+    shop.send(100..200, plain);
+    let (relay, said) = shop.init(&["--backfill", "none"]);
+    assert!(
+        said.contains("30 of the poller's 30") && !said.contains("Unsure"),
+        "{said}"
+    );
+    relay.checked(0, &["the present keys stay"]);
+}
+
+#[test]
+#[ignore = "make test-all"]
 fn after_a_trial_check_warns_of_repeats_and_its_remedy_avoids_them() {
     let shop = Shop {
         record_age_ms: 0,
@@ -303,6 +326,22 @@ fn after_a_trial_check_warns_of_repeats_and_its_remedy_avoids_them() {
     assert_eq!(removed.code, 0, "{removed:?}");
     shop.init(&[]).0.run_once();
     assert_eq!(shop.user.bed.reader(&["events"]).all().len(), SENT as usize + 2);
+}
+
+over_each!(a_file_from_before_the_role_can_read_whole_rows_is_a_draft: #[ignore] mysql, #[ignore] mariadb);
+fn a_file_from_before_the_role_can_read_whole_rows_is_a_draft(db: Db) {
+    let shop = Shop::new(db, ", sent_at timestamp NULL");
+    shop.write(1..=SENT);
+    shop.send(1..=SENT, plain);
+    let bed = &shop.user.bed;
+    bed.admin().run(&bed.fill("GRANT SELECT ON <name>.outbox TO <name>"));
+    let ended = shop.user.init(&[
+        "--to",
+        &format!("kafka://{}", bed.kafka.brokers),
+        "--topic",
+        &shop.topic,
+    ]);
+    assert!(ended.stdout.starts_with("# Draft"), "{ended:?}");
 }
 
 over_each!(check_counts_the_events_that_a_start_from_the_position_of_init_repeats: #[ignore] mysql, #[ignore] mariadb);

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, HashSet};
 use std::time::{Duration, Instant};
 
+use tailpost_base::config::pipeline::KeyHash;
 use tailpost_base::config::{Pipeline, SinkConfig};
+use tailpost_base::model::event::ChangeEvent;
 use tailpost_base::model::position::Position;
 use tailpost_base::model::record::Record;
 use tailpost_base::model::report::finding::Finding;
@@ -18,6 +20,9 @@ use crate::cli::shared::sent_records::{
 const PARTITIONS: &str = "partitions";
 const REPEATS: &str = "repeats";
 const LONGEST_COUNT: Duration = Duration::from_secs(10);
+
+/// The newest rows, each with the record that the file makes of it.
+type BuiltRows<'a> = [(&'a ChangeEvent, Option<Record>)];
 
 /// `tried` has the records of the newest rows, by the id of their sink.
 pub(super) async fn compare_with_topics(
@@ -48,47 +53,73 @@ pub(super) async fn compare_with_topics(
             ));
             continue;
         };
-        let placement = KeyPlacement::of(&topics);
-        // After a first start, keys that fit no partitioner have moved already, or the topic has got more partitions.
-        if is_placed_by_key && placement.keys > 0 && (saved.is_none() || !placement.fitting_partitioners().is_empty()) {
-            findings.push(match placement.describe_moved_keys(kafka.key_hash()) {
-                Some(text) => Finding::warning(PARTITIONS, text),
-                None => Finding::good(PARTITIONS, "the present keys stay in their partitions"),
-            });
+        if topics.iter().all(|topic| topic.records.is_empty()) {
+            continue;
+        }
+        let rows = read_newest_rows(&single, None).await.unwrap_or_default();
+        let built = Vec::from_iter(
+            rows.iter()
+                .map(|row| (row, build_record(&single, row).and_then(Result::ok))),
+        );
+        if is_placed_by_key {
+            findings.extend(check_partitions(kafka.key_hash(), &topics, &built, saved.is_none()));
         }
         if let Some(saved) = saved.filter(|saved| pipeline.has_same_targets_as_last_run(saved)) {
-            findings.extend(find_rows_sent_since_trial(&single, &topics, saved).await);
+            findings.extend(find_rows_sent_since_trial(&single, &topics, &built, saved));
         }
     }
     findings
 }
 
+/// The keys of the newest rows decide. If the topics have none of them, the other keys can only give a warning.
+fn check_partitions(
+    hash: KeyHash,
+    topics: &[TopicSample],
+    built: &BuiltRows<'_>,
+    is_first_start: bool,
+) -> Option<Finding> {
+    let own = Vec::from_iter(built.iter().filter_map(|(_, record)| record.as_ref()));
+    let of_rows = Some(KeyPlacement::of(topics, own.iter().copied())).filter(|found| !own.is_empty() && found.keys > 0);
+    let has_own_keys = of_rows.is_some();
+    let placement = of_rows.unwrap_or_else(|| KeyPlacement::of(topics, []));
+    // After a first start, keys that fit no partitioner have moved already, or the topic has got more partitions.
+    let matters = placement.keys > 0 && (is_first_start || !placement.fitting_partitioners().is_empty());
+    matters.then(|| match placement.describe_moved_keys(hash) {
+        Some(text) => Finding::warning(PARTITIONS, text),
+        None if has_own_keys => Finding::good(PARTITIONS, "the present keys stay in their partitions"),
+        None => Finding::good(
+            PARTITIONS,
+            "the partitioner fits the topic's keys, but no new row has one of these keys",
+        ),
+    })
+}
+
 /// Finds the rows that only another relay has sent, after this pipeline's newest record.
-async fn find_rows_sent_since_trial(pipeline: &Pipeline, topics: &[TopicSample], saved: &Position) -> Option<Finding> {
+fn find_rows_sent_since_trial(
+    pipeline: &Pipeline,
+    topics: &[TopicSample],
+    built: &BuiltRows<'_>,
+    saved: &Position,
+) -> Option<Finding> {
     let started_ms = saved.reader_identity()?.history.first_run.as_ref()?.started_us / 1000;
     let records = topics.iter().flat_map(|topic| &topic.records);
     let (own, mut foreign): (Vec<_>, Vec<_>) = records.partition(|record| has_own_id_header(pipeline, record));
     foreign.retain(|record| record.timestamp_ms > started_ms);
     foreign.first()?;
-    let rows = read_newest_rows(pipeline, None).await?;
-    let built = Vec::from_iter(
-        rows.iter()
-            .map(|row| (row, build_record(pipeline, row).and_then(Result::ok))),
-    );
     let sendable = built.iter().filter_map(|(_, record)| record.as_ref());
     // Without the id's header, this pipeline's records look like those of another relay.
     sendable
         .into_iter()
         .find(|record| has_own_id_header(pipeline, record))?;
-    let newest_own = pair_rows_with_records(&built, &own)
+    let newest_own = pair_rows_with_records(built, &own)
         .first()
-        .map_or(rows.len(), |pair| pair.row);
-    let pairs = pair_rows_with_records(&built, &foreign);
+        .map_or(built.len(), |pair| pair.row);
+    let pairs = pair_rows_with_records(built, &foreign);
     let count = HashSet::<usize>::from_iter(pairs.iter().map(|pair| pair.row).filter(|row| *row < newest_own)).len();
     (count > 0).then(|| {
         let text = format!(
             "the pipeline has run before, and another relay has sent at least {} since then. A start sends them again. \
-             Remedy: if that run was a trial, end it with `tailpost remove FILE --yes --force`, and run `init` again",
+             Remedy: if that run was a trial, end it with `tailpost remove FILE --yes --force`, delete FILE, and run `init` again",
             format_count_with_noun(count, "row")
         );
         Finding::warning(REPEATS, text)
@@ -118,7 +149,7 @@ pub(super) async fn count_events_of_first_start(pipeline: &Pipeline) -> Option<F
     (count > 0 || !precision.is_empty()).then(|| {
         let text = format!(
             "the first start sends {precision}{} from the time since `start`. They arrive twice if a poller has sent them. \
-             Remedy: while the poller still runs, write the file again with `tailpost init`, and start at once",
+             Remedy: while the poller still runs, delete the file, run `init` again, and start at once",
             format_count_with_noun(count, "event")
         );
         Finding::warning(REPEATS, text)

@@ -174,9 +174,14 @@ async fn generate_pipeline_file_and_sql(arguments: &InitArguments) -> Result<Exi
         name,
         target,
     };
-    let evidence = match &outbox {
+    let look = match &outbox {
         OutboxPlan::Table(table) => look_at_topics(&draft, table, &mut dialogue).await?,
-        OutboxPlan::New(_) => None,
+        OutboxPlan::New(_) => TopicLook::Nothing,
+    };
+    let needs_rows = matches!(look, TopicLook::NeedsRows);
+    let evidence = match look {
+        TopicLook::Evidence(evidence) => Some(*evidence),
+        TopicLook::NeedsRows | TopicLook::Nothing => None,
     };
     if evidence.as_ref().is_some_and(|evidence| !evidence.pairs.is_empty()) {
         // The comparison with the records answers the questions and doubts of the guess.
@@ -207,31 +212,40 @@ async fn generate_pipeline_file_and_sql(arguments: &InitArguments) -> Result<Exi
             evidence::warn_of_refused_rows(&pipeline, &rows, &mut dialogue);
         }
     }
-    let setup = database
+    let mut setup = database
         .plan_setup(&pipeline.source, &outbox, draft.switch.backfill.is_some())
         .await?;
+    setup.grants_reading |= needs_rows && !setup.statements.is_empty();
     warnings::add_target_and_start_warnings(&mut draft, &setup, &mut dialogue);
     database.close().await;
     print_file_and_report(arguments, &draft, &text, &setup, dialogue)
 }
 
-/// `None` if no records of a poller can be read. A note then says why.
+enum TopicLook {
+    Evidence(Box<TopicEvidence>),
+    /// The role cannot read the rows as a pipeline does. On MySQL, that needs more than SELECT.
+    NeedsRows,
+    Nothing,
+}
+
+/// Says why, if no records of a poller can be read.
 async fn look_at_topics(
     draft: &PipelineFileDraft,
     table: &FoundTable,
     dialogue: &mut UserDialogue,
-) -> Result<Option<TopicEvidence>, InitError> {
+) -> Result<TopicLook, InitError> {
     let (_, guess) = draft.render_and_validate()?;
     PipelineFileDraft::compare_with_table(&guess, table)?;
     let evidence = if draft.target.kind != SinkType::Kafka {
         Err("only Kafka shows what a poller has sent".to_owned())
-    } else if table.is_read_denied {
-        Err("the role may not read the rows".to_owned())
     } else if draft.target.lacks_kafka_password() {
         Err("KAFKA_PASSWORD is not set".to_owned())
-    } else {
-        let rows = read_newest_rows(&guess, None).await.unwrap_or_default();
+    } else if let Some(rows) = read_newest_rows(&guess, None).await {
         Box::pin(TopicEvidence::gather(guess, rows)).await
+    } else {
+        dialogue
+            .add_warning("The records are guessed from the table alone, because the role cannot read whole rows yet.");
+        return Ok(TopicLook::NeedsRows);
     };
     match &evidence {
         Ok(evidence) => evidence.warn_of_unpaired_rows(dialogue),
@@ -243,7 +257,7 @@ async fn look_at_topics(
             "The records are guessed from the table alone, because {reason}."
         )),
     }
-    Ok(evidence.ok())
+    Ok(evidence.map_or(TopicLook::Nothing, |evidence| TopicLook::Evidence(Box::new(evidence))))
 }
 
 /// Has no effect on a library's table, whose columns tell nothing about a poller.

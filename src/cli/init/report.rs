@@ -103,7 +103,9 @@ fn next_steps(draft: &PipelineFileDraft) -> Vec<String> {
         .filter_map(|variable| Some(format!("export {}='...'  # {}", variable.name, variable.missing?)));
     let steps = exports.chain(["tailpost check FILE".to_owned()]);
     let can_verify = matches!(draft.target.kind, SinkType::Kafka | SinkType::Nats | SinkType::Redis);
-    steps.chain(draft.switch.steps(can_verify)).collect()
+    steps
+        .chain(draft.switch.steps(can_verify, &draft.source.start))
+        .collect()
 }
 
 pub(super) fn json_report(

@@ -2,7 +2,7 @@
 
 use tailpost_base::config::BackfillConfig;
 use tailpost_sources::database::DatabaseDiscovery;
-use tailpost_sources::discovery::{DiscoveredSourceSettings, FoundColumn, FoundTable};
+use tailpost_sources::discovery::{DiscoveredSourceSettings, FirstStart, FoundColumn, FoundTable};
 use tailpost_sources::{SourceError, SqlDialect};
 
 use super::NONE;
@@ -10,6 +10,8 @@ use super::condition::ConditionSyntax;
 use super::dialogue::{UserDialogue, quoted_list};
 use super::evidence::{ConditionVerdict, TopicEvidence};
 use super::waiting_rows::{SentMarks, WaitingRows, find_creation_time};
+
+const BACKFILL_NEEDS: &str = "a backfill needs a primary key, and on MySQL also InnoDB and gtid_mode = ON";
 
 /// The application's own outbox.
 #[derive(Clone, Copy)]
@@ -76,6 +78,12 @@ impl PollerSwitch {
             note_work_of_poller(&marks.column_names(), table, dialogue);
         }
         let evidence = evidence.filter(|evidence| !evidence.pairs.is_empty());
+        let allows_backfill = table.allows_backfill && source.allows_backfill;
+        if switch.backfill.is_some() && !allows_backfill {
+            dialogue.add_warning(format!(
+                "The first start will fail, because {BACKFILL_NEEDS}. Use --backfill none."
+            ));
+        }
         if given.is_some() {
             if let (Some(evidence), Some(condition)) = (evidence, &switch.backfill)
                 && let Some(fault) = describe_fault(evidence.test_condition(condition).await)
@@ -84,11 +92,11 @@ impl PollerSwitch {
             }
             return Ok(switch);
         }
-        if switch.has_poller && !(table.allows_backfill && source.allows_backfill) {
-            dialogue.add_warning(
-                "The rows that wait for your poller are not sent, because a backfill needs a primary key, and on MySQL also \
-                 InnoDB and gtid_mode = ON. So the poller must send them. Confirm that with --backfill none.",
-            );
+        if switch.has_poller && !allows_backfill {
+            dialogue.add_warning(format!(
+                "The rows that wait for your poller are not sent, because {BACKFILL_NEEDS}. So the poller must send them. Confirm \
+                 that with --backfill none."
+            ));
             return Ok(switch);
         }
         let choice = match evidence {
@@ -119,13 +127,15 @@ impl PollerSwitch {
     }
 
     /// The steps after `tailpost check`, in their order. `can_verify` says whether `verify` can read the target.
-    pub(super) fn steps(&self, can_verify: bool) -> Vec<String> {
+    pub(super) fn steps(&self, can_verify: bool, start: &FirstStart) -> Vec<String> {
         const REHEARSE: &str =
             "tailpost verify FILE --follow --for 10m  # compares the poller's records with tailpost's";
         const STOP_FIRST: &str =
             "# Stop your poller on all machines, and any job that deletes outbox rows. The application can go on.";
         const STOP_LATER: &str =
             "# Stop your poller once it has sent all rows from before that moment. Until then, events arrive twice.";
+        const WRITE_AGAIN: &str =
+            "# Delete FILE, and run this `init` again just before the next step. All events since `init` arrive twice.";
         let run = |comment: &str| format!("tailpost run FILE  # {comment}");
         let mut steps =
             Vec::from_iter((can_verify && (self.has_poller || self.backfill.is_some())).then(|| REHEARSE.to_owned()));
@@ -135,7 +145,10 @@ impl PollerSwitch {
                 steps.push(run("continues the earlier pipeline, and sends no present rows"));
             }
             (None, false) => steps.push(run("write events once it logs `streaming`")),
-            (None, true) => steps.extend([run("wait until it logs `streaming`"), STOP_LATER.to_owned()]),
+            (None, true) => {
+                steps.extend((!matches!(start, FirstStart::NewSlot)).then(|| WRITE_AGAIN.to_owned()));
+                steps.extend([run("wait until it logs `streaming`"), STOP_LATER.to_owned()]);
+            }
             (Some(condition), _) => {
                 let rows = describe_rows(condition);
                 steps.extend([

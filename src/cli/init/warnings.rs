@@ -50,7 +50,7 @@ pub(super) fn add_target_and_start_warnings(
     if let Some(sign) = earlier_run {
         dialogue.add_warning(format!(
             "{sign} exists, so this file continues an earlier pipeline and takes its events. Those that a poller has \
-             sent meanwhile arrive twice. End a trial with `tailpost remove FILE --yes --force`, and run `init` again. A further \
+             sent meanwhile arrive twice. End a trial with `tailpost remove FILE --yes --force`, delete FILE, and run `init` again. A further \
              pipeline needs another --name."
         ));
     }

@@ -24,7 +24,8 @@ pub(super) use trial::{adopt_partitioner, adopt_record_settings, warn_of_refused
 
 use super::dialogue::{UserDialogue, quoted_list};
 use crate::cli::shared::sent_records::{
-    MOST_ROWS, RecordPair, build_record, has_own_id_header, list_topics, pair_rows_with_records, read_newest_rows,
+    KeyPlacement, MOST_ROWS, RecordPair, build_record, has_own_id_header, list_topics, pair_rows_with_records,
+    read_newest_rows,
 };
 
 /// A poller seems to work if its newest record is younger than this.
@@ -92,6 +93,10 @@ impl TopicEvidence {
 
     fn records(&self) -> impl Iterator<Item = &Record> {
         self.topics.iter().flat_map(|topic| &topic.records)
+    }
+
+    fn key_placement(&self) -> KeyPlacement {
+        KeyPlacement::of(&self.topics, self.pairs.iter().map(|pair| &pair.record))
     }
 
     fn is_poller_active(&self) -> bool {
@@ -167,8 +172,9 @@ impl TopicEvidence {
             names => format!("the headers {names}"),
         };
         dialogue.add_warning(format!(
-            "No record in Kafka has the payload of one of the {} newest rows, so key, value and headers are guessed. The records \
-             have {headers}. Run `init` while the application and the poller work, or compare with `tailpost verify --follow`.",
+            "No record in Kafka has the payload of one of the {} newest rows, so key, value and headers are guessed. The \
+             partitioner is that of the topic's records, which have {headers}, and may be another producer's. Run `init` while \
+             the application and the poller work, or compare with `tailpost verify --follow`.",
             self.rows.len()
         ));
     }

@@ -16,6 +16,7 @@ use crate::cli::shared::record_difference::is_same_json;
 
 /// An application can make up the names of headers.
 const MOST_HEADERS: usize = 30;
+const ENOUGH_FOR_A_CONSTANT: usize = 20;
 
 /// Changes of the file that belong together.
 #[derive(Default)]
@@ -153,8 +154,13 @@ pub(super) fn propose_stored_headers(fields: &PairedFields, records: &[&Record],
         .collect()
 }
 
-/// `all` are the topics' records, paired or not. A constant must be the same in all of them.
+/// `all` are the topics' records, paired or not. If there are few pairs, a constant must be the same in all of them.
 pub(super) fn propose_single_headers(fields: &PairedFields, records: &[&Record], all: &[&Record]) -> Vec<Proposal> {
+    let all = if records.len() < ENOUGH_FOR_A_CONSTANT {
+        all
+    } else {
+        records
+    };
     let names = BTreeSet::from_iter(
         records
             .iter()

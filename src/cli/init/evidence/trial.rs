@@ -16,7 +16,7 @@ use crate::cli::init::dialogue::{UserDialogue, quoted_list};
 use crate::cli::init::field::{ColumnChoice, EventField};
 use crate::cli::init::file::PipelineFileDraft;
 use crate::cli::shared::record_difference::{RecordDifference, RecordPart, compare_records, rejected_event_difference};
-use crate::cli::shared::sent_records::{KeyPlacement, build_record};
+use crate::cli::shared::sent_records::build_record;
 
 const COMMENT: &str = "as in the poller's records";
 const PARTITIONER: [&str; 2] = ["client_conf", "partitioner"];
@@ -36,7 +36,7 @@ pub(in crate::cli::init) fn adopt_partitioner(
     draft: &mut PipelineFileDraft,
     dialogue: &mut UserDialogue,
 ) {
-    let placement = KeyPlacement::of(&evidence.topics);
+    let placement = evidence.key_placement();
     let fitting = placement.fitting_partitioners();
     let (Some((name, _)), true) = (
         fitting.first(),
@@ -44,10 +44,11 @@ pub(in crate::cli::init) fn adopt_partitioner(
     ) else {
         return;
     };
-    draft
-        .target
-        .config
-        .set_at_path(&PARTITIONER, Some(YamlNode::text(*name)), COMMENT);
+    draft.target.config.set_at_path(
+        &PARTITIONER,
+        Some(YamlNode::text(*name)),
+        "keeps the topic's keys in their partitions",
+    );
     if fitting.len() > 1 {
         dialogue.add_warning(format!(
             "The topic has too few keys to tell {} apart. Name your poller's with `?partitioner=NAME` after --to.",
@@ -227,8 +228,13 @@ impl Trial<'_> {
         let all = self.differences.len();
         if all > 0 {
             let same = self.differences.iter().filter(|found| found.is_empty()).count();
+            let is_alike = |found: &&Vec<RecordDifference>| found.iter().all(|found| found.is_only_spelling);
+            let alike = match self.differences.iter().filter(is_alike).count() - same {
+                0 => String::new(),
+                count => format!(" {count} more differ only in the spelling of their JSON."),
+            };
             dialogue.add_note(format!(
-                "{same} of the poller's {all} newest records come out the same in topic, partition, key, headers and value."
+                "{same} of the poller's {all} newest records come out the same in topic, partition, key, headers and value.{alike}"
             ));
         }
         let mut counts = BTreeMap::new();
@@ -259,7 +265,7 @@ impl Trial<'_> {
         let SinkConfig::Kafka(kafka) = &pipeline.sink else {
             return None;
         };
-        let text = KeyPlacement::of(&self.evidence.topics).describe_moved_keys(kafka.key_hash());
+        let text = self.evidence.key_placement().describe_moved_keys(kafka.key_hash());
         text.filter(|_| self.differences.is_empty() || self.differs_in(RecordPart::Partition))
     }
 }

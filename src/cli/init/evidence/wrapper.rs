@@ -92,8 +92,8 @@ impl WrapperSearch<'_> {
             (format!("\"${{{}}}\"", field.path), vec![field])
         } else if let Some(field) = find(&|field| field.has_times(&texts)) {
             self.proposal.doubts.push(format!(
-                "The value's member `{name}` has the time of `{}`. tailpost writes it as 2026-01-02T03:04:05.678Z, and takes a time \
-                 without a zone for UTC.",
+                "The value's member `{name}` has the time of `{}`. tailpost writes it in UTC and without trailing zeros, as in \
+                 2026-01-02T03:04:05.6Z. A consumer that reads ISO 8601 accepts that.",
                 field.path
             ));
             (format!("${{time:{}}}", field.path), vec![field])

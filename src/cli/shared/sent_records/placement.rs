@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use tailpost_base::config::pipeline::KeyHash;
+use tailpost_base::model::record::Record;
 use tailpost_io::clients::kafka::native::calls::partition_for_key;
 use tailpost_sinks::read_back::TopicSample;
 
@@ -17,12 +18,15 @@ pub(in crate::cli) struct KeyPlacement {
 }
 
 impl KeyPlacement {
-    /// Only the newest record of each key counts.
-    pub(in crate::cli) fn of(topics: &[TopicSample]) -> Self {
+    /// Only the newest record of each key counts. Other producers may share the topics, so `own` limits the keys to those
+    /// of these records, unless it is empty.
+    pub(in crate::cli) fn of<'r>(topics: &[TopicSample], own: impl IntoIterator<Item = &'r Record>) -> Self {
+        let own = HashSet::<_>::from_iter(own.into_iter().map(|record| (&record.topic, &record.key)));
         let mut placement = Self { keys: 0, moved: [0; _] };
         for topic in topics.iter().filter(|topic| topic.partitions > 1) {
             let mut seen = HashSet::new();
-            for record in &topic.records {
+            let is_own = |record: &&Record| own.is_empty() || own.contains(&(&record.topic, &record.key));
+            for record in topic.records.iter().filter(is_own) {
                 let Some(key) = record.key.as_ref().filter(|key| !key.is_empty() && seen.insert(*key)) else {
                     continue;
                 };
