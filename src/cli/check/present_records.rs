@@ -1,6 +1,6 @@
 //! Warns if a start would move the keys that the topics have now, or would send again what another relay has sent.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use tailpost_base::config::pipeline::KeyHash;
@@ -106,16 +106,14 @@ fn find_rows_sent_since_trial(
     let (own, mut foreign): (Vec<_>, Vec<_>) = records.partition(|record| has_own_id_header(pipeline, record));
     foreign.retain(|record| record.timestamp_ms > started_ms);
     foreign.first()?;
-    let sendable = built.iter().filter_map(|(_, record)| record.as_ref());
+    let mut sendable = built.iter().filter_map(|(_, record)| record.as_ref());
     // Without the id's header, this pipeline's records look like those of another relay.
-    sendable
-        .into_iter()
-        .find(|record| has_own_id_header(pipeline, record))?;
+    sendable.find(|record| has_own_id_header(pipeline, record))?;
     let newest_own = pair_rows_with_records(built, &own)
         .first()
         .map_or(built.len(), |pair| pair.row);
     let pairs = pair_rows_with_records(built, &foreign);
-    let count = HashSet::<usize>::from_iter(pairs.iter().map(|pair| pair.row).filter(|row| *row < newest_own)).len();
+    let count = pairs.iter().filter(|pair| pair.row < newest_own).count();
     (count > 0).then(|| {
         let text = format!(
             "the pipeline has run before, and another relay has sent at least {} since then. A start sends them again. \
@@ -146,7 +144,7 @@ pub(super) async fn count_events_of_first_start(pipeline: &Pipeline) -> Option<F
         }
     };
     scan.close().await;
-    (count > 0 || !precision.is_empty()).then(|| {
+    (count > 0).then(|| {
         let text = format!(
             "the first start sends {precision}{} from the time since `start`. They arrive twice if a poller has sent them. \
              Remedy: while the poller still runs, delete the file, run `init` again, and start at once",

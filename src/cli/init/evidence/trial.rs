@@ -243,15 +243,15 @@ impl Trial<'_> {
         }
         let moved = self.describe_moved_keys();
         for ((kind, is_only_spelling), count) in counts {
-            let text = format!("In {count} of {all} records, {}.", kind.text);
+            let text = format!("In {count} of {all} records, {}", kind.text);
             match kind.part {
                 RecordPart::Record => {}
                 RecordPart::Partition if moved.is_some() || self.differs_in(RecordPart::Key) => {}
-                _ if is_only_spelling || given.contains(&kind.part) => dialogue.add_note(text),
+                _ if is_only_spelling || given.contains(&kind.part) => dialogue.add_note(text + "."),
                 RecordPart::Value if !self.doubts.is_empty() => {
-                    dialogue.add_warning(format!("{text} {}", self.doubts.join(" ")));
+                    dialogue.add_warning(format!("{text}. {}", self.doubts.join(" ")));
                 }
-                _ => dialogue.add_warning(format!("{text} Remedy: {}.", kind.remedy)),
+                _ => dialogue.add_warning(format!("{text}. Remedy: {}.", kind.remedy)),
             }
         }
         if let Some(text) = moved {
