@@ -48,7 +48,7 @@ pub(super) struct TopicEvidence {
     pub(super) pairs: Vec<RecordPair>,
 }
 
-/// What the records say about a condition for the waiting rows.
+/// The result of testing a backfill's condition: does it select exactly the rows that have no record in Kafka?
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ConditionVerdict {
     Holds,

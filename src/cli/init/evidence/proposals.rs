@@ -29,7 +29,7 @@ pub(super) struct Proposal {
     pub(super) columns: Vec<String>,
     /// Whether the proposal is better than the file even if it removes no difference.
     pub(super) wins_tie: bool,
-    /// What the user must know if a difference remains.
+    /// Sentences for the `Unsure` line. `init` prints them if the value still differs with this proposal.
     pub(super) doubts: Vec<String>,
 }
 
