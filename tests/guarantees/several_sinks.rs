@@ -119,23 +119,27 @@ fn the_checkpoint_waits_for_the_slowest_sink_and_each_gets_all_events_in_order(d
     let bed = Bed::new(db);
     let (target, open) = gated();
     let mut relay = relay(&bed, &target, ["", "", ""], "");
-    emit(&bed, 1..=20);
+    emit(&bed, 1..=1);
+    // Other tests share the server, so the saved position may still pass their transactions before this event.
+    let after_first_event = bed.log_end();
+    emit(&bed, 2..=20);
     wait_published(&relay, "topic", 20);
     wait_published(&relay, "lines", 20);
     relay.wait_not_ready("sink `target`: ");
     assert_eq!(of_sink(&relay, "sink_up", "target"), 0);
-    let before = saved(&relay);
     assert_eq!(of_sink(&relay, "events_published_total", "target"), 0);
     // All events are repeated, because no position was saved beyond what the HTTP target has.
     relay.sigkill();
     relay.start();
     wait_published(&relay, "topic", 20);
-    assert_eq!(saved(&relay), before);
+    assert!(!bed.is_done(&relay, &after_first_event));
     open.store(true, Ordering::Release);
     wait_published(&relay, "target", 20);
     wait_published(&relay, "lines", 20);
     relay.wait_ready();
-    eventually(DEADLINE, "the position saved", || saved(&relay) != before);
+    eventually(DEADLINE, "the position saved", || {
+        bed.is_done(&relay, &after_first_event)
+    });
     assert_eq!(of_sink(&relay, "events_lost_total", "target"), 0);
     relay.sigterm();
     assert_eq!(relay.wait_exit(DEADLINE), 0);
