@@ -64,6 +64,11 @@ fn a_mistake_in_the_file_or_in_a_flag_is_answered_with_what_was_meant(db: Db) {
             "  additional_headers: {type: '${event_type}'}\n      raw_payload:",
             "write `event_type` without",
         ),
+        (
+            "  brokers: '",
+            "  brokers: '${kafka_host}",
+            "has no default (`${kafka_host:-default}`)\n",
+        ),
     ] {
         relay.rewrite(&file.edit(right, wrong));
         let ended = relay.command(&["check"], &[]);

@@ -119,8 +119,14 @@ pub enum FileProblem {
         found: String,
         remedy: Option<String>,
     },
-    #[error("environment variable `{name}` is not set, and has no default (`${{{name}:-default}}`){}", field_hint(.name))]
+    #[error("environment variable `{name}` is not set, and has no default (`${{{name}:-default}}`)")]
     MissingVariable { name: String },
+    /// A missing variable in a processor's setting, where a name in small letters is more often meant as a field.
+    #[error(
+        "environment variable `{name}` is not set. If you mean the event's field, write `{name}` without `${{}}`, because this \
+         setting takes no template"
+    )]
+    FieldAsVariable { name: String },
     #[error("file `{path}` cannot be read: {}", describe_read_error(*.kind))]
     SecretFile { path: String, kind: io::ErrorKind },
     #[error("{message}")]
@@ -143,16 +149,11 @@ pub enum FileProblem {
 impl FileProblem {
     /// Whether a placeholder is well-formed, and its variable or file is not available.
     pub fn is_missing_variable_or_file(&self) -> bool {
-        matches!(self, Self::MissingVariable { .. } | Self::SecretFile { .. })
+        matches!(
+            self,
+            Self::MissingVariable { .. } | Self::FieldAsVariable { .. } | Self::SecretFile { .. }
+        )
     }
-}
-
-/// A name in small letters is more often meant as a field.
-fn field_hint(name: &str) -> String {
-    if name.contains(|letter: char| letter.is_ascii_uppercase()) {
-        return String::new();
-    }
-    format!("; if you mean the event's field, write `{name}` without `${{}}`, because this setting takes no template")
 }
 
 fn unknown_key_hint(suggestion: Option<&str>, known: &[&str]) -> String {

@@ -6,6 +6,7 @@
 use super::ValueDescription;
 use super::value::TypeDescription;
 use crate::config::document::{DocumentNode, NodeValue};
+use crate::config::error::FileProblem;
 use crate::config::error::text::shorten_to_one_line;
 use crate::config::inputs::truncated_sha256;
 use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
@@ -149,6 +150,11 @@ impl ConfigReader<'_> {
                 let (text, shown) = (stand_in.dummy_text_for(asked), shorten_to_one_line(asked));
                 self.add_warning(field, format!("not checked: `${{{shown}}}` has no value here"));
                 Ok(text)
+            }
+            (Err(FileProblem::MissingVariable { name }), _)
+                if name == asked && name == name.to_lowercase() && field.at.path.starts_with("spec.processors") =>
+            {
+                Err(self.report_at_value(field, FileProblem::FieldAsVariable { name }))
             }
             (Err(problem), _) => Err(self.report_at_value(field, problem)),
         }
