@@ -130,6 +130,15 @@ impl<T: 'static> ConfigValueParser<T> {
             }
         })
     }
+
+    /// Accepts `null` as well, and reads it as this value.
+    pub(in crate::config) fn or_null(self, value: T) -> Self
+    where
+        T: Clone,
+    {
+        let null = Self::new(ValueDescription::Null, move |_, _| Ok(value.clone()));
+        self.or(null, |node| matches!(node, NodeValue::Null))
+    }
 }
 
 impl<T: 'static> ConfigValueParser<Vec<T>> {

@@ -4,10 +4,7 @@ use super::field_source::{
     FieldSource, HeadersSource, field_source_parser, headers_source_parser, joined_fields_parser,
 };
 use super::headers::reserve_trace_headers;
-use crate::config::document::NodeValue;
-use crate::config::key::{
-    ConfigValueParser, ValueDescription, is_mapping, is_text, keys, keyword_enum, mapping, non_empty_text,
-};
+use crate::config::key::{ConfigValueParser, is_mapping, is_text, keys, keyword_enum, mapping, non_empty_text};
 use crate::config::pipeline::TimeUnit;
 use crate::model::row::Table;
 
@@ -168,11 +165,9 @@ pub(super) fn columns_parser() -> ConfigValueParser<OutboxColumns> {
 }
 
 fn event_id_field_parser() -> ConfigValueParser<EventIdField> {
-    let null = ConfigValueParser::new(ValueDescription::Null, |_, _| Ok(EventIdField::None));
     let name = non_empty_text().map(EventIdField::Named);
     let joined = joined_fields_parser().map(|(scope, name)| EventIdField::Joined { scope, name });
-    name.or(null, |value| matches!(value, NodeValue::Null))
-        .or(joined, is_mapping)
+    name.or_null(EventIdField::None).or(joined, is_mapping)
 }
 
 fn timestamp_column_parser() -> ConfigValueParser<TimestampColumn> {

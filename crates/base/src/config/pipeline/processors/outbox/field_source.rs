@@ -1,9 +1,8 @@
 //! Says from which field a part of a record comes, and in which form: a name, or `{from: NAME, as: FORM}`.
 
-use crate::config::document::NodeValue;
 use crate::config::key::{
-    ConfigKey, ConfigValueParser, Section, ValueDescription, constant_section, is_mapping, is_text, keys, keyword_enum,
-    list, mapping, non_empty_text,
+    ConfigKey, ConfigValueParser, Section, constant_section, is_mapping, is_text, keys, keyword_enum, list, mapping,
+    non_empty_text,
 };
 use crate::config::pipeline::template::template_parser;
 use crate::config::syntax::template::Template;
@@ -120,10 +119,9 @@ pub(super) fn field_source_parser() -> ConfigValueParser<FieldSource> {
 }
 
 pub(super) fn key_rule_parser() -> ConfigValueParser<KeyRule> {
-    let null = ConfigValueParser::new(ValueDescription::Null, |_, _| Ok(KeyRule::Absent));
     template_parser()
         .map(KeyRule::Template)
-        .or(null, |value| matches!(value, NodeValue::Null))
+        .or_null(KeyRule::Absent)
         .or(single_field_mapping_parser().map(KeyRule::Field), is_mapping)
 }
 

@@ -3,10 +3,8 @@
 use std::collections::HashSet;
 
 use super::field_source::{FieldSource, field_source_parser};
-use crate::config::document::NodeValue;
 use crate::config::key::{
-    ConfigValueParser, Section, ValueDescription, free_form_mapping_with_reader, is_text, keys, list, mapping,
-    non_empty_text, text,
+    ConfigValueParser, Section, free_form_mapping_with_reader, is_text, keys, list, mapping, non_empty_text, text,
 };
 use crate::config::pipeline::template::template_parser;
 use crate::config::pipeline::{CrossKeyCheckState, OutboxColumns};
@@ -140,8 +138,7 @@ fn header_name_parser() -> ConfigValueParser<Option<String>> {
             None => Ok(Some(name)),
         },
     );
-    let null = ConfigValueParser::new(ValueDescription::Null, |_, _| Ok(None));
-    name.or(null, |value| matches!(value, NodeValue::Null))
+    name.or_null(None)
 }
 
 impl Default for HeaderNames {
