@@ -4,6 +4,8 @@
 //! in. The same escapes are valid in SPARQL and Turtle. Any other value is written as JSON.
 //! A placeholder with a conversion always gives one whole JSON value.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use jiff::Timestamp;
 use tailpost_base::config::syntax::template::FieldConversion;
@@ -15,19 +17,22 @@ use crate::error::EventProblem;
 use crate::field::lookup::FieldLookupResult;
 use crate::field::{FieldValue, field_text_or_error};
 
+const NULL: &[u8] = b"null";
+
 /// `find` looks a placeholder up in the event.
 pub(crate) fn render_payload_template<'a, F>(
     template: &CompiledTemplate<F>,
     find: impl Fn(&F) -> FieldLookupResult<'a>,
 ) -> Result<Bytes, EventProblem> {
-    let mut out = Vec::new();
+    let (mut out, mut optional_nulls) = (Vec::new(), Vec::new());
     template.render_bytes_with(&mut out, |out, place, name, conversion| {
+        let start = out.len();
         match find(place) {
             FieldLookupResult::Constant(text) if conversion.is_some() => json::write_string(out, text),
             FieldLookupResult::Constant(text) => write_json_escaped(out, text),
             // Only some kinds of events may have a member of the payload.
             FieldLookupResult::Field(FieldValue::Missing) if conversion.is_some() && name.contains('.') => {
-                out.extend_from_slice(b"null");
+                out.extend_from_slice(NULL);
             }
             FieldLookupResult::NotLogged | FieldLookupResult::Field(FieldValue::Missing) => {
                 return Err(EventProblem::NoSinkPayload {
@@ -37,9 +42,31 @@ pub(crate) fn render_payload_template<'a, F>(
             }
             FieldLookupResult::Field(field) => write_field(out, field, name, conversion)?,
         }
+        if conversion == Some(FieldConversion::Optional) && out[start..] == *NULL {
+            optional_nulls.push(start);
+        }
         Ok(())
     })?;
+    for start in optional_nulls.into_iter().rev() {
+        if let Some(member) = find_member_with_comma(&out, start..start + NULL.len()) {
+            out.drain(member);
+        }
+    }
     Ok(Bytes::from(out))
+}
+
+/// Where the member with this value is, together with one comma beside it. `None` if the value is not a member's.
+fn find_member_with_comma(json: &[u8], value: Range<usize>) -> Option<Range<usize>> {
+    let up_to_name = json.get(..value.start)?.trim_ascii_end().strip_suffix(b":")?;
+    let up_to_name = up_to_name.trim_ascii_end().strip_suffix(b"\"")?;
+    let is_opening_quote = |at: &usize| up_to_name[*at] == b'"' && !up_to_name[..*at].ends_with(b"\\");
+    let name_start = (0..up_to_name.len()).rfind(is_opening_quote)?;
+    if let Some(before_comma) = json[..name_start].trim_ascii_end().strip_suffix(b",") {
+        return Some(before_comma.len()..value.end);
+    }
+    let after = json.get(value.end..)?;
+    let after_comma = after.trim_ascii_start().strip_prefix(b",");
+    Some(name_start..json.len() - after_comma.map_or(after, <[u8]>::trim_ascii_start).len())
 }
 
 fn write_field(
@@ -52,15 +79,17 @@ fn write_field(
         // An object, an array or null.
         match conversion.and_then(|_| field.nested_text()) {
             Some(compact) => out.extend_from_slice(compact.as_str().as_bytes()),
-            None => out.extend_from_slice(field.bytes().as_deref().unwrap_or(b"null")),
+            None => out.extend_from_slice(field.bytes().as_deref().unwrap_or(NULL)),
         }
         return Ok(());
     };
     let text = text.as_str();
     match conversion {
         None => write_json_escaped(out, text),
-        Some(FieldConversion::Json) if field.is_number_or_boolean() => out.extend_from_slice(text.as_bytes()),
-        Some(FieldConversion::Json) => {
+        Some(FieldConversion::Json | FieldConversion::Optional) if field.is_number_or_boolean() => {
+            out.extend_from_slice(text.as_bytes())
+        }
+        Some(FieldConversion::Json | FieldConversion::Optional) => {
             let document = json::compact(text, Default::default());
             match document.filter(|json| !field.is_json() && matches!(json[..], [b'{' | b'[', ..])) {
                 Some(document) => out.extend_from_slice(&document),
@@ -88,6 +117,42 @@ mod tests {
     use tailpost_base::model::row::ColumnKind::{Boolean, Integer, Json, Text};
 
     use super::*;
+    use crate::tests::sample;
+
+    #[test]
+    fn an_optional_member_without_a_value_is_left_out_together_with_one_comma() {
+        let (seven, null) = (Bytes::from("7"), Bytes::from("null"));
+        for (template, expected) in [
+            (r#"{"a": ${optional:seven}, "b": ${optional:p.absent}}"#, r#"{"a": 7}"#),
+            (r#"{"a": ${optional:null}, "b": 1}"#, r#"{"b": 1}"#),
+            (r#"{"a":1,"b" : ${optional:null} ,"c":2}"#, r#"{"a":1 ,"c":2}"#),
+            (r#"{"a":${optional:null},"b":${optional:null}}"#, "{}"),
+            (
+                r#"{"a":${optional:null},"b":${optional:null},"c":${json:null}}"#,
+                r#"{"c":null}"#,
+            ),
+            (r#"{"a":{"b \"c\"":${optional:null}},"d":1}"#, r#"{"a":{},"d":1}"#),
+            (r#"["a:",${optional:null}]"#, r#"["a:",null]"#),
+            ("${optional:null}", "null"),
+        ] {
+            let parsed = sample::template(template).with_conversions();
+            let compiled = CompiledTemplate::new(&parsed, |path| path[0].clone());
+            let rendered = render_payload_template(&compiled, |name| {
+                FieldLookupResult::Field(match name.as_str() {
+                    "seven" => FieldValue::Cell {
+                        text: &seven,
+                        kind: Integer,
+                    },
+                    "null" => FieldValue::Cell {
+                        text: &null,
+                        kind: Json,
+                    },
+                    _ => FieldValue::Missing,
+                })
+            });
+            assert_eq!(rendered.unwrap(), expected, "{template}");
+        }
+    }
 
     #[test]
     fn a_conversion_gives_one_json_value_for_each_kind_of_column() {

@@ -30,6 +30,8 @@ pub enum TemplatePart {
 pub enum FieldConversion {
     /// A document loses its whitespace, even in a text column. Other text gets quotes.
     Json,
+    /// As `Json`, but instead of null, the whole member is left out of its object.
+    Optional,
     /// A time becomes a string of RFC 3339, in UTC.
     Time,
 }
@@ -39,6 +41,7 @@ impl FieldConversion {
     pub fn prefix(self) -> &'static str {
         match self {
             Self::Json => "json:",
+            Self::Optional => "optional:",
             Self::Time => "time:",
         }
     }
@@ -116,10 +119,10 @@ impl Template {
         template
     }
 
-    /// Takes `${json:field}` and `${time:field}` as conversions, instead of as fields with such names.
-    pub(crate) fn with_conversions(mut self) -> Self {
+    /// Takes placeholders such as `${json:field}` as conversions, instead of as fields with such names.
+    pub fn with_conversions(mut self) -> Self {
         for part in &mut self.parts {
-            for conversion in [FieldConversion::Json, FieldConversion::Time] {
+            for conversion in [FieldConversion::Json, FieldConversion::Optional, FieldConversion::Time] {
                 if let TemplatePart::Field(path) = part
                     && let Some(name) = path[0]
                         .strip_prefix(conversion.prefix())
