@@ -1,5 +1,7 @@
 //! `init` and `check` learn from the records that a poller has sent.
 
+use std::collections::BTreeSet;
+
 use rdkafka::ClientConfig;
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
@@ -276,6 +278,64 @@ fn rows_that_go_to_another_topic_are_unsure_and_a_header_from_the_payload_brings
         "Unsure: 14 of 29 rows have no record",
     ] {
         assert!(said.contains(text), "no {text:?} in {said}");
+    }
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn a_member_that_the_poller_writes_only_for_some_rows_is_optional() {
+    let shop = Shop::new(Db::Postgres, ", coupon text");
+    shop.write(1..=SENT);
+    shop.user
+        .bed
+        .app()
+        .run("UPDATE outbox SET coupon = 'X' || id WHERE id % 3 = 1");
+    shop.send(1..=SENT, |n| {
+        let coupon = (n % 3 == 1).then(|| format!(r#""coupon":"X{n}","#));
+        Shape {
+            value: format!(
+                r#"{{{}"data":{}}}"#,
+                coupon.unwrap_or_default(),
+                payload(n).replace(' ', "")
+            ),
+            ..plain(n)
+        }
+    });
+    let (_, said) = shop.init(&["--backfill", "none"]);
+    assert!(
+        said.contains("30 of the poller's 30") && !said.contains("Unsure"),
+        "{said}"
+    );
+    assert!(said.contains(r#"{"coupon":${optional:coupon},"#), "{said}");
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn the_records_in_a_list_of_topics_show_the_rule_for_the_topic() {
+    for (suffixes, rule, doubts) in [
+        (["placed", "paid"], "by: kind", 1),
+        (["Kind0", "Kind1"], ".${kind}", 0),
+        (["both", "both"], ".both", 1),
+    ] {
+        let mut shop = Shop::new(Db::Postgres, "");
+        shop.write(1..=SENT);
+        let topics = suffixes.map(|suffix| format!("{}.{suffix}", shop.topic));
+        let mut listed = BTreeSet::from(topics.clone());
+        listed
+            .iter()
+            .for_each(|topic| shop.user.bed.kafka.create_topic(topic, 6, &[]));
+        if listed.len() == 1 {
+            listed.insert(shop.topic.clone());
+        }
+        for (kind, topic) in (0..).zip(topics) {
+            shop.topic = topic;
+            shop.send((1..=SENT).filter(|n| n % 2 == kind), plain);
+        }
+        shop.topic = Vec::from_iter(listed).join(",");
+        let (relay, said) = shop.init(&["--backfill", "none"]);
+        assert!(said.contains("30 of the poller's 30") && said.contains(rule), "{said}");
+        assert_eq!(said.matches("# Unsure").count(), doubts, "{said}");
+        relay.checked(0, &["the present keys stay"]);
     }
 }
 

@@ -36,6 +36,7 @@ use envelope::EnvelopeWriter;
 pub use error::{EventProblem, ProcessError};
 pub(crate) use error::{MismatchRemedy, PartialRecord};
 pub use error::{was_refused_after_masking, with_remedy_for_masked_event};
+pub use field::format_as_uuid_or_hex;
 use filter::FilterProcessor;
 use mask::MaskProcessor;
 pub use notice::Notice;

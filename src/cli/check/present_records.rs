@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use tailpost_base::config::pipeline::KeyHash;
 use tailpost_base::config::{Pipeline, SinkConfig};
-use tailpost_base::model::event::ChangeEvent;
 use tailpost_base::model::position::Position;
 use tailpost_base::model::record::Record;
 use tailpost_base::model::report::finding::Finding;
@@ -14,15 +13,12 @@ use tailpost_sinks::read_back::{TopicSample, TopicSampler};
 
 use crate::cli::shared::output::format_count_with_noun;
 use crate::cli::shared::sent_records::{
-    KeyPlacement, build_record, has_own_id_header, list_topics, pair_rows_with_records, read_newest_rows,
+    BuiltRow, KeyPlacement, build_records, has_own_id_header, list_topics, pair_rows_with_records, read_newest_rows,
 };
 
 const PARTITIONS: &str = "partitions";
 const REPEATS: &str = "repeats";
 const LONGEST_COUNT: Duration = Duration::from_secs(10);
-
-/// The newest rows, each with the record that the file makes of it.
-type BuiltRows<'a> = [(&'a ChangeEvent, Option<Record>)];
 
 /// `tried` has the records of the newest rows, by the id of their sink.
 pub(super) async fn compare_with_topics(
@@ -35,7 +31,7 @@ pub(super) async fn compare_with_topics(
         let SinkConfig::Kafka(kafka) = &single.sink else {
             continue;
         };
-        let built = tried.get(single.sink.id()).cloned().unwrap_or_default();
+        let built = tried.get(single.sink.id()).map_or(&[][..], Vec::as_slice);
         let is_placed_by_key = built.is_empty()
             || built
                 .iter()
@@ -57,10 +53,7 @@ pub(super) async fn compare_with_topics(
             continue;
         }
         let rows = read_newest_rows(&single, None).await.unwrap_or_default();
-        let built = Vec::from_iter(
-            rows.iter()
-                .map(|row| (row, build_record(&single, row).and_then(Result::ok))),
-        );
+        let built = build_records(&single, &rows);
         if is_placed_by_key {
             findings.extend(check_partitions(kafka.key_hash(), &topics, &built, saved.is_none()));
         }
@@ -75,7 +68,7 @@ pub(super) async fn compare_with_topics(
 fn check_partitions(
     hash: KeyHash,
     topics: &[TopicSample],
-    built: &BuiltRows<'_>,
+    built: &[BuiltRow<'_>],
     is_first_start: bool,
 ) -> Option<Finding> {
     let own = Vec::from_iter(built.iter().filter_map(|(_, record)| record.as_ref()));
@@ -98,7 +91,7 @@ fn check_partitions(
 fn find_rows_sent_since_trial(
     pipeline: &Pipeline,
     topics: &[TopicSample],
-    built: &BuiltRows<'_>,
+    built: &[BuiltRow<'_>],
     saved: &Position,
 ) -> Option<Finding> {
     let started_ms = saved.reader_identity()?.history.first_run.as_ref()?.started_us / 1000;

@@ -1,7 +1,7 @@
 //! `tailpost init`: finds the outbox in a database, and prints a pipeline file with the SQL that it needs.
 //!
 //! The file goes to stdout. Questions, notes and the SQL go to stderr. No output has a password, or a value
-//! other than a poller's status and the constants in its records.
+//! other than a poller's status, the constants in its records, and the kinds of events that choose its topics.
 
 mod condition;
 mod dialogue;
@@ -38,7 +38,7 @@ use file::PipelineFileDraft;
 use switch::{PolledOutbox, PollerSwitch};
 use table_choice::TableChoice;
 use tailpost_base::config::dsn::DatabaseDsn;
-use tailpost_base::config::{ProcessEnvironment, TableLayout};
+use tailpost_base::config::{ProcessEnvironment, SinkConfig, TableLayout};
 use tailpost_base::model::report::error_text::error_chain;
 use tailpost_sources::database::{self, DatabaseDiscovery};
 use tailpost_sources::discovery::{FoundTable, NewOutbox, OutboxPlan, ServerSetup};
@@ -86,6 +86,8 @@ pub(super) struct InitArguments {
     #[arg(long, value_name = "ROLE", requires = "new_outbox", hide_short_help = true)]
     app_role: Option<String>,
     /// The topic, subject, stream or routing key. It can have columns, as in 'shop.${event_type}'.
+    ///
+    /// If a poller sends to several Kafka topics, list them, as in `orders,payments`. Its records show which event goes where.
     #[arg(long, value_name = "TEMPLATE")]
     topic: Option<String>,
     /// The exchange in RabbitMQ.
@@ -207,11 +209,16 @@ async fn generate_pipeline_file_and_sql(arguments: &InitArguments) -> Result<Exi
     let (text, pipeline) = draft.render_and_validate()?;
     if let OutboxPlan::Table(table) = &outbox {
         PipelineFileDraft::compare_with_table(&pipeline, table)?;
-        if table.has_samples() {
-            let rows = read_newest_rows(&pipeline, None).await.unwrap_or_default();
-            evidence::warn_of_refused_rows(&pipeline, &rows, &mut dialogue);
-        }
     }
+    let rows = match (evidence, &outbox) {
+        (Some(evidence), _) => evidence.rows,
+        (None, OutboxPlan::Table(table)) if table.has_samples() => {
+            read_newest_rows(&pipeline, None).await.unwrap_or_default()
+        }
+        (None, _) => Vec::new(),
+    };
+    evidence::warn_of_listed_topics(&draft, &pipeline, &rows, &mut dialogue);
+    evidence::warn_of_refused_rows(&pipeline, &rows, &mut dialogue);
     let mut setup = database
         .plan_setup(&pipeline.source, &outbox, draft.switch.backfill.is_some())
         .await?;
@@ -236,16 +243,18 @@ async fn look_at_topics(
 ) -> Result<TopicLook, InitError> {
     let (_, guess) = draft.render_and_validate()?;
     PipelineFileDraft::compare_with_table(&guess, table)?;
-    let evidence = if draft.target.kind != SinkType::Kafka {
-        Err("only Kafka shows what a poller has sent".to_owned())
-    } else if draft.target.lacks_kafka_password() {
-        Err("KAFKA_PASSWORD is not set".to_owned())
-    } else if let Some(rows) = read_newest_rows(&guess, None).await {
-        Box::pin(TopicEvidence::gather(guess, rows)).await
-    } else {
-        dialogue
-            .add_warning("The records are guessed from the table alone, because the role cannot read whole rows yet.");
-        return Ok(TopicLook::NeedsRows);
+    let evidence = match guess.sink.clone() {
+        SinkConfig::Kafka(_) if draft.target.lacks_kafka_password() => Err("KAFKA_PASSWORD is not set".to_owned()),
+        SinkConfig::Kafka(kafka) => {
+            let Some(rows) = read_newest_rows(&guess, None).await else {
+                dialogue.add_warning(
+                    "The records are guessed from the table alone, because the role cannot read whole rows yet.",
+                );
+                return Ok(TopicLook::NeedsRows);
+            };
+            Box::pin(TopicEvidence::gather(guess, &kafka, &draft.target.listed_topics, rows)).await
+        }
+        _ => Err("only Kafka shows what a poller has sent".to_owned()),
     };
     match &evidence {
         Ok(evidence) => evidence.warn_of_unpaired_rows(dialogue),

@@ -1,10 +1,13 @@
 //! Reads `--to`, and gives the keys of the sink.
 
+use std::collections::BTreeSet;
+
 use tailpost_convert::yaml::{YamlMapping, YamlNode};
 
 use super::error::InitError;
 use super::kafka_url::{KAFKA_PASSWORD, KafkaUrl};
 use super::placeholder::text_node_with_dollars_escaped;
+use super::topic::is_valid_topic_char;
 use super::variable::SecretVariable;
 
 pub(super) const FORMS: &str = "kafka://HOST:9092, nats://HOST:4222, amqp://HOST:5672, redis://HOST:6379, an \
@@ -41,6 +44,8 @@ pub(super) struct SinkTarget {
     pub(super) registry: Option<YamlMapping>,
     /// The template for the topic, if the user has given one.
     pub(super) topic: Option<String>,
+    /// The Kafka topics among which a poller divides its events; empty unless the user has given several. `topic` is the first.
+    pub(super) listed_topics: Vec<String>,
     pub(super) exchange: Option<String>,
     pub(super) doubt: Option<&'static str>,
 }
@@ -87,6 +92,7 @@ impl SinkTarget {
             variables: Vec::new(),
             registry: None,
             topic: None,
+            listed_topics: Vec::new(),
             exchange: None,
             doubt: None,
         }
@@ -173,6 +179,23 @@ impl SinkTarget {
             ));
         }
         self.topic = self.topic.or(topic.map(str::to_owned));
+        if let Some(list) = self
+            .topic
+            .as_deref()
+            .filter(|topic| self.kind == SinkType::Kafka && topic.contains(','))
+        {
+            let names = BTreeSet::from_iter(list.split(',').map(str::trim));
+            if names
+                .iter()
+                .any(|name| name.is_empty() || !name.chars().all(is_valid_topic_char))
+            {
+                return Err(InitError::Usage(
+                    "a list of topics takes only whole names, as in --topic orders,payments".to_owned(),
+                ));
+            }
+            self.listed_topics = Vec::from_iter(names.into_iter().map(str::to_owned));
+            self.topic = self.listed_topics.first().cloned();
+        }
         self.exchange = exchange.map(str::to_owned);
         Ok(self)
     }

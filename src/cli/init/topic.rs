@@ -202,7 +202,7 @@ impl TopicRenameRule {
     }
 }
 
-fn is_valid_topic_char(character: char) -> bool {
+pub(super) fn is_valid_topic_char(character: char) -> bool {
     character.is_ascii_alphanumeric() || "._-".contains(character)
 }
 

@@ -177,7 +177,7 @@ fn json_scalar_to_text<'a>(text: &'a str, event: &'a Bytes) -> Result<Option<Fie
 }
 
 /// Formats bytes as hexadecimal digits. Exactly 16 bytes are formatted as a UUID.
-fn format_as_uuid_or_hex(bytes: &[u8]) -> String {
+pub fn format_as_uuid_or_hex(bytes: &[u8]) -> String {
     let mut out = Vec::with_capacity(bytes.len() * 2 + 4);
     if bytes.len() == 16 {
         for (at, byte) in bytes.iter().enumerate() {

@@ -11,6 +11,7 @@ use tailpost_base::config::pipeline::FieldForm;
 use tailpost_base::model::event::ChangeEvent;
 use tailpost_base::model::row::ColumnKind;
 use tailpost_base::model::time::time_format::TimeFormat;
+use tailpost_processors::format_as_uuid_or_hex;
 
 use crate::cli::init::field::name_contains_any_part;
 
@@ -148,7 +149,16 @@ impl PairedFields {
     }
 
     /// Finds a template such as `order-${id}` for texts that join fields and words. Also returns its fields.
+    /// `None` if a word may be a secret.
     pub(super) fn find_template(&self, wanted: &[Option<Bytes>]) -> Option<(String, Vec<&PairedField>)> {
+        self.find_template_with_words(wanted, |word| !may_be_secret("", word))
+    }
+
+    pub(super) fn find_template_with_words(
+        &self,
+        wanted: &[Option<Bytes>],
+        is_allowed: fn(&str) -> bool,
+    ) -> Option<(String, Vec<&PairedField>)> {
         let mut rests: Vec<&str> = wanted
             .iter()
             .map(|text| str::from_utf8(text.as_ref()?).ok())
@@ -173,7 +183,7 @@ impl PairedFields {
             let length = rests[0]
                 .find(|letter: char| !letter.is_alphanumeric())
                 .unwrap_or(rests[0].len());
-            let word = Some(&rests[0][..length.max(first.len_utf8())]).filter(|word| !may_be_secret("", word))?;
+            let word = Some(&rests[0][..length.max(first.len_utf8())]).filter(|word| is_allowed(word))?;
             template += &word.replace('$', "$$");
             rests = rests
                 .iter()
@@ -227,22 +237,8 @@ fn cell_to_json(kind: ColumnKind, cell: Option<&Bytes>) -> Value {
         (ColumnKind::Boolean, _) => Value::Bool(&cell[..] == b"t"),
         (ColumnKind::Json | ColumnKind::Integer | ColumnKind::Float, Ok(value)) => value,
         (ColumnKind::Text, Ok(document @ (Value::Object(_) | Value::Array(_)))) => document,
-        (ColumnKind::Binary, _) => {
-            let dash = |at: usize| {
-                if cell.len() == 16 && matches!(at, 4 | 6 | 8 | 10) {
-                    "-"
-                } else {
-                    ""
-                }
-            };
-            // Only an id is sent in digits.
-            let digits = cell
-                .iter()
-                .take(64)
-                .enumerate()
-                .map(|(at, byte)| [dash(at), &format!("{byte:02x}")].concat());
-            Value::String(digits.collect())
-        }
+        // A key or a header has the digits of an id, so the start of a longer cell is enough.
+        (ColumnKind::Binary, _) => Value::String(format_as_uuid_or_hex(&cell[..cell.len().min(64)])),
         _ => Value::String(String::from_utf8_lossy(cell).into_owned()),
     }
 }

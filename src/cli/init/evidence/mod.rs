@@ -5,6 +5,7 @@
 
 mod fields;
 mod proposals;
+mod topics;
 mod trial;
 mod wrapper;
 
@@ -13,19 +14,20 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
-use tailpost_base::config::{Pipeline, SinkConfig};
+use tailpost_base::config::{KafkaConfig, Pipeline};
 use tailpost_base::model::event::ChangeEvent;
 use tailpost_base::model::position::{EventPosition, RowIdentity};
 use tailpost_base::model::record::Record;
 use tailpost_base::model::report::diagnosis::Diagnosis;
 use tailpost_base::model::report::error_text::error_chain;
 use tailpost_sinks::read_back::{TopicSample, TopicSampler};
+pub(super) use topics::warn_of_listed_topics;
 pub(super) use trial::{adopt_partitioner, adopt_record_settings, warn_of_refused_rows};
 
 use super::dialogue::{UserDialogue, quoted_list};
 use crate::cli::shared::sent_records::{
-    KeyPlacement, MOST_ROWS, RecordPair, build_record, has_own_id_header, list_topics, pair_rows_with_records,
-    read_newest_rows,
+    BuiltRow, KeyPlacement, MOST_ROWS, RecordPair, build_records, has_own_id_header, list_topics,
+    pair_rows_with_records, read_newest_rows,
 };
 
 /// A poller seems to work if its newest record is younger than this.
@@ -39,6 +41,8 @@ const PAUSE: Duration = Duration::from_millis(250);
 pub(super) struct TopicEvidence {
     /// The file before anything was learnt.
     guess: Pipeline,
+    /// The topics of `--topic A,B`.
+    listed_topics: Vec<Arc<str>>,
     sampler: TopicSampler,
     /// The newest first.
     pub(super) rows: Vec<ChangeEvent>,
@@ -61,13 +65,16 @@ pub(super) enum ConditionVerdict {
 
 impl TopicEvidence {
     /// The error says why the topics show nothing.
-    pub(super) async fn gather(guess: Pipeline, rows: Vec<ChangeEvent>) -> Result<Self, String> {
-        let SinkConfig::Kafka(kafka) = &guess.sink else {
-            unreachable!("the caller has looked at the target's type")
-        };
+    pub(super) async fn gather(
+        guess: Pipeline,
+        kafka: &KafkaConfig,
+        listed_topics: &[String],
+        rows: Vec<ChangeEvent>,
+    ) -> Result<Self, String> {
         let sampler = TopicSampler::connect(kafka, &guess).map_err(|error| cause_of(&error))?;
         let mut evidence = Self {
             guess,
+            listed_topics: Vec::from_iter(listed_topics.iter().map(|topic| Arc::from(&**topic))),
             sampler,
             rows,
             topics: Vec::new(),
@@ -84,11 +91,13 @@ impl TopicEvidence {
         if evidence.records().next().is_some() {
             return Ok(evidence);
         }
-        Err(match &evidence.topic_names()[..] {
-            [] => "no row names a topic".to_owned(),
-            [topic] => format!("`{topic}` has no record of a poller"),
-            _ => "the topics have no record of a poller".to_owned(),
-        })
+        Err(
+            match &evidence.topic_names(&build_records(&evidence.guess, &evidence.rows))[..] {
+                [] => "no row names a topic".to_owned(),
+                [topic] => format!("`{topic}` has no record of a poller"),
+                _ => "the topics have no record of a poller".to_owned(),
+            },
+        )
     }
 
     fn records(&self) -> impl Iterator<Item = &Record> {
@@ -104,11 +113,12 @@ impl TopicEvidence {
         self.records().any(|record| record.timestamp_ms > since_ms)
     }
 
-    fn topic_names(&self) -> Vec<Arc<str>> {
-        list_topics(
-            &self.guess,
-            self.rows.iter().filter_map(|row| build_record(&self.guess, row)?.ok()),
-        )
+    fn topic_names(&self, built: &[BuiltRow<'_>]) -> Vec<Arc<str>> {
+        if self.listed_topics.is_empty() {
+            list_topics(&self.guess, built.iter().filter_map(|(_, record)| record.as_ref()))
+        } else {
+            self.listed_topics.clone()
+        }
     }
 
     async fn add_new_rows(&mut self) {
@@ -126,18 +136,14 @@ impl TopicEvidence {
     }
 
     fn read_topics_and_pairs(&self) -> Result<(Vec<TopicSample>, Vec<RecordPair>), String> {
+        let built = build_records(&self.guess, &self.rows);
         let mut topics = self
             .sampler
-            .read_newest_records(&self.topic_names())
+            .read_newest_records(&self.topic_names(&built))
             .map_err(|error| cause_of(&error))?;
         for topic in &mut topics {
             topic.records.retain(|record| !has_own_id_header(&self.guess, record));
         }
-        let built = Vec::from_iter(
-            self.rows
-                .iter()
-                .map(|row| (row, build_record(&self.guess, row).and_then(Result::ok))),
-        );
         let pairs = pair_rows_with_records(&built, &Vec::from_iter(topics.iter().flat_map(|topic| &topic.records)));
         Ok((topics, pairs))
     }
@@ -154,7 +160,7 @@ impl TopicEvidence {
         if passed_over * ROWS_FOR_ONE_FAILURE > rows {
             dialogue.add_warning(format!(
                 "{passed_over} of {rows} rows have no record in {}, although newer rows have one. If your poller sends them to other \
-                 topics, give --topic a template, or write a `route`.",
+                 topics, name them all, as in --topic A,B.",
                 quoted_list(self.topics.iter().map(|sample| &sample.topic))
             ));
         }

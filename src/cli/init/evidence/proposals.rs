@@ -40,7 +40,7 @@ impl Proposal {
         self
     }
 
-    fn reading<'f>(fields: impl IntoIterator<Item = &'f PairedField>) -> Self {
+    pub(super) fn reading<'f>(fields: impl IntoIterator<Item = &'f PairedField>) -> Self {
         let columns = fields.into_iter().map(|field| field.column().to_owned()).collect();
         Self {
             columns,

@@ -11,6 +11,7 @@ use tailpost_io::clients::kafka::native::calls::partition_for_key;
 use super::TopicEvidence;
 use super::fields::PairedFields;
 use super::proposals::{self, Proposal};
+use super::topics::propose_topics;
 use super::wrapper::propose_wrapper;
 use crate::cli::init::dialogue::{UserDialogue, quoted_list};
 use crate::cli::init::field::{ColumnChoice, EventField};
@@ -132,6 +133,8 @@ fn compare_pairs(evidence: &TopicEvidence, draft: &PipelineFileDraft) -> Option<
 fn distance(differences: &[Vec<RecordDifference>]) -> usize {
     let weight = |difference: &RecordDifference| match difference.kind.part {
         RecordPart::Record => 1000,
+        // A wrong topic hides a difference in the partition, so it must weigh more.
+        RecordPart::Topic => 10,
         _ if difference.is_only_spelling => 1,
         _ => 3,
     };
@@ -152,7 +155,9 @@ impl Trial<'_> {
                 .flat_map(|outbox| &outbox.additional_headers)
                 .map(|(name, _)| name.clone()),
         );
+        let topics = propose_topics(&fields, &records).filter(|_| !evidence.listed_topics.is_empty());
         for (part, proposals) in [
+            (RecordPart::Topic, Vec::from_iter(topics)),
             (RecordPart::Value, proposals::propose_payloads(&fields, &records)),
             (RecordPart::Key, proposals::propose_keys(&fields, &records)),
             (RecordPart::Partition, proposals::propose_partitions(&fields, &records)),

@@ -1,8 +1,12 @@
 //! Guesses the `payload_template` of a poller that puts the payload into a JSON object of its own.
 
+use std::cmp::Reverse;
+use std::collections::HashSet;
+
 use bytes::Bytes;
 use serde_json::Value;
 use tailpost_base::config::pipeline::FieldForm;
+use tailpost_base::config::syntax::template::FieldConversion;
 use tailpost_base::json;
 use tailpost_base::model::record::Record;
 
@@ -11,6 +15,8 @@ use super::proposals::Proposal;
 use crate::cli::shared::record_difference::is_same_json;
 
 const DEEPEST_WRAPPER: usize = 4;
+/// An object can have made-up names.
+const MOST_MEMBERS: usize = 100;
 
 /// `None` unless one member has a whole JSON column. A template of a payload's single members would fail for other events.
 pub(super) fn propose_wrapper(fields: &PairedFields, records: &[&Record]) -> Option<Proposal> {
@@ -24,7 +30,9 @@ pub(super) fn propose_wrapper(fields: &PairedFields, records: &[&Record]) -> Opt
         has_payload: false,
         proposal: Proposal::default(),
     };
-    let template = search.explain_value("", &values, 0).filter(|_| search.has_payload)?;
+    let template = search
+        .explain_value("", &values, FieldConversion::Json, 0)
+        .filter(|_| search.has_payload)?;
     Some(Proposal {
         // A template for the payload alone would turn tombstones into `null`, so it must remove a difference.
         wins_tie: template.starts_with('{'),
@@ -43,17 +51,17 @@ struct WrapperSearch<'f> {
 
 impl WrapperSearch<'_> {
     /// The template for a member that has these JSON texts in the paired records.
-    fn explain_value(&mut self, name: &str, written: &[&str], depth: usize) -> Option<String> {
+    fn explain_value(&mut self, name: &str, written: &[&str], form: FieldConversion, depth: usize) -> Option<String> {
         let values: Vec<Value> = written
             .iter()
             .map(|text| serde_json::from_str(text).ok())
             .collect::<Option<_>>()?;
-        (self.explain_by_field(name, &values))
+        (self.explain_by_field(name, &values, form))
             .or_else(|| self.explain_object(written, depth))
             .or_else(|| self.explain_constant(name, written, &values[0]))
     }
 
-    fn explain_by_field(&mut self, name: &str, values: &[Value]) -> Option<String> {
+    fn explain_by_field(&mut self, name: &str, values: &[Value], form: FieldConversion) -> Option<String> {
         let fields = self.fields;
         let candidates = fields.candidates_for(name, values);
         let find = |fits: &dyn Fn(&PairedField) -> bool| candidates.iter().copied().find(|field| fits(field));
@@ -77,15 +85,16 @@ impl WrapperSearch<'_> {
             )
         };
         let (template, used) = if let Some(field) = find(&has_values) {
-            if field.values.contains(&None) {
+            if form == FieldConversion::Json && field.values.contains(&None) {
                 self.proposal.doubts.push(format!(
                     "The value's member `{name}` is null if a row lacks `{}`.",
                     field.path
                 ));
             }
-            let keeps_spaces = self.has_spaces && field.is_json_column && field.has_documents();
+            let keeps_spaces =
+                form == FieldConversion::Json && self.has_spaces && field.is_json_column && field.has_documents();
             (
-                format!("${{{}{}}}", if keeps_spaces { "" } else { "json:" }, field.path),
+                format!("${{{}{}}}", if keeps_spaces { "" } else { form.prefix() }, field.path),
                 vec![field],
             )
         } else if let Some(field) = find(&has_texts) {
@@ -110,25 +119,37 @@ impl WrapperSearch<'_> {
         Some(template)
     }
 
-    /// Takes the members of the newest record. A member without an explanation is left out.
+    /// The members keep their order in the fullest object. A member without an explanation is left out.
     fn explain_object(&mut self, written: &[&str], depth: usize) -> Option<String> {
-        let mut names = Vec::new();
-        json::for_each_member(written[0], |name, _| names.extend(name.decoded_text())).ok()?;
-        if depth == DEEPEST_WRAPPER {
+        let list_names = |object: &&str| {
+            let mut names = Vec::new();
+            json::for_each_member(object, |name, _| names.extend(name.decoded_text().map(String::from))).ok()?;
+            Some(names)
+        };
+        let mut objects = Vec::from_iter(written.iter().filter_map(list_names));
+        if objects.is_empty() || depth == DEEPEST_WRAPPER {
             return None;
         }
+        objects.sort_by_key(|names| Reverse(names.len()));
+        let mut seen = HashSet::new();
+        let names = objects.iter().flatten().filter(|name| seen.insert(*name));
         let space = if self.has_spaces { " " } else { "" };
         let mut members = Vec::new();
-        for name in names {
+        for name in names.take(MOST_MEMBERS) {
             let values = Vec::from_iter(
                 written
                     .iter()
-                    .map(|object| json::find_member(object, &name).unwrap_or("null")),
+                    .map(|object| json::find_member(object, name).unwrap_or("null")),
             );
-            match self.explain_value(&name, &values, depth + 1) {
+            let form = if objects.iter().all(|names| names.contains(name)) {
+                FieldConversion::Json
+            } else {
+                FieldConversion::Optional
+            };
+            match self.explain_value(name, &values, form, depth + 1) {
                 Some(value) => members.push(format!(
                     "{}:{space}{value}",
-                    Value::from(&*name).to_string().replace('$', "$$")
+                    Value::from(&**name).to_string().replace('$', "$$")
                 )),
                 None => self.proposal.doubts.push(format!(
                     "No column has the value's member `{name}`, so `payload_template` leaves it out."

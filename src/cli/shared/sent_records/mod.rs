@@ -45,9 +45,20 @@ pub(in crate::cli) fn build_record(pipeline: &Pipeline, row: &ChangeEvent) -> Op
     }
 }
 
+/// A row, and the record that the file makes of it.
+pub(in crate::cli) type BuiltRow<'r> = (&'r ChangeEvent, Option<Record>);
+
+pub(in crate::cli) fn build_records<'r>(pipeline: &Pipeline, rows: &'r [ChangeEvent]) -> Vec<BuiltRow<'r>> {
+    let build = |row| (row, build_record(pipeline, row).and_then(Result::ok));
+    rows.iter().map(build).collect()
+}
+
 /// The topics that the file names, and those of its records.
-pub(in crate::cli) fn list_topics(pipeline: &Pipeline, built: impl IntoIterator<Item = Record>) -> Vec<Arc<str>> {
-    let mut topics = BTreeSet::from_iter(built.into_iter().map(|record| record.topic));
+pub(in crate::cli) fn list_topics<'r>(
+    pipeline: &Pipeline,
+    built: impl IntoIterator<Item = &'r Record>,
+) -> Vec<Arc<str>> {
+    let mut topics = BTreeSet::from_iter(built.into_iter().map(|record| Arc::clone(&record.topic)));
     topics.extend(pipeline.literal_topics().into_iter().map(Arc::from));
     Vec::from_iter(topics)
 }

@@ -13,6 +13,8 @@ use tailpost_base::model::event::ChangeEvent;
 use tailpost_base::model::record::Record;
 use tailpost_engine::readers::comparison::fingerprint::checksum;
 
+use super::BuiltRow;
+
 /// Checksums of the values in a payload or a record.
 type Content = HashSet<u64>;
 
@@ -22,11 +24,8 @@ pub(in crate::cli) struct RecordPair {
     pub(in crate::cli) record: Record,
 }
 
-/// The rows come with the records that the file makes of them. Rows, records and the result have the newest first.
-pub(in crate::cli) fn pair_rows_with_records(
-    rows: &[(&ChangeEvent, Option<Record>)],
-    records: &[&Record],
-) -> Vec<RecordPair> {
+/// Rows, records and the result have the newest first.
+pub(in crate::cli) fn pair_rows_with_records(rows: &[BuiltRow<'_>], records: &[&Record]) -> Vec<RecordPair> {
     let contents = Vec::from_iter(records.iter().map(|record| content_of_record(record)));
     let mut records_by_value = HashMap::<u64, Vec<usize>>::new();
     for (at, content) in contents.iter().enumerate() {

@@ -1,0 +1,109 @@
+//! Guesses the rule by which a poller divides its events among the topics of `--topic A,B`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use tailpost_base::config::Pipeline;
+use tailpost_base::config::pipeline::FieldForm;
+use tailpost_base::model::event::ChangeEvent;
+use tailpost_base::model::record::Record;
+use tailpost_convert::yaml::{YamlMapping, YamlNode};
+
+use super::fields::{PairedField, PairedFields};
+use super::proposals::Proposal;
+use crate::cli::init::dialogue::{UserDialogue, quoted_list};
+use crate::cli::init::file::PipelineFileDraft;
+use crate::cli::init::placeholder::{format_placeholder, text_node_with_dollars_escaped};
+use crate::cli::shared::sent_records::{build_records, list_topics};
+
+/// A column with more values is no kind of event.
+const MOST_KINDS: usize = 50;
+
+/// A column's values, each with the topic of its records.
+type TopicByValue<'r> = BTreeMap<String, &'r str>;
+
+/// A template comes first, because it also covers the values that the rows do not show.
+pub(super) fn propose_topics(fields: &PairedFields, records: &[&Record]) -> Option<Proposal> {
+    let first = &records.first()?.topic;
+    if records.iter().all(|record| record.topic == *first) {
+        return Some(Proposal::default().set(&["topic"], text_node_with_dollars_escaped(first)));
+    }
+    let wanted = Vec::from_iter(records.iter().map(|record| Some(Bytes::from(record.topic.to_string()))));
+    // The user has named these topics, so no word of them is a secret.
+    if let Some((template, used)) = fields.find_template_with_words(&wanted, |_| true) {
+        return Some(Proposal::reading(used).set(&["topic"], YamlNode::text(template)));
+    }
+    let columns = fields.candidates_for("topic", &wanted).into_iter();
+    let deciding = columns.filter_map(|field| Some((field, map_values_to_topics(field, records)?)));
+    let (field, topics) = deciding.min_by_key(|(_, topics)| topics.len())?;
+    let proposal = Proposal::reading([field]).set(&["topic"], None);
+    Some(proposal.set(&["route"], build_route(&field.path, &topics)))
+}
+
+/// `None` unless the field is a column whose values repeat, and each value has one topic.
+fn map_values_to_topics<'r>(field: &PairedField, records: &[&'r Record]) -> Option<TopicByValue<'r>> {
+    let mut topics = TopicByValue::new();
+    for (pair, record) in records.iter().enumerate() {
+        let value = String::from_utf8(field.render(pair, FieldForm::Text)?.into()).ok()?;
+        if *topics.entry(value).or_insert(&record.topic) != &*record.topic {
+            return None;
+        }
+    }
+    (field.is_column() && topics.len() <= MOST_KINDS.min(records.len() / 2)).then_some(topics)
+}
+
+/// The route matches only the known values, so that another one makes a dead letter instead of going to a wrong topic.
+fn build_route(column: &str, topics: &TopicByValue<'_>) -> YamlNode {
+    let rule = |keeps: &dyn Fn(&str) -> bool, replacement: YamlNode, mut rule: YamlMapping| {
+        let values = topics.iter().filter(|(_, topic)| keeps(topic));
+        // A hyphen needs its backslash only between square brackets.
+        let patterns = Vec::from_iter(values.map(|(value, _)| regex::escape(value).replace("\\-", "-")));
+        rule.set("regex", YamlNode::text(patterns.join("|")), "");
+        rule.set("replacement", replacement, "");
+        rule
+    };
+    let mut route = YamlMapping::default();
+    route.set("by", text_node_with_dollars_escaped(column), "");
+    let mut route = rule(&|_| true, YamlNode::text(format_placeholder("0")), route);
+    let renames = BTreeSet::from_iter(topics.values().copied()).into_iter().map(|wanted| {
+        rule(
+            &|topic| topic == wanted,
+            text_node_with_dollars_escaped(wanted),
+            YamlMapping::default(),
+        )
+    });
+    route.set("renames", YamlNode::List(renames.collect()), "");
+    YamlNode::Mapping(route)
+}
+
+/// Says what the file's rule leaves open about the topics of `--topic A,B`.
+pub(in crate::cli::init) fn warn_of_listed_topics(
+    draft: &PipelineFileDraft,
+    pipeline: &Pipeline,
+    rows: &[ChangeEvent],
+    dialogue: &mut UserDialogue,
+) {
+    let listed = &draft.target.listed_topics;
+    if listed.is_empty() {
+        return;
+    }
+    if draft.processor.keys.contains_key("route") {
+        dialogue.add_warning(
+            "The `route` knows only the values of the newest rows, and another value makes a dead letter. Add each rare value \
+             to `route.regex`, and to the `regex` of its topic.",
+        );
+    }
+    let built = build_records(pipeline, rows);
+    let used = list_topics(pipeline, built.iter().filter_map(|(_, record)| record.as_ref()));
+    let unused = quoted_list(
+        listed
+            .iter()
+            .filter(|topic| !used.iter().any(|used| **used == ***topic)),
+    );
+    if !unused.is_empty() {
+        dialogue.add_warning(format!(
+            "This file sends none of the newest rows to {unused}, because the records do not show which events go there. Give \
+             --topic a template, or write a `route`."
+        ));
+    }
+}
