@@ -36,6 +36,8 @@ impl<S: Sink> Relay<S> {
         }
         for refused in self.window.take_refused_records() {
             if let Some(halt) = self.apply_policy_to_refused_record(refused) {
+                // The sink may have acknowledged earlier records since the watermark moved.
+                self.advance_and_publish_acked_position(acked);
                 return Some(RelayEnd::Halted(halt));
             }
         }

@@ -1,5 +1,7 @@
 //! Dead letters replace their events, and can be refused too.
 
+use tailpost_base::model::acks::RefusalReport;
+
 use super::*;
 
 #[tokio::test(start_paused = true)]
@@ -31,6 +33,43 @@ async fn a_dead_letter_is_sent_in_event_order_and_the_position_waits_for_its_ack
     assert_eq!((totals.received, totals.published, totals.in_flight_count()), (5, 3, 0));
     let dead_lettered = [("permanent_failure", 1), ("poison_message", 1)];
     assert_eq!(totals.dead_lettered, dead_lettered.into());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_halt_keeps_an_acknowledgement_that_came_while_the_relay_handled_the_refusals() {
+    let errors = ErrorPolicies {
+        rejected: ErrorPolicy::Halt,
+        ..DEAD_LETTERS
+    };
+    let bench = start_with_dead_letters(
+        errors,
+        OversizedDeadLetter::Halt,
+        RefusalSearchState::default(),
+        Script::default(),
+    );
+    bench.give(batch(1..=1, None)).await;
+    bench.give(batch(2..=2, None)).await;
+    bench.sent(2).await;
+    let errors = [
+        DeliveryError::given_up(),
+        refused(DeliveryErrorKind::Record(RecordFault::Refused)),
+    ];
+    for (at, error) in errors.into_iter().enumerate() {
+        let mut script = bench.sink.0.lock().unwrap();
+        script.acks_at_once = Some(bench.acks.clone());
+        bench.acks.report_refused(RefusalReport {
+            seq: script.sent[at].0,
+            record: script.records[at].clone(),
+            error,
+            attempts: 1,
+            said: String::new(),
+        });
+    }
+    assert!(matches!(bench.relay.await.unwrap().end, RelayEnd::Halted(_)));
+    assert!(
+        bench.acked.borrow().is_some(),
+        "the first event's dead letter was acknowledged"
+    );
 }
 
 /// Runs sessions until one ends for a reason other than a sink failure. Returns the labels that each session sent, and

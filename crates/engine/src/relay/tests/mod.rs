@@ -38,6 +38,9 @@ use super::*;
 #[derive(Debug, Default)]
 struct Script {
     sent: Vec<(Seq, String)>,
+    records: Vec<Record>,
+    /// If set, the sink acknowledges each record while it takes it.
+    acks_at_once: Option<Acks>,
     /// Number of sent records at each time that the sink was told to hurry.
     hurried: Vec<usize>,
     /// Records for which the sink is not ready at first.
@@ -92,6 +95,8 @@ impl ScriptedSink {
             return Err(ReturnReason::CommitFirst);
         }
         script.sent.push((seq, key));
+        script.records.push(record.clone());
+        script.acks_at_once.iter().for_each(|acks| acks.report_acked(seq));
         Ok(())
     }
 }
