@@ -117,6 +117,7 @@ impl DemoResources {
             "The demo stopped all of its processes and removed {}.",
             path.display()
         ))?;
+        printer.print_text("Next, `tailpost init --help` shows how to write a pipeline file for your own outbox.")?;
         Ok(())
     }
 
