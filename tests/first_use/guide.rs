@@ -3,71 +3,46 @@
 use serde_json::Value;
 
 use super::newcomer::{Newcomer, summary};
+use super::page::{assert_shows, snippets};
 use crate::support::beds::app::Door;
-use crate::support::relay::free_address;
-use crate::support::{Bed, DEADLINE, Db, EditText, cli, over_each};
+use crate::support::{Bed, Db, EditText, over_each};
 
-const YOUR_OUTBOX: &str = include_str!("../../docs/your-outbox.md");
+pub(super) const YOUR_OUTBOX: &str = include_str!("../../docs/your-outbox.md");
 const APPLICATION: &str = include_str!("../../docs/application.md");
 const ORDERS: &str = "CREATE TABLE orders (id int PRIMARY KEY, status text)";
 
-/// All code blocks of a page. A new block fails the test until the test names it.
-pub(super) fn snippets<const N: usize>(page: &str) -> [String; N] {
-    let blocks = page.split("```").skip(1).step_by(2);
-    let blocks: Vec<_> = blocks
-        .map(|block| block.split_once('\n').unwrap().1.trim().to_owned())
-        .collect();
-    blocks.try_into().unwrap()
-}
-
-/// Replaces the page's addresses, role and database by the test's own.
-pub(super) fn with_own_names(page: &str, user: &Newcomer) -> String {
-    let page = page
-        .edit_if_present("postgres://tailpost:choose-one@localhost:5432/shop", &user.dsn)
-        .edit_if_present("mysql://tailpost:choose-one@localhost:3306/shop", &user.dsn)
-        .edit_if_present("localhost:9092", "<brokers>")
-        .edit_if_present("shop-", &format!("{}-", user.bed.name.replace('_', "-")))
-        .edit_if_present("shop", "<name>");
-    let role = regex::Regex::new(r#"((?:ROLE|USER|TO) "?)tailpost"#).unwrap();
-    user.bed.fill(&role.replace_all(&page, "$1<name>"))
-}
-
-/// In the script, `tailpost run` ends at the end of the log.
-pub(super) fn run_in_shell(user: &Newcomer, script: &str) {
-    let script = script.edit_if_present(
-        "tailpost run",
-        &format!("tailpost run --once --http {}", free_address()),
-    );
-    assert_cmd::Command::new("sh")
-        .args(["-ec", &format!("tailpost() {{ \"$PROGRAM\" \"$@\"; }}\n{script}")])
-        .env("PROGRAM", cli::program())
-        .current_dir(user.folder.path())
-        .timeout(DEADLINE)
-        .assert()
-        .success();
+/// The key and the value of the topic's only record, as the guides' `kcat` prints them.
+pub(super) fn read_single_record(bed: &Bed) -> String {
+    let mut reader = bed.reader(&["events"]);
+    let record = &reader.exactly(1)[0];
+    format!("{} {}", record.key_text().unwrap(), record.value_text().unwrap())
 }
 
 over_each!(following_the_outbox_setup_guide_delivers_a_record_to_kafka: postgres, #[ignore] mysql, #[ignore] mariadb);
 fn following_the_outbox_setup_guide_delivers_a_record_to_kafka(db: Db) {
     let user = Newcomer::without_role(db);
-    let [table, role, init, file, sql, run, event, mysql_role, mysql_init] =
-        snippets(&with_own_names(YOUR_OUTBOX, &user));
-    let mysql_table = table
-        .edit(
-            "uuid PRIMARY KEY DEFAULT gen_random_uuid()",
-            "char(36) DEFAULT (uuid()) PRIMARY KEY",
-        )
-        .edit("bigint GENERATED ALWAYS AS IDENTITY", "serial")
-        .edit("jsonb", "json")
-        .edit("timestamptz", "timestamp");
-    let (table, role, init) = if db == Db::Postgres {
-        (table, role, init)
+    let [
+        table,
+        role,
+        init,
+        drafted,
+        sql,
+        file,
+        run,
+        running,
+        event,
+        _,
+        record,
+        mysql @ ..,
+    ] = snippets::<15>(&user.with_own_names(YOUR_OUTBOX));
+    let [table, role, init, drafted] = if db == Db::Postgres {
+        [table, role, init, drafted]
     } else {
-        (mysql_table, mysql_role, mysql_init)
+        mysql
     };
     user.bed.app().run(&table);
     user.bed.admin().run(&role);
-    run_in_shell(&user, &init);
+    assert_shows(&user.run_in_shell(&init), &drafted);
     if db == Db::Postgres {
         let derived_names = regex::Regex::new(r"tailpost_\w+|outbox-[0-9a-f]{8}").unwrap();
         let masked = |text: &str| derived_names.replace_all(text, "NAME").into_owned();
@@ -85,19 +60,13 @@ fn following_the_outbox_setup_guide_delivers_a_record_to_kafka(db: Db) {
         );
     }
     user.run_printed_sql();
-    if user.read("pipeline.yaml").starts_with("# Draft") {
-        run_in_shell(&user, &init);
-    }
+    user.run_in_shell(&init);
+    user.bed.kafka.create_topic(&user.bed.events(), 3, &[]);
     let run = format!("{}\n{run}", init.lines().next().unwrap());
-    run_in_shell(&user, &run);
+    assert_shows(&user.run_in_shell(&run), &running);
     user.bed.app().run(&event);
-    run_in_shell(&user, &run);
-    let mut reader = user.bed.reader(&["events"]);
-    let record = &reader.exactly(1)[0];
-    assert_eq!(
-        (record.key_text(), record.value_text()),
-        (Some("42"), Some(r#"{"total": 99}"#))
-    );
+    user.run_in_shell(&run);
+    assert_eq!(read_single_record(&user.bed), record);
 }
 
 over_each!(the_outbox_created_by_init_delivers_a_valid_event_and_rejects_invalid_writes:
@@ -130,7 +99,7 @@ fn only_a_role_with_the_documented_grant_can_write_outbox_events() {
     const EMIT: &str = "SELECT outbox.emit('Order', '1', 'Paid', '{}')";
     const BYPASS: &str = "SELECT pg_logical_emit_message(true, 'outbox', '{}')";
     let user = Newcomer::with_tables(Db::Postgres, ORDERS);
-    let [_, _, grant, revoke, ..] = snippets::<8>(&with_own_names(APPLICATION, &user));
+    let [_, _, grant, revoke, ..] = snippets::<8>(&user.with_own_names(APPLICATION));
     user.bed.admin().run(
         &user
             .bed

@@ -5,6 +5,7 @@ use std::fs;
 use serde_json::Value;
 use tempfile::TempDir;
 
+use super::page;
 use crate::support::cli::{Ended, tailpost_in};
 use crate::support::relay::Relay;
 use crate::support::{Bed, Db, EditText};
@@ -62,6 +63,14 @@ impl Newcomer {
 
     pub fn read(&self, file: &str) -> String {
         fs::read_to_string(self.path(file)).unwrap()
+    }
+
+    pub fn with_own_names(&self, page: &str) -> String {
+        page::with_own_names(page, &self.bed, &self.dsn)
+    }
+
+    pub fn run_in_shell(&self, script: &str) -> String {
+        page::run_in_shell(self.folder.path(), script)
     }
 
     /// Without `--to`, the target is the file that [`Self::records`] reads.

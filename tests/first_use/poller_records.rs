@@ -14,8 +14,8 @@ const SENT: u32 = 30;
 const TOKEN: &str = "Bearer 8f3a9c1d77e0";
 
 /// The application and its poller. Row N has the id N, and is about order 1000 + N.
-struct Shop {
-    user: Newcomer,
+pub(super) struct Shop {
+    pub(super) user: Newcomer,
     topic: String,
     /// `init` waits for further records only if the newest one is young.
     record_age_ms: i64,
@@ -24,7 +24,7 @@ struct Shop {
 
 impl Shop {
     /// `marks` are the table's further columns.
-    fn new(db: Db, marks: &str) -> Self {
+    pub(super) fn new(db: Db, marks: &str) -> Self {
         let table = format!(
             "CREATE TABLE outbox (id serial PRIMARY KEY, kind varchar(9), aggregate_id int, payload text{marks})"
         );
@@ -39,7 +39,7 @@ impl Shop {
         }
     }
 
-    fn write(&self, rows: impl Iterator<Item = u32>) {
+    pub(super) fn write(&self, rows: impl Iterator<Item = u32>) {
         let rows = Vec::from_iter(rows.map(|n| format!("({n}, 'Kind{}', {}, '{}')", n % 2, 1000 + n, payload(n))));
         let statement = format!(
             "INSERT INTO outbox (id, kind, aggregate_id, payload) VALUES {}",
@@ -48,7 +48,7 @@ impl Shop {
         self.user.bed.app().run(&statement);
     }
 
-    fn send(&self, rows: impl Iterator<Item = u32>, shape: impl Fn(u32) -> Shape) {
+    pub(super) fn send(&self, rows: impl Iterator<Item = u32>, shape: impl Fn(u32) -> Shape) {
         let producer: BaseProducer = ClientConfig::new()
             .set("bootstrap.servers", &self.user.bed.kafka.brokers)
             .set("partitioner", self.partitioner)
@@ -87,7 +87,7 @@ impl Shop {
     }
 }
 
-struct Shape {
+pub(super) struct Shape {
     key: Option<String>,
     value: String,
     headers: Vec<(&'static str, String)>,
@@ -97,7 +97,7 @@ fn payload(n: u32) -> String {
     format!(r#"{{"customer": "c-{n}", "total": {n}.5}}"#)
 }
 
-fn plain(n: u32) -> Shape {
+pub(super) fn plain(n: u32) -> Shape {
     Shape {
         key: Some((1000 + n).to_string()),
         value: payload(n),

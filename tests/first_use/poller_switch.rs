@@ -8,8 +8,8 @@ use std::time::Duration;
 use rdkafka::ClientConfig;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 
-use super::guide::{run_in_shell, snippets, with_own_names};
 use super::newcomer::Newcomer;
+use super::page::{assert_shows, snippets};
 use crate::support::beds::app::Door;
 use crate::support::{DEADLINE, Db, EditText, eventually, over_each};
 
@@ -82,8 +82,21 @@ fn following_the_poller_guide_loses_no_event_and_keeps_key_value_and_partition(d
     );
     let (door, topic, brokers) = (&user.bed.door, &user.bed.events(), &user.bed.kafka.brokers);
     user.bed.kafka.create_topic(topic, 6, &[]);
-    let page = with_own_names(PAGE, &user).edit("--for 10m", "--events 50 --wait 15s");
-    let [init, rehearse, run, verify] = snippets(&page).map(|script| format!("export DSN='{}'\n{script}", user.dsn));
+    let page = user.with_own_names(PAGE).edit("--for 10m", "--events 50 --wait 15s");
+    let [
+        init,
+        drafted,
+        learnt,
+        file,
+        rehearse,
+        rehearsed,
+        run,
+        sent,
+        verify,
+        verified,
+    ] = snippets(&page);
+    let export = init.lines().next().unwrap();
+    let run_in_shell = |script: &str| user.run_in_shell(&format!("{export}\n{script}"));
     let (written, [stop_load, stop_poller]) = (AtomicU64::new(0), [false; 2].map(AtomicBool::new));
     let mut reader = user.bed.reader(&["events"]);
     thread::scope(|scope| {
@@ -94,19 +107,24 @@ fn following_the_poller_guide_loses_no_event_and_keeps_key_value_and_partition(d
         reader.until("the poller has sent each key", |records| {
             records.len() as u64 > 3 * KEYS
         });
-        run_in_shell(&user, &format!("{init} || true"));
+        // On MySQL, this user cannot even see the table yet.
+        let first = run_in_shell(&format!("{init} || true"));
         user.run_printed_sql();
-        run_in_shell(&user, &init);
-        run_in_shell(&user, &rehearse);
+        if db == Db::Postgres {
+            assert_shows(&first, &drafted);
+        }
+        assert_shows(&run_in_shell(&init), &learnt);
+        assert_shows(&user.read("pipeline.yaml"), &file);
+        assert_shows(&run_in_shell(&rehearse), &rehearsed);
         drop(stop_poller);
         poller.join().unwrap();
         let at_stop = written.load(Ordering::SeqCst);
         eventually(DEADLINE, "rows wait", || {
             written.load(Ordering::SeqCst) > at_stop + KEYS || load.is_finished()
         });
-        run_in_shell(&user, &run);
+        assert_shows(&run_in_shell(&run), &sent);
     });
-    run_in_shell(&user, &format!("{run}\n{verify}"));
+    assert_shows(&run_in_shell(&format!("{run}\n{verify}")), &verified);
 
     let mut partitions = BTreeMap::new();
     let mut events = BTreeSet::new();

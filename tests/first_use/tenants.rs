@@ -1,7 +1,7 @@
 //! Runs the file of docs/operate/tenants.md with a schema or a database for each tenant.
 
-use super::guide::snippets;
 use super::newcomer::Newcomer;
+use super::page::snippets;
 use crate::support::{ANY_OUTBOX, Bed, Db, EditText, over_each};
 
 const PAGE: &str = include_str!("../../docs/operate/tenants.md");
