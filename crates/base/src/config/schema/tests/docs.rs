@@ -68,8 +68,8 @@ const GROUPS: &[KeyGroup] = &[
         keys: &["route"],
     },
     KeyGroup {
-        heading: "Less common keys",
-        link: "outbox.md#less-common-keys",
+        heading: "Less common settings",
+        link: "outbox.md#less-common-settings",
         section: "spec.processors outbox",
         keys: &[
             "time_zone",
@@ -86,14 +86,14 @@ const GROUPS: &[KeyGroup] = &[
         ],
     },
     KeyGroup {
-        heading: "Keys for libraries",
-        link: "outbox.md#keys-for-libraries",
+        heading: "Settings for libraries",
+        link: "outbox.md#settings-for-libraries",
         section: "spec.processors outbox",
         keys: &["layout", "keep_envelope", "named_brokers"],
     },
     KeyGroup {
-        heading: "Keys for Debezium formats",
-        link: "outbox.md#keys-for-debezium-formats",
+        heading: "Settings for Debezium formats",
+        link: "outbox.md#settings-for-debezium-formats",
         section: "spec.processors outbox",
         keys: &[
             "key_as",
@@ -197,7 +197,7 @@ fn render(rows: &[Row], groups: &[KeyGroup], tables: &[(String, Vec<Row>)]) -> S
             links.push(format!("{} under [{}]({})", keys.join(", "), group.heading, group.link));
         }
     }
-    let mut text = "| key | type | default | meaning |\n|---|---|---|---|\n".to_owned();
+    let mut text = "| setting | type | default | meaning |\n|---|---|---|---|\n".to_owned();
     for row in own {
         let cells = [
             key_label(row).as_str(),
@@ -209,7 +209,7 @@ fn render(rows: &[Row], groups: &[KeyGroup], tables: &[(String, Vec<Row>)]) -> S
         writeln!(text, "| {} |", cells.join(" | ")).unwrap();
     }
     if !links.is_empty() {
-        writeln!(text, "\nMore keys: {}.", links.join("; ")).unwrap();
+        writeln!(text, "\nMore settings: {}.", links.join("; ")).unwrap();
     }
     text
 }
