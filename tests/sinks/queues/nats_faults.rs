@@ -268,5 +268,7 @@ fn dead_lettering_waits_while_the_store_is_full_and_resumes_after_a_purge() {
         assert_eq!(relay.command(&["dlq", "purge"], &["--all", "--yes"]).code, 0);
         relay.metric("tailpost_events_dead_lettered_total", &[]) == 40.0
     });
+    // A pipeline whose events were all refused is not ready.
+    bed.app().emit(&event("orders", "small", "1"));
     relay.wait_ready();
 }
