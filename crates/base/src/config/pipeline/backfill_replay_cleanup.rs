@@ -61,7 +61,7 @@ keys! {
         /// The column with a row's time.
         column: Option<String> = non_empty_text().optional()
             .with_documented_default("[the time column](../operate/cleanup.md#the-time-column)"),
-        /// The column's unit, if it counts from 1970. `drop_partitions` then needs this key.
+        /// The column's unit, if it counts from 1970. `drop_partitions` then needs this setting.
         unit: Option<TimeUnit> = keyword_enum(TimeUnit::NAMED).optional().with_documented_default("guessed from the size of the number"),
         /// The most rows that one statement deletes.
         batch_size: u32 = integer(1..=10_000).with_default(500),
@@ -72,7 +72,7 @@ keys! {
         /// Drops [whole partitions](../operate/cleanup.md#partitions) of a PostgreSQL table instead of rows.
         drop_partitions: bool = boolean().with_default(false),
         /// Also deletes the [unsent rows](../operate/cleanup.md#rows-that-stay) that the tables have at the first start
-        /// with this key.
+        /// with this setting.
         delete_unpublished: bool = boolean().with_default(false),
         /// Also deletes rows that a filter or an error policy skips. Do not set it if another pipeline delivers them.
         delete_skipped: bool = boolean().with_default(false),

@@ -31,7 +31,7 @@ keys! {
         envelope: Envelope = super::define_envelope_key(),
         payload: SinkPayloadSource = super::payload_section(),
         encoding: SinkEncoding = encoding_section(EncodableParts::KeyAndValue),
-        /// Creates missing topics; without this key, the broker decides.
+        /// Creates missing topics; without this setting, the broker decides.
         create_topics: Option<CreateTopics> = mapping(CreateTopicsKeys::section().map_to_settings()).optional(),
         auth: Option<Box<KafkaAuth>> = define_kafka_login_key(),
         /// Whether the connection uses TLS, or its certificate files in PEM format.
