@@ -334,37 +334,49 @@ impl Reader {
     /// Reads to the current end of the topics. The end can lie beyond the last record, because transaction markers take
     /// offsets too.
     pub fn all(&mut self) -> &[Record] {
+        /// A consumer can give up a partition that the brokers are still creating. So after this time it gets its partitions again.
+        const LONGEST_SILENCE: Duration = Duration::from_secs(10);
         for topic in self.topics.clone() {
             // Use a new consumer: a consumer reports the end of a partition only once.
             let consumer = self.kafka.consumer(self.isolation);
-            let partitions = partitions(&consumer, &topic);
-            let mut assignment = TopicPartitionList::new();
-            for partition in &partitions {
-                let next = self.next.get(&(topic.clone(), *partition));
-                let offset = next.map_or(Offset::Beginning, |next| Offset::Offset(*next));
-                assignment
-                    .add_partition_offset(&topic, *partition, offset)
-                    .expect("an offset");
-            }
-            consumer.assign(&assignment).expect("assign partitions");
-            let mut unread: BTreeSet<i32> = partitions.into_iter().collect();
+            let mut unread = BTreeSet::from_iter(partitions(&consumer, &topic));
             let deadline = Instant::now() + DEADLINE;
+            let mut assign_at = Instant::now();
             while !unread.is_empty() {
                 assert!(
                     Instant::now() < deadline,
                     "all records up to the end of {topic}: partitions {unread:?} have more"
                 );
+                if Instant::now() >= assign_at {
+                    consumer
+                        .assign(&self.next_offsets(&topic, &unread))
+                        .expect("assign partitions");
+                    assign_at = Instant::now() + LONGEST_SILENCE;
+                }
                 match consumer.poll(Duration::from_millis(100)) {
                     Some(Ok(message)) => self.collect(Record::from(&message)),
                     Some(Err(KafkaError::PartitionEOF(partition))) => {
                         unread.remove(&partition);
                     }
                     // Keep trying until the broker is back or the deadline passes.
-                    Some(Err(_)) | None => {}
+                    Some(Err(_)) | None => continue,
                 }
+                assign_at = Instant::now() + LONGEST_SILENCE;
             }
         }
         &self.records
+    }
+
+    fn next_offsets(&self, topic: &str, partitions: &BTreeSet<i32>) -> TopicPartitionList {
+        let mut offsets = TopicPartitionList::new();
+        for partition in partitions {
+            let next = self.next.get(&(topic.to_owned(), *partition));
+            let offset = next.map_or(Offset::Beginning, |next| Offset::Offset(*next));
+            offsets
+                .add_partition_offset(topic, *partition, offset)
+                .expect("an offset");
+        }
+        offsets
     }
 
     /// Assigns the partitions that have appeared since the last call.
