@@ -149,15 +149,19 @@ fn a_long_broker_freeze_and_a_broker_crash_lose_no_event(db: Db) {
     // At least once allows that; `exactly_once` has its own tests with a killed broker.
     account.assert_sound();
     let repeated = relay.count_log("did not report the offset");
-    // Each outage is logged once, however many requests failed. With this short timeout, a busy broker can count as an
-    // outage too.
+    // Each outage is logged once, however many requests failed. With this short timeout, a busy broker can cause further
+    // waits, and those can have another reason.
     assert!(relay.count_log(away) >= 2, "{}", relay.log());
-    assert_eq!(
-        relay.count_log(away),
-        relay.count_log("Kafka answers again"),
-        "{}",
-        relay.log()
-    );
+    let states = || {
+        let log = relay.log();
+        let is_state = |line: &&str| line.contains("waiting for Kafka") || line.contains("Kafka answers again");
+        Vec::from_iter(log.lines().filter(is_state).map(str::to_owned))
+    };
+    eventually(DEADLINE, "the end of the last wait in the log", || {
+        states().last().is_some_and(|line| line.contains("Kafka answers again"))
+    });
+    let is_logged_twice = |lines: &[String]| lines.iter().all(|line| line.contains(away));
+    assert!(!states().windows(2).any(is_logged_twice), "{}", relay.log());
     let restarts = relay.metric("tailpost_restarts_total", &[]);
     assert!(restarts <= repeated as f64, "{}", relay.log());
 }
