@@ -77,6 +77,7 @@ is_restarted() { [ "$(unit MainPID)" != "$1" ] && inside tailpost status; }
 
 service() {
   local topic=service$$ pid
+  [[ $(inside tailpost version) == *" ($(git rev-parse --short=8 HEAD))" ]] || fail "\`tailpost version\` does not name this commit"
   inside man tailpost-run | grep -c -e --watch >/dev/null || fail "the man page does not describe --watch"
   expect "systemd's complaint about the unit" "$(inside systemd-analyze verify tailpost.service 2>&1)" ''
   inside systemd-analyze security tailpost.service | tail -1

@@ -46,7 +46,7 @@ const BAD_CONFIG: u8 = 2;
 #[derive(Debug, Parser)]
 #[command(
     name = "tailpost",
-    version,
+    version = env!("VERSION_AND_COMMIT"),
     about = "Relays transactional outbox events from the log of PostgreSQL, MySQL, MariaDB or MongoDB to Kafka, queues and HTTP",
     after_help = "After a command, -h shows its usual options, and --help shows all.\nThe environment variable \
          TAILPOST_LOG sets the log filter, such as debug or info,tailpost::sources=trace."

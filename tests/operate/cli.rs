@@ -547,6 +547,10 @@ spec:
     #[test]
     fn version_is_a_command_and_backfill_names_its_key() {
         let version = tailpost(["version"]);
+        assert_eq!(
+            version.stdout.split_whitespace().nth(1),
+            Some(env!("CARGO_PKG_VERSION"))
+        );
         assert_eq!((version.code, version.stdout), (0, tailpost(["--version"]).stdout));
         let backfill = tailpost(["backfill", "orders.yaml"]);
         assert!(
