@@ -346,7 +346,7 @@ fn explain_payload_difference(built: &Value, found: &Value) -> Option<(&'static 
     } else if is_envelope(ours) || is_envelope(theirs) {
         (
             "differs in its envelope",
-            "`raw_payload`, `debezium_cloudevent` or the sink's `envelope`; times and versions in an envelope always differ",
+            "`raw_payload`, `debezium_cloudevent` or the sink's `envelope`; the times in an envelope always differ",
         )
     } else if is_same_json(ours, theirs, is_null_or_empty_array) {
         (

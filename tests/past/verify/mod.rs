@@ -5,6 +5,7 @@ mod gap;
 mod kafka;
 mod queues;
 mod rehearsal;
+mod upgrade;
 
 use std::collections::BTreeMap;
 

@@ -16,8 +16,8 @@ use rdkafka::client::DefaultClientContext;
 use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
-use rdkafka::message::{BorrowedMessage, Headers, Message};
-use rdkafka::producer::{DefaultProducerContext, ThreadedProducer};
+use rdkafka::message::{BorrowedMessage, Header, Headers, Message, OwnedHeaders};
+use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ThreadedProducer};
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 
 use super::{DEADLINE, eventually, found};
@@ -165,6 +165,30 @@ impl Kafka {
         let options = AdminOptions::new().operation_timeout(Some(ANSWER));
         let deleted = wait(self.admin().delete_records(&offsets, &options)).expect("delete records");
         deleted.elements()[0].error().expect("delete records");
+    }
+
+    /// Replaces each record of a topic with one partition by a copy whose value has `new` in place of `old`.
+    pub fn replace_in_values(&self, topic: &str, old: &str, new: &str) {
+        let records = self.reader(&[topic.to_owned()]).all().to_vec();
+        self.delete_records_before(topic, self.ends(topic)[&0]);
+        let producer: ThreadedProducer<DefaultProducerContext> = self.config().create().expect("a producer");
+        let old = regex::bytes::Regex::new(&regex::escape(old)).expect("an escaped text");
+        for record in &records {
+            let value = record.value.as_deref().expect("a value");
+            assert!(old.is_match(value), "{record:?} lacks {old}");
+            let value = old.replace_all(value, new.as_bytes());
+            let headers = record
+                .headers
+                .iter()
+                .fold(OwnedHeaders::new(), |headers, (key, value)| {
+                    let value = value.as_deref();
+                    headers.insert(Header { key, value })
+                });
+            let mut copy = BaseRecord::<[u8], [u8]>::to(topic).payload(&value).headers(headers);
+            (copy.key, copy.timestamp) = (record.key.as_deref(), Some(record.timestamp_ms));
+            assert!(producer.send(copy).is_ok());
+        }
+        producer.flush(DEADLINE).expect("the copies");
     }
 
     /// The value of one setting of a topic.

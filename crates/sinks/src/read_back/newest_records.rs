@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use tailpost_base::config::{Pipeline, ProcessorConfig};
 use tailpost_base::model::record::Record;
+use tailpost_base::model::record::envelope_version::split_around_version;
 use tokio::task::block_in_place;
 
 use super::ReadPurpose;
@@ -59,7 +60,10 @@ impl RecordChecksums {
             .headers
             .iter()
             .find(|header| self.id_headers.iter().any(|name| **name == *header.name));
-        self.hasher.hash_one(id.map_or(&record.value, |id| &id.value))
+        match id {
+            Some(id) => self.hasher.hash_one(&id.value),
+            None => self.hasher.hash_one(record.value.as_deref().map(split_around_version)),
+        }
     }
 }
 

@@ -219,7 +219,7 @@ impl RecordPairing {
             .for_each(|parts| self.pair_events_with_records(&due, parts));
         for (mut event, found) in self.pairs.drain(..) {
             event.record.partition = target.predict_partition(&event.record);
-            // The checksum leaves out the parts of a value that depend on the reader.
+            // The checksum leaves out the parts of a value that depend on the reader or on its version.
             if event.fingerprint.value == self.fingerprinter.fingerprint(&found).value {
                 event.record.value.clone_from(&found.value);
             } else if let Some(reencoder) = &mut self.reencoder

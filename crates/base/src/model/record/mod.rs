@@ -1,6 +1,7 @@
 //! The record, which the processors make from an event and give to a sink.
 
 pub mod encoded;
+pub mod envelope_version;
 pub mod outgoing;
 
 use std::sync::Arc;

@@ -4,6 +4,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use memchr::{memchr, memmem};
 use tailpost_base::config::{CloudEventsMode, Envelope, Pipeline, ProcessorConfig};
+use tailpost_base::model::record::envelope_version::{split_around_encoded_version, split_around_version};
 use tailpost_base::model::record::{Header, REPLAYED_AT, Record};
 
 /// Headers that carry an event's id if the outbox processor's own header is switched off.
@@ -27,6 +28,7 @@ pub struct Fingerprinter {
     id_headers: Vec<String>,
     has_debezium_envelope: bool,
     has_debezium_cloudevent: bool,
+    has_encoded_envelope: bool,
     /// A row tells neither its place in the log nor the time of its commit, and envelopes contain both.
     is_from_rows: bool,
     /// An encoding changes the content type, and an older record may lack the encoding.
@@ -41,12 +43,14 @@ impl Fingerprinter {
         let envelope = pipeline.sink.envelope();
         let is_beside_value =
             matches!(envelope, Envelope::CloudEvents(events) if events.mode == CloudEventsMode::Binary);
+        let is_encoded = pipeline.sink.encoding().value.is_some();
         Self {
             id_headers: own_headers.chain(FURTHER_ID_HEADERS).map(str::to_owned).collect(),
             has_debezium_envelope: matches!(envelope, Envelope::Debezium { .. }),
             has_debezium_cloudevent: outboxes().any(|outbox| outbox.debezium_cloudevent.is_some()),
+            has_encoded_envelope: is_encoded && !is_beside_value && outboxes().any(|outbox| !outbox.raw_payload),
             is_from_rows,
-            ignores_content_type: pipeline.sink.encoding().value.is_some(),
+            ignores_content_type: is_encoded,
             compares_values: !is_from_rows
                 || is_beside_value
                 || outboxes().all(|outbox| outbox.raw_payload && outbox.debezium_cloudevent.is_none()),
@@ -80,7 +84,15 @@ impl Fingerprinter {
     /// `None` if values are not compared.
     pub(super) fn value_checksum(&self, value: Option<&[u8]>) -> Option<u64> {
         self.compares_values
-            .then(|| checksum(value.map(|value| self.parts_without_debezium_sequences(value))))
+            .then(|| checksum(value.map(|value| self.comparable_parts(value))))
+    }
+
+    /// The parts of a value that are the same for each reader of the log and each version of tailpost.
+    fn comparable_parts<'v>(&self, value: &'v [u8]) -> [[&'v [u8]; 2]; 3] {
+        self.parts_without_debezium_sequences(value).map(|part| {
+            let encoded = self.has_encoded_envelope.then(|| split_around_encoded_version(part));
+            encoded.flatten().unwrap_or_else(|| split_around_version(part))
+        })
     }
 
     /// Leaves out `source.sequence` of Debezium's envelopes, which depends on where the reader of the log began.
