@@ -16,7 +16,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_postgres::config::TargetSessionAttrs;
 use tokio_postgres::error::SqlState;
-use tokio_postgres::types::ToSql;
+use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Row, SimpleQueryMessage};
 
 use crate::postgres::error::PostgresError;
@@ -91,6 +91,16 @@ pub(crate) enum WalsenderState {
     HeldBack(String),
 }
 
+async fn wait_for_rows(
+    action: &'static str,
+    query: impl Future<Output = Result<Vec<Row>, tokio_postgres::Error>>,
+) -> Result<Vec<Row>, PostgresError> {
+    match timeout(QUERY_TIMEOUT, query).await {
+        Ok(result) => result.map_err(|error| PostgresError::from_control_error(action, error)),
+        Err(_) => Err(PostgresError::Silent { silence: QUERY_TIMEOUT }),
+    }
+}
+
 impl ControlConnection {
     /// # Errors
     /// The server is unreachable, which is retried, or refuses the log-in, which needs an operator.
@@ -147,10 +157,18 @@ impl ControlConnection {
         sql: &str,
         parameters: &[&(dyn ToSql + Sync)],
     ) -> Result<Vec<Row>, PostgresError> {
-        match timeout(QUERY_TIMEOUT, self.client.query(sql, parameters)).await {
-            Ok(result) => result.map_err(|error| PostgresError::from_control_error(action, error)),
-            Err(_) => Err(PostgresError::Silent { silence: QUERY_TIMEOUT }),
-        }
+        wait_for_rows(action, self.client.query(sql, parameters)).await
+    }
+
+    /// Like [`Self::query_rows`], but in one round trip instead of three, because the caller names the types. Use it for
+    /// the queries that an idle pipeline repeats.
+    pub(crate) async fn query_typed_rows(
+        &self,
+        action: &'static str,
+        sql: &str,
+        parameters: &[(&(dyn ToSql + Sync), Type)],
+    ) -> Result<Vec<Row>, PostgresError> {
+        wait_for_rows(action, self.client.query_typed(sql, parameters)).await
     }
 
     /// Runs statements without a client-side timeout.
@@ -244,7 +262,7 @@ impl ControlConnection {
     pub(crate) async fn query_log_end(&self) -> Result<Lsn, PostgresError> {
         const ACTION: &str = "read the end position of the server's log";
         let rows = self
-            .query_rows(
+            .query_typed_rows(
                 ACTION,
                 "SELECT (CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END)::text",
                 &[],
@@ -257,7 +275,7 @@ impl ControlConnection {
     pub(crate) async fn query_walsender(&self, pid: i32) -> Result<WalsenderState, PostgresError> {
         const ACTION: &str = "read the state of the walsender process from pg_stat_activity";
         let sql = "SELECT wait_event_type, wait_event FROM pg_stat_activity WHERE pid = $1";
-        let rows = self.query_rows(ACTION, sql, &[&pid]).await?;
+        let rows = self.query_typed_rows(ACTION, sql, &[(&pid, Type::INT4)]).await?;
         let Some(row) = rows.first() else {
             return Ok(WalsenderState::Gone);
         };
@@ -291,7 +309,7 @@ impl ControlConnection {
              age(catalog_xmin), {since_17}, restart_lsn::text, (extract(epoch FROM clock_timestamp()) * 1e6)::int8 \
              FROM pg_replication_slots WHERE slot_name = $1"
         );
-        let rows = self.query_rows(ACTION, &sql, &[&name]).await?;
+        let rows = self.query_typed_rows(ACTION, &sql, &[(&name, Type::TEXT)]).await?;
         let Some(row) = rows.first() else { return Ok(None) };
         let confirmed: Option<String> = column_value(row, 3, ACTION)?;
         let restart: Option<String> = column_value(row, 11, ACTION)?;

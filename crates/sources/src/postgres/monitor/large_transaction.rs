@@ -4,6 +4,7 @@
 //! and sends no later transaction meanwhile.
 
 use tailpost_base::status::SourceStatus;
+use tokio_postgres::types::Type;
 
 use crate::postgres::connection::control::{ControlConnection, WalsenderState};
 
@@ -19,7 +20,7 @@ impl DecodingCounters {
     async fn query(control: &ControlConnection, slot: &str) -> Option<Self> {
         let sql = "SELECT spill_bytes, total_txns FROM pg_stat_replication_slots WHERE slot_name = $1";
         let row = control
-            .query_rows("read the slot's statistics", sql, &[&slot])
+            .query_typed_rows("read the slot's statistics", sql, &[(&slot, Type::TEXT)])
             .await
             .ok()?
             .pop()?;

@@ -363,5 +363,5 @@ pub(crate) async fn query_catalog_fingerprint(control: &ControlConnection) -> Re
     let sql = "SELECT count(*) || ' ' || sum(xmin::text::bigint) FROM (SELECT xmin FROM pg_class WHERE relpersistence <> 't' \
          UNION ALL SELECT xmin FROM pg_namespace UNION ALL SELECT xmin FROM pg_inherits \
          UNION ALL SELECT xmin FROM pg_publication UNION ALL SELECT xmin FROM pg_publication_rel) entries";
-    first_cell(&control.query_rows(ACTION, sql, &[]).await?, ACTION)
+    first_cell(&control.query_typed_rows(ACTION, sql, &[]).await?, ACTION)
 }
