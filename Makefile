@@ -192,6 +192,8 @@ QUICK ?=
 PEERS ?=
 # BESIDE=old,older also runs these binaries of tailpost in the rows with a network or replicas, and prints the ratios.
 BESIDE ?=
+# The binary to measure. By default, `bench` builds one with the profile `published`.
+BINARY ?=
 # The folder whose performance.json takes the measured rows. Its other rows stay.
 RESULTS ?= $(if $(ONLY)$(QUICK)$(filter 1 2 3 4,$(PAIRS)),$$target/bench,docs)
 BENCH_SERVERS ?= $(or $(TMPDIR),/tmp)/tailpost-bench-$(shell id -u)
@@ -200,15 +202,15 @@ BENCH_KAFKA := log.segment.delete.delay.ms=1000 auto.create.topics.enable=false 
 
 bench: ## run the benchmarks and write docs/performance.md (PAIRS=5); ONLY=postgres-tcp,mysql or QUICK=1 writes to target/bench, unless RESULTS=docs
 	@tools/setup.sh rust build
-	cargo build --profile published $(LOCKED)
-	cargo build --profile published --package tailpost-bench $(LOCKED)
+	$(if $(BINARY),,cargo build --profile published $(LOCKED))
+	cargo build --release --package tailpost-bench $(LOCKED)
 	@set -e; target=$$(cargo metadata --format-version 1 --no-deps $(LOCKED) | sed 's/.*"target_directory":"\([^"]*\)".*/\1/'); \
-	export TAILPOST="$$target/published/tailpost" RESULTS="$(RESULTS)"; \
+	export TAILPOST="$(or $(BINARY),$$target/published/tailpost)" RESULTS="$(RESULTS)"; \
 	export PAIRS="$(PAIRS)" ONLY="$(ONLY)" QUICK="$(QUICK)" BESIDE="$(BESIDE)" TAILPOST_SERVERS="$(BENCH_SERVERS)"; \
 	$(if $(PEERS),DEBEZIUM=$$(tools/servers/debezium.sh); export DEBEZIUM;) \
 	export KAFKA_JIT=full KAFKA_HEAP=1g KAFKA_PROXIED=1 KAFKA_OPTS="$(BENCH_KAFKA)" MYSQL_OPTS=--innodb-buffer-pool-size=512M; \
 	for version in 14 15 16 17 18 19; do export "PG$${version}_OPTS=$(BENCH_PG)"; done; \
-	tools/servers.sh with pg mysql mariadb kafka -- "$$target/published/tailpost-bench"
+	tools/servers.sh with pg mysql mariadb kafka -- "$$target/release/tailpost-bench"
 
 up: ## start private servers: PostgreSQL, MySQL, MariaDB, MongoDB, Kafka and a schema registry
 	@tools/servers.sh up pg mysql mariadb mongodb kafka registry

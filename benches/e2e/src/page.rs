@@ -2,27 +2,35 @@
 //!
 //! A line `{{KIND ROW...}}` becomes a table of the rows whose names start with one of the `ROW`s.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::debezium;
-use crate::results::{Comparison, Growth, Latency, Results, Side};
+use crate::results::{Comparison, Growth, Latency, Results, Side, median};
 
 const TEMPLATE: &str = include_str!("page.md");
 
 pub fn fill(results: &Results) -> String {
-    let lines = TEMPLATE.lines().map(|line| {
-        let words = line.strip_prefix("{{").and_then(|rest| rest.strip_suffix("}}"));
-        let words: Vec<&str> = words.unwrap_or_default().split(' ').collect();
-        match &words[..] {
-            ["backlogs", rows @ ..] => backlogs(&select(&results.comparisons, rows, |of| &of.row), true),
-            ["own-backlogs", rows @ ..] => backlogs(&select(&results.comparisons, rows, |of| &of.row), false),
-            ["latencies", rows @ ..] => latencies(&select(&results.latencies, rows, |of| &of.row)),
-            ["growth", rows @ ..] => growth(&select(&results.growth, rows, |of| &of.row)),
-            ["origins"] => origins(results),
-            _ => line.to_owned(),
-        }
+    let lines = TEMPLATE.lines().map(|line| match &placeholder_words(line)[..] {
+        ["backlogs", rows @ ..] => backlogs(&select(&results.comparisons, rows, |of| &of.row), true),
+        ["own-backlogs", rows @ ..] => backlogs(&select(&results.comparisons, rows, |of| &of.row), false),
+        ["latencies", rows @ ..] => latencies(&select(&results.latencies, rows, |of| &of.row)),
+        ["growth", rows @ ..] => growth(&select(&results.growth, rows, |of| &of.row)),
+        ["origins"] => origins(results),
+        _ => line.to_owned(),
     });
     lines.map(|line| line + "\n").collect()
+}
+
+/// The starts of the names of all rows on the page. `ONLY=page` selects them.
+pub fn shown_rows() -> Vec<&'static str> {
+    let rows_of = |line| placeholder_words(line).into_iter().skip(1);
+    TEMPLATE.lines().flat_map(rows_of).collect()
+}
+
+/// Empty if the line is ordinary text.
+fn placeholder_words(line: &str) -> Vec<&str> {
+    let words = line.strip_prefix("{{").and_then(|rest| rest.strip_suffix("}}"));
+    words.unwrap_or_default().split_whitespace().collect()
 }
 
 fn select<'a, T>(all: &'a [T], starts: &[&str], row: fn(&T) -> &String) -> Vec<&'a T> {
@@ -102,38 +110,45 @@ fn growth(rows: &[&Growth]) -> String {
             let title = if at == 0 { &of.title } else { "" };
             let (count, megabytes) = (rounded(size.size as f64), size.peak_rss() as f64 / 1e6);
             lines.push(format!(
-                "{title} | {count} | {:.2} | {megabytes:.0} | {}",
+                "{title} | {count} | {:.2} | {:.2} | {megabytes:.0} | {}",
                 size.seconds(),
+                median(size.runs.iter().map(|run| run.cpu_seconds)),
                 size.threads()
             ));
         }
     }
     let quantity = rows.first().map_or("", |of| &of.of);
-    table(&format!("work | {quantity} | seconds | peak MB | threads"), 1, &lines)
+    table(
+        &format!("work | {quantity} | seconds | CPU seconds | peak MB | threads"),
+        1,
+        &lines,
+    )
 }
 
+/// A line for each build and machine that the page's rows come from.
 fn origins(results: &Results) -> String {
-    let mut runs: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    let shown = shown_rows();
+    let mut runs: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for (row, origin) in &results.origins {
+        if !shown.iter().any(|start| row.starts_with(start)) {
+            continue;
+        }
         let text = |names: &[&str]| {
             let values = names.iter().filter_map(|name| origin.get(*name).map(String::as_str));
             Vec::from_iter(values).join(", ")
         };
-        let mut servers = text(&["broker"]);
+        let run = format!("{} | {}", text(&["commit", "note"]), text(&["processor"]));
+        let servers = runs.entry(run).or_default();
+        servers.insert(text(&["broker"]));
         for name in ["PostgreSQL", "MySQL", "MariaDB", debezium::NAME] {
-            if let Some(version) = origin.get(name).and_then(|text| text.split([' ', '-']).next()) {
-                servers += &format!(", {name} {version}");
-            }
+            let version = origin.get(name).and_then(|text| text.split([' ', '-']).next());
+            servers.extend(version.map(|version| format!("{name} {version}")));
         }
-        let run = format!(
-            "{} | {} | {servers}",
-            text(&["date", "commit", "note"]),
-            text(&["processor"])
-        );
-        runs.entry(run).or_default().push(row);
     }
-    let lines = runs.iter().map(|(run, rows)| format!("{run} | {}", rows.join(", ")));
-    table("date, commit | machine | servers | rows", 4, &Vec::from_iter(lines))
+    let lines = runs
+        .into_iter()
+        .map(|(run, servers)| format!("{run} | {}", Vec::from_iter(servers).join(", ")));
+    table("commit | machine | servers", 3, &Vec::from_iter(lines))
 }
 
 /// A whole number with at most three significant digits, and commas between the thousands.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::error::{BenchError, Tried};
-use crate::targets;
+use crate::{page, targets};
 
 /// The settings of a run.
 #[derive(Debug, Clone)]
@@ -64,12 +64,10 @@ impl Settings {
             only: only
                 .split([',', ' '])
                 .filter(|name| !name.is_empty())
-                .flat_map(|name| {
-                    if name == "targets" {
-                        targets::ROWS.to_vec()
-                    } else {
-                        vec![name]
-                    }
+                .flat_map(|name| match name {
+                    "targets" => targets::ROWS.to_vec(),
+                    "page" => page::shown_rows(),
+                    _ => vec![name],
                 })
                 .map(str::to_owned)
                 .collect(),
