@@ -71,6 +71,9 @@ advisories: ## look for known vulnerabilities of the dependencies; needs the net
 FETCH_SERVERS := { for server in mysql mariadb mongodb kafka registry redis nats pg17 pg18 sqs rabbitmq valkey; do \
 	tools/servers.sh bin $$server; done; tools/confluent-python.sh; } >/dev/null 2>&1
 
+# These two targets usually build once. Data for incremental builds would only make that build longer.
+demo test: export CARGO_INCREMENTAL ?= 0
+
 # `with` always stops the servers that it started, and starts no server whose address is given: see tools/servers.sh.
 test: ## run check, then test each guarantee and main path on real servers, then run the demo
 	@tools/setup.sh
