@@ -21,7 +21,7 @@ fn position_of_halt(relay: &mut Relay) -> String {
 }
 
 over_each!(give_up_skips_a_blocking_event_and_keeps_it_replayable_without_a_dead_letter_store:
-    postgres, mysql, #[ignore] mariadb);
+    postgres, #[ignore] mysql, #[ignore] mariadb);
 /// One transaction has two events without a topic between two good ones.
 fn give_up_skips_a_blocking_event_and_keeps_it_replayable_without_a_dead_letter_store(db: Db) {
     let bed = Bed::new(db);
@@ -155,6 +155,7 @@ fn an_event_that_was_given_up_while_stopped_raises_the_alert_until_it_is_purged(
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn another_machine_keeps_the_row_of_an_event_that_was_given_up_into_a_local_file() {
     let bed = kept_rows::bed(Db::Postgres);
     let file = kept_rows::pipeline(&bed, "", "cleanup: {after: 0s}").edit("<topic>", "<name>.${id}") + IN_A_TOPIC;

@@ -90,6 +90,7 @@ fn tables_with_a_time_or_a_status_on_postgres_give_the_waiting_rows_and_the_reco
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn tables_whose_pollers_delete_rows_on_postgres_give_their_records() {
     let result = switch("goharvest", Db::Postgres, &[]);
     let headers = json!({"df-event-id": "4", "tenant": "eu", "app": "shop"});

@@ -94,7 +94,8 @@ fn a_stand_by_uses_a_rotated_token_and_ignores_edits_of_its_pipeline_file() {
     second.wait_published(1);
 }
 
-over_each!(a_password_file_may_be_rotated_before_or_after_the_database_password: postgres, mysql, #[ignore] mariadb);
+over_each!(a_password_file_may_be_rotated_before_or_after_the_database_password:
+    postgres, #[ignore] mysql, #[ignore] mariadb);
 
 fn a_password_file_may_be_rotated_before_or_after_the_database_password(db: Db) {
     let server = OwnServer::of(db, "");

@@ -98,6 +98,7 @@ fn sigkill_in_the_middle_of_transactions_causes_no_loss_or_duplicates(db: Db) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_kafka_transaction_that_a_kill_interrupted_stays_invisible() {
     let _alone = heavy();
     let bed = Bed::new(Db::Postgres);
@@ -268,6 +269,7 @@ fn assert_a_prefix(payloads: &[String]) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn an_instance_fenced_repeatedly_stands_by_until_the_other_producer_is_gone() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(&pipeline("", ""));
@@ -343,6 +345,7 @@ fn a_commit_interrupted_by_a_broker_crash_is_resolved_after_its_restart(db: Db) 
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_transaction_that_times_out_on_a_frozen_broker_is_resent_without_duplicates() {
     let _alone = heavy();
     let broker = OwnServer::kafka("");
@@ -460,6 +463,7 @@ fn a_checkpoint_topic_that_is_not_compacted_is_refused() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_broker_that_is_down_at_startup_is_reported_and_delivery_begins_once_it_is_up() {
     let broker = OwnServer::kafka("");
     let bed = Bed::with(Db::Postgres, None, Some(&broker));

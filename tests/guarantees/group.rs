@@ -247,6 +247,7 @@ fn a_pipeline_is_assigned_to_a_machine_with_its_file_and_stays_there_on_failure(
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn while_kafka_is_down_each_machine_keeps_its_assigned_pipelines() {
     let (broker, target) = (OwnServer::kafka(""), Target::new(|_, _| Answer::Status(200)));
     let bed = Bed::with(Db::Postgres, None, Some(&broker));

@@ -39,7 +39,7 @@ fn shutting_down(db: Db) -> &'static str {
 }
 
 over_each!(a_server_that_shuts_down_does_not_wait_for_an_idle_reader:
-    postgres, #[ignore] mysql, #[ignore] mariadb, #[ignore] mongodb);
+    #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb, #[ignore] mongodb);
 fn a_server_that_shuts_down_does_not_wait_for_an_idle_reader(db: Db) {
     let server = OwnServer::of(db, "");
     let bed = Bed::on(db, &server);
@@ -207,11 +207,13 @@ fn delivery_waits_for_a_broker_that_is_down_at_the_start_and_for_a_missing_topic
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn delivery_recovers_after_kafka_metadata_briefly_lists_no_broker() {
     nameless_for_a_moment("", "names no broker yet");
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn exactly_once_delivery_recovers_after_kafka_metadata_briefly_lists_no_broker() {
     nameless_for_a_moment(", exactly_once: true", "Kafka");
 }

@@ -217,7 +217,7 @@ pub(crate) fn killed_inside_a_large_transaction(bed: &Bed, pipeline: &str, count
 }
 
 over_each!(a_kill_inside_a_transaction_of_50_000_rows_repeats_only_unsaved_events:
-    mariadb, #[ignore] mysql, #[ignore] mongodb);
+    #[ignore] mariadb, #[ignore] mysql, #[ignore] mongodb);
 fn a_kill_inside_a_transaction_of_50_000_rows_repeats_only_unsaved_events(db: Db) {
     let bed = Bed::new(db);
     const COUNT: usize = 50_000;

@@ -69,7 +69,8 @@ fn the_source_stays_connected_while_a_broker_is_frozen_beyond_wal_sender_timeout
     committed.account(bed.reader(&["events"]).all()).assert_exact();
 }
 
-over_each!(the_source_stays_connected_while_a_broker_is_frozen_beyond_net_write_timeout: mariadb, #[ignore] mysql);
+over_each!(the_source_stays_connected_while_a_broker_is_frozen_beyond_net_write_timeout:
+    #[ignore] mariadb, #[ignore] mysql);
 fn the_source_stays_connected_while_a_broker_is_frozen_beyond_net_write_timeout(db: Db) {
     let _alone = heavy();
     let flavor = db.flavor().expect("a binlog");

@@ -65,6 +65,7 @@ fn tailpost_never_acts_as_a_synchronous_standby_and_its_slot_still_advances() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_paused_pipeline_does_not_block_synchronous_commits_if_a_real_standby_exists() {
     let server = OwnServer::postgres("-c synchronous_commit=local");
     let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));

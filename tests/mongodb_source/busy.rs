@@ -19,6 +19,7 @@ fn count_scanned(bed: &MongodbBed) -> i64 {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_restart_and_check_do_not_read_what_other_collections_wrote_after_the_last_event() {
     const ENTRIES: i64 = 5000;
     let server = OwnServer::mongodb(&[]);

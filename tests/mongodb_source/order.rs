@@ -88,6 +88,7 @@ fn interrupt_at_every_place(seed: u64, count: u64, collation: Document) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_backfill_that_is_interrupted_at_every_place_sends_each_document() {
     interrupt_at_every_place(1, 16, doc! {"locale": "simple"});
 }

@@ -99,6 +99,7 @@ fn change_identity(binlog: Binlog, bed: &MysqlBed, server: &OwnServer) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_pipeline_resumes_with_a_warning_on_another_server_with_the_same_gtids() {
     for binlog in [Binlog::Gtids, Binlog::Mariadb] {
         let (bed, mut relay, server) = stopped(binlog);

@@ -4,6 +4,7 @@ use crate::support::server::OwnServer;
 use crate::support::{EditText, Emit, OUTBOX, TestBed, message, variable};
 
 #[test]
+#[ignore = "make test-all"]
 fn a_login_with_600000_scram_iterations_works_and_an_excessive_count_is_reported() {
     let server = OwnServer::start("pg17", &[]);
     let bed = TestBed::on(server.addresses(), &variable("TAILPOST_TEST_KAFKA"));

@@ -220,6 +220,7 @@ fn reading_a_kafka_checkpoint_fences_no_instance_and_creates_no_topic() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_kafka_checkpoint_is_found_behind_thousands_of_newer_records_of_another_pipeline() {
     let shelf = Shelf::kafka();
     let runtime = runtime();
@@ -327,6 +328,7 @@ fn behind_a_proxy(runtime: &Runtime) -> (OwnServer, BrokerProxy, Shelf) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_leaderless_partition_is_a_retryable_error_and_not_a_missing_checkpoint() {
     let runtime = runtime();
     let (_broker, proxy, shelf) = behind_a_proxy(&runtime);
@@ -347,6 +349,7 @@ fn a_leaderless_partition_is_a_retryable_error_and_not_a_missing_checkpoint() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_kafka_checkpoint_is_found_despite_a_premature_end_of_partition() {
     let runtime = runtime();
     let (_broker, proxy, shelf) = behind_a_proxy(&runtime);

@@ -3,6 +3,7 @@
 use crate::support::{ANY_OUTBOX, TestBed};
 
 #[test]
+#[ignore = "make test-all"]
 fn a_checkpoint_topic_whose_retention_could_delete_the_checkpoint_is_refused() {
     let bed = TestBed::new();
     for (name, policy, time, size, is_safe) in [

@@ -153,6 +153,7 @@ fn the_pipeline_continues_at_a_position_that_was_set(db: Db) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_gap_from_position_set_is_reported_only_by_the_next_start() {
     for checkpoint in [ANY_OUTBOX.to_owned(), kept_in_kafka(false), kept_in_kafka(true)] {
         let bed = Bed::new(Db::Postgres);
@@ -408,6 +409,7 @@ fn set_refuses_an_lsn_that_the_slot_cannot_send() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_refused_import_does_not_change_the_owner_of_the_checkpoint() {
     let bed = Bed::new(Db::Postgres);
     let mut relay = bed.relay(&format!("{ANY_OUTBOX}  checkpoint: {}\n", bed.state_table()));

@@ -46,6 +46,7 @@ fn accept_gap_soon_after_a_database_restore_delivers_only_the_events_written_sin
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_database_restore_halts_a_running_pipeline_even_if_it_was_idle_since_the_backup() {
     let server = OwnServer::postgres("");
     let bed = Bed::on(Db::Postgres, &server);
@@ -94,6 +95,7 @@ fn a_slot_rewound_by_a_server_crash_causes_no_warning_and_no_duplicates() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_database_restore_halts_a_pipeline_that_resumed_from_its_slot_without_a_checkpoint() {
     let server = OwnServer::postgres("");
     let bed = Bed::on(Db::Postgres, &server);
@@ -112,6 +114,7 @@ fn a_database_restore_halts_a_pipeline_that_resumed_from_its_slot_without_a_chec
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_database_restore_halts_even_if_the_pipeline_switches_to_another_publication() {
     let server = OwnServer::postgres("");
     let bed = Bed::on(Db::Postgres, &server);
@@ -168,6 +171,7 @@ fn takes_over_and_goes_back(earlier_log: &str) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_slot_rewound_to_before_a_publication_change_is_not_mistaken_for_a_database_restore() {
     changes_the_publication_and_goes_back(&for_table());
     changes_the_publication_and_goes_back(&(for_table() + IN_KAFKA));

@@ -19,7 +19,7 @@ fn wait_for_more_rows(writer: &Writer, rows: u64) {
 }
 
 over_each!(lost_log_is_refilled_under_load_in_spite_of_kills_and_a_long_transaction:
-    postgres, mysql, #[ignore] mariadb);
+    postgres, #[ignore] mysql, #[ignore] mariadb);
 fn lost_log_is_refilled_under_load_in_spite_of_kills_and_a_long_transaction(db: Db) {
     let (bed, _server) = own_bed(db);
     kept_rows::allow_deletes(&bed);
@@ -67,6 +67,7 @@ fn lost_log_is_refilled_under_load_in_spite_of_kills_and_a_long_transaction(db: 
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_slot_that_is_invalidated_under_a_running_pipeline_is_refilled_while_a_stand_by_waits() {
     let (bed, _server) = own_bed(Db::Postgres);
     let Bed::Postgres(postgres) = &bed else { unreachable!() };
@@ -185,7 +186,7 @@ fn a_counter_shows_the_rows_of_the_gap_among_rows_that_the_file_leaves_out(db: D
     assert_eq!(bed.committed_reader(&["events"]).all().len(), 12);
 }
 
-over_each!(a_refill_ends_although_the_binlog_expires_meanwhile: mariadb, mysql);
+over_each!(a_refill_ends_although_the_binlog_expires_meanwhile: mariadb, #[ignore] mysql);
 fn a_refill_ends_although_the_binlog_expires_meanwhile(db: Db) {
     let (bed, _server) = own_bed(db);
     let (target, is_open) = target_that_waits();
@@ -377,6 +378,7 @@ fn pipelines_that_start_together_on_one_server_all_get_horizons() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn no_horizon_passes_a_prepared_transaction() {
     let server = OwnServer::postgres("-c max_prepared_transactions=1");
     let bed = kept_rows::with_table(Bed::on(Db::Postgres, &server));

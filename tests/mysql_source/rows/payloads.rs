@@ -146,7 +146,7 @@ fn text_and_blob_payloads_of_10_mb_arrive_whole(db: Db) {
     assert!(values(&records) == expected.map(Some));
 }
 
-over_each!(text_and_blob_payloads_of_10_mb_arrive_whole: mysql, #[ignore] mariadb);
+over_each!(text_and_blob_payloads_of_10_mb_arrive_whole: #[ignore] mysql, #[ignore] mariadb);
 
 fn binary_ids_and_keys_become_a_uuid_if_16_bytes_long_and_hex_otherwise(db: Db) {
     let bed = bed(db);

@@ -236,6 +236,7 @@ fn alter_table_is_not_blocked_by_a_running_backfill_and_no_row_is_lost(db: Db) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_stalled_backfill_releases_its_snapshot_then_resumes_and_reports_rows_done() {
     let (bed, target, mut relay) = held(Db::Postgres, ", stall_timeout: 1s");
     let Bed::Postgres(postgres) = &bed else {

@@ -41,6 +41,7 @@ fn a_filtered_row_stays_without_an_alert_until_the_file_lets_it_go(db: Db) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_rows_that_an_earlier_filter_has_dropped_raise_the_alert() {
     let bed = bed(Db::Postgres);
     let file = |wanted: &str| {
@@ -107,6 +108,7 @@ fn the_row_of_a_dead_letter_stays_until_a_replay_has_brought_its_event_to_its_ow
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn stdout_and_core_nats_show_no_delivery() {
     let nats = Nats::start("");
     let core_nats = format!("{{type: nats, config: {{{}, jetstream: false}}}}", nats.sink().1);

@@ -91,7 +91,8 @@ fn a_replay_from_the_table_resends_identical_events_without_affecting_the_live_p
     under_load(db, "", "rows");
 }
 
-over_each!(a_replay_keeps_derived_event_ids_and_leaves_out_unpublished_events: postgres, mysql, #[ignore] mariadb);
+over_each!(a_replay_keeps_derived_event_ids_and_leaves_out_unpublished_events:
+    postgres, #[ignore] mysql, #[ignore] mariadb);
 fn a_replay_keeps_derived_event_ids_and_leaves_out_unpublished_events(db: Db) {
     let bed = Bed::new(db);
     bed.kafka.create_topic(&bed.events(), 1, &[]);

@@ -167,6 +167,7 @@ fn verify_suggests_no_replay_for_an_event_missing_from_a_compacted_topic() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_backdated_record_of_another_producer_does_not_make_verify_call_an_expired_event_lost() {
     let (bed, mut relay) = started_pipeline(&[], str::to_owned);
     emit(&bed, &["a1"]);
@@ -243,6 +244,7 @@ fn a_topic_whose_oldest_record_is_much_newer_than_the_event_gives_cannot_know() 
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn a_dead_letter_replay_and_its_dry_run_warn_only_of_a_compacted_topic() {
     for policy in ["compact", "delete"] {
         let settings = [("cleanup.policy", policy), ("max.message.bytes", "1000")];
@@ -301,6 +303,7 @@ fn verify_is_inconclusive_for_a_key_that_a_tombstone_removed_before_compaction_w
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn verify_reports_a_missing_event_although_an_aborted_transaction_has_left_empty_offsets() {
     let (bed, mut relay) = started_pipeline(&[], exactly_once);
     emit(&bed, &["a1"]);

@@ -148,8 +148,14 @@ impl Pipeline<'_> {
 #[test]
 fn a_replicated_topic_gets_each_event_in_order_from_as_many_producers_as_it_needs() {
     let _heavy = heavy();
+    producers_come_and_go_with_the_load(&Cluster::start());
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn several_producers_keep_the_order_despite_refusals_and_added_partitions() {
+    let _heavy = heavy();
     let cluster = Cluster::start();
-    producers_come_and_go_with_the_load(&cluster);
     a_broker_that_refuses_further_connections_stops_nothing(&cluster);
     a_refused_record_is_found_among_several_producers(&cluster, false);
     keys_move_to_added_partitions_in_order(&cluster, false);

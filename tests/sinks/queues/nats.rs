@@ -121,6 +121,7 @@ fn operator_and_credentials() -> (String, String) {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn each_way_to_log_in_works_and_a_wrong_login_is_reported() {
     let (bed, folder, tls) = (Bed::new(Db::Postgres), tempfile::tempdir().unwrap(), certificates());
     let (user, stranger) = (KeyPair::new_user(), KeyPair::new_user());

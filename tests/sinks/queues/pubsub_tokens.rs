@@ -102,6 +102,7 @@ fn a_file_that_fails_is_named_and_no_other_identity_takes_its_place() {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_quota_project_of_the_variable_or_else_of_the_file_is_sent() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("key.json");

@@ -32,6 +32,7 @@ fn stream_entries_have_their_fields_and_only_wrongtype_events_are_dead_lettered(
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn in_a_transaction_sent_in_parts_only_the_wrongtype_event_is_dead_lettered() {
     for keys in ["", ", exactly_once: true"] {
         let (bed, redis) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
@@ -156,6 +157,7 @@ pub fn cluster() -> [Redis; 4] {
 }
 
 #[test]
+#[ignore = "make test-all"]
 fn the_sink_fails_over_when_the_only_configured_cluster_node_hangs() {
     let (bed, nodes) = (Bed::new(Db::Postgres), cluster());
     // These streams have the slots 3300, 7365 and 15495, one on each primary.
