@@ -181,6 +181,13 @@ mod tests {
     }
 
     #[test]
+    fn all_figures_on_the_page_are_from_one_commit_and_one_machine() {
+        let results = serde_json::from_str(include_str!("../../../docs/performance.json")).unwrap();
+        let table = origins(&results);
+        assert_eq!(table.lines().skip(2).count(), 1, "measure with ONLY=page:\n{table}");
+    }
+
+    #[test]
     fn large_numbers_are_rounded_to_three_significant_digits_and_small_ones_to_integers() {
         assert_eq!([0.0, 47.6, 278_862.0].map(rounded), ["0", "48", "279,000"]);
     }
