@@ -5,6 +5,9 @@
 //! - a [`Fault`](crate::Fault) says what follows an error;
 //! - [`RowSender`] decides which stored rows are sent, and checks that they were all;
 //! - [`RefillSurvey`] decides whether a refill needs an operator.
+//!
+//! The three traits of the settings return a [`BoxFuture`]. With `async_trait`, the compiler checks for each method anew
+//! that a whole source is `Send`, and this crate takes much longer to build.
 
 mod given_position;
 mod leftovers;
@@ -15,6 +18,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 pub use given_position::{GivenPosition, GivenPositionError};
 pub use leftovers::{DatabaseLeftovers, DatabaseRemovalStep, NeighbourPipeline, OwnershipEvidence};
 pub use log_end::LogEnd;
@@ -39,7 +43,6 @@ use crate::sql::{SqlDatabase, SqlDialect};
 use crate::{LogChannel, PipelineIdentity, PositionOrMarks, SourceError, TableError};
 
 /// Reads one database's log.
-#[async_trait]
 pub(crate) trait Source: Database + Rows {
     /// Takes the source's lock, gets the start position from [`PipelineIdentity::load_start_position`], and streams until
     /// it is stopped. With `--once`, the stream ends at the end of the log. Before its first batch, the source calls
@@ -47,7 +50,11 @@ pub(crate) trait Source: Database + Rows {
     ///
     /// On a clean end, the source closes [`LogChannel::batches`], waits until [`LogChannel::confirmed`] is closed too,
     /// and confirms the last saved position.
-    async fn stream(&self, request: StreamRequest<'_>, log: &mut LogChannel) -> Result<(), SourceError>;
+    fn stream<'a>(
+        &'a self,
+        request: StreamRequest<'a>,
+        log: &'a mut LogChannel,
+    ) -> BoxFuture<'a, Result<(), SourceError>>;
 
     /// Only an SQL database has a clean-up.
     fn to_sql(&self) -> Option<Arc<dyn SqlDatabase>> {
@@ -69,28 +76,27 @@ pub(crate) trait DocumentStore {
 }
 
 /// What the commands ask a database. None of this changes anything on the server.
-#[async_trait]
 pub trait Database: Send + Sync {
     /// The findings of `tailpost check`. `first_start` is `None` if the pipeline has a checkpoint, and `beginning` if the
     /// checkpoint cannot be read.
-    async fn check_setup(
-        &self,
-        identity: &PipelineIdentity,
-        first_start: Option<FirstStart<'_>>,
-        beginning: Option<&PositionOrMarks>,
-    ) -> Vec<Finding>;
+    fn check_setup<'a>(
+        &'a self,
+        identity: &'a PipelineIdentity,
+        first_start: Option<FirstStart<'a>>,
+        beginning: Option<&'a PositionOrMarks>,
+    ) -> BoxFuture<'a, Vec<Finding>>;
 
     /// The DSN's user, as the SQL of a remedy must name it.
-    async fn query_account(&self) -> Option<String> {
-        None
+    fn query_account(&self) -> BoxFuture<'_, Option<String>> {
+        Box::pin(async { None })
     }
 
-    async fn query_log_end(&self) -> Result<LogEnd, SourceError>;
+    fn query_log_end(&self) -> BoxFuture<'_, Result<LogEnd, SourceError>>;
 
-    async fn fetch_outbox_sizes(&self) -> Result<Vec<OutboxSize>, SourceError>;
+    fn fetch_outbox_sizes(&self) -> BoxFuture<'_, Result<Vec<OutboxSize>, SourceError>>;
 
     /// Completes an operator's position. Only the server knows the identity of its log.
-    async fn resolve_position(&self, given: GivenPosition) -> Result<Position, GivenPositionError>;
+    fn resolve_position(&self, given: GivenPosition) -> BoxFuture<'_, Result<Position, GivenPositionError>>;
 
     /// Refuses a position from another kind of database.
     fn require_own_position(&self, position: &Position) -> Result<(), GivenPositionError>;
@@ -101,43 +107,48 @@ pub trait Database: Send + Sync {
     }
 
     /// Finds the log from the time `since` on, or as much of it as the server has kept.
-    async fn find_replayable_log(
-        &self,
+    fn find_replayable_log<'a>(
+        &'a self,
         since: SystemTime,
-        checkpoint: &Position,
-        run: &FirstRun,
-    ) -> Result<ReplayableLog, SourceError>;
+        checkpoint: &'a Position,
+        run: &'a FirstRun,
+    ) -> BoxFuture<'a, Result<ReplayableLog, SourceError>>;
 
     /// The settings with which `command` reads beside the running pipeline, and leaves nothing on the server.
     fn to_temporary_reader(&self, command: &str, start: &TemporaryReaderStart) -> SourceConfig;
 
     /// Finds what the pipeline has left in the database. Fails if the checkpoint belongs to another pipeline with the same name.
-    async fn find_objects_to_remove(&self, evidence: OwnershipEvidence<'_>) -> Result<DatabaseLeftovers, SourceError>;
+    fn find_objects_to_remove<'a>(
+        &'a self,
+        evidence: OwnershipEvidence<'a>,
+    ) -> BoxFuture<'a, Result<DatabaseLeftovers, SourceError>>;
 }
 
 /// Reads the rows that the selected tables store. An [`SqlDatabase`] gets all of this for free.
-#[async_trait]
 pub(crate) trait Rows: Sync {
     /// Takes a snapshot that has every transaction before the position in `start`. Plans the rows after its cursor.
-    async fn take_snapshot<'a>(
+    fn take_snapshot<'a: 'b, 'b>(
         &'a self,
         plan: &'a BackfillPlan,
-        start: &BackfillChannels,
-    ) -> Result<Box<dyn Snapshot + 'a>, SourceError>;
+        start: &'b BackfillChannels,
+    ) -> BoxFuture<'b, Result<Box<dyn Snapshot + 'a>, SourceError>>;
 
     /// The facts about the refill of the present gap. Fails if no refill is possible.
-    async fn survey_gap(&self, past: PipelinePast<'_>) -> Result<RefillSurvey, SourceError>;
+    fn survey_gap<'a>(&'a self, past: PipelinePast<'a>) -> BoxFuture<'a, Result<RefillSurvey, SourceError>>;
 
     /// The facts about the refill of a later gap. Fails if no refill would be possible.
-    async fn look_ahead(&self, past: PipelinePast<'_>) -> Result<RefillOutlook, SourceError>;
+    fn look_ahead<'a>(&'a self, past: PipelinePast<'a>) -> BoxFuture<'a, Result<RefillOutlook, SourceError>>;
 
     /// Says what the next start does with the old rows of each table that is new to the pipeline.
-    async fn check_existing_rows(&self, check: ExistingRowsCheck<'_>) -> Result<(), SourceError>;
+    fn check_existing_rows<'a>(&'a self, check: ExistingRowsCheck<'a>) -> BoxFuture<'a, Result<(), SourceError>>;
 
     /// Calls `tell` for each outbox with rows that a start will not send, with its name and a text such as "20 rows".
-    async fn count_unsent_rows(&self, tell: fn(String, String)) -> Result<(), SourceError>;
+    fn count_unsent_rows(&self, tell: fn(String, String)) -> BoxFuture<'_, Result<(), SourceError>>;
 
-    async fn open_sampler<'a>(&'a self, source: &'a SourceConfig) -> Result<Box<dyn RowSampler + 'a>, SourceError>;
+    fn open_sampler<'a>(
+        &'a self,
+        source: &'a SourceConfig,
+    ) -> BoxFuture<'a, Result<Box<dyn RowSampler + 'a>, SourceError>>;
 }
 
 /// Gives the identity of the row that a change of the log inserts. The same row must have it in [`Snapshot::read_table`].

@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use tailpost_base::config::test_file::{TestRow, TestTable};
 use tailpost_base::config::{MongodbSourceConfig, MongodbStart, SourceConfig};
 use tailpost_base::model::event::Change;
@@ -19,10 +19,13 @@ use crate::contract::{
 use crate::select::ChangeSelector;
 use crate::{LogChannel, LogEnd, PipelineIdentity, PositionOrMarks, SourceError};
 
-#[async_trait]
 impl Source for MongodbSourceConfig {
-    async fn stream(&self, request: StreamRequest<'_>, log: &mut LogChannel) -> Result<(), SourceError> {
-        stream_oplog(self, request, log).await
+    fn stream<'a>(
+        &'a self,
+        request: StreamRequest<'a>,
+        log: &'a mut LogChannel,
+    ) -> BoxFuture<'a, Result<(), SourceError>> {
+        Box::pin(stream_oplog(self, request, log))
     }
 
     fn select_test_events(&self, _is_mariadb: bool) -> (DatabaseKind, ChangeSelector) {
@@ -40,60 +43,65 @@ impl DocumentStore for MongodbSourceConfig {
     }
 }
 
-#[async_trait]
 impl Database for MongodbSourceConfig {
-    async fn check_setup(
-        &self,
-        identity: &PipelineIdentity,
-        _first_start: Option<FirstStart<'_>>,
-        beginning: Option<&PositionOrMarks>,
-    ) -> Vec<Finding> {
-        preflight::check_mongodb_setup(self, identity, beginning).await
+    fn check_setup<'a>(
+        &'a self,
+        identity: &'a PipelineIdentity,
+        _first_start: Option<FirstStart<'a>>,
+        beginning: Option<&'a PositionOrMarks>,
+    ) -> BoxFuture<'a, Vec<Finding>> {
+        Box::pin(preflight::check_mongodb_setup(self, identity, beginning))
     }
 
-    async fn query_log_end(&self) -> Result<LogEnd, SourceError> {
-        let server = MongodbServer::connect(&self.dsn).await?;
-        Ok(LogEnd::Oplog(server.query_topology().await?.end))
+    fn query_log_end(&self) -> BoxFuture<'_, Result<LogEnd, SourceError>> {
+        Box::pin(async move {
+            let server = MongodbServer::connect(&self.dsn).await?;
+            Ok(LogEnd::Oplog(server.query_topology().await?.end))
+        })
     }
 
-    async fn fetch_outbox_sizes(&self) -> Result<Vec<OutboxSize>, SourceError> {
-        Ok(collections::fetch_outbox_sizes(self).await?)
+    fn fetch_outbox_sizes(&self) -> BoxFuture<'_, Result<Vec<OutboxSize>, SourceError>> {
+        Box::pin(async move { Ok(collections::fetch_outbox_sizes(self).await?) })
     }
 
-    async fn resolve_position(&self, given: GivenPosition) -> Result<Position, GivenPositionError> {
-        let GivenPosition::Oplog(time) = given else {
-            return Err(GivenPositionError::OtherLog {
-                found: "an LSN or a place in a binlog",
-                database: GivenPositionError::MONGODB,
-                expected: "--cluster-time",
-            });
-        };
-        let position = resolve_given_time(self, time).await.map_err(SourceError::from)?;
-        Ok(Position::Mongodb(Box::new(position)))
+    fn resolve_position(&self, given: GivenPosition) -> BoxFuture<'_, Result<Position, GivenPositionError>> {
+        Box::pin(async move {
+            let GivenPosition::Oplog(time) = given else {
+                return Err(GivenPositionError::OtherLog {
+                    found: "an LSN or a place in a binlog",
+                    database: GivenPositionError::MONGODB,
+                    expected: "--cluster-time",
+                });
+            };
+            let position = resolve_given_time(self, time).await.map_err(SourceError::from)?;
+            Ok(Position::Mongodb(Box::new(position)))
+        })
     }
 
     fn require_own_position(&self, position: &Position) -> Result<(), GivenPositionError> {
         GivenPositionError::unless_position_is_of(GivenPositionError::MONGODB, position)
     }
 
-    async fn find_replayable_log(
-        &self,
+    fn find_replayable_log<'a>(
+        &'a self,
         since: SystemTime,
-        _checkpoint: &Position,
-        _run: &FirstRun,
-    ) -> Result<ReplayableLog, SourceError> {
-        // An entry gets its cluster time a moment before the time of its event.
-        let seconds = since
-            .duration_since(SystemTime::UNIX_EPOCH)
-            .unwrap_or_default()
-            .as_secs()
-            .saturating_sub(60);
-        let wanted = ClusterTime::new(u32::try_from(seconds.max(1)).unwrap_or(u32::MAX), 0);
-        let start = find_replay_start(self, wanted).await?;
-        Ok(ReplayableLog {
-            start: TemporaryReaderStart::ClusterTime(start),
-            begins_us: start.epoch_micros(),
-            cause: "the oplog begins there".to_owned(),
+        _checkpoint: &'a Position,
+        _run: &'a FirstRun,
+    ) -> BoxFuture<'a, Result<ReplayableLog, SourceError>> {
+        Box::pin(async move {
+            // An entry gets its cluster time a moment before the time of its event.
+            let seconds = since
+                .duration_since(SystemTime::UNIX_EPOCH)
+                .unwrap_or_default()
+                .as_secs()
+                .saturating_sub(60);
+            let wanted = ClusterTime::new(u32::try_from(seconds.max(1)).unwrap_or(u32::MAX), 0);
+            let start = find_replay_start(self, wanted).await?;
+            Ok(ReplayableLog {
+                start: TemporaryReaderStart::ClusterTime(start),
+                begins_us: start.epoch_micros(),
+                cause: "the oplog begins there".to_owned(),
+            })
         })
     }
 
@@ -106,7 +114,10 @@ impl Database for MongodbSourceConfig {
         SourceConfig::Mongodb(Box::new(Self { start, ..self.clone() }))
     }
 
-    async fn find_objects_to_remove(&self, evidence: OwnershipEvidence<'_>) -> Result<DatabaseLeftovers, SourceError> {
-        preflight::find_objects_to_remove(self, evidence).await
+    fn find_objects_to_remove<'a>(
+        &'a self,
+        evidence: OwnershipEvidence<'a>,
+    ) -> BoxFuture<'a, Result<DatabaseLeftovers, SourceError>> {
+        Box::pin(preflight::find_objects_to_remove(self, evidence))
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use tailpost_base::config::{MysqlSourceConfig, MysqlStart, SourceConfig};
 use tailpost_base::model::position::{BinlogCoordinates, DatabaseKind, FirstRun, Position};
 use tailpost_base::model::report::finding::Finding;
@@ -22,17 +23,22 @@ use crate::select::ChangeSelector;
 use crate::sql::{SqlDatabase, TableConnection};
 use crate::{LogChannel, LogEnd, PipelineIdentity, PositionOrMarks, SourceError};
 
-#[async_trait]
 impl Source for MysqlSourceConfig {
-    async fn stream(&self, request: StreamRequest<'_>, log: &mut LogChannel) -> Result<(), SourceError> {
-        let source = MysqlSource {
-            config: Arc::new(self.clone()),
-            identity: Arc::clone(request.identity),
-            options: request.options,
-            accepted: request.accepted.clone(),
-            report: request.report.clone(),
-        };
-        source.run(log).await
+    fn stream<'a>(
+        &'a self,
+        request: StreamRequest<'a>,
+        log: &'a mut LogChannel,
+    ) -> BoxFuture<'a, Result<(), SourceError>> {
+        Box::pin(async move {
+            let source = MysqlSource {
+                config: Arc::new(self.clone()),
+                identity: Arc::clone(request.identity),
+                options: request.options,
+                accepted: request.accepted.clone(),
+                report: request.report.clone(),
+            };
+            source.run(log).await
+        })
     }
 
     fn select_test_events(&self, is_mariadb: bool) -> (DatabaseKind, ChangeSelector) {
@@ -56,45 +62,48 @@ impl SqlDatabase for MysqlSourceConfig {
     }
 }
 
-#[async_trait]
 impl Database for MysqlSourceConfig {
-    async fn check_setup(
-        &self,
-        identity: &PipelineIdentity,
-        first_start: Option<FirstStart<'_>>,
-        beginning: Option<&PositionOrMarks>,
-    ) -> Vec<Finding> {
-        preflight::check_mysql_setup(self, identity, first_start, beginning).await
+    fn check_setup<'a>(
+        &'a self,
+        identity: &'a PipelineIdentity,
+        first_start: Option<FirstStart<'a>>,
+        beginning: Option<&'a PositionOrMarks>,
+    ) -> BoxFuture<'a, Vec<Finding>> {
+        Box::pin(preflight::check_mysql_setup(self, identity, first_start, beginning))
     }
 
-    async fn query_account(&self) -> Option<String> {
-        query_user_at_host(&self.dsn).await
+    fn query_account(&self) -> BoxFuture<'_, Option<String>> {
+        Box::pin(query_user_at_host(&self.dsn))
     }
 
-    async fn query_log_end(&self) -> Result<LogEnd, SourceError> {
-        let mut connection = self.connect_to_tables().await?;
-        let end = connection.query_log_end().await;
-        connection.close().await;
-        end
+    fn query_log_end(&self) -> BoxFuture<'_, Result<LogEnd, SourceError>> {
+        Box::pin(async move {
+            let mut connection = self.connect_to_tables().await?;
+            let end = connection.query_log_end().await;
+            connection.close().await;
+            end
+        })
     }
 
-    async fn fetch_outbox_sizes(&self) -> Result<Vec<OutboxSize>, SourceError> {
-        Ok(outbox_size::fetch_outbox_sizes(self).await?)
+    fn fetch_outbox_sizes(&self) -> BoxFuture<'_, Result<Vec<OutboxSize>, SourceError>> {
+        Box::pin(async move { Ok(outbox_size::fetch_outbox_sizes(self).await?) })
     }
 
-    async fn resolve_position(&self, given: GivenPosition) -> Result<Position, GivenPositionError> {
-        let found = match given {
-            GivenPosition::Binlog(start) => {
-                let position = resolve_start_position(self, start).await.map_err(SourceError::from)?;
-                return Ok(Position::Mysql(Box::new(position)));
-            }
-            GivenPosition::Wal(_) => "--lsn",
-            GivenPosition::Oplog(_) => "a cluster time",
-        };
-        Err(GivenPositionError::OtherLog {
-            found,
-            database: GivenPositionError::MYSQL,
-            expected: "--gtid, or --file and --pos",
+    fn resolve_position(&self, given: GivenPosition) -> BoxFuture<'_, Result<Position, GivenPositionError>> {
+        Box::pin(async move {
+            let found = match given {
+                GivenPosition::Binlog(start) => {
+                    let position = resolve_start_position(self, start).await.map_err(SourceError::from)?;
+                    return Ok(Position::Mysql(Box::new(position)));
+                }
+                GivenPosition::Wal(_) => "--lsn",
+                GivenPosition::Oplog(_) => "a cluster time",
+            };
+            Err(GivenPositionError::OtherLog {
+                found,
+                database: GivenPositionError::MYSQL,
+                expected: "--gtid, or --file and --pos",
+            })
         })
     }
 
@@ -102,17 +111,19 @@ impl Database for MysqlSourceConfig {
         GivenPositionError::unless_position_is_of(GivenPositionError::MYSQL, position)
     }
 
-    async fn find_replayable_log(
-        &self,
+    fn find_replayable_log<'a>(
+        &'a self,
         since: SystemTime,
-        _checkpoint: &Position,
-        _run: &FirstRun,
-    ) -> Result<ReplayableLog, SourceError> {
-        let (file, created) = find_binlog_file_at_time(self, since).await?;
-        Ok(ReplayableLog {
-            start: TemporaryReaderStart::LogFile(file),
-            begins_us: created.as_microsecond(),
-            cause: "the binlog begins there".to_owned(),
+        _checkpoint: &'a Position,
+        _run: &'a FirstRun,
+    ) -> BoxFuture<'a, Result<ReplayableLog, SourceError>> {
+        Box::pin(async move {
+            let (file, created) = find_binlog_file_at_time(self, since).await?;
+            Ok(ReplayableLog {
+                start: TemporaryReaderStart::LogFile(file),
+                begins_us: created.as_microsecond(),
+                cause: "the binlog begins there".to_owned(),
+            })
         })
     }
 
@@ -132,7 +143,10 @@ impl Database for MysqlSourceConfig {
         }))
     }
 
-    async fn find_objects_to_remove(&self, evidence: OwnershipEvidence<'_>) -> Result<DatabaseLeftovers, SourceError> {
-        Ok(leftovers::find_objects_to_remove(self, evidence).await?)
+    fn find_objects_to_remove<'a>(
+        &'a self,
+        evidence: OwnershipEvidence<'a>,
+    ) -> BoxFuture<'a, Result<DatabaseLeftovers, SourceError>> {
+        Box::pin(async move { Ok(leftovers::find_objects_to_remove(self, evidence).await?) })
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use jiff::Timestamp;
 use tailpost_base::config::syntax::quantity::format_duration;
 use tailpost_base::config::{MysqlStart, PostgresSourceConfig, PostgresStart, SlotKind, SourceConfig};
@@ -26,17 +27,22 @@ use crate::select::ChangeSelector;
 use crate::sql::{SqlDatabase, TableConnection};
 use crate::{LogChannel, LogEnd, PipelineIdentity, PositionOrMarks, SourceError};
 
-#[async_trait]
 impl Source for PostgresSourceConfig {
-    async fn stream(&self, request: StreamRequest<'_>, log: &mut LogChannel) -> Result<(), SourceError> {
-        let source = PostgresSource {
-            config: Arc::new(self.clone()),
-            identity: Arc::clone(request.identity),
-            options: request.options,
-            report: request.report.clone(),
-            refused: request.refused.map(str::to_owned),
-        };
-        source.run(log).await
+    fn stream<'a>(
+        &'a self,
+        request: StreamRequest<'a>,
+        log: &'a mut LogChannel,
+    ) -> BoxFuture<'a, Result<(), SourceError>> {
+        Box::pin(async move {
+            let source = PostgresSource {
+                config: Arc::new(self.clone()),
+                identity: Arc::clone(request.identity),
+                options: request.options,
+                report: request.report.clone(),
+                refused: request.refused.map(str::to_owned),
+            };
+            source.run(log).await
+        })
     }
 
     fn select_test_events(&self, _is_mariadb: bool) -> (DatabaseKind, ChangeSelector) {
@@ -55,60 +61,63 @@ impl SqlDatabase for PostgresSourceConfig {
     }
 }
 
-#[async_trait]
 impl Database for PostgresSourceConfig {
-    async fn check_setup(
-        &self,
-        identity: &PipelineIdentity,
-        _first_start: Option<FirstStart<'_>>,
-        beginning: Option<&PositionOrMarks>,
-    ) -> Vec<Finding> {
-        preflight::check_postgres_setup(self, identity, beginning).await
+    fn check_setup<'a>(
+        &'a self,
+        identity: &'a PipelineIdentity,
+        _first_start: Option<FirstStart<'a>>,
+        beginning: Option<&'a PositionOrMarks>,
+    ) -> BoxFuture<'a, Vec<Finding>> {
+        Box::pin(preflight::check_postgres_setup(self, identity, beginning))
     }
 
-    async fn query_account(&self) -> Option<String> {
-        self.dsn.config.get_user().map(quote_identifier)
+    fn query_account(&self) -> BoxFuture<'_, Option<String>> {
+        Box::pin(async move { self.dsn.config.get_user().map(quote_identifier) })
     }
 
-    async fn query_log_end(&self) -> Result<LogEnd, SourceError> {
-        let mut connection = self.connect_to_tables().await?;
-        let end = connection.query_log_end().await;
-        connection.close().await;
-        end
+    fn query_log_end(&self) -> BoxFuture<'_, Result<LogEnd, SourceError>> {
+        Box::pin(async move {
+            let mut connection = self.connect_to_tables().await?;
+            let end = connection.query_log_end().await;
+            connection.close().await;
+            end
+        })
     }
 
-    async fn fetch_outbox_sizes(&self) -> Result<Vec<OutboxSize>, SourceError> {
-        Ok(outbox_size::fetch_outbox_sizes(self).await?)
+    fn fetch_outbox_sizes(&self) -> BoxFuture<'_, Result<Vec<OutboxSize>, SourceError>> {
+        Box::pin(async move { Ok(outbox_size::fetch_outbox_sizes(self).await?) })
     }
 
-    async fn resolve_position(&self, given: GivenPosition) -> Result<Position, GivenPositionError> {
-        let GivenPosition::Wal(lsn) = given else {
-            let found = match given {
-                GivenPosition::Binlog(MysqlStart::Gtid(_)) => "--gtid",
-                GivenPosition::Oplog(_) => "a cluster time",
-                _ => "--file",
+    fn resolve_position(&self, given: GivenPosition) -> BoxFuture<'_, Result<Position, GivenPositionError>> {
+        Box::pin(async move {
+            let GivenPosition::Wal(lsn) = given else {
+                let found = match given {
+                    GivenPosition::Binlog(MysqlStart::Gtid(_)) => "--gtid",
+                    GivenPosition::Oplog(_) => "a cluster time",
+                    _ => "--file",
+                };
+                return Err(GivenPositionError::OtherLog {
+                    found,
+                    database: GivenPositionError::POSTGRES,
+                    expected: "--lsn",
+                });
             };
-            return Err(GivenPositionError::OtherLog {
-                found,
-                database: GivenPositionError::POSTGRES,
-                expected: "--lsn",
-            });
-        };
-        let ReadableLog { start, end } = query_readable_lsn_range(self).await.map_err(SourceError::from)?;
-        if lsn > end.base {
-            return Err(GivenPositionError::BeyondLog { lsn, end: end.base });
-        }
-        let slot = self.slot.clone();
-        match start {
-            None => Err(GivenPositionError::NoSlot { lsn, slot }),
-            Some(start) if lsn < start => Err(GivenPositionError::BeforeSlot { lsn, slot, start }),
-            Some(_) => Ok(Position::Postgres(PostgresPosition {
-                base: lsn,
-                // All events before the given LSN count as published.
-                last_event_end: lsn,
-                ..end
-            })),
-        }
+            let ReadableLog { start, end } = query_readable_lsn_range(self).await.map_err(SourceError::from)?;
+            if lsn > end.base {
+                return Err(GivenPositionError::BeyondLog { lsn, end: end.base });
+            }
+            let slot = self.slot.clone();
+            match start {
+                None => Err(GivenPositionError::NoSlot { lsn, slot }),
+                Some(start) if lsn < start => Err(GivenPositionError::BeforeSlot { lsn, slot, start }),
+                Some(_) => Ok(Position::Postgres(PostgresPosition {
+                    base: lsn,
+                    // All events before the given LSN count as published.
+                    last_event_end: lsn,
+                    ..end
+                })),
+            }
+        })
     }
 
     fn require_own_position(&self, position: &Position) -> Result<(), GivenPositionError> {
@@ -119,25 +128,27 @@ impl Database for PostgresSourceConfig {
         self.replay_keep.is_some()
     }
 
-    async fn find_replayable_log(
-        &self,
+    fn find_replayable_log<'a>(
+        &'a self,
         _since: SystemTime,
-        checkpoint: &Position,
-        run: &FirstRun,
-    ) -> Result<ReplayableLog, SourceError> {
-        let keep = self.replay_keep.unwrap_or_default();
-        let now_us = Timestamp::now().as_microsecond();
-        let previous = checkpoint
-            .reader_identity()
-            .and_then(|read_by| read_by.history.kept_log);
-        let span = RetentionWindow::from_previous_and_retention_time(previous, keep, now_us);
-        Ok(ReplayableLog {
-            start: TemporaryReaderStart::ReplaySlot,
-            begins_us: span.retention_start_us(now_us).max(run.commit_time_lower_bound_us()),
-            cause: format!(
-                "the slot for replays has no older log (`replay.keep` is {})",
-                format_duration(keep)
-            ),
+        checkpoint: &'a Position,
+        run: &'a FirstRun,
+    ) -> BoxFuture<'a, Result<ReplayableLog, SourceError>> {
+        Box::pin(async move {
+            let keep = self.replay_keep.unwrap_or_default();
+            let now_us = Timestamp::now().as_microsecond();
+            let previous = checkpoint
+                .reader_identity()
+                .and_then(|read_by| read_by.history.kept_log);
+            let span = RetentionWindow::from_previous_and_retention_time(previous, keep, now_us);
+            Ok(ReplayableLog {
+                start: TemporaryReaderStart::ReplaySlot,
+                begins_us: span.retention_start_us(now_us).max(run.commit_time_lower_bound_us()),
+                cause: format!(
+                    "the slot for replays has no older log (`replay.keep` is {})",
+                    format_duration(keep)
+                ),
+            })
         })
     }
 
@@ -160,8 +171,11 @@ impl Database for PostgresSourceConfig {
         }))
     }
 
-    async fn find_objects_to_remove(&self, evidence: OwnershipEvidence<'_>) -> Result<DatabaseLeftovers, SourceError> {
-        Ok(leftovers::find_objects_to_remove(self, evidence).await?)
+    fn find_objects_to_remove<'a>(
+        &'a self,
+        evidence: OwnershipEvidence<'a>,
+    ) -> BoxFuture<'a, Result<DatabaseLeftovers, SourceError>> {
+        Box::pin(async move { Ok(leftovers::find_objects_to_remove(self, evidence).await?) })
     }
 }
 

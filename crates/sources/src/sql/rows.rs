@@ -1,6 +1,6 @@
 //! Gives every SQL database the contract's [`Rows`].
 
-use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use tailpost_base::config::SourceConfig;
 
 use super::backfill::preflight;
@@ -13,37 +13,41 @@ use crate::backfill::preflight::ExistingRowsCheck;
 use crate::backfill::refill::survey::{PipelinePast, RefillOutlook, RefillSurvey};
 use crate::{RowSampler, Rows, Snapshot, SourceError};
 
-#[async_trait]
 impl<D: SqlDatabase> Rows for D {
-    async fn take_snapshot<'a>(
+    fn take_snapshot<'a: 'b, 'b>(
         &'a self,
         plan: &'a BackfillPlan,
-        start: &BackfillChannels,
-    ) -> Result<Box<dyn Snapshot + 'a>, SourceError> {
-        Ok(Box::new(
-            SqlSnapshot::take(self.connect_to_tables().await?, plan, start).await?,
-        ))
+        start: &'b BackfillChannels,
+    ) -> BoxFuture<'b, Result<Box<dyn Snapshot + 'a>, SourceError>> {
+        Box::pin(async move {
+            let connection = self.connect_to_tables().await?;
+            Ok(Box::new(SqlSnapshot::take(connection, plan, start).await?) as _)
+        })
     }
 
-    async fn survey_gap(&self, past: PipelinePast<'_>) -> Result<RefillSurvey, SourceError> {
-        refill::survey_gap(self.connect_to_tables().await?, past).await
+    fn survey_gap<'a>(&'a self, past: PipelinePast<'a>) -> BoxFuture<'a, Result<RefillSurvey, SourceError>> {
+        Box::pin(async move { refill::survey_gap(self.connect_to_tables().await?, past).await })
     }
 
-    async fn look_ahead(&self, past: PipelinePast<'_>) -> Result<RefillOutlook, SourceError> {
-        refill::look_ahead(self.connect_to_tables().await?, past).await
+    fn look_ahead<'a>(&'a self, past: PipelinePast<'a>) -> BoxFuture<'a, Result<RefillOutlook, SourceError>> {
+        Box::pin(async move { refill::look_ahead(self.connect_to_tables().await?, past).await })
     }
 
-    async fn check_existing_rows(&self, check: ExistingRowsCheck<'_>) -> Result<(), SourceError> {
-        preflight::check_existing_rows(self.connect_to_tables().await?, check).await
+    fn check_existing_rows<'a>(&'a self, check: ExistingRowsCheck<'a>) -> BoxFuture<'a, Result<(), SourceError>> {
+        Box::pin(async move { preflight::check_existing_rows(self.connect_to_tables().await?, check).await })
     }
 
-    async fn count_unsent_rows(&self, tell: fn(String, String)) -> Result<(), SourceError> {
-        preflight::count_unsent_rows(self.connect_to_tables().await?, tell).await
+    fn count_unsent_rows(&self, tell: fn(String, String)) -> BoxFuture<'_, Result<(), SourceError>> {
+        Box::pin(async move { preflight::count_unsent_rows(self.connect_to_tables().await?, tell).await })
     }
 
-    async fn open_sampler<'a>(&'a self, source: &'a SourceConfig) -> Result<Box<dyn RowSampler + 'a>, SourceError> {
-        Ok(Box::new(
-            SqlRowSampler::new(self.connect_to_tables().await?, source).await?,
-        ))
+    fn open_sampler<'a>(
+        &'a self,
+        source: &'a SourceConfig,
+    ) -> BoxFuture<'a, Result<Box<dyn RowSampler + 'a>, SourceError>> {
+        Box::pin(async move {
+            let connection = self.connect_to_tables().await?;
+            Ok(Box::new(SqlRowSampler::new(connection, source).await?) as _)
+        })
     }
 }

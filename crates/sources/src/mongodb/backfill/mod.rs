@@ -9,7 +9,7 @@ mod replay;
 mod sample;
 mod snapshot;
 
-use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use sample::DocumentSampler;
 use snapshot::DocumentSnapshot;
 use tailpost_base::config::{MongodbSourceConfig, SourceConfig};
@@ -36,36 +36,40 @@ fn document_identity(change: &Change) -> Option<RowIdentity> {
     ))
 }
 
-#[async_trait]
 impl Rows for MongodbSourceConfig {
-    async fn take_snapshot<'a>(
+    fn take_snapshot<'a: 'b, 'b>(
         &'a self,
         plan: &'a BackfillPlan,
-        start: &BackfillChannels,
-    ) -> Result<Box<dyn Snapshot + 'a>, SourceError> {
-        Ok(Box::new(DocumentSnapshot::take(self, plan, start).await?))
+        start: &'b BackfillChannels,
+    ) -> BoxFuture<'b, Result<Box<dyn Snapshot + 'a>, SourceError>> {
+        Box::pin(async move { Ok(Box::new(DocumentSnapshot::take(self, plan, start).await?) as _) })
     }
 
-    async fn survey_gap(&self, past: PipelinePast<'_>) -> Result<RefillSurvey, SourceError> {
-        refill::survey_gap(past, self).await
+    fn survey_gap<'a>(&'a self, past: PipelinePast<'a>) -> BoxFuture<'a, Result<RefillSurvey, SourceError>> {
+        Box::pin(refill::survey_gap(past, self))
     }
 
-    async fn look_ahead(&self, past: PipelinePast<'_>) -> Result<RefillOutlook, SourceError> {
-        refill::look_ahead(past, self).await
+    fn look_ahead<'a>(&'a self, past: PipelinePast<'a>) -> BoxFuture<'a, Result<RefillOutlook, SourceError>> {
+        Box::pin(refill::look_ahead(past, self))
     }
 
-    async fn check_existing_rows(&self, check: ExistingRowsCheck<'_>) -> Result<(), SourceError> {
-        preflight::check_existing_documents(self, check).await
+    fn check_existing_rows<'a>(&'a self, check: ExistingRowsCheck<'a>) -> BoxFuture<'a, Result<(), SourceError>> {
+        Box::pin(preflight::check_existing_documents(self, check))
     }
 
-    async fn count_unsent_rows(&self, tell: fn(String, String)) -> Result<(), SourceError> {
-        for size in fetch_outbox_sizes(self).await?.iter().filter(|size| size.rows > 0) {
-            tell(size.table.to_string(), format!("{} documents", size.rows));
-        }
-        Ok(())
+    fn count_unsent_rows(&self, tell: fn(String, String)) -> BoxFuture<'_, Result<(), SourceError>> {
+        Box::pin(async move {
+            for size in fetch_outbox_sizes(self).await?.iter().filter(|size| size.rows > 0) {
+                tell(size.table.to_string(), format!("{} documents", size.rows));
+            }
+            Ok(())
+        })
     }
 
-    async fn open_sampler<'a>(&'a self, _source: &'a SourceConfig) -> Result<Box<dyn RowSampler + 'a>, SourceError> {
-        Ok(Box::new(DocumentSampler::connect(self).await?))
+    fn open_sampler<'a>(
+        &'a self,
+        _source: &'a SourceConfig,
+    ) -> BoxFuture<'a, Result<Box<dyn RowSampler + 'a>, SourceError>> {
+        Box::pin(async move { Ok(Box::new(DocumentSampler::connect(self).await?) as _) })
     }
 }
