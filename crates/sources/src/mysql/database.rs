@@ -20,7 +20,7 @@ use crate::contract::{
     Source, StreamRequest, TemporaryReaderStart,
 };
 use crate::select::ChangeSelector;
-use crate::sql::{SqlDatabase, TableConnection};
+use crate::sql::{SqlDatabase, TableConnection, connect_and_query_log_end};
 use crate::{LogChannel, LogEnd, PipelineIdentity, PositionOrMarks, SourceError};
 
 impl Source for MysqlSourceConfig {
@@ -77,12 +77,7 @@ impl Database for MysqlSourceConfig {
     }
 
     fn query_log_end(&self) -> BoxFuture<'_, Result<LogEnd, SourceError>> {
-        Box::pin(async move {
-            let mut connection = self.connect_to_tables().await?;
-            let end = connection.query_log_end().await;
-            connection.close().await;
-            end
-        })
+        Box::pin(connect_and_query_log_end(self))
     }
 
     fn fetch_outbox_sizes(&self) -> BoxFuture<'_, Result<Vec<OutboxSize>, SourceError>> {

@@ -20,6 +20,13 @@ pub(crate) trait SqlDatabase: Send + Sync {
     async fn connect_to_tables(&self) -> Result<TableConnection, SourceError>;
 }
 
+pub(crate) async fn connect_and_query_log_end(database: &dyn SqlDatabase) -> Result<LogEnd, SourceError> {
+    let mut connection = database.connect_to_tables().await?;
+    let end = connection.query_log_end().await;
+    connection.close().await;
+    end
+}
+
 /// The end of a DELETE.
 #[derive(Debug)]
 pub(crate) enum DeleteOutcome {

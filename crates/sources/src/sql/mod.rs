@@ -13,7 +13,9 @@ mod sample;
 mod statements;
 mod table;
 
-pub(crate) use connection::{DeleteOutcome, QueryRow, SqlConnection, SqlDatabase, TableConnection};
+pub(crate) use connection::{
+    DeleteOutcome, QueryRow, SqlConnection, SqlDatabase, TableConnection, connect_and_query_log_end,
+};
 pub use dialect::SqlDialect;
 use explain::PlannedSort;
 pub(crate) use partitions::{OldPartition, PartitionAttachment, Partitions};
