@@ -13,7 +13,7 @@ use crate::support::kafka::positions::Positions;
 use crate::support::load::{Load, Plan};
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::{Bed, DEADLINE, Db, EditText, Event, eventually, found, heavy, over_each, reaches};
+use crate::support::{Bed, DEADLINE, Db, EditText, Event, eventually, found, heavy, over_each};
 
 /// Time to finish a large load, even on a busy machine.
 const LONG: Duration = Duration::from_secs(180);
@@ -53,9 +53,11 @@ fn committed(bed: &Bed) -> Vec<String> {
     records.map(|record| record.value_text().unwrap().to_owned()).collect()
 }
 
-/// Number of offsets used in the topic, including aborted records and transaction markers.
-fn written(bed: &Bed) -> i64 {
-    bed.kafka.ends(&bed.events()).values().sum()
+/// Kafka confirms a commit before it marks the partitions, and a reader sees the records only after that.
+fn wait_for_no_open_transaction(bed: &Bed) {
+    eventually(DEADLINE, "no open transaction", || {
+        bed.kafka.committed_ends(&bed.events()) == bed.kafka.ends(&bed.events())
+    });
 }
 
 over_each!(sigkill_in_the_middle_of_transactions_causes_no_loss_or_duplicates:
@@ -104,14 +106,17 @@ fn a_kafka_transaction_that_a_kill_interrupted_stays_invisible() {
     let bed = Bed::new(Db::Postgres);
     bed.kafka.create_topic(&bed.events(), 1, &[]);
     // Make Kafka transactions as large as possible: they end only when the reader has to wait for the database.
+    // Their limit in bytes grows with their time limit.
     let text = pipeline(
-        "",
+        ", client_conf: {transaction.timeout.ms: 900000}",
         "  delivery: {transaction_interval: 30s, max_in_flight_events: 100000}",
     )
     .edit("<name>.${event_type}", "<topic>");
     let mut relay = bed.relay(&text);
+    // PostgreSQL keeps no log for a slot that does not exist yet.
     relay.start();
     relay.wait_ready();
+    relay.sigkill();
     let nothing = Plan {
         connections: 1,
         keys: 1,
@@ -119,26 +124,22 @@ fn a_kafka_transaction_that_a_kill_interrupted_stays_invisible() {
         batch: 1,
     };
     let mut load = Load::start_held(&bed, nothing);
-    load.add_transaction(90_000);
-    let load = load.finish();
-    let open = || bed.kafka.ends(&bed.events()) > bed.kafka.committed_ends(&bed.events());
-    // Repeat, because a kill may fall between two transactions.
-    found(DEADLINE, "one killed in the middle of a transaction", || {
-        eventually(DEADLINE, "an open transaction", open);
-        relay.sigkill();
-        let is_open = open();
-        let visible = bed.committed_reader(&["events"]).all().len();
-        let written = bed.reader(&["events"]).all().len();
-        assert_eq!(is_open, visible < written, "{visible} of {written}");
+    // The relay kills itself, because a kill from outside may come too late for each transaction.
+    relay.arm(Some("send:35000"));
+    // Repeat with new events, because the broker may have no record of the transaction yet.
+    found(LONG, "a kill that leaves records in an open transaction", || {
+        load.add_transaction(40_000);
         relay.start();
-        is_open.then_some(())
+        relay.wait_killed();
+        let written = bed.reader(&["events"]).all().len();
+        let visible = bed.committed_reader(&["events"]).all().len();
+        (visible < written).then_some(())
     });
-    reaches(90_000, "records written", || written(&bed) as u64);
-    eventually(DEADLINE, "the last transaction has ended", || !open());
-    relay.sigterm();
-    assert_eq!(relay.wait_exit(DEADLINE), 0);
+    let load = load.finish();
+    relay.arm(None);
     relay.start_with(&["--once"]);
     assert_eq!(relay.wait_exit(LONG), 0);
+    wait_for_no_open_transaction(&bed);
     load.account(bed.committed_reader(&["events"]).all()).assert_exact();
     let doubled = load.account(bed.reader(&["events"]).all()).doubled;
     assert!(!doubled.is_empty(), "another reader sees what was aborted, too");
@@ -329,10 +330,7 @@ fn over_a_failing_broker(db: Db, fail: impl Fn(&OwnServer)) {
     relay.wait_ready();
     relay.sigterm();
     assert_eq!(relay.wait_exit(DEADLINE), 0);
-    // Kafka confirms a commit before it marks the partitions, and a reader sees the records only after that.
-    eventually(DEADLINE, "no open transaction", || {
-        bed.kafka.committed_ends(&bed.events()) == bed.kafka.ends(&bed.events())
-    });
+    wait_for_no_open_transaction(&bed);
     load.account(bed.committed_reader(&["events"]).all()).assert_exact();
 }
 
