@@ -2,8 +2,8 @@
 
 use std::process::ExitCode;
 
-/// mimalloc serves all allocations, including librdkafka's (through the feature `override`). Records are allocated on
-/// one thread and freed on another, and glibc's allocator would make those threads wait for each other.
+/// mimalloc serves all allocations, on Linux also librdkafka's (through the feature `override`). Records are allocated
+/// on one thread and freed on another, and glibc's allocator would make those threads wait for each other.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
