@@ -72,7 +72,8 @@ services:
       retries: 60
 
   mongodb:
-    image: mongo:8.0
+    # MongoDB 8 does not start on Linux 6.19 to 7.0.13. If your volume has its data, run `docker compose down --volumes`.
+    image: mongo:7.0
     # A replica set with logins needs a key file that only the server can read.
     entrypoint: [sh, -c, 'echo thetestserverskey | install -o mongodb -m 400 /dev/stdin /tmp/key &&
                  exec docker-entrypoint.sh mongod --replSet rs --keyFile /tmp/key --bind_ip_all']
