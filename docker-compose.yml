@@ -141,6 +141,12 @@ services:
       - ./examples/shop-mysql/pipeline.yaml:/etc/tailpost/shop.yaml:ro
       - ./pipelines/outbox-mongodb.yaml:/etc/tailpost/outbox-mongodb.yaml:ro
       - tailpost:/var/lib/tailpost
+    healthcheck:
+      # The image's own check passes once the process is alive. An event that is written before the slot exists is not sent.
+      test: [CMD, tailpost, status]
+      interval: 2s
+      timeout: 3s
+      retries: 60
     restart: on-failure
     # The drain can take 30 s (delivery.drain_timeout), and Docker kills after 10 s by default.
     stop_grace_period: 40s
