@@ -1,12 +1,16 @@
-# Compiles tailpost into a Debian image, for docker-compose.yml. `make dist` builds a smaller image: see docs/install.md.
+# Compiles tailpost into a Debian image, for the compose files. `make dist` builds a smaller image: see docs/install.md.
 # The compiler's version is that of rust-toolchain.toml, which is not copied: rustup would want more components for it.
 FROM rust:1.95.0-bookworm AS build
 WORKDIR /build
 COPY . .
+# Cargo's profile. `dev` compiles much sooner, but the program is slower. Cargo names the folder of that profile `debug`.
+ARG BUILD_PROFILE=release
 # The caches keep crates and objects between builds; what is in them is not in the image, hence the copy.
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/build/target \
-    cargo build --release --locked --bin tailpost && cp target/release/tailpost /tailpost
+    cargo build --profile "$BUILD_PROFILE" --locked --bin tailpost \
+    && if [ "$BUILD_PROFILE" = dev ]; then folder=debug; else folder=$BUILD_PROFILE; fi \
+    && cp "target/$folder/tailpost" /tailpost
 
 FROM debian:bookworm-slim
 # libssl and zlib are librdkafka's; the certificates are for brokers and databases with public ones.

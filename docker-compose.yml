@@ -7,7 +7,7 @@
 #   docker compose exec kafka /opt/kafka/bin/kafka-console-consumer.sh --bootstrap-server kafka:19092 \
 #     --topic Order.OrderPlaced --from-beginning --max-messages 1
 #
-# SHOP_SERVER=mariadb makes the second pipeline read from MariaDB.
+# SHOP_SERVER=mariadb makes the second pipeline read from MariaDB. BUILD_PROFILE=release builds an optimised tailpost, which takes longer.
 # POSTGRES_PORT, MYSQL_PORT, MARIADB_PORT, MONGODB_PORT, KAFKA_PORT and TAILPOST_PORT change the host ports. All listen only on 127.0.0.1.
 name: tailpost
 
@@ -123,7 +123,7 @@ services:
       retries: 20
 
   tailpost:
-    build: .
+    build: {context: ., args: {BUILD_PROFILE: "${BUILD_PROFILE:-dev}"}}
     depends_on:
       postgres: {condition: service_healthy}
       mysql: {condition: service_healthy}
