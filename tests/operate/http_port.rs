@@ -1,17 +1,18 @@
 //! The HTTP port: slow clients cannot stop delivery, and its figures count each acknowledgement.
 
-use std::io::{ErrorKind, Read, Write};
-use std::net::TcpStream;
-
-use rustix::process::{Pid, Resource, Rlimit, prlimit};
-
 use crate::support::cli::tailpost;
 use crate::support::queues::QUICK;
 use crate::support::target::{Answer, Target};
 use crate::support::{Bed, DEADLINE, Db, Event, eventually};
 
 #[test]
+#[cfg(target_os = "linux")] // Other systems cannot change the limits of a running process.
 fn a_flood_of_slow_http_clients_is_disconnected_and_does_not_block_delivery() {
+    use std::io::{ErrorKind, Read, Write};
+    use std::net::TcpStream;
+
+    use rustix::process::{Pid, Resource, Rlimit, prlimit};
+
     let (bed, target) = (Bed::new(Db::Postgres), Target::new(|_, _| Answer::Status(200)));
     let mut relay = bed.relay(&target.pipeline(""));
     relay.start_ready();

@@ -178,9 +178,6 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
     use std::thread;
 
-    use rustix::process::getuid;
-    use rustix::thread::set_thread_uid;
-
     use super::*;
 
     fn told(path: &Path, needs: PathRequirement) -> String {
@@ -194,12 +191,13 @@ mod tests {
         place.check_access_and_space().to_string()
     }
 
-    /// Runs the check as an unprivileged user.
+    /// Runs the check as an unprivileged user. Only Linux lets one thread of root become another user.
     fn told_to_a_user(path: &Path, needs: PathRequirement) -> String {
         let path = path.to_owned();
         let looking = thread::spawn(move || {
-            if getuid().is_root() {
-                set_thread_uid(rustix::process::Uid::from_raw(65_534)).unwrap();
+            #[cfg(target_os = "linux")]
+            if rustix::process::getuid().is_root() {
+                rustix::thread::set_thread_uid(rustix::process::Uid::from_raw(65_534)).unwrap();
             }
             told(&path, needs)
         });

@@ -75,6 +75,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "the timer waits only on Linux")]
     async fn each_wait_lasts_its_full_duration_even_after_a_cancelled_wait() {
         let mut pause = PreciseTimer::new().unwrap();
         let (short, long) = (Duration::from_micros(200), Duration::from_millis(20));

@@ -121,6 +121,7 @@ async fn each_finished_event_gets_an_audit_line_in_source_order() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
 async fn the_position_does_not_advance_while_the_audit_log_cannot_be_written() {
     let full = |folder: &Path| std::os::unix::fs::symlink("/dev/full", folder.join("l.jsonl")).unwrap();
     let mut audited = Audited::start(Script::default(), full);
@@ -261,6 +262,7 @@ async fn shutdown_keeps_prepared_audit_lines_only_if_the_commit_outcome_is_unkno
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
 async fn committed_events_count_as_published_if_the_sink_fails_before_audit_lines_are_written() {
     let full = |folder: &Path| std::os::unix::fs::symlink("/dev/full", folder.join("l.jsonl")).unwrap();
     let audited = Audited::committing(full).await;

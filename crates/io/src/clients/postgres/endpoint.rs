@@ -186,9 +186,10 @@ mod tests {
         let times = [
             socket.tcp_keepalive_time().unwrap(),
             socket.tcp_keepalive_interval().unwrap(),
-            socket.tcp_user_timeout().unwrap().unwrap(),
         ];
-        assert_eq!(times, [90, 7, 4].map(Duration::from_secs));
+        assert_eq!(times, [90, 7].map(Duration::from_secs));
+        #[cfg(target_os = "linux")]
+        assert_eq!(socket.tcp_user_timeout().unwrap(), Some(Duration::from_secs(4)));
         assert_eq!(
             (socket.keepalive().unwrap(), socket.tcp_keepalive_retries().unwrap()),
             (false, 3)

@@ -131,6 +131,7 @@ fn only_one_process_can_open_an_audit_log() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
 fn an_append_fails_on_a_full_disk_and_succeeds_once_there_is_space() {
     let folder = tempfile::tempdir().unwrap();
     let settings = settings(folder.path(), u64::MAX, None);
