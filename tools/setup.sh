@@ -1,18 +1,31 @@
 #!/usr/bin/env bash
-# Installs the missing tools to build and test tailpost. Quick and silent if nothing is missing.
+# Checks for the tools to build and test tailpost. Quick and silent if nothing is missing.
 #
-#   tools/setup.sh [PART...]        parts: build, rust, postgres, mysql, kafka, chromium, conda, deny, nextest (default: all of them); valgrind, dist
-#   tools/setup.sh package NAME...  installs more Debian packages, for the other scripts in tools/
+#   tools/setup.sh [PART...]        parts: rust, build, servers, chromium, deny, nextest (default: all that this system can use);
+#                                   kafka, conda, debian (parts of servers); valgrind, dist
+#   tools/setup.sh demo DATABASE    checks rust, build and the database; prints the database's folder if it is a download
+#   tools/setup.sh package NAME...  asks for more packages, for the other scripts in tools/
 #   tools/setup.sh toolchain        prints the rustup toolchain to use, if the pinned version is installed under another name
 #
-# As root, or if sudo needs no password, it installs with apt-get. Otherwise it prints what to install and fails.
+# It names all missing packages in one line, and fails. Only for root with apt-get, it installs them. It never runs sudo.
 set -euo pipefail
-root=$(dirname "$(dirname "$(readlink -f "$0")")")
-have() { command -v "$1" >/dev/null 2>&1; }
-packages=() reasons=()
-need() { # need PACKAGE REASON
-  [[ " ${packages[*]} " != *" $1 "* ]] || return 0
-  packages+=("$1"); reasons+=("  $1: $2")
+# This file must run with bash 3.2 of macOS, where an empty array counts as unset. So the lists are strings.
+missing='' packages='' steps='' cargo_tools='' wants_rust='' download=''
+root=$(cd "$(dirname "$0")/.." && pwd)
+system=$(uname -s)
+have() { type -P "$1" >/dev/null; }
+die() { echo "setup: $*" >&2; exit 1; }
+
+manager=brew
+[ "$system" = Darwin ] || for manager in apt-get dnf pacman zypper apk unknown; do ! have $manager || break; done
+
+lack() { [[ "$missing, " = *", $1, "* ]] || missing+=", $1"; }
+need_step() { lack "$1"; [[ $steps = *"$2"* ]] || steps+="; $2"; } # need_step THING INSTRUCTION
+need() { # need THING PACKAGE [MANAGER=PACKAGE...]; the first name applies to all other managers
+  local package=$2 other
+  lack "$1"
+  for other; do [[ $other != "$manager="* ]] || package=${other#*=}; done
+  [[ "$packages " = *" $package "* ]] || packages+=" $package"
 }
 
 # An offline machine may hold the pinned compiler under another name, such as `stable`, and must not try to download it.
@@ -26,101 +39,157 @@ toolchain() {
   done < <(rustup toolchain list)
 }
 
-build() { # librdkafka is compiled from C and links OpenSSL and zlib
-  have cc || need gcc "C compiler, for librdkafka, ring and zstd"
-  have make || need make "builds librdkafka"
-  have pkg-config || need pkg-config "finds OpenSSL and zlib"
-  [ -e /usr/include/openssl/ssl.h ] || pkg-config --exists openssl 2>/dev/null || need libssl-dev "TLS to Kafka"
-  [ -e /usr/include/zlib.h ] || pkg-config --exists zlib 2>/dev/null || need zlib1g-dev "gzip in Kafka batches"
-}
-
 rust() {
-  have cargo || { echo "setup: cargo is missing: install Rust with rustup (https://rustup.rs)" >&2; exit 1; }
-  local name tool missing=()
-  name=$(toolchain)
-  [ -z "$name" ] || export RUSTUP_TOOLCHAIN=$name
-  for tool in fmt:rustfmt clippy:clippy; do cargo "${tool%:*}" --version >/dev/null 2>&1 || missing+=("${tool#*:}"); done
-  [ ${#missing[@]} = 0 ] || (cd "$root" && rustup component add "${missing[@]}") ||
-    { echo "setup: install the Rust components ${missing[*]}" >&2; exit 1; }
+  wants_rust=yes
+  have cargo || need_step Rust "get Rust from https://rustup.rs"
 }
 
-postgres() {
-  have openssl || need openssl "certificates of the test servers"
-  [ -n "${TAILPOST_PG_BIN:-}" ] || compgen -G '/usr/lib/postgresql/*/bin/postgres' >/dev/null || [ -x "$(pg_config --bindir 2>/dev/null)/postgres" ] ||
-    need postgresql "the demo and the tests run a private server of their own"
+build() { # librdkafka is compiled from C and C++, and links OpenSSL and zlib
+  if [ "$system" = Darwin ]; then
+    # Without Apple's tools, `c++` exists but fails.
+    c++ --version >/dev/null 2>&1 || need_step "a C++ compiler" "run: xcode-select --install"
+  else
+    have cc || need "a C compiler" gcc
+    have c++ || need "a C++ compiler" g++ dnf=gcc-c++ pacman=gcc zypper=gcc-c++
+    have make || need make make
+    has_library zlib zlib.h || need "zlib's headers" zlib-devel apt-get=zlib1g-dev pacman=zlib apk=zlib-dev
+  fi
+  have pkg-config || need pkg-config pkgconf apt-get=pkg-config dnf=pkgconf-pkg-config zypper=pkg-config
+  has_library openssl openssl/ssl.h ||
+    need "OpenSSL's headers" libssl-dev dnf=openssl-devel pacman=openssl zypper=libopenssl-devel apk=openssl-dev brew=openssl@3
+}
+has_library() { if have pkg-config; then pkg-config --exists "$1"; else [ -e "/usr/include/$2" ]; fi; }
+
+# The demo uses the tests' version of a database if this machine can download it. Otherwise it finds an installed one itself.
+demo() {
+  case $1 in
+    postgres) [ -n "${TAILPOST_PG_BIN:-}" ] || can_download pg || is_installed initdb ||
+      need PostgreSQL postgresql dnf=postgresql-server zypper=postgresql-server brew=postgresql@17 ;;
+    mysql) [ -n "${TAILPOST_MYSQL_BIN:-}" ] || can_download mysql || { is_installed mysqld && ! is_installed mariadbd; } ||
+      need_brew_or_conda MySQL mysql ;;
+    mariadb) [ -n "${TAILPOST_MARIADB_BIN:-}" ] || can_download mariadb || is_installed mariadb-install-db ||
+      need MariaDB mariadb apt-get=mariadb-server dnf=mariadb-server ;;
+    mongodb) [ -n "${TAILPOST_MONGODB_BIN:-}" ] || can_download mongodb || have mongod ||
+      need_brew_or_conda MongoDB mongodb/brew/mongodb-community ;;
+    *) die "DB is postgres, mysql, mariadb or mongodb" ;;
+  esac
+}
+can_download() {
+  runs_private_servers && if [ "$1" = mariadb ]; then is_installed debootstrap && debian; else have micromamba; fi && download=$1
+}
+need_brew_or_conda() { if [ $manager = brew ]; then need "$@"; else conda; fi; }
+is_installed() { # also looks in the folders that src/cli/demo/database searches
+  local folder
+  for folder in "$(pg_config --bindir 2>/dev/null)" /usr/{sbin,libexec,local/sbin} /usr/{lib/postgresql/*,pgsql-*,local/mysql}/bin \
+    {/opt/homebrew,/usr/local}/opt/{postgresql,mysql,mariadb}*/bin; do
+    [ ! -x "$folder/$1" ] || return 0
+  done
+  have "$1"
 }
 
-mysql() { # MySQL and MariaDB themselves are never installed: tools/servers.sh unpacks them privately
-  have openssl || need openssl "certificates of the test servers"
-  have dpkg-deb && have apt-get || { have mysqld && have mariadbd; } ||
-    { need mysql-server "the tests run a private server of their own"; need mariadb-server "the tests run a private server of their own"; }
+runs_private_servers() { [ "$system" = Linux ] && [ $manager != apk ]; } # Alpine has no glibc
+servers() {
+  runs_private_servers || die "the tests' private servers need Linux with glibc. Here, run \`make check\`, and run chosen tests on the" \
+    "servers of Docker Compose: TAILPOST_SERVERS_BY=compose tools/servers.sh with pg -- cargo test --test main delivery::an_event"
+  have openssl || need openssl openssl
+  have psql || need psql postgresql apt-get=postgresql-client # a test runs the README's commands
+  kafka; conda; debian
 }
 
-kafka() {
-  have openssl || need openssl "certificates of the test servers"
-  have java || need openjdk-17-jre-headless "runs the Kafka broker of the tests (17 or later)"
-  have mvn || need maven "fetches the Kafka broker of the tests"
+kafka() { # and the other servers in Java
+  local version package=default-jdk-headless
+  version=$(javac -version 2>&1 | sed -n 's/^javac \([0-9]*\).*/\1/p') || true
+  if [ "${version:-0}" -lt 17 ]; then
+    # The default of Ubuntu 22.04 is too old, and Debian 13 has no version 17.
+    [[ $(apt-cache policy openjdk-17-jdk-headless 2>/dev/null) != *Candidate:\ [0-9]* ]] || package=openjdk-17-jdk-headless
+    need "JDK 17 or later" java-21-openjdk-devel apt-get=$package dnf=java-latest-openjdk-devel pacman=jdk-openjdk apk=openjdk21 brew=openjdk
+  fi
+  have mvn || need Maven maven
 }
 
-chromium() {
-  type -P chromium >/dev/null || need chromium "shows the page of \`tailpost run\` in a test"
+conda() {
+  ! have micromamba || return 0
+  if [ $manager = brew ]; then need micromamba micromamba; else need_step micromamba "get micromamba from https://mamba.readthedocs.io"; fi
 }
 
-conda() { # Debian has no package for micromamba
-  have micromamba ||
-    { echo "setup: micromamba is missing, which fetches RabbitMQ, Moto, Helm, cargo-deny and cargo-nextest for the tests: see https://mamba.readthedocs.io" >&2; exit 1; }
+debian() { # for servers/unpack.sh
+  is_installed debootstrap || need debootstrap debootstrap
+  have ar || need ar binutils
+  have xz || need xz xz apt-get=xz-utils
 }
+
+chromium() { have chromium || have chromium-browser || have google-chrome || need Chromium chromium; }
+valgrind() { have valgrind || need Valgrind valgrind; }
 
 cargo_tool() { # cargo_tool NAME VERSION; conda-forge has it compiled, which saves minutes
-  have "cargo-$1" || [ -x "$root/target/tools/$1/bin/cargo-$1" ] || {
-    conda && micromamba create --quiet --yes --prefix "$root/target/tools/$1" --override-channels --channel conda-forge "cargo-$1=$2" >&2
-  }
+  have "cargo-$1" || [ -x "$root/target/tools/$1/bin/cargo-$1" ] ||
+    case $manager in
+      brew | apk) need "cargo-$1" "cargo-$1" ;;
+      *) conda; cargo_tools+=" $1=$2" ;;
+    esac
 }
-
-deny() { cargo_tool deny 0.19; }
-nextest() { cargo_tool nextest 0.9; }
-
-valgrind() {
-  type -P valgrind >/dev/null || need valgrind "counts instructions, for bench-micro"
-}
+deny() { cargo_tool deny 0.19.0; }
+nextest() { cargo_tool nextest 0.9.132; }
 
 dist() {
-  have rustup || { echo "setup: rustup is missing, which fetches Rust's library for musl: see https://rustup.rs" >&2; exit 1; }
-  have cc || need gcc "links the build scripts"
-  have make || need make "builds librdkafka and OpenSSL"
-  perl -MIPC::Cmd -MTime::Piece -e 1 2>/dev/null || need perl "configures OpenSSL"
-  python3 -c 'import ensurepip' 2>/dev/null || need python3-venv "fetches Zig, and writes the SBOM"
-  have dpkg-deb || need dpkg "builds the .deb"
-  have rpmbuild || need rpm "builds the .rpm"
+  have rustup || need_step rustup "get Rust from https://rustup.rs" # fetches Rust's library for musl
+  have cc || need "a C compiler" gcc
+  have make || need make make
+  perl -MIPC::Cmd -MTime::Piece -e 1 2>/dev/null || need Perl perl # configures OpenSSL
+  python3 -c 'import ensurepip' 2>/dev/null || need "Python with venv" python3 apt-get=python3-venv # fetches Zig, and writes the SBOM
+  have dpkg-deb || need dpkg-deb dpkg
+  have rpmbuild || need rpmbuild rpm dnf=rpm-build pacman=rpm-tools zypper=rpm-build
 }
 
-install() {
-  [ ${#packages[@]} -gt 0 ] || return 0
-  local as=()
-  [ "$(id -u)" = 0 ] || as=(sudo -n)
-  if ! have apt-get || { [ ${#as[@]} -gt 0 ] && ! sudo -n true 2>/dev/null; }; then
-    { echo "setup: missing here, by their Debian names:"; printf '%s\n' "${reasons[@]}"
-      ! have apt-get || echo "install them: sudo apt-get install -y ${packages[*]}"; } >&2
-    exit 1
+install_or_name_packages() {
+  local sudo='sudo '
+  [ "$(id -u)" != 0 ] || sudo=''
+  if [ -z "$sudo$steps" ] && [ $manager = apt-get ]; then
+    echo "setup: apt-get install$packages" >&2
+    # Refresh the package lists only if the install fails: in a new container they are missing or old.
+    apt_install 2>/dev/null || { apt-get -qq update >&2 && apt_install; } || die "apt-get could not install$packages"
+    return
   fi
-  echo "setup: apt-get install ${packages[*]}" >&2
-  local apt=("${as[@]}" env DEBIAN_FRONTEND=noninteractive apt-get -qq -y --no-install-recommends
-    -o DPkg::Lock::Timeout=120 install "${packages[@]}") # waits for another running apt-get
-  # Refresh the package lists only if the install fails: in a new container they are missing or old.
-  "${apt[@]}" >/dev/null 2>&1 || { "${as[@]}" apt-get -qq update && "${apt[@]}" >/dev/null; } ||
-    { echo "setup: apt-get could not install ${packages[*]}" >&2; exit 1; }
+  [ -z "$packages" ] || case $manager in
+    apt-get | dnf | zypper) steps+="; run: $sudo$manager install$packages" ;;
+    pacman) steps+="; run: ${sudo}pacman -S --needed$packages" ;;
+    apk) steps+="; run: ${sudo}apk add$packages" ;;
+    brew) have brew || steps+="; get Homebrew from https://brew.sh"; steps+="; run: brew install$packages" ;;
+    *) steps+="; use this system's package manager" ;;
+  esac
+  die "this machine lacks${missing#,}$steps"
 }
+apt_install() { # waits for another running apt-get
+  # shellcheck disable=SC2086 # a list of words
+  DEBIAN_FRONTEND=noninteractive apt-get -qq -y --no-install-recommends -o DPkg::Lock::Timeout=120 install $packages >/dev/null
+}
+
+install_rust_components() (
+  cd "$root"
+  name=$(toolchain)
+  [ -z "$name" ] || export RUSTUP_TOOLCHAIN=$name
+  cargo --version >/dev/null || rustup toolchain install >&2 # either can download the pinned compiler, and shows the progress
+  { cargo fmt --version && cargo clippy --version; } >/dev/null 2>&1 || rustup component add rustfmt clippy >&2 ||
+    die "install the Rust components rustfmt and clippy"
+)
 
 case ${1:-} in
   toolchain) toolchain; exit ;;
-  package) shift; for p; do need "$p" "asked for"; done ;;
+  package) shift; for name; do need "$name" "$name"; done ;;
+  demo) rust; build; demo "${2:-}" ;;
+  '') rust; build; deny; nextest; if runs_private_servers; then servers; chromium; fi ;;
   *)
-    [ $# -gt 0 ] || set -- rust build postgres mysql kafka chromium conda deny nextest
     for part; do
       case $part in
-        rust | build | postgres | mysql | kafka | chromium | conda | deny | nextest | valgrind | dist) "$part" ;;
+        rust | build | servers | kafka | conda | debian | chromium | deny | nextest | valgrind | dist) "$part" ;;
         *) sed -n '2,/^set -/p' "$0" | sed '$d; s/^# \{0,1\}//'; exit 2 ;;
       esac
     done ;;
 esac
-install
+[ -z "$missing" ] || install_or_name_packages
+[ -z "$wants_rust" ] || install_rust_components
+for tool in $cargo_tools; do
+  echo "setup: fetching cargo-$tool" >&2
+  micromamba create --quiet --yes --prefix "$root/target/tools/${tool%=*}" --override-channels --channel conda-forge "cargo-$tool" >&2
+done
+[ -z "$download" ] || "$root/tools/servers.sh" bin "$download"

@@ -59,8 +59,10 @@ impl Browser {
     pub fn start() -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         // Chromium reads commands from descriptor 3 and writes answers to 4, each ended by a zero byte.
+        let script = r#"program=$(command -v chromium || command -v chromium-browser || command -v google-chrome)
+            exec "${program:-chromium}" "$@" 3<&0 4>&1 </dev/null >&2"#;
         let mut child = Command::new("sh")
-            .args(["-c", r#"exec chromium "$@" 3<&0 4>&1 </dev/null >&2"#, "sh"])
+            .args(["-c", script, "sh"])
             .args(FLAGS)
             .arg(format!("--user-data-dir={}", folder.path().join("profile").display()))
             .arg("about:blank")
@@ -156,7 +158,7 @@ impl Browser {
         self.send(method, parameters);
         self.answers.recv_timeout(SLOW).unwrap_or_else(|error| {
             let log = fs::read_to_string(self.folder.path().join("log")).unwrap_or_default();
-            panic!("no answer to {method} from chromium, which tools/setup.sh installs: {error}\n{log}")
+            panic!("no answer to {method} from chromium, which `make setup` checks for: {error}\n{log}")
         })
     }
 
