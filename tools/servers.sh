@@ -10,10 +10,11 @@
 #                                      PostgreSQL, MySQL, MariaDB, MongoDB, Kafka and the registry (the name without a version, else the newest)
 #   tools/servers.sh sql    NAME [client arguments]   open an SQL shell as the administrator; or run redis-cli, rabbitmqctl or pymongo
 #   tools/servers.sh bin    NAME       print the folder of the server's programs; fetch them if needed
+#   tools/servers.sh fetch  NAME...    fetch the programs of several servers
 #   tools/servers.sh with   NAME... -- COMMAND        run COMMAND with these servers and their environment. Running servers
 #                                      are used as they are; the others start empty and are stopped afterwards
 #
-# NAME: pg (the newest on this host), pg14, pg15, pg16, pg17, pg18, pg19; mysql (9), mysql80; mariadb (10.11), mariadb106, mariadb11 (11.8),
+# NAME: pg (15), pg14, pg15, pg16, pg17, pg18, pg19; mysql (9), mysql80; mariadb (10.11), mariadb106, mariadb11 (11.8),
 #       mariadb114; mongodb (8), mongodb7; kafka; pgbouncer (1.24), pgbouncer118; nats; rabbitmq; redis, valkey; sqs (ElasticMQ); sns (moto, with SQS too);
 #       pubsub (Google's emulator, if it is installed); registry (Apicurio, a schema registry). For version differences see servers/postgres.sh, servers/mysql.sh.
 #       NAME@INSTANCE is an additional server with its own data, for a test that restarts, kills or damages its server.
@@ -36,6 +37,7 @@
 #   KAFKA_VERSION  KAFKA_HEAP=256m  KAFKA_JIT=c1 (full for benchmarks)
 #   TAILPOST_SERVERS   the servers' folder (${TMPDIR:-/tmp}/tailpost-servers-UID)
 #   TAILPOST_CACHE     fetched programs (${XDG_CACHE_HOME:-~/.cache}/tailpost)
+#   TAILPOST_DEBIAN_MIRROR   the mirror for servers that only Debian has: see servers/unpack.sh
 # To use your own servers, set TAILPOST_TEST_PG_URL, TAILPOST_TEST_MYSQL_URL, TAILPOST_TEST_MARIADB_URL, TAILPOST_TEST_MONGODB_URL,
 # TAILPOST_TEST_KAFKA or TAILPOST_TEST_REGISTRY, each with the other variables that `env` prints for that server. `with` then starts no server of that kind.
 # TAILPOST_SERVERS_BY=compose uses the servers of docker-compose.yml. That file has no registry, so set TAILPOST_TEST_REGISTRY too.
@@ -90,7 +92,9 @@ run() { (become "$@"); }
 maven() {
   local log
   log=$(mktemp)
-  MAVEN_OPTS="${MAVEN_OPTS:-} -Duser.home=${HOME:-$base}" mvn -q -B "$@" >"$log" 2>&1 || { cat "$log" >&2; rm "$log"; return 1; }
+  # One at a time, because Maven does not lock its repository.
+  MAVEN_OPTS="${MAVEN_OPTS:-} -Duser.home=${HOME:-$base}" flock "$cache/maven.lock" mvn -q -B "$@" >"$log" 2>&1 ||
+    { cat "$log" >&2; rm "$log"; return 1; }
   rm "$log"
 }
 
@@ -107,7 +111,7 @@ enterable() { # checks the nearest parent folder that exists
 
 kind_of() {
   case $1 in
-    pg | pg1[4-9] | pg[2-9][0-9]) echo postgres ;;
+    pg | pg1[4-9]) echo postgres ;;
     mysql | mysql80 | mariadb | mariadb106 | mariadb11 | mariadb114) echo mysql ;;
     mongodb | mongodb7) echo mongodb ;;
     kafka) echo kafka ;;
@@ -179,9 +183,16 @@ fetch_once() {
 }
 from_debian() { "$tools/servers/unpack.sh" "${*: -1}" "${@:1:$#-1}"; } # from_debian SUITE BINS PACKAGE... FOLDER
 from_conda() { # from_conda PACKAGE... FOLDER
-  "$tools/setup.sh" conda &&
+  # One at a time, because all calls share micromamba's cache.
+  "$tools/setup.sh" conda && flock "$cache/conda.lock" \
     micromamba create --quiet --yes --always-copy --prefix "${*: -1}" --override-channels --channel conda-forge "${@:1:$#-1}"
 }
+# conda_bin PACKAGE=VERSION...: prints the folder of these packages' programs. Each version of the first package has its own folder.
+conda_bin() {
+  fetch_once "${1/=/-}" from_conda "$@"
+  echo "$cache/${1/=/-}/bin"
+}
+fetch() { load "$1"; "${kind}_bin" >/dev/null; }
 
 # launch COMMAND...: starts the server in $dir/data, and waits until it listens on its port.
 launch() {
@@ -304,7 +315,7 @@ with() {
   if [ ${#wanted[@]} = 0 ]; then exec "$@"; fi
   trap 'exit 130' INT TERM
   if [ "${TAILPOST_SERVERS_BY:-}" = compose ]; then
-    local compose=(docker compose --project-directory "$tools/.." -f "$tools/../docker-compose.yml")
+    compose=(docker compose --project-directory "$tools/.." -f "$tools/../docker-compose.yml") # not local: the trap runs later
     trap '"${compose[@]}" down --volumes' EXIT
     "${compose[@]}" up --detach --wait postgres mysql mariadb mongodb kafka
     n=127.0.0.1:${POSTGRES_PORT:-5432}/outbox
@@ -340,16 +351,16 @@ command=${1:-}
 shift || true
 case $command in
   with) with "$@"; exit ;;
-  up | down | kill | wipe | status | env | sql | bin) prepare ;;
+  up | down | kill | wipe | status | env | sql | bin | fetch) prepare ;;
   *) usage ;;
 esac
 case $command in
-  up | kill) [ $# -gt 0 ] || usage ;;
+  up | kill | fetch) [ $# -gt 0 ] || usage ;;
   sql | bin) [ $# -gt 0 ] || usage; load "$1"; shift ;;
   down | wipe | status) if [ $# = 0 ]; then mapfile -t list < <(names); set -- "${list[@]}"; fi ;;
 esac
 case $command in
-  up | down | wipe) each "$command" "$@" ;;
+  up | down | wipe | fetch) each "$command" "$@" ;;
   kill) each kill_hard "$@" ;;
   status) status "$@" ;;
   env) env_lines "$@" ;;

@@ -1,4 +1,4 @@
-# Runs one target of the Makefile for the other workflows. The test servers are unpacked from Debian's packages.
+# Runs one target of the Makefile for the other workflows. It runs as root, so the set-up installs the missing packages.
 name: make
 on:
   workflow_call:

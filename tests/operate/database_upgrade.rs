@@ -129,8 +129,7 @@ fn admin(server: &OwnServer, database: &str) -> App {
     Door::new(Db::Postgres, &url).open().unwrap()
 }
 
-/// Slots survive if the old server has version 17 or later. The new one has 17 too, because the fetched 18 is from another
-/// release of Debian, and can lack what a later 17 writes.
+/// Slots survive if the old server has version 17 or later.
 #[test]
 #[ignore = "make test-all"]
 fn pg_upgrade_loses_no_event() {

@@ -65,7 +65,7 @@ pub struct OwnServer {
 
 impl OwnServer {
     /// Starts PostgreSQL with options such as `-c wal_sender_timeout=5s`. TAILPOST_TEST_PG_KIND names the kind of
-    /// server; the default is `pg`, the newest version on the host.
+    /// server; the default is `pg`.
     pub fn postgres(options: &str) -> Self {
         Self::postgres_with(&[("OPTS", options)])
     }

@@ -103,7 +103,7 @@ kafka_start() {
   fi
   [ ! -e "$dir/log" ] || mv "$dir/log" "$dir/log.before"
   if [ -n "$(option TOKENS)" ]; then
-    command -v javac >/dev/null || "$tools/setup.sh" package openjdk-17-jdk-headless
+    command -v javac >/dev/null || "$tools/setup.sh" kafka
     javac -J-XX:TieredStopAtLevel=1 -proc:none -cp "$jars/*" -d "$dir/classes" "$tools/servers/TokenCheck.java"
     classes=:$dir/classes
   fi

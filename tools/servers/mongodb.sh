@@ -13,10 +13,9 @@ mongodb_env() {
 }
 
 mongodb_bin() {
-  local version=8
-  [ "${name%%@*}" != mongodb7 ] || version=7
-  fetch_once "mongodb$version" from_conda "mongodb=$version" pymongo
-  echo "$cache/mongodb$version/bin"
+  local version=8.0.23
+  [ "${name%%@*}" != mongodb7 ] || version=7.0.34
+  conda_bin "mongodb=$version" pymongo=4.17.0 python=3.12
 }
 
 # Runs Python in which `client` is the administrator's connection; without arguments, as a shell.

@@ -10,7 +10,7 @@ nats_env() {
   echo "export TAILPOST_TEST_NATS_SETTINGS=$dir/nats.conf"
 }
 
-# Debian's server is old, and conda-forge has none.
+# conda-forge has no server. Debian 13 stays at 2.10.27, so a newer version must be built.
 nats_build() { # nats_build FOLDER
   local go=go
   command -v go >/dev/null || { from_conda go-nocgo "$1/go" && go=$1/go/bin/go; } || return

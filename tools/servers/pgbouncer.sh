@@ -8,14 +8,7 @@ pgbouncer_name() { echo "$1"; }
 pgbouncer_bin() {
   local version=${name%%@*} suite=trixie
   [ "$version" = pgbouncer ] || suite=bookworm
-  mkdir -p "$cache"
-  (
-    flock 7
-    if [ ! -x "$cache/$version/usr/sbin/pgbouncer" ]; then
-      say "fetching $version"
-      "$tools/servers/unpack.sh" "$cache/$version" "$suite" usr/sbin pgbouncer >&2
-    fi
-  ) 7>"$cache/$version.lock" || exit 1
+  fetch_once "$version" from_debian $suite usr/sbin pgbouncer
   echo "$cache/$version/usr/sbin"
 }
 

@@ -2,6 +2,8 @@
 # RabbitMQ on 127.0.0.1, with a plain and a TLS port. The user is rabbit, the password rabbit-pw.
 # Sourced by servers.sh, which describes the functions to define.
 
+rabbitmq_version=4.2.5
+
 rabbitmq_name() { echo "$1"; }
 rabbitmq_pid() { cat "$dir/pid"; }
 rabbitmq_signal() { echo TERM; }
@@ -12,14 +14,14 @@ rabbitmq_env() {
 }
 
 rabbitmq_bin() {
-  fetch_once rabbitmq from_conda 'rabbitmq-server=4.2'
-  echo "$cache/rabbitmq/lib/rabbitmq/sbin" # the scripts in bin would leave the server's folder
+  fetch_once "rabbitmq-$rabbitmq_version" from_conda "rabbitmq-server=$rabbitmq_version"
+  echo "$cache/rabbitmq-$rabbitmq_version/lib/rabbitmq/sbin" # the scripts in bin would leave the server's folder
 }
 
 # Sets `settings` to the environment of the server and of rabbitmqctl.
 rabbitmq_settings() {
   local loopback='-kernel inet_dist_use_interface {127,0,0,1} +S 2 +sbwt none +sbwtdcpu none +sbwtdio none'
-  settings=("PATH=$(rabbitmq_bin):$cache/rabbitmq/bin:$PATH" "HOME=$dir/data" LANG=C.UTF-8 LC_ALL=C.UTF-8 RABBITMQ_NODENAME=rabbit@localhost
+  settings=("PATH=$(rabbitmq_bin):$cache/rabbitmq-$rabbitmq_version/bin:$PATH" "HOME=$dir/data" LANG=C.UTF-8 LC_ALL=C.UTF-8 RABBITMQ_NODENAME=rabbit@localhost
     "RABBITMQ_DIST_PORT=$(port dist)" "ERL_EPMD_PORT=$(port epmd)" ERL_EPMD_ADDRESS=127.0.0.1 "ERL_AFLAGS=-start_epmd false"
     "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=$loopback" "RABBITMQ_CTL_ERL_ARGS=$loopback"
     "RABBITMQ_CONFIG_FILE=$dir/rabbitmq.conf" "RABBITMQ_MNESIA_BASE=$dir/data" "RABBITMQ_LOG_BASE=$dir/data" RABBITMQ_LOGS=-

@@ -12,18 +12,7 @@ redis_env() {
   echo "export TAILPOST_TEST_REDIS_BUS_PORT=$(port bus)"
 }
 
-redis_bin() {
-  fetch_once "${name%%@*}" redis_fetch "${name%%@*}"
-  echo "$cache/${name%%@*}/usr/bin"
-}
-
-redis_fetch() { # redis_fetch PRODUCT FOLDER
-  from_debian trixie usr/bin "$1-server" "$2" || return
-  # Debian links the server to the file checker, and the program's name decides which of the two runs.
-  rm "$2/usr/bin/$1-server"
-  sed "s/--argv0 \"[^\"]*\"/--argv0 $1-server/" "$2/usr/bin/$1-check-rdb" >"$2/usr/bin/$1-server"
-  chmod 755 "$2/usr/bin/$1-server"
-}
+redis_bin() { if [[ $name = valkey* ]]; then conda_bin valkey-server=9.0.3; else conda_bin redis-server=8.6.2; fi; }
 
 redis_fetch_old() { # redis_fetch_old FOLDER
   from_debian bullseye usr/bin redis-server "$1" || return

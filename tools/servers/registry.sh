@@ -31,8 +31,7 @@ registry_java() {
     version=$(run "$java" -version 2>&1 | sed -n 's/.* version "\([0-9]*\).*/\1/p') || continue
     if [ "${version:-0}" -ge $registry_java_version ]; then echo "$java"; return; fi
   done
-  fetch_once "java-$registry_java_version" from_conda "openjdk=$registry_java_version"
-  echo "$cache/java-$registry_java_version/bin/java"
+  java=$(conda_bin openjdk=21.0.10) && echo "$java/java"
 }
 
 registry_start() {
