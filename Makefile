@@ -20,15 +20,16 @@ TEST := $(LINTED) cargo test --workspace $(LOCKED)
 TIMED := $(LINTED) PATH="$$PATH:$(CURDIR)/target/tools/nextest/bin" cargo nextest run --workspace $(LOCKED) --test main
 # The tests in tests/ that need no server.
 WITHOUT_SERVERS := test(/::(without_servers|convert_options|tests)::/) | test(/checkpoint_stores::.*::file$$/)
+TARGET_FOLDER := $$(cargo metadata --format-version 1 --no-deps $(LOCKED) | sed 's/.*"target_directory":"\([^"]*\)".*/\1/')
 DENY := PATH="$$PATH:$(CURDIR)/target/tools/deny/bin" cargo deny --log-level error $(LOCKED) check
 
 # A fixed seed gives property tests the same cases in each run, so they never fail by chance. Set another seed to try other cases.
 export PROPTEST_RNG_SEED ?= 1
 
 help: ## list the targets
-	@sed -n 's/^\([a-z-]*\):[^#]*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 16
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "%-16s%s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-setup: ## install the tools for building and testing; quick if nothing is missing
+setup: ## check for the tools to build and test, and name the missing packages
 	@tools/setup.sh
 
 build: ## build the release binary
@@ -67,29 +68,24 @@ advisories: ## look for known vulnerabilities of the dependencies; needs the net
 	@tools/setup.sh rust deny
 	$(DENY) advisories
 
-# Downloads the servers while the compiler works. If a download fails, the server's start tries again and reports the error.
-FETCH_SERVERS := { for server in mysql mariadb mongodb kafka registry redis nats pg17 pg18 sqs rabbitmq valkey; do \
-	tools/servers.sh bin $$server; done; tools/confluent-python.sh; } >/dev/null 2>&1
-
-# These two targets usually build once. Data for incremental builds would only make that build longer.
-demo test: export CARGO_INCREMENTAL ?= 0
+# These targets share one build, so they need one setting. Data for incremental builds would make the first build longer.
+demo check test: export CARGO_INCREMENTAL ?= 0
 
 # `with` always stops the servers that it started, and starts no server whose address is given: see tools/servers.sh.
 test: ## run check, then test each guarantee and main path on real servers, then run the demo
-	@tools/setup.sh
-	@$(FETCH_SERVERS) & $(MAKE) --no-print-directory check
+	@tools/setup.sh rust build servers chromium deny nextest
+	@tools/servers.sh fetch pg pg17 pg18 mysql mariadb mongodb kafka registry nats rabbitmq redis valkey sqs
+	@tools/confluent-python.sh
+	@$(MAKE) --no-print-directory check
 	tools/servers.sh with pg mysql mariadb mongodb kafka registry -- $(MAKE) --no-print-directory servers-test
 
 # Tests spend most of their time waiting for servers, so run more tests at once than there are cores.
 TEST_THREADS ?= 9
 
-# The demo runs the binary that the tests built. A separate build would compile again, because the tests' dependencies enable
-# more features, in this crate (failpoints) and in others.
 servers-test:
 	@tools/setup.sh chromium conda nextest
 	$(TIMED) --test-threads $(TEST_THREADS) -E 'not ($(WITHOUT_SERVERS))'
-	@set -e; target=$$(cargo metadata --format-version 1 --no-deps $(LOCKED) | sed 's/.*"target_directory":"\([^"]*\)".*/\1/'); \
-	for db in postgres mysql mongodb; do $(MAKE) --no-print-directory demo DB=$$db TAILPOST="$$target/debug/tailpost"; done
+	@set -e; for db in postgres mysql mongodb; do $(MAKE) --no-print-directory demo DB=$$db; done
 
 test-chart: ## lint and render the Helm chart, and validate the result
 	tools/test-chart.sh
@@ -152,19 +148,16 @@ test-libraries: ## test the layouts with the real Java libraries; downloads them
 	@tools/setup.sh rust build kafka
 	tools/servers.sh with pg mysql mariadb kafka -- $(TEST) --test main -- --test-threads 2 --include-ignored java_libraries::
 
-# The development profile is enough, because the demo measures nothing.
 DB ?= postgres
-TAILPOST ?= cargo run --quiet $(LOCKED) --
+# The binary for the demo. By default, `demo` builds the binary of the tests, so that `check` and `test` do not compile it again.
+# `--examples` builds nothing more, but enables the features of the tests' dependencies.
+TAILPOST ?=
 
 demo: ## run the demo on a private PostgreSQL; DB=mysql, mariadb or mongodb selects another database
-	@case "$(DB)" in \
-	postgres) variable=TAILPOST_PG_BIN server=pg;; \
-	mysql) variable=TAILPOST_MYSQL_BIN server=mysql;; \
-	mariadb) variable=TAILPOST_MARIADB_BIN server=mariadb;; \
-	mongodb) variable=TAILPOST_MONGODB_BIN server=mongodb;; \
-	*) echo 'DB is postgres, mysql, mariadb or mongodb' >&2; exit 2;; esac; \
-	tools/setup.sh rust build && bin=$${!variable:-$$(tools/servers.sh bin $$server)} && \
-	PATH="$$bin:$$PATH" env "$$variable=$$bin" $(TAILPOST) demo --db $(DB)
+	@set -e; bin=$$(tools/setup.sh demo "$(DB)"); \
+	[ -z "$$bin" ] || export TAILPOST_{PG,MYSQL,MARIADB,MONGODB}_BIN="$$bin"; \
+	$(if $(TAILPOST),,$(LINTED) cargo build --workspace --bin tailpost --examples $(LOCKED);) \
+	$(or $(TAILPOST),"$(TARGET_FOLDER)/debug/tailpost") demo --db $(DB)
 
 # Instruction counts, unlike times, can be compared from day to day. KEEP=keep saves the new counts as the baseline.
 KEEP ?=
@@ -207,7 +200,7 @@ bench: ## run the benchmarks and write docs/performance.md (PAIRS=5); ONLY=postg
 	@tools/setup.sh rust build
 	$(if $(BINARY),,cargo build --profile published $(LOCKED))
 	cargo build --release --package tailpost-bench $(LOCKED)
-	@set -e; target=$$(cargo metadata --format-version 1 --no-deps $(LOCKED) | sed 's/.*"target_directory":"\([^"]*\)".*/\1/'); \
+	@set -e; target=$(TARGET_FOLDER); \
 	export TAILPOST="$(or $(BINARY),$$target/published/tailpost)" RESULTS="$(RESULTS)"; \
 	export PAIRS="$(PAIRS)" ONLY="$(ONLY)" QUICK="$(QUICK)" BESIDE="$(BESIDE)" TAILPOST_SERVERS="$(BENCH_SERVERS)"; \
 	$(if $(PEERS),DEBEZIUM=$$(tools/servers/debezium.sh); export DEBEZIUM;) \

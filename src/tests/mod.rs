@@ -5,6 +5,7 @@ mod layers;
 mod links;
 mod remedies;
 mod server_tests;
+mod setup;
 mod surface;
 mod tree;
 mod troubleshooting;
