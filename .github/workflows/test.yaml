@@ -7,3 +7,12 @@ jobs:
   test:
     uses: ./.github/workflows/make.yaml
     with: {target: test}
+  macos:
+    runs-on: macos-latest
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+      - run: brew install pkgconf openssl@3 postgresql@17 cargo-deny cargo-nextest
+      - run: rustup toolchain install
+      - run: make demo
+      - run: make check
