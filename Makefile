@@ -74,7 +74,7 @@ demo check test: export CARGO_INCREMENTAL ?= 0
 # `with` always stops the servers that it started, and starts no server whose address is given: see tools/servers.sh.
 test: ## run check, then test each guarantee and main path on real servers, then run the demo
 	@tools/setup.sh rust build servers chromium deny nextest
-	@tools/servers.sh fetch pg pg17 pg18 mysql mariadb mongodb kafka registry nats rabbitmq redis valkey sqs
+	@tools/servers.sh fetch pg pg17 pg18 mysql mariadb mongodb kafka registry nats rabbitmq redis valkey sqs sns
 	@tools/confluent-python.sh
 	@$(MAKE) --no-print-directory check
 	tools/servers.sh with pg mysql mariadb mongodb kafka registry -- $(MAKE) --no-print-directory servers-test
