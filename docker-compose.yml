@@ -9,6 +9,7 @@
 #
 # SHOP_SERVER=mariadb makes the second pipeline read from MariaDB. BUILD_PROFILE=release builds an optimised tailpost, which takes longer.
 # POSTGRES_PORT, MYSQL_PORT, MARIADB_PORT, MONGODB_PORT, KAFKA_PORT and TAILPOST_PORT change the host ports. All listen only on 127.0.0.1.
+# examples/compose has a smaller stack, with one database.
 name: tailpost
 
 services:
@@ -86,8 +87,8 @@ services:
       - mongodb:/data/db
     healthcheck:
       # The first check makes the server a replica set. While the script above runs, the server does not answer by its name.
-      test: [CMD, mongosh, 'mongodb://admin:admin-pw@mongodb/', --quiet, --eval,
-             'if (!db.hello().setName) rs.initiate({_id: "rs", members: [{_id: 0, host: "mongodb"}]});
+      test: [CMD, mongosh, 'mongodb://admin:admin-pw@mongodb:27017/', --quiet, --eval,
+             'if (!db.hello().setName) rs.initiate({_id: "rs", members: [{_id: 0, host: "mongodb:27017"}]});
               quit(db.hello().isWritablePrimary ? 0 : 1)']
       interval: 2s
       timeout: 10s
