@@ -65,6 +65,7 @@ impl PreciseTimer {
         Ok(Self {})
     }
 
+    #[expect(clippy::unused_async, reason = "the same signature as on Linux")]
     pub async fn wait(&mut self, _time: Duration) -> io::Result<()> {
         Ok(())
     }
