@@ -27,6 +27,7 @@
 mod day_two;
 mod dead_letters;
 mod debezium;
+mod dev_mode;
 mod encoding;
 mod first_use;
 mod guarantees;

@@ -47,7 +47,7 @@ impl Postgres {
 }
 
 /// The same URL with another database.
-pub(super) fn with_database(url: &str, database: &str) -> String {
+pub fn with_database(url: &str, database: &str) -> String {
     let (start, rest) = url.rsplit_once('/').expect("a URL with a database");
     let options = rest
         .split_once('?')
@@ -193,6 +193,15 @@ impl OwnServer {
     /// Starts the server again, with the same ports and data.
     pub fn up(&self) {
         self.tool(&["up", &self.name]);
+    }
+
+    /// Replaces a database server by an empty one on this port, as a new container does.
+    pub fn replace_by_new(&mut self, port: u16) {
+        self.tool(&["wipe", &self.name]);
+        let prefixes = self.settings.iter().filter_map(|(name, _)| name.strip_suffix("_OPTS"));
+        let ports = Vec::from_iter(prefixes.map(|prefix| (format!("{prefix}_PORT"), port.to_string())));
+        self.settings.extend(ports);
+        self.up();
     }
 
     /// Restarts the server with other options.

@@ -43,6 +43,8 @@ pub struct PipelineReport {
     pub name: String,
     pub(crate) tenant: Option<String>,
     pub labels: BTreeMap<String, String>,
+    /// Whether the pipeline runs with `--dev`. Older versions omit this field.
+    pub(crate) dev: bool,
     pub source: State,
     /// The time at which the pipeline entered its current state, in seconds since 1970.
     pub since: u64,
@@ -469,6 +471,7 @@ impl PipelineReport {
             sinks: s.sinks.into_iter().map(SinkReport::from).collect(),
             restarts: s.totals.restarts,
             accepted_gaps: s.totals.accepted_gaps,
+            dev: status.is_dev(),
             source: s.state,
             last_error_remedy: s
                 .last_error

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use tailpost_base::status::{OldestEvent, PipelinePart, RetainedLog, State};
+use tailpost_base::status::{DEV_WARNING, OldestEvent, PipelinePart, RetainedLog, State};
 
 use super::report::{BackfillReport, PipelineReport, SinkReport, SinkRetryReport};
 
@@ -35,6 +35,7 @@ pub(super) fn status_detail_lines(pipeline: &PipelineReport) -> Vec<StatusLine> 
         None => "yes".to_owned(),
     };
     say("ready", Some(ready));
+    say("mode", p.dev.then(|| DEV_WARNING.to_owned()));
     let at_rest = if p.at_rest { "yes" } else { "not yet" };
     say("at rest", p.paused.then(|| at_rest.to_owned()));
     say("next retry", describe_next_retry(p));

@@ -2,6 +2,7 @@
 
 use tailpost_base::model::report::diagnosis::Diagnosis;
 use tailpost_base::model::report::finding::FindingLevel;
+use tailpost_base::status::DEV_WARNING;
 
 use super::page::health::is_pipeline_stuck;
 use super::report::PipelineReport;
@@ -35,6 +36,7 @@ pub fn pipeline_table_row(pipeline: &PipelineReport, now: u64) -> [String; HEADI
                 .not_ready_because
                 .clone()
                 .or_else(sink_trouble)
+                .or_else(|| pipeline.dev.then(|| DEV_WARNING.to_owned()))
                 .unwrap_or_default(),
         )
         .cause,

@@ -247,6 +247,15 @@ impl ProcessorChain {
         self.sequences = Some(sequences);
     }
 
+    /// Switches off the warning about events with the same id.
+    pub fn allow_reused_ids(&mut self) {
+        for processor in &mut self.processors {
+            if let AnyProcessor::Outbox(outbox) = processor {
+                outbox.allow_reused_ids();
+            }
+        }
+    }
+
     /// The store of the sequence numbers; `None` if no processor keeps any.
     pub fn sequence_number_store(&self) -> Option<Arc<PipelineSequenceNumbers>> {
         self.sequences.clone()

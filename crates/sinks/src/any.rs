@@ -86,19 +86,39 @@ impl SinkFactory {
         Self { target, letters: None }
     }
 
+    /// Creates a sink for `run --dev`. It stores no dead letter, and no target takes one of its events for another.
+    ///
+    /// # Errors
+    /// As [`Self::create_sink`].
+    pub fn create_dev_sink(&self, acks: Acks, status: &Arc<PipelineStatus>) -> Result<AnySink, SinkError> {
+        Ok(AnySink {
+            dev_acks: Some(acks.clone()),
+            ..self.create_sink_with_store(None, acks, status)?
+        })
+    }
+
     /// Creates a sink that reports to `acks`. Must be called within a Tokio runtime.
     ///
     /// # Errors
     /// A configured file or client cannot be opened or set up.
     pub fn create_sink(&self, acks: Acks, status: &Arc<PipelineStatus>) -> Result<AnySink, SinkError> {
+        let store = match &self.letters {
+            Some((location, pipeline)) => DeadLetterWriter::open(location, pipeline)?,
+            None => None,
+        };
+        self.create_sink_with_store(store, acks, status)
+    }
+
+    fn create_sink_with_store(
+        &self,
+        mut store: Option<DeadLetterWriter>,
+        acks: Acks,
+        status: &Arc<PipelineStatus>,
+    ) -> Result<AnySink, SinkError> {
         // Clear the previous sink's error from the status, because the problem may be over.
         status.set_sink_problem(None);
         let of_target = acks.clone();
         let shown = Arc::clone(status);
-        let mut store = match &self.letters {
-            Some((location, pipeline)) => DeadLetterWriter::open(location, pipeline)?,
-            None => None,
-        };
         let target =
             match &self.target {
                 TargetParts::Kafka(parts) => {
@@ -126,6 +146,7 @@ impl SinkFactory {
             };
         Ok(AnySink {
             target,
+            dev_acks: None,
             dead_letter_store: store.map(|store| WriterThreadHandle::start(store, acks, Arc::clone(status))),
         })
     }
@@ -136,6 +157,8 @@ pub struct AnySink {
     target: AnyTarget,
     /// `None` if dead letters go to the sink's own target.
     dead_letter_store: Option<WriterThreadHandle<DeadLetter>>,
+    /// `None` unless this is a sink of `run --dev`, which acknowledges its dead letters itself.
+    dev_acks: Option<Acks>,
 }
 
 enum AnyTarget {
@@ -161,7 +184,17 @@ macro_rules! with_target {
 
 impl Sink for AnySink {
     #[inline]
-    fn send(&mut self, seq: Seq, outgoing: OutgoingRecord) -> Result<(), ReturnedRecord> {
+    fn send(&mut self, seq: Seq, mut outgoing: OutgoingRecord) -> Result<(), ReturnedRecord> {
+        if let Some(acks) = &self.dev_acks {
+            let OutgoingRecord::Record(record) = &mut outgoing else {
+                acks.report_acked(seq);
+                return Ok(());
+            };
+            // Ids begin again after a reset, and a TRUNCATE may leave no trace. So each record has a scope of its own.
+            if let Some(about) = &mut record.about {
+                about.id_scope = Some(format!("dev-{:016x}", rand::random::<u64>()).into());
+            }
+        }
         match (outgoing, &self.dead_letter_store) {
             (OutgoingRecord::DeadLetter(dead_letter), Some(store)) => {
                 store.enqueue_record(seq, *dead_letter);

@@ -68,6 +68,9 @@ pub struct TableCoverageReport(Arc<Mutex<ReportedFaults>>);
 #[derive(Debug, Default)]
 struct ReportedFaults {
     is_first_start: bool,
+    /// Under `run --dev`, tables come and go all day.
+    is_dev: bool,
+    has_new_reset: bool,
     /// The latest comparison of the tables with the server; `None` before the first.
     last: Option<TableCoverageResult>,
     /// Patterns that have had no table since the process started, and may wait for one.
@@ -79,6 +82,31 @@ struct ReportedFaults {
 }
 
 impl TableCoverageReport {
+    pub(super) fn for_dev() -> Self {
+        let report = Self::default();
+        report.lock().is_dev = true;
+        report
+    }
+
+    pub(super) fn is_dev(&self) -> bool {
+        self.lock().is_dev
+    }
+
+    /// Under `run --dev`, says in one line that the tables begin anew. Returns false for any other reader.
+    pub(super) fn report_reset_if_dev(&self, cause: &str) -> bool {
+        let mut reported = self.lock();
+        if reported.is_dev {
+            reported.has_new_reset = true;
+            tracing::info!("reset: {cause}, so tailpost starts afresh and sends all new rows");
+        }
+        reported.is_dev
+    }
+
+    /// Whether a reset was reported since the last call.
+    pub(super) fn take_has_new_reset(&self) -> bool {
+        std::mem::take(&mut self.lock().has_new_reset)
+    }
+
     /// Notes that the pipeline has no checkpoint.
     pub(super) fn note_first_start(&self) {
         self.lock().is_first_start = true;
@@ -96,7 +124,7 @@ impl TableCoverageReport {
             Some(_) => reported.awaited.contains(pattern.as_str()),
         });
         reported.awaited = awaited.map(NamePattern::to_string).collect();
-        if let Some(before) = &reported.last {
+        if let Some(before) = reported.last.as_ref().filter(|_| !reported.is_dev) {
             for table in now.tables.difference(&before.tables) {
                 tracing::info!(table, "a new table matches a table pattern in the pipeline file");
             }
@@ -167,7 +195,7 @@ impl ReportedFaults {
         for (pattern, text) in unmatched {
             if self.awaited.contains(pattern.as_str()) {
                 warnings.push(text);
-            } else {
+            } else if !self.is_dev {
                 faults.push(text);
             }
         }

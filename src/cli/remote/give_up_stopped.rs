@@ -79,6 +79,7 @@ pub(super) async fn run_pipeline_to_give_up_event(
     status.set_planned_give_up(&plan);
     let _signals = AbortOnDropHandle::new(stop_on_signals(stop.clone()).map_err(StoppedGiveUpError::Signals)?);
     let options = RunOptions {
+        dev: false,
         state_dir: state_dir.to_owned(),
         once: true,
         flag: None,

@@ -64,9 +64,12 @@ pub(super) struct RunArguments {
     #[arg(long, conflicts_with = "group")]
     once: bool,
     /// Start, restart and stop pipelines when their files change. Without this option, only SIGHUP and `tailpost reload`
-    /// do that.
+    /// do that. Also wait for a missing table, right or setting, instead of exiting.
     #[arg(long, conflicts_with = "once")]
     watch: bool,
+    /// For a development database: wait for it, and start afresh after each reset. Keeps no position, so events can be lost.
+    #[arg(long, conflicts_with_all = ["once", "group", "refill", "accept_gap", "from_slot"])]
+    dev: bool,
     #[command(flatten)]
     group: GroupArguments,
     /// This machine's name in the group's status. The default is the host name.
@@ -129,6 +132,7 @@ impl RunArguments {
         RunOptions {
             state_dir: self.pipelines.state_dir().to_owned(),
             once: self.once,
+            dev: self.dev,
             read_ahead: ReadAhead::default(),
             flag,
             recovery: flag.into(),

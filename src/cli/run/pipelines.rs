@@ -7,6 +7,7 @@ use tailpost_base::config::{CommitPolicy, LoadedPipeline};
 use tailpost_base::model::report::error_text::error_chain;
 use tailpost_base::model::time::timer::sleep_until_or_forever;
 use tailpost_base::status::{PipelineStatus, State};
+use tailpost_engine::readers::dev::{announce_dev_mode, run_dev_pipeline};
 use tailpost_engine::supervisor::{self, PipelineError, RunOptions};
 use tailpost_io::clients::kafka::group::GroupChannels;
 use tailpost_io::clients::otlp::{DispatchLogExporters, OtlpError, TraceExporter};
@@ -170,7 +171,7 @@ impl RunningPipelines {
             self.sources.subscribe(),
             self.pipeline_registry.clone(),
         );
-        let _watching = AbortOnDropHandle::new(tokio::spawn(watching));
+        let _watching = (!self.options.dev).then(|| AbortOnDropHandle::new(tokio::spawn(watching)));
         for mut pipeline in std::mem::take(&mut self.pipelines) {
             self.spawn_pipeline(&mut pipeline);
             self.pipelines.push(pipeline);
@@ -198,9 +199,16 @@ impl RunningPipelines {
     }
 
     fn build_pipeline(&self, file: LoadedPipeline) -> RunningPipeline {
+        let status = supervisor::new_pipeline_status(&file.pipeline);
+        let presence = if self.options.dev {
+            announce_dev_mode(&file.pipeline, &status);
+            None
+        } else {
+            PipelinePresence::register_as_running(&self.options.state_dir, &file.pipeline.name, &file.path)
+        };
         RunningPipeline {
-            status: tailpost_engine::supervisor::new_pipeline_status(&file.pipeline),
-            _presence: PipelinePresence::register_as_running(&self.options.state_dir, &file.pipeline.name, &file.path),
+            status,
+            _presence: presence,
             file,
             stop: self.stop.child_token(),
             is_outdated: false,
@@ -222,17 +230,18 @@ impl RunningPipelines {
         if pipeline.restart.has_failed_before() {
             status.let_all_sinks_wait_for_write_access();
         }
-        let running = supervisor::run(
-            pipeline.file.pipeline.clone(),
-            pipeline.file.path.clone(),
-            RunOptions {
-                recovery: pipeline.recovery,
-                ..self.options.clone()
-            },
-            status,
-            stop,
-        );
-        pipeline.task = Some(self.tasks.spawn(running).id());
+        let (settings, file) = (pipeline.file.pipeline.clone(), pipeline.file.path.clone());
+        let options = RunOptions {
+            recovery: pipeline.recovery,
+            ..self.options.clone()
+        };
+        let task = if options.dev {
+            self.tasks
+                .spawn(run_dev_pipeline(settings, file, options.state_dir, status, stop))
+        } else {
+            self.tasks.spawn(supervisor::run(settings, file, options, status, stop))
+        };
+        pipeline.task = Some(task.id());
     }
 
     fn record_exit_and_plan_restart(&mut self, ended: Result<(task::Id, Result<(), PipelineError>), JoinError>) {

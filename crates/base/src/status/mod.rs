@@ -50,6 +50,9 @@ use crate::status::rate::SlidingCounter;
 pub use crate::status::source_view::{RetainedLog, SourceStatus};
 pub use crate::status::state::{NotReady, PipelinePart, RestartWait, SinkRetry, State};
 
+/// The log, the status and the page show this for `run --dev`.
+pub const DEV_WARNING: &str = "--dev keeps no position, so events can be lost";
+
 /// The status of a pipeline and its leading sink, or of one additional sink.
 #[derive(Debug)]
 pub struct PipelineStatus {
@@ -65,6 +68,8 @@ pub struct PipelineStatus {
     pub tenant: Option<String>,
     pub labels: BTreeMap<String, String>,
     pub annotations: BTreeMap<String, String>,
+    /// Whether the pipeline runs with `--dev`.
+    is_dev: AtomicBool,
     inner: Mutex<StatusFields>,
     /// Number of times that the source has started streaming.
     streams: AtomicU64,
@@ -251,6 +256,7 @@ impl PipelineStatus {
             tenant: None,
             labels: BTreeMap::new(),
             annotations: BTreeMap::new(),
+            is_dev: AtomicBool::new(false),
             inner: Mutex::new(StatusFields {
                 state: State::Starting,
                 since: SystemTime::now(),
@@ -320,6 +326,14 @@ impl PipelineStatus {
             tracer: OnceLock::new(),
             dispatch_queue: OnceLock::new(),
         }
+    }
+
+    pub fn mark_as_dev(&self) {
+        self.is_dev.store(true, Ordering::Relaxed);
+    }
+
+    pub fn is_dev(&self) -> bool {
+        self.is_dev.load(Ordering::Relaxed)
     }
 
     /// Iterates over the status of every sink, the leading sink first.

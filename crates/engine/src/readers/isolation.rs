@@ -6,8 +6,11 @@ use tailpost_sources::{PipelineIdentity, database};
 
 /// An identity with a unique name, because the real pipeline may be running and holding its own lock.
 pub(super) fn unique_reader_identity(pipeline: &Pipeline, command: &str) -> PipelineIdentity {
-    let name = format!("{} {command} {:08x}", pipeline.name, rand::random::<u32>());
-    PipelineIdentity::for_temporary_reader(name, pipeline)
+    PipelineIdentity::for_temporary_reader(unique_reader_name(pipeline, command), pipeline)
+}
+
+pub(super) fn unique_reader_name(pipeline: &Pipeline, command: &str) -> String {
+    format!("{} {command} {:08x}", pipeline.name, rand::random::<u32>())
 }
 
 /// Builds a pipeline without side effects from the settings that shape the leading sink's records.

@@ -1,9 +1,10 @@
-//! Reads a pipeline's events beside the pipeline, for `tail`, `replay`, `verify`, `check`, `test` and `dlq`.
+//! Reads a pipeline's events beside the pipeline, for `tail`, `replay`, `verify`, `check`, `test`, `dlq` and `run --dev`.
 //!
 //! A reader has its own connection, and saves no checkpoint. So the pipeline may be running.
 
 pub mod comparison;
 pub mod dead_letters;
+pub mod dev;
 mod direct_source;
 pub mod id_list;
 mod isolation;

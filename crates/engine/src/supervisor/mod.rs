@@ -62,6 +62,8 @@ pub struct RunOptions {
     pub state_dir: PathBuf,
     /// Stop at the position where the database's log ended when the pipeline started.
     pub once: bool,
+    /// Keep no state, and follow the database through its resets.
+    pub dev: bool,
     /// The recovery flag on the command line.
     pub flag: Option<GivenFlag>,
     /// The recovery flag that applies to this start. It is `Nothing` once an earlier start in this process has read the log.
@@ -117,28 +119,32 @@ pub async fn run(
         notifier.close().instrument(span.clone()).await;
     }
     let _entered = span.enter();
-    match &result {
-        Ok(()) => {
-            if let Some(clean_stop) = clean_stop {
-                clean_stop.record_clean_stop_if_drained(&status);
-            }
-            status.enter_state(State::Stopped);
-            let totals = status.snapshot().totals;
-            let dead_lettered: u64 = totals.dead_lettered.values().sum();
-            tracing::info!(
-                published = totals.published,
-                skipped = totals.skipped.total(),
-                dead_lettered,
-                "pipeline stopped"
-            );
-        }
-        Err(error) => {
-            let reason = error.describe_for_operator(&status.name, &options.state_dir);
-            tracing::error!(error = %reason, "pipeline failed and has stopped");
-            status.enter_state(State::Failed { reason });
-        }
+    if let (Ok(()), Some(clean_stop)) = (&result, clean_stop) {
+        clean_stop.record_clean_stop_if_drained(&status);
     }
+    let failure = result.as_ref().err();
+    report_end(
+        &status,
+        failure.map(|error| error.describe_for_operator(&status.name, &options.state_dir)),
+    );
     result
+}
+
+/// Shows in the log and in the status that the pipeline has stopped, or has failed for this reason.
+pub(crate) fn report_end(status: &PipelineStatus, failure: Option<String>) {
+    if let Some(reason) = failure {
+        tracing::error!(error = %reason, "pipeline failed and has stopped");
+        return status.enter_state(State::Failed { reason });
+    }
+    status.enter_state(State::Stopped);
+    let totals = status.snapshot().totals;
+    let dead_lettered: u64 = totals.dead_lettered.values().sum();
+    tracing::info!(
+        published = totals.published,
+        skipped = totals.skipped.total(),
+        dead_lettered,
+        "pipeline stopped"
+    );
 }
 
 /// Runs the sessions of one pipeline, one after another.

@@ -1,7 +1,7 @@
 //! Judges a pipeline: how urgently a person should look at it, and why.
 
 use tailpost_base::model::skip::SkipReason;
-use tailpost_base::status::{NotReady, PipelinePart, State};
+use tailpost_base::status::{DEV_WARNING, NotReady, PipelinePart, State};
 
 use crate::history::Trend;
 use crate::report::PipelineReport;
@@ -115,6 +115,7 @@ impl Health {
                 .describe_open_dead_letters()
                 .map(|cause| ("dead letters", cause)),
         );
+        warnings.extend(pipeline.dev.then(|| ("development", DEV_WARNING.to_owned())));
         let (level, word) = match warnings.first() {
             Some((word, _)) => (Urgency::Warning, *word),
             None => (Urgency::Fine, "streaming"),

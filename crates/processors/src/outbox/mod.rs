@@ -383,6 +383,10 @@ impl OutboxProcessor {
         self.missing_keys.take_unreported_missing_key_fields()
     }
 
+    pub(super) fn allow_reused_ids(&mut self) {
+        self.duplicate_ids = None;
+    }
+
     /// The outboxes that gave one id to two events since the last call.
     pub(super) fn take_outboxes_with_duplicate_ids(&mut self) -> Vec<String> {
         let detector = self.duplicate_ids.as_mut();

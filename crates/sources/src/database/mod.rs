@@ -1,5 +1,6 @@
 //! Chooses a pipeline's source. Only this file matches on the kind of database, and only it names the sources' modules.
 
+mod dev_source;
 mod grantee;
 mod shown_position;
 mod source_factory;
@@ -7,6 +8,7 @@ mod source_factory;
 use std::path::Path;
 use std::sync::Arc;
 
+pub use dev_source::DevSource;
 use futures_util::future::BoxFuture;
 pub use grantee::insert_db_user_into_advice;
 pub use shown_position::position_display_fields;
@@ -25,6 +27,7 @@ pub use crate::contract::{
 };
 use crate::mongodb::discovery::MongodbDiscovery;
 use crate::mysql::discovery::MysqlDiscovery;
+use crate::postgres::dev_slot::{DevSlot, SlotOrigin};
 use crate::postgres::discovery::PostgresDiscovery;
 pub use crate::postgres::{
     ReplaySlot, Slot, TemporaryPublication, create_temporary_publication, inherit_last_event_end_lsn,
@@ -49,6 +52,17 @@ pub fn slot_of(config: &SourceConfig) -> Option<Slot<'_>> {
         SourceConfig::Postgres(config) => Some(Slot(config)),
         SourceConfig::Mysql(_) | SourceConfig::Mongodb(_) => None,
     }
+}
+
+/// Adapts the settings of a temporary reader to `run --dev`, and returns the slot that it needs.
+fn prepare_dev_reader(real: &SourceConfig, reader: &mut SourceConfig) -> Option<DevSlot> {
+    match reader {
+        SourceConfig::Postgres(reader) => return Some(DevSlot::new(slot_of(real)?.0, reader)),
+        // The binlog is the whole server's, and a login must work while the database does not exist.
+        SourceConfig::Mysql(reader) => reader.dsn.database = None,
+        SourceConfig::Mongodb(_) => {}
+    }
+    None
 }
 
 pub fn discover(dsn: &DatabaseDsn) -> BoxFuture<'_, Result<Box<dyn DatabaseDiscovery>, SourceError>> {

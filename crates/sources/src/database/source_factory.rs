@@ -34,6 +34,21 @@ impl SourceFactory {
         }
     }
 
+    /// The source of `run --dev`, whose report outlasts it.
+    pub(super) fn with_report(self, report: TableCoverageReport) -> Self {
+        Self { report, ..self }
+    }
+
+    /// Like [`Self::run`], but returns each error as it is.
+    pub(super) async fn run_without_recovery(
+        &self,
+        options: SourceOptions,
+        log: &mut LogChannel,
+    ) -> Result<(), SourceError> {
+        log.batches.set_outbox_fields(self.backfill.source.outbox_fields());
+        Box::pin(self.backfill_then_stream(options, None, None, &mut None, log)).await
+    }
+
     pub fn identity(&self) -> &PipelineIdentity {
         &self.identity
     }

@@ -45,6 +45,11 @@ pub enum SourceError {
         flag: RecoveryFlag,
         number: u32,
     },
+    #[error("--dev does not run beside a real pipeline with the same name, and {0}")]
+    RealPipeline(String),
+    /// A halt that `run --dev` waits out.
+    #[error("{0}")]
+    Awaited(String),
     /// A halt whose text has further advice.
     #[error("{text}")]
     Explained { text: String, may_be_overtaken: bool },
@@ -74,8 +79,8 @@ impl SourceError {
                 .maybe_overtaken()
                 .offering(cause.fault().ways_out),
             Self::LockLost => Fault::RETRY.of_setup().maybe_overtaken(),
-            Self::Ended => Fault::RETRY.of_setup(),
-            Self::FlagUsed { .. } => Fault::HALT,
+            Self::Ended | Self::Awaited(_) => Fault::RETRY.of_setup(),
+            Self::FlagUsed { .. } | Self::RealPipeline(_) => Fault::HALT,
             &Self::Explained { may_be_overtaken, .. } => Fault {
                 may_be_overtaken,
                 ..Fault::HALT

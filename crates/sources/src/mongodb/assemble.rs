@@ -15,6 +15,7 @@ use super::MongodbError;
 use super::change_stream::{StreamReply, checksum_of_key, read_token};
 use super::rows::DocumentDecoder;
 use super::server::REPLY_DOCUMENTS;
+use crate::TableCoverageReport;
 use crate::select::ChangeSelector;
 
 pub(super) struct StreamAssembler {
@@ -23,6 +24,7 @@ pub(super) struct StreamAssembler {
     is_sharded: bool,
     /// Only the pipeline's own stream can save the position at which an operator passes such a halt.
     pub(super) halts_at_replaced_outbox: bool,
+    pub(super) report: TableCoverageReport,
     pub(super) position: MongodbPosition,
     /// The stream's start time, until a reply shows that the server has read an entry. Up to then, its token only repeats
     /// that time.
@@ -49,6 +51,7 @@ impl StreamAssembler {
             decoder: DocumentDecoder::new(config),
             is_sharded: position.server.members.is_empty(),
             halts_at_replaced_outbox: true,
+            report: TableCoverageReport::default(),
             unreached_start: Some(position.resume_time()),
             position,
             events: Vec::new(),
@@ -110,6 +113,10 @@ impl StreamAssembler {
         let operation = event.get_str("operationType")?;
         if operation == "invalidate" {
             (self.position.time, self.position.token) = (time.next(), None);
+            if self.report.is_dev() {
+                // The next connection would miss the dropped collections, and take the server for another one.
+                Arc::make_mut(&mut self.position.server).collections.clear();
+            }
             return Ok(Some(MongodbError::StreamEnded));
         }
         let (database, collection) = read_namespace(event, "ns")?;
@@ -132,12 +139,9 @@ impl StreamAssembler {
                 return self.note_rename_to_outbox(event);
             }
             _ => {
-                if selection.is_some() {
-                    tracing::warn!(
-                        collection = format!("{database}.{collection}"),
-                        operation,
-                        "an outbox was dropped or renamed"
-                    );
+                let collection = format!("{database}.{collection}");
+                if selection.is_some() && !self.report.report_reset_if_dev(&format!("`{collection}` is gone")) {
+                    tracing::warn!(collection, operation, "an outbox was dropped or renamed");
                 }
                 return Ok(None);
             }

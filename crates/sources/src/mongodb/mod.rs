@@ -213,6 +213,7 @@ async fn open_and_read_stream(
     let selector = ChangeSelector::for_mongodb(config).with_earlier_patterns(&left_out);
     let mut assembler = StreamAssembler::new(config, selector, position);
     assembler.halts_at_replaced_outbox = !is_diverted && !identity.is_temporary_reader();
+    assembler.report = report.clone();
     let until = (options.once && !is_diverted).then_some(facts.topology.end);
     let error = tokio::select! {
         biased; // the stream's own error says more than the monitor's

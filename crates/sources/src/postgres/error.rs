@@ -131,6 +131,8 @@ pub enum PostgresError {
         what: String,
         statement: String,
     },
+    #[error("the role {what}, so it cannot create a publication for --dev. Remedy: {USE_ADMINISTRATOR}")]
+    DevMayNotPublish { what: String },
     #[error(
         "the table is too large to copy its existing rows into the log: it has {bytes} bytes, and the limit is \
          {limit} bytes"
@@ -328,6 +330,9 @@ impl From<TlsSetupError> for PostgresError {
     }
 }
 
+/// A reset takes all grants with it, so no GRANT helps `run --dev` for long.
+pub(super) const USE_ADMINISTRATOR: &str = "put the development database's administrator in the DSN";
+
 impl PostgresError {
     pub(super) fn from_server_error(action: impl Into<String>, source: PostgresServerError) -> Self {
         PostgresClientError::from_server_error(action, source).into()
@@ -456,6 +461,7 @@ impl DatabaseError for PostgresError {
             | Self::ListedTableMissing { .. }
             | Self::NotLogged { .. }
             | Self::MayNotPublish { .. }
+            | Self::DevMayNotPublish { .. }
             | Self::NoReplicaIdentity { .. }
             | Self::SlotMissing { .. }
             | Self::SlotKind { .. } => Fault::HALT.of_setup(),

@@ -5,6 +5,7 @@ mod assemble;
 pub mod bench;
 mod connection;
 mod database;
+pub(super) mod dev_slot;
 pub(super) mod discovery;
 mod error;
 mod leftovers;

@@ -41,6 +41,18 @@ impl Pipeline {
         }
     }
 
+    /// Each sink's destinations with its servers, in one line.
+    pub fn describe_targets(&self) -> String {
+        let targets = self.sinks().map(|sink| {
+            let addresses = sink.broker_addresses();
+            let servers = Vec::from_iter(addresses.iter().map(|address| address.trim_matches([' ', '/'])));
+            let mut parts = vec![self.describe_destinations(sink).join(", "), servers.join(", ")];
+            parts.retain(|part| !part.is_empty());
+            parts.join(" at ")
+        });
+        Vec::from_iter(targets).join("; ")
+    }
+
     /// A hash for each topic, URL and file. The servers of Kafka and of the queues are no part of it, because their
     /// addresses change.
     pub fn destination_hashes(&self) -> BTreeSet<String> {

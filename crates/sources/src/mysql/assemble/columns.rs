@@ -143,6 +143,11 @@ impl BinlogAssembler {
             };
             self.news.has_ddl |=
                 matches!(ddl, Ddl::DropSchema { .. }) || ddl.tables().into_iter().any(|name| selection(name).is_some());
+            if let Ddl::Create { table, .. } | Ddl::CreateLike { table, .. } = &ddl
+                && selection(table).is_some()
+            {
+                self.news.created = Some(table.clone());
+            }
             if let Ddl::Rename { from, to } = &ddl {
                 let is_outbox = selection(from) == Some(SelectedAs::Outbox);
                 let outbox_name = self

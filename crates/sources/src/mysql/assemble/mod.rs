@@ -126,6 +126,8 @@ pub(super) struct AssemblerOptions {
 pub(super) struct TableChangeNotices {
     /// Whether a DDL statement affected a selected table.
     pub(super) has_ddl: bool,
+    /// The last selected table that was created.
+    pub(super) created: Option<String>,
     /// Outbox tables that were renamed to an unselected name and then got their first row.
     pub(super) renamed: Vec<RenamedOutbox>,
 }

@@ -286,6 +286,9 @@ impl BinlogStream {
         if news.has_ddl {
             options.ddl_seen.notify_one();
         }
+        if let Some(table) = news.created {
+            options.report.report_reset_if_dev(&format!("`{table}` is a new table"));
+        }
         for renamed in news.renamed {
             options
                 .report

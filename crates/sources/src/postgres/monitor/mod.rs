@@ -37,6 +37,8 @@ use crate::horizons::HorizonWatch;
 use crate::select::ChangeSelector;
 
 const POLL: Duration = Duration::from_secs(2);
+/// Under `run --dev`, a test waits for the rows of a new table.
+const DEV_POLL: Duration = Duration::from_millis(500);
 /// An observation of the server that is older than this is stale.
 const FRESH: Duration = Duration::from_secs(10);
 const RECONNECT: Duration = Duration::from_secs(5);
@@ -160,7 +162,8 @@ impl PostgresMonitor {
         asked: &mut PendingCatalogLookups,
         tables: &mut TableCoverageWatch<'_>,
     ) -> PostgresError {
-        let mut timer = interval(POLL);
+        let is_dev = self.starter.config.slot_kind.is_of_dev();
+        let mut timer = interval(if is_dev { DEV_POLL } else { POLL });
         timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut stream = self.stream.clone();
         stream.mark_changed();

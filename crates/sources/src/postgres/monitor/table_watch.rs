@@ -86,7 +86,10 @@ impl<'a> TableCoverageWatch<'a> {
         {
             tracing::warn!("{doubt}");
         }
-        self.outbox_ids = coverage.outbox_table_oids();
+        let earlier_ids = std::mem::replace(&mut self.outbox_ids, coverage.outbox_table_oids());
+        if !earlier_ids.is_subset(&self.outbox_ids) {
+            report.report_reset_if_dev("an outbox table was dropped");
+        }
         let mut comparison = coverage.table_and_publication_findings();
         let needs_adoption = coverage.has_tables_to_add();
         if needs_adoption {

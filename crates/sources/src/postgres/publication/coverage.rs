@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use tailpost_base::config::{self, NamePattern, OutboxTable, Severity, UnsuitableColumn};
+use tailpost_base::config::{self, NamePattern, OutboxTable, Severity, SlotKind, UnsuitableColumn};
 use tailpost_base::model::event::SelectedAs;
 use tailpost_base::model::position::Lsn;
 use tailpost_base::model::row::NameCase;
@@ -12,7 +12,7 @@ use super::revision::PublicationCatalogRows;
 use super::statements::{quoted_table_names, replica_identity_full_statements};
 use crate::postgres::assemble::KnownTables;
 use crate::postgres::connection::control::{ControlConnection, quote_identifier};
-use crate::postgres::error::PostgresError;
+use crate::postgres::error::{PostgresError, USE_ADMINISTRATOR};
 use crate::postgres::pgoutput::relation::RelationName;
 use crate::select::ChangeSelector;
 use crate::table_coverage::TableCoverageResult;
@@ -89,7 +89,7 @@ impl<'a> PublicationCoverage<'a> {
     /// Whether a table must be added to our publication, or was added and its rows are not read yet.
     pub(crate) fn has_tables_to_add(&self) -> bool {
         let is_unfinished = |found: &PublicationFacts| found.is_ours && !found.journal.pending.is_empty();
-        !self.config.slot_kind.is_temporary()
+        matches!(self.config.slot_kind, SlotKind::Lasting | SlotKind::CopyOfDev(_))
             && (self.publication.as_ref().is_some_and(is_unfinished) || !self.addable_tables().is_empty())
     }
 
@@ -249,10 +249,11 @@ impl<'a> PublicationCoverage<'a> {
             {
                 return CaptureGap::Fault(error);
             }
-            if self
-                .publication
-                .as_ref()
-                .is_some_and(|found| found.includes_future_tables(pattern))
+            if self.config.slot_kind.is_of_dev()
+                || self
+                    .publication
+                    .as_ref()
+                    .is_some_and(|found| found.includes_future_tables(pattern))
             {
                 CaptureGap::Awaited(pattern)
             } else if pattern.is_literal() || selects_nothing {
@@ -288,7 +289,9 @@ impl<'a> PublicationCoverage<'a> {
         (!missing.is_empty()).then(|| PostgresError::PublicationLacksTables {
             publication,
             tables: quoted_table_names(&missing),
-            remedy: if is_left_to_pipeline {
+            remedy: if self.config.slot_kind.is_of_dev() && missing.iter().any(|table| !table.owned) {
+                USE_ADMINISTRATOR.to_owned()
+            } else if is_left_to_pipeline {
                 "run the pipeline, which adds new tables with their rows, or says why it cannot".to_owned()
             } else {
                 self.missing_tables_remedy(found, &missing)
@@ -304,8 +307,9 @@ impl<'a> PublicationCoverage<'a> {
                 CaptureGap::Fault(error) => comparison.faults.push(error.to_string()),
                 CaptureGap::Awaited(pattern) => {
                     let text = format!(
-                        "no table matches `{pattern}`, which the pipeline lists. Remedy: create the table, or remove \
-                         the pattern from the list"
+                        "no table matches `{pattern}`, which the pipeline lists{}. Remedy: create the table, or remove \
+                         the pattern from the list",
+                        pattern.hint_at_similar_table(&self.catalog.all_names)
                     );
                     comparison.unmatched.push((pattern.clone(), text));
                 }

@@ -1,4 +1,4 @@
-//! A publication for one `tailpost tail`, while the pipeline has not yet created or completed its own.
+//! A publication for one `run --dev`, or for one `tailpost tail` while the pipeline has not yet created or completed its own.
 //!
 //! The pipeline's own publication is left alone, because its content decides which rows a later start copies.
 
@@ -20,7 +20,7 @@ const ACTION: &str = "manage the temporary publication";
 /// The publications of killed commands. The name has the pid of the session that created the publication.
 const ABANDONED: &str = "
 SELECT ARRAY(SELECT pubname::text FROM pg_publication
-    WHERE pubname ~ '^tailpost_tail_[0-9a-f]{8}_[0-9]+$' AND pg_has_role(pubowner, 'USAGE') AND NOT pg_is_in_recovery()
+    WHERE pubname ~ '^tailpost_(tail|dev)_[0-9a-f]{8}_[0-9]+$' AND pg_has_role(pubowner, 'USAGE') AND NOT pg_is_in_recovery()
     AND NOT EXISTS (SELECT FROM pg_stat_activity WHERE pid::text = split_part(pubname, '_', 4))
     AND NOT EXISTS (SELECT FROM pg_replication_slots WHERE temporary AND starts_with(pubname, slot_name)))";
 
@@ -41,9 +41,7 @@ impl TemporaryPublication {
             return Ok(None);
         }
         let control = connect(&Arc::new(visit.clone())).await?;
-        for name in first_cell::<Vec<String>>(&control.query_rows(ACTION, ABANDONED, &[]).await?, ACTION)? {
-            drop_publication(&control, &name).await?;
-        }
+        drop_abandoned_publications(&control).await?;
         let selector = ChangeSelector::for_postgres(pipeline);
         let coverage = PublicationCoverage::read(&control, pipeline, &selector).await?;
         if coverage.publication.is_some() && coverage.addable_tables().is_empty() {
@@ -55,11 +53,7 @@ impl TemporaryPublication {
             }
         }
         check_can_create_publication(&control, &coverage).await?;
-        let pid: i32 = first_cell(
-            &control.query_rows(ACTION, "SELECT pg_backend_pid()", &[]).await?,
-            ACTION,
-        )?;
-        visit.publication = format!("{}_{pid}", visit.slot);
+        name_publication_after_session(&control, visit).await?;
         let statement = PublicationCoverage::read(&control, visit, &selector)
             .await?
             .create_publication_sql()?;
@@ -88,12 +82,51 @@ impl TemporaryPublication {
     }
 }
 
+/// Creates the publication of `run --dev`, and names it in `reader`. With `is_empty`, the stream adds each table with its rows.
+pub(crate) async fn create_dev_publication(
+    control: &ControlConnection,
+    reader: &mut config::PostgresSourceConfig,
+    is_empty: bool,
+) -> Result<(), PostgresError> {
+    drop_abandoned_publications(control).await?;
+    name_publication_after_session(control, reader).await?;
+    let selector = ChangeSelector::for_postgres(reader);
+    let coverage = PublicationCoverage::read(control, reader, &selector).await?;
+    match check_can_create_publication(control, &coverage).await {
+        Err(PostgresError::MayNotPublish { what, .. }) => return Err(PostgresError::DevMayNotPublish { what }),
+        checked => checked?,
+    }
+    let name = &reader.publication;
+    let statement = if is_empty {
+        format!("CREATE PUBLICATION {name}")
+    } else {
+        coverage.create_publication_sql()?
+    };
+    control.create_publication_if_absent(name, &statement).await.map(drop)
+}
+
+async fn drop_abandoned_publications(control: &ControlConnection) -> Result<(), PostgresError> {
+    for name in first_cell::<Vec<String>>(&control.query_rows(ACTION, ABANDONED, &[]).await?, ACTION)? {
+        drop_publication(control, &name).await?;
+    }
+    Ok(())
+}
+
+async fn name_publication_after_session(
+    control: &ControlConnection,
+    reader: &mut config::PostgresSourceConfig,
+) -> Result<(), PostgresError> {
+    let rows = control.query_rows(ACTION, "SELECT pg_backend_pid()", &[]).await?;
+    reader.publication = format!("{}_{}", reader.slot, first_cell::<i32>(&rows, ACTION)?);
+    Ok(())
+}
+
 async fn connect(config: &Arc<config::PostgresSourceConfig>) -> Result<ControlConnection, PostgresError> {
     let (reached, _) = Box::pin(UsableServerSearch::new(config)?.connect_to_next()).await?;
     Ok(reached.control)
 }
 
-async fn drop_publication(control: &ControlConnection, name: &str) -> Result<(), PostgresError> {
+pub(crate) async fn drop_publication(control: &ControlConnection, name: &str) -> Result<(), PostgresError> {
     let statements = format!("DROP PUBLICATION IF EXISTS {name}; SET LOCAL synchronous_commit = local");
     control.execute(ACTION, &statements).await
 }

@@ -22,14 +22,14 @@ const LOCK_HOLDERS: &str = "SELECT string_agg(DISTINCT coalesce('pid ' || nullif
      WHERE usename = session_user AND datname = current_database()";
 
 #[derive(Debug, Clone, Copy)]
-pub(super) enum StartStep {
+pub(crate) enum StartStep {
     Publication,
     Slot,
     SlotOnStandby,
 }
 
 /// The connection that the step does not use.
-pub(super) enum IdleConnection<'c> {
+pub(crate) enum IdleConnection<'c> {
     Control(&'c ControlConnection),
     Replication(&'c mut ReplicationClient),
     None,
@@ -57,7 +57,7 @@ impl IdleConnection<'_> {
 }
 
 impl StartStep {
-    pub(super) async fn run_and_report_if_slow<T>(
+    pub(crate) async fn run_and_report_if_slow<T>(
         self,
         work: impl Future<Output = T>,
         mut idle: IdleConnection<'_>,

@@ -2,7 +2,7 @@
 
 mod decision;
 pub(crate) mod log_end;
-mod long_wait;
+pub(super) mod long_wait;
 pub(super) mod notice;
 pub(super) mod ownership;
 pub(super) mod same_log_check;

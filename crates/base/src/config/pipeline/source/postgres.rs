@@ -76,7 +76,7 @@ impl PostgresSourceConfig {
     }
 }
 
-/// A pipeline file always has a lasting slot. `tail` and `replay` derive settings with a temporary one.
+/// A pipeline file always has a lasting slot. `tail`, `replay` and `run --dev` derive settings with a temporary one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SlotKind {
     Lasting,
@@ -86,6 +86,8 @@ pub enum SlotKind {
     CopyOfMain(String),
     /// A temporary copy of the slot for replays, which has this name.
     CopyOfReplay(String),
+    /// A temporary copy of the slot of `run --dev`, which has this name. Its reader owns its publication.
+    CopyOfDev(String),
 }
 
 impl SlotKind {
@@ -93,10 +95,14 @@ impl SlotKind {
         *self != Self::Lasting
     }
 
+    pub fn is_of_dev(&self) -> bool {
+        matches!(self, Self::CopyOfDev(_))
+    }
+
     /// The name of the copied slot; `None` if this slot is not a copy.
     pub fn original(&self) -> Option<&str> {
         match self {
-            Self::CopyOfMain(name) | Self::CopyOfReplay(name) => Some(name),
+            Self::CopyOfMain(name) | Self::CopyOfReplay(name) | Self::CopyOfDev(name) => Some(name),
             Self::Lasting | Self::Temporary => None,
         }
     }

@@ -239,6 +239,9 @@ impl TableAdopter<'_> {
         control.execute(ACTION, "COMMIT").await?;
         *journal = next;
         failpoint::hit("after_add_table");
+        if self.starter.config.slot_kind.is_of_dev() {
+            return Ok(());
+        }
         let count = format!(
             "SELECT count(*) FROM (SELECT FROM {} LIMIT 10000000) counted",
             table.name.quoted()

@@ -248,7 +248,7 @@ pub(super) fn catch_up_with_copied_slot(
         // A replay of rows reads the log only to find unpublished rows, and the pipeline may have published more by now.
         SlotKind::CopyOfMain(_) | SlotKind::CopyOfReplay(_) if reads_rows => from.base = confirmed,
         // Likewise, a running pipeline may have passed the checkpoint that `tail --pending` has read.
-        SlotKind::CopyOfMain(_) => {
+        SlotKind::CopyOfMain(_) | SlotKind::CopyOfDev(_) => {
             from.base = confirmed;
             from.partial = None;
         }

@@ -1,0 +1,128 @@
+//! The ways in which teams reset their databases.
+
+use rustix::process::Signal;
+
+use super::{DevDatabase, accepting_target, assert_payloads, start_dev, statement_of_the_guide};
+use crate::support::queues::nats::Nats;
+use crate::support::queues::{QUICK, Queue, pipeline};
+use crate::support::server::OwnServer;
+use crate::support::{Bed, Db, EditText, Event, over_each};
+
+over_each!(a_queue_gets_each_row_once_after_each_reset: postgres, mysql, mariadb, mongodb);
+fn a_queue_gets_each_row_once_after_each_reset(db: Db) {
+    const RESETS: u32 = 4;
+    let (database, queue) = (DevDatabase(Bed::new(db)), Nats::start(""));
+    let topic = queue.create(&database.0.name);
+    let mut relay = database.relay(&pipeline(queue.sink(), &topic, QUICK, ""), "");
+    database.migrate(999);
+    start_dev(&mut relay);
+    for reset in 0..RESETS {
+        if reset % 2 == 0 {
+            database.drop_database();
+            database.create_database();
+        } else {
+            database.drop_table();
+        }
+        database.migrate(2 * reset);
+        relay.wait_published((2 * reset + 1).into());
+        database.write(2, 2 * reset + 1);
+        relay.wait_published((2 * reset + 2).into());
+    }
+    relay.stop();
+    let records = queue.read(&topic);
+    let payloads = records
+        .iter()
+        .map(|record| record.value_text().unwrap().parse::<u32>().unwrap());
+    assert_eq!(Vec::from_iter(payloads), Vec::from_iter(0..2 * RESETS));
+    assert_eq!(records[2].header("df-event-id"), Some("1"));
+    assert_eq!(relay.count_log("starts afresh"), RESETS as usize, "{}", relay.log());
+    assert_eq!(relay.count_log("same id"), 0, "{}", relay.log());
+}
+
+over_each!(a_new_server_gets_its_first_rows_sent: #[ignore] postgres, #[ignore] mysql, mariadb, #[ignore] mongodb);
+fn a_new_server_gets_its_first_rows_sent(db: Db) {
+    let mut server = OwnServer::of(db, "");
+    let (database, target) = (DevDatabase(Bed::on(db, &server)), accepting_target());
+    let mut relay = database.relay(&target.pipeline(""), "");
+    start_dev(&mut relay);
+    database.migrate(1);
+    relay.wait_published(1);
+    relay.freeze();
+    let port = database
+        .admin_url()
+        .split([':', '/'])
+        .find_map(|part| part.parse().ok());
+    server.replace_by_new(port.unwrap());
+    database.create_database();
+    database.migrate(2);
+    relay.signal(Signal::CONT);
+    assert_payloads(&target, &[1, 2]);
+    database.write(2, 3);
+    assert_payloads(&target, &[1, 2, 3]);
+}
+
+over_each!(a_restart_of_the_server_repeats_no_row: #[ignore] postgres, #[ignore] mariadb);
+fn a_restart_of_the_server_repeats_no_row(db: Db) {
+    let server = OwnServer::of(db, "");
+    let (database, target) = (DevDatabase(Bed::on(db, &server)), accepting_target());
+    let mut relay = database.relay(&target.pipeline(""), "");
+    start_dev(&mut relay);
+    database.migrate(1);
+    relay.wait_published(1);
+    server.down();
+    relay.wait_not_ready("");
+    server.up();
+    relay.wait_ready();
+    database.write(2, 2);
+    assert_payloads(&target, &[1, 2]);
+}
+
+#[test]
+fn the_logged_statement_frees_the_database_and_the_slot_returns_if_nothing_is_dropped() {
+    let (database, target) = (DevDatabase(Bed::new(Db::Postgres)), accepting_target());
+    let mut relay = database.relay(&target.pipeline(""), "");
+    database.migrate(1);
+    start_dev(&mut relay);
+    let statement = statement_of_the_guide(&database.0.name);
+    relay.wait_log(&statement);
+    database.server().run(&statement);
+    database.wait_for_no_slot();
+    relay.wait_log("the database is the same as before");
+    database.write(2, 2);
+    assert_payloads(&target, &[2]);
+}
+
+#[test]
+fn a_restore_that_replaces_the_publication_counts_as_a_reset() {
+    let (database, target) = (DevDatabase(Bed::new(Db::Postgres)), accepting_target());
+    let mut relay = database.relay(&target.pipeline(""), "");
+    database.migrate(1);
+    start_dev(&mut relay);
+    let mut admin = database.0.admin();
+    let name = admin.text("SELECT pubname::text FROM pg_publication");
+    admin.run(&format!(
+        "DROP PUBLICATION {name}; DROP TABLE events; CREATE TABLE events AS SELECT 1 AS id, '2' AS payload; \
+         ALTER TABLE events ADD PRIMARY KEY (id); CREATE PUBLICATION {name} FOR TABLE events"
+    ));
+    assert_payloads(&target, &[2]);
+}
+
+over_each!(an_outbox_that_stores_no_rows_goes_on_after_a_reset: postgres, #[ignore] mysql);
+fn an_outbox_that_stores_no_rows_goes_on_after_a_reset(db: Db) {
+    let (database, target) = (DevDatabase(Bed::new(db)), accepting_target());
+    let mut relay = database.0.relay(
+        &target
+            .pipeline("")
+            .edit("<source>", &format!("dsn: '{}'", database.admin_url())),
+    );
+    start_dev(&mut relay);
+    if let Bed::Mysql(bed) = &database.0 {
+        bed.remake_outbox(bed.engines()[0]);
+    } else {
+        database.drop_database();
+        database.create_database();
+    }
+    relay.wait_log("starts afresh");
+    database.0.admin().emit(&Event::of("1"));
+    assert_payloads(&target, &[1]);
+}
