@@ -86,6 +86,7 @@ servers-test:
 	@tools/setup.sh chromium conda nextest
 	$(TIMED) --test-threads $(TEST_THREADS) -E 'not ($(WITHOUT_SERVERS))'
 	@set -e; for db in postgres mysql mongodb; do $(MAKE) --no-print-directory demo DB=$$db; done
+	tools/compose-test.sh small "$(TARGET_FOLDER)/debug/tailpost"
 
 test-chart: ## lint and render the Helm chart, and validate the result
 	tools/test-chart.sh
@@ -96,6 +97,7 @@ test-nats: ## run the tests with NATS on a current server; builds it with Go
 
 # The four skipped modules download other products, and have their own targets.
 test-all: test docs test-chart test-nats ## run test, then the corner cases, the other databases, and the long tests
+	tools/compose-test.sh large "$(TARGET_FOLDER)/debug/tailpost"
 	TAILPOST_SIM_SEEDS=2000 $(TEST) --lib -- simulation::seeds
 	tools/servers.sh bin pubsub || without=pubsub_emulator::; \
 	tools/servers.sh with pg mysql mariadb mongodb kafka registry -- \

@@ -49,5 +49,5 @@ services:
     depends_on:
       postgres: {condition: service_healthy}
       kafka: {condition: service_healthy}
-    # The check fails until the outbox table exists. If your migrations create the table, run them before you wait.
+    # The check passes once events can flow. Your migrations may create the outbox table afterwards.
     healthcheck: {test: [CMD, tailpost, status], interval: 2s, retries: 60}
