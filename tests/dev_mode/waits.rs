@@ -30,6 +30,8 @@ fn it_waits_for_the_server_the_database_the_table_and_the_target(db: Db) {
     database.create_database();
     // An application may run its migrations only once its dependencies are ready.
     relay.wait_ready();
+    let shown = relay.status()["pipelines"][0]["last_error"].to_string();
+    assert!(shown.contains("no table"), "{shown}");
     database.migrate(1);
     relay.wait_not_ready(&to_target.address());
     to_target.heal();

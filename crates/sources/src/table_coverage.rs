@@ -205,6 +205,10 @@ impl ReportedFaults {
         }
         for warning in warnings.iter().filter(|warning| !self.warnings.contains(warning)) {
             tracing::warn!("{warning}");
+            // A mistyped table looks like one that a migration will create, and `compose up --wait` shows no log.
+            if self.is_dev {
+                source_status.set_last_error(warning);
+            }
         }
         if faults.is_empty() && !self.faults.is_empty() {
             tracing::info!("all selected tables are captured again");

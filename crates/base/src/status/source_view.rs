@@ -133,6 +133,11 @@ impl SourceStatus {
         news
     }
 
+    /// Shows a problem as the last error, without making the pipeline not ready.
+    pub fn set_last_error(&self, text: &str) {
+        self.0.lock_fields().set_last_error(text);
+    }
+
     /// Replaces the list of selected tables whose changes do not arrive. The pipeline is ready only while it is empty.
     pub fn set_uncaptured_tables(&self, lines: Vec<String>) {
         self.0.lock_fields().not_captured = lines;

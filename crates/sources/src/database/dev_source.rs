@@ -191,5 +191,8 @@ impl DevSource {
 
 /// `--dev` takes no flag that passes a gap.
 fn describe_without_flags(error: &SourceError) -> String {
+    if error.fault().ways_out.is_empty() {
+        return error_chain(error);
+    }
     without_recovery_flags(Diagnosis::from_message(error_chain(error))).to_string()
 }

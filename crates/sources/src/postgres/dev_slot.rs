@@ -82,7 +82,7 @@ impl DevSlot {
     pub(crate) fn reader(&self) -> SourceConfig {
         SourceConfig::Postgres(Box::new(PostgresSourceConfig {
             slot_kind: SlotKind::CopyOfDev(self.reader.publication.clone()),
-            ..PostgresSourceConfig::clone(&self.reader)
+            ..self.reader.as_ref().clone()
         }))
     }
 
