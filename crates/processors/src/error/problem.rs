@@ -27,6 +27,11 @@ pub enum EventProblem {
     )]
     NoTimestamp { field: String },
     #[error(
+        "`{field}` is not a time, which `${{{prefix}{field}}}` needs: expected a date and time, or a number of s, ms, us \
+         or ns since 1970 that is at least 10^8"
+    )]
+    NoTimeForTemplate { prefix: &'static str, field: String },
+    #[error(
         "its library has scheduled the message for later, and tailpost sends every event at once. Remedy: keep it as \
          a dead letter, and run `tailpost dlq replay` when it is due"
     )]
@@ -331,6 +336,7 @@ impl EventProblem {
             Self::NoPayload { .. }
             | Self::NoAdditionalField { .. }
             | Self::NoTimestamp { .. }
+            | Self::NoTimeForTemplate { .. }
             | Self::NoPartition { .. }
             | Self::NoRetrySetting { .. }
             | Self::NoHeaders { .. }

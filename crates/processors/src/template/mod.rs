@@ -2,7 +2,9 @@
 
 pub(super) mod sink_payload;
 
+use jiff::Timestamp;
 use tailpost_base::config::syntax::template::{FieldConversion, Template, TemplatePart};
+use tailpost_base::model::time::time_format::TimeFormat;
 
 use super::error::EventProblem;
 use super::field::FieldText;
@@ -112,6 +114,26 @@ impl<F> CompiledTemplate<F> {
         });
         pieces.collect()
     }
+}
+
+/// Writes the text of the field `name` as a time of RFC 3339, in UTC.
+fn format_time(text: &str, name: &str, conversion: FieldConversion) -> Result<String, EventProblem> {
+    let form = TimeFormat::default();
+    let written = match conversion {
+        FieldConversion::TimeWithDecimals(decimals) => form
+            .parse_epoch_nanos(text)
+            .filter(|nanos| (Timestamp::MIN.as_nanosecond()..=Timestamp::MAX.as_nanosecond()).contains(nanos))
+            .and_then(|nanos| Timestamp::from_nanosecond(nanos).ok())
+            .map(|time| format!("{time:.*}", usize::from(decimals))),
+        _ => form
+            .parse_epoch_micros(text.as_bytes())
+            .and_then(|micros| Timestamp::from_microsecond(micros).ok())
+            .map(|time| time.to_string()),
+    };
+    written.ok_or_else(|| EventProblem::NoTimeForTemplate {
+        prefix: conversion.prefix(),
+        field: name.to_owned(),
+    })
 }
 
 #[cfg(test)]

@@ -7,12 +7,10 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use jiff::Timestamp;
 use tailpost_base::config::syntax::template::FieldConversion;
 use tailpost_base::json;
-use tailpost_base::model::time::time_format::TimeFormat;
 
-use super::CompiledTemplate;
+use super::{CompiledTemplate, format_time};
 use crate::error::EventProblem;
 use crate::field::lookup::FieldLookupResult;
 use crate::field::{FieldValue, field_text_or_error};
@@ -31,7 +29,9 @@ pub(crate) fn render_payload_template<'a, F>(
             FieldLookupResult::Constant(text) if conversion.is_some() => json::write_string(out, text),
             FieldLookupResult::Constant(text) => write_json_escaped(out, text),
             // Only some kinds of events may have a member of the payload.
-            FieldLookupResult::Field(FieldValue::Missing) if conversion.is_some() && name.contains('.') => {
+            FieldLookupResult::Field(FieldValue::Missing)
+                if is_string(conversion) || (conversion.is_some() && name.contains('.')) =>
+            {
                 out.extend_from_slice(NULL);
             }
             FieldLookupResult::NotLogged | FieldLookupResult::Field(FieldValue::Missing) => {
@@ -42,7 +42,11 @@ pub(crate) fn render_payload_template<'a, F>(
             }
             FieldLookupResult::Field(field) => write_field(out, field, name, conversion)?,
         }
-        if conversion == Some(FieldConversion::Optional) && out[start..] == *NULL {
+        let is_optional = matches!(
+            conversion,
+            Some(FieldConversion::Optional | FieldConversion::OptionalString)
+        );
+        if is_optional && out[start..] == *NULL {
             optional_nulls.push(start);
         }
         Ok(())
@@ -69,39 +73,50 @@ fn find_member_with_comma(json: &[u8], value: Range<usize>) -> Option<Range<usiz
     Some(name_start..json.len() - after_comma.map_or(after, <[u8]>::trim_ascii_start).len())
 }
 
+fn is_string(conversion: Option<FieldConversion>) -> bool {
+    matches!(
+        conversion,
+        Some(FieldConversion::String | FieldConversion::OptionalString)
+    )
+}
+
 fn write_field(
     out: &mut Vec<u8>,
     field: FieldValue<'_>,
     name: &str,
     conversion: Option<FieldConversion>,
 ) -> Result<(), EventProblem> {
+    use FieldConversion::{Json, Optional, OptionalString, Stored, Time, TimeWithDecimals};
+    if conversion == Some(Stored) && field.is_json() {
+        let stored = field.bytes().filter(|stored| !stored.is_empty());
+        out.extend_from_slice(stored.as_deref().unwrap_or(NULL));
+        return Ok(());
+    }
     let Some(text) = field_text_or_error(field, name)? else {
         // An object, an array or null.
+        let stored = field.bytes();
+        let stored = stored.as_deref().unwrap_or(NULL);
         match conversion.and_then(|_| field.nested_text()) {
+            Some(_) if is_string(conversion) => json::write_string(out, &String::from_utf8_lossy(stored)),
             Some(compact) => out.extend_from_slice(compact.as_str().as_bytes()),
-            None => out.extend_from_slice(field.bytes().as_deref().unwrap_or(NULL)),
+            None => out.extend_from_slice(stored),
         }
         return Ok(());
     };
     let text = text.as_str();
     match conversion {
         None => write_json_escaped(out, text),
-        Some(FieldConversion::Json | FieldConversion::Optional) if field.is_number_or_boolean() => {
-            out.extend_from_slice(text.as_bytes())
-        }
-        Some(FieldConversion::Json | FieldConversion::Optional) => {
+        Some(Json | Optional | Stored) if field.is_number_or_boolean() => out.extend_from_slice(text.as_bytes()),
+        Some(Json | Optional | Stored) => {
             let document = json::compact(text, Default::default());
             match document.filter(|json| !field.is_json() && matches!(json[..], [b'{' | b'[', ..])) {
+                Some(_) if conversion == Some(Stored) => out.extend_from_slice(text.as_bytes()),
                 Some(document) => out.extend_from_slice(&document),
                 None => json::write_string(out, text),
             }
         }
-        Some(FieldConversion::Time) => {
-            let micros = TimeFormat::default().parse_epoch_micros(text.as_bytes());
-            let time = micros.and_then(|micros| Timestamp::from_microsecond(micros).ok());
-            let time = time.ok_or_else(|| EventProblem::NoTimestamp { field: name.to_owned() })?;
-            json::write_string(out, &time.to_string());
-        }
+        Some(FieldConversion::String | OptionalString) => json::write_string(out, text),
+        Some(time @ (Time | TimeWithDecimals(_))) => json::write_string(out, &format_time(text, name, time)?),
     }
     Ok(())
 }
@@ -134,6 +149,10 @@ mod tests {
             (r#"{"a":{"b \"c\"":${optional:null}},"d":1}"#, r#"{"a":{},"d":1}"#),
             (r#"["a:",${optional:null}]"#, r#"["a:",null]"#),
             ("${optional:null}", "null"),
+            (
+                r#"{"a":${optional:string:seven},"b":${optional:string:null},"c":${string:absent}}"#,
+                r#"{"a":"7","c":null}"#,
+            ),
         ] {
             let parsed = sample::template(template).with_conversions();
             let compiled = CompiledTemplate::new(&parsed, |path| path[0].clone());
@@ -156,7 +175,7 @@ mod tests {
 
     #[test]
     fn a_conversion_gives_one_json_value_for_each_kind_of_column() {
-        use FieldConversion::{Json as AsJson, Time};
+        use FieldConversion::{Json as AsJson, Stored, String as AsString, Time, TimeWithDecimals};
         for (conversion, kind, cell, expected) in [
             (AsJson, Json, r#"{"a": [1, 2.50]}"#, Some(r#"{"a":[1,2.50]}"#)),
             (AsJson, Text, r#" {"a": "b c"}"#, Some(r#"{"a":"b c"}"#)),
@@ -174,6 +193,38 @@ mod tests {
             (Time, Text, "2026-01-02 03:04:05", Some(r#""2026-01-02T03:04:05Z""#)),
             (Time, Json, "null", Some("null")),
             (Time, Text, "soon", None),
+            (
+                TimeWithDecimals(0),
+                Text,
+                "2026-01-02 03:04:05.9",
+                Some(r#""2026-01-02T03:04:05Z""#),
+            ),
+            (
+                TimeWithDecimals(3),
+                Text,
+                "2026-01-02 03:04:05",
+                Some(r#""2026-01-02T03:04:05.000Z""#),
+            ),
+            (
+                TimeWithDecimals(3),
+                Text,
+                "1969-12-31 23:59:59.9999",
+                Some(r#""1969-12-31T23:59:59.999Z""#),
+            ),
+            (
+                TimeWithDecimals(9),
+                Integer,
+                "1767323045123456789",
+                Some(r#""2026-01-02T03:04:05.123456789Z""#),
+            ),
+            (AsString, Text, "[1]", Some(r#""[1]""#)),
+            (AsString, Json, r#"{"a": 1}"#, Some(r#""{\"a\": 1}""#)),
+            (AsString, Json, "null", Some("null")),
+            (Stored, Json, r#"{"a": 1}"#, Some(r#"{"a": 1}"#)),
+            (Stored, Json, r#""p\u0061id""#, Some(r#""p\u0061id""#)),
+            (Stored, Text, "[1, 2]", Some("[1, 2]")),
+            (Stored, Text, "[1, 2", Some(r#""[1, 2""#)),
+            (Stored, Boolean, "t", Some("true")),
         ] {
             let (text, mut out) = (&Bytes::from(cell), Vec::new());
             let written = write_field(&mut out, FieldValue::Cell { text, kind }, "f", Some(conversion));

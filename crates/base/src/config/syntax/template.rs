@@ -21,7 +21,7 @@ pub enum TemplatePart {
     Literal(String),
     /// The path of an event field, outermost name first. There is at least one name, and no name is empty.
     Field(Vec<String>),
-    /// A field that is written as a JSON value. Only a `payload_template` has this.
+    /// A field with a prefix, such as `${json:payload}`.
     Converted(FieldConversion, Vec<String>),
 }
 
@@ -34,15 +34,46 @@ pub enum FieldConversion {
     Optional,
     /// A time becomes a string of RFC 3339, in UTC.
     Time,
+    /// As `Time`, but cut or filled to this number of decimals, from 0 to 9.
+    TimeWithDecimals(u8),
+    /// As `Json`, but a document keeps its whitespace.
+    Stored,
+    /// The field's text gets quotes, even if it is a number or a document.
+    String,
+    /// As `String`, but instead of null, the whole member is left out of its object.
+    OptionalString,
 }
 
 impl FieldConversion {
+    /// All conversions. If one prefix begins with another, the longer one comes first.
+    pub(crate) fn all() -> impl Iterator<Item = Self> {
+        [
+            Self::Json,
+            Self::Stored,
+            Self::String,
+            Self::OptionalString,
+            Self::Optional,
+            Self::Time,
+        ]
+        .into_iter()
+        .chain((0..=9).map(Self::TimeWithDecimals))
+    }
+
     /// The start of the placeholder, as in `${json:payload}`.
     pub fn prefix(self) -> &'static str {
         match self {
             Self::Json => "json:",
             Self::Optional => "optional:",
             Self::Time => "time:",
+            Self::TimeWithDecimals(decimals) => {
+                const PREFIXES: [&str; 10] = [
+                    "time0:", "time1:", "time2:", "time3:", "time4:", "time5:", "time6:", "time7:", "time8:", "time9:",
+                ];
+                PREFIXES[usize::from(decimals.min(9))]
+            }
+            Self::Stored => "stored:",
+            Self::String => "string:",
+            Self::OptionalString => "optional:string:",
         }
     }
 }
@@ -122,7 +153,7 @@ impl Template {
     /// Takes placeholders such as `${json:field}` as conversions, instead of as fields with such names.
     pub fn with_conversions(mut self) -> Self {
         for part in &mut self.parts {
-            for conversion in [FieldConversion::Json, FieldConversion::Optional, FieldConversion::Time] {
+            for conversion in FieldConversion::all() {
                 if let TemplatePart::Field(path) = part
                     && let Some(name) = path[0]
                         .strip_prefix(conversion.prefix())

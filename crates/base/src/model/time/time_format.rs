@@ -65,7 +65,7 @@ impl TimeFormat {
         i64::try_from(self.parse_epoch_nanos(str::from_utf8(text).ok()?)?.div_euclid(1_000)).ok()
     }
 
-    fn parse_epoch_nanos(&self, text: &str) -> Option<i128> {
+    pub fn parse_epoch_nanos(&self, text: &str) -> Option<i128> {
         if let Some((whole, billionths)) = parse_whole_and_billionths(text) {
             let nanos = self.unit.or_else(|| guess_time_unit(whole))?.nanos();
             return Some(i128::from(whole) * nanos + i128::from(billionths) * nanos / 1_000_000_000);
