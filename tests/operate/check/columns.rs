@@ -24,6 +24,11 @@ fn a_missing_column_is_reported_with_the_key_that_names_it(db: Db) {
             1,
             "no column `x`",
         ),
+        (
+            pipeline("additional_headers: {h: {template: 'at ${time3:x}'}}"),
+            0,
+            "no column `x`",
+        ),
         (pipeline("tables: [other]"), 1, "taken by no outbox processor"),
         (sink("topic: '${source.table}.${x}'"), 1, "`topic` of sink `out`"),
         (sink("payload_template: '${x}'"), 1, "`payload_template`"),

@@ -103,7 +103,7 @@ fn find_field_in_dead_letter(letter: &StoredDeadLetter, outbox: &OutboxConfig, p
         let (name, _) = outbox
             .additional_headers
             .iter()
-            .find(|(_, field)| field.name == path.join("."))?;
+            .find(|(_, header)| header.field().is_some_and(|field| field.name == path.join(".")))?;
         let value = letter
             .headers
             .iter()

@@ -45,7 +45,8 @@ use retry_overrides::RetryFieldSlots;
 pub use stored_headers::stored_header_values;
 use tailpost_base::config::MongodbSourceConfig;
 use tailpost_base::config::pipeline::{
-    self, ConnectSchemaSource, EventIdField, FieldForm, KeyRule, OnMissing, OnUpdate, SinkPayloadSource, TopicRule,
+    self, AdditionalHeader, ConnectSchemaSource, EventIdField, FieldForm, KeyRule, OnMissing, OnUpdate,
+    SinkPayloadSource, TopicRule,
 };
 use tailpost_base::config::syntax::pattern::OutboxPattern;
 use tailpost_base::model::event::{Change, ChangeEvent, LogMessage, Operation, RowChange, SelectedAs};
@@ -255,18 +256,29 @@ fn outbox_name_to_qualify_id(
 }
 
 fn build_header_mapping(config: &pipeline::OutboxConfig, names: &mut FieldRegistry) -> HeaderMapping {
-    let additional = config.additional_headers.iter();
-    let (additional, binary): (Vec<_>, _) = additional
-        .map(|(header, field)| (Arc::from(header.as_str()), FormedField::new(field, names)))
-        .partition(|(_, field)| field.form == FieldForm::Text);
+    let (mut additional, mut binary, mut templates) = (Vec::new(), Vec::new(), Vec::new());
+    for (name, header) in &config.additional_headers {
+        let name = Arc::<str>::from(name.as_str());
+        match header {
+            AdditionalHeader::Field(field) if field.form == FieldForm::Text => {
+                additional.push((name, names.register_name_or_dotted_path(&field.name)));
+            }
+            AdditionalHeader::Field(field) => binary.push((name, FormedField::new(field, names))),
+            AdditionalHeader::Template(template) => {
+                templates.push((name, CompiledTemplate::new(template, |path| names.register_path(path))));
+            }
+        }
+    }
     let name = |name: &Option<String>| name.as_deref().map(Arc::from);
     HeaderMapping {
         event_id: name(&config.header_names.event_id),
         aggregate_type: name(&config.header_names.aggregate_type),
         aggregate_id: name(&config.header_names.aggregate_id),
         event_type: name(&config.header_names.event_type),
-        additional: Vec::from_iter(additional.into_iter().map(|(header, field)| (header, field.slot))),
+        additional,
         binary,
+        templates,
+        on_missing: config.on_missing,
         fixed: build_fixed_headers(config),
         has_schemas: config.has_header_schemas,
         on_null: config.on_null,

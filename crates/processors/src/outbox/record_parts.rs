@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tailpost_base::config::pipeline::{
-    self, FieldForm, FieldSource, HeaderEncoding, JsonFieldEncoding, KeyEncoding, OnNull,
+    self, FieldForm, FieldSource, HeaderEncoding, JsonFieldEncoding, KeyEncoding, OnMissing, OnNull,
 };
 use tailpost_base::json::strip_connect_schema;
 use tailpost_base::model::event::ChangeEvent;
@@ -24,6 +24,7 @@ use crate::field::form::read_in_form;
 use crate::field::lookup::{ChangeProperties, OutboxField};
 use crate::field::{EventFields, FieldPath, FieldRegistry, FieldSlot, FieldText, FieldValue, field_text_or_error};
 use crate::routing::ordering::CompiledOrdering;
+use crate::template::header::{RenderedHeader, render_header_template};
 use crate::template::{CompiledTemplate, RenderOutcome};
 
 /// The configured mapping from an event's fields to the parts of its record.
@@ -103,6 +104,8 @@ pub(super) struct HeaderMapping {
     pub(super) additional: Vec<(Arc<str>, FieldSlot)>,
     /// The additional headers that are not text.
     pub(super) binary: Vec<(Arc<str>, FormedField)>,
+    pub(super) templates: Vec<(Arc<str>, CompiledTemplate<FieldPath>)>,
+    pub(super) on_missing: OnMissing,
     pub(super) on_null: OnNull,
     pub(super) form: HeaderEncoding,
     pub(super) json_as: JsonFieldEncoding,
@@ -120,6 +123,27 @@ impl HeaderMapping {
                 literal => literal,
             },
         }
+    }
+
+    fn push_template_headers(&self, fields: &EventFields<'_>, headers: &mut HeaderList) -> Result<(), EventProblem> {
+        for (name, template) in &self.templates {
+            let value = match render_header_template(template, fields)? {
+                RenderedHeader::Text(text) => Some(connect_json::encode_text_header(self.form, &text)),
+                RenderedHeader::Null if self.on_null == OnNull::Keep => {
+                    connect_json::encode_header(self.form, FieldValue::Null, None)
+                }
+                RenderedHeader::Missing(field) if self.on_missing == OnMissing::Reject => {
+                    return Err(EventProblem::NoAdditionalField {
+                        place: format!("the header `{name}`"),
+                        field: field.to_owned(),
+                    });
+                }
+                RenderedHeader::Null | RenderedHeader::Nested | RenderedHeader::Missing(_) => continue,
+            };
+            let name = Arc::clone(name);
+            headers.push(Header { name, value });
+        }
+        Ok(())
     }
 
     /// Gives headers that come from no column their schemas, if headers have schemas.
@@ -172,7 +196,7 @@ pub(super) fn register_required_fields(
 ) -> Vec<(String, FieldSlot)> {
     let of_header = |header: &str| format!("the header `{header}`");
     let headers = config.additional_headers.iter();
-    let headers = headers.map(|(header, field)| (of_header(header), &field.name));
+    let headers = headers.filter_map(|(name, header)| Some((of_header(name), &header.field()?.name)));
     let members = config.envelope_fields.iter();
     let members = members.map(|(member, field)| (format!("the value's member `{member}`"), field));
     let columns = &config.columns;
@@ -451,17 +475,19 @@ impl RecordMapping {
         })
     }
 
-    /// Adds the idempotency key, the trace context and the event's own headers. If one fails, the others are still added.
+    /// Adds the headers from templates, the idempotency key, the trace context and the event's own headers. If one
+    /// fails, the others are still added.
     pub(super) fn push_idempotency_and_context_headers(
         &self,
         fields: &EventFields<'_>,
         headers: &mut HeaderList,
     ) -> Result<(), EventProblem> {
         let first = headers.len();
+        let of_templates = self.headers.push_template_headers(fields, headers);
         let of_idempotency = self.push_idempotency_header(fields, headers);
         let of_event = self.push_trace_and_custom_headers(fields, headers);
         self.headers.add_inferred_schemas(&mut headers[first..]);
-        of_idempotency.and(of_event)
+        of_templates.and(of_idempotency).and(of_event)
     }
 
     fn push_idempotency_header(&self, fields: &EventFields<'_>, headers: &mut HeaderList) -> Result<(), EventProblem> {

@@ -1,5 +1,6 @@
 //! Renders the templates of the pipeline file with the fields of an event.
 
+pub(super) mod header;
 pub(super) mod sink_payload;
 
 use jiff::Timestamp;

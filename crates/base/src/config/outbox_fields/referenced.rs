@@ -1,9 +1,9 @@
 //! Lists the fields that a pipeline file reads from an outbox event, and what each is needed for.
 
 use crate::config::pipeline::{
-    AuditConfig, EncodingConfig, FieldTest, IdempotencyKey, KeyRule, OnMissing, OrderingConfig, OutboxColumns,
-    OutboxConfig, ProcessorConfig, QueueTarget, RetryColumns, SinkConfig, SinkPayloadSource, SourceConfig, TopicRule,
-    ValidateConfig,
+    AdditionalHeader, AuditConfig, EncodingConfig, FieldTest, IdempotencyKey, KeyRule, OnMissing, OrderingConfig,
+    OutboxColumns, OutboxConfig, ProcessorConfig, QueueTarget, RetryColumns, SinkConfig, SinkPayloadSource,
+    SourceConfig, TopicRule, ValidateConfig,
 };
 use crate::config::syntax::path::PathStep;
 use crate::config::syntax::pattern::OutboxPattern;
@@ -140,8 +140,14 @@ pub(super) fn fields_needed_for_record(outbox: &OutboxConfig, sinks: &[&SinkConf
         Some(KeyRule::Field(field)) => fields.push(named("key", &field.name, of_key)),
         Some(KeyRule::Absent) | None => {}
     }
-    for (header, field) in &outbox.additional_headers {
-        fields.push(named(&format!("additional_headers.{header}"), &field.name, additional));
+    for (name, header) in &outbox.additional_headers {
+        let setting = format!("additional_headers.{name}");
+        fields.extend(match header {
+            AdditionalHeader::Field(field) => vec![named(&setting, &field.name, additional)],
+            AdditionalHeader::Template(template) => {
+                fields_needed_by_template(outbox, OUTBOX_PROCESSOR, &setting, template, additional)
+            }
+        });
     }
     for (member, name) in &outbox.envelope_fields {
         fields.push(named(&format!("envelope_fields.{member}"), name, additional));

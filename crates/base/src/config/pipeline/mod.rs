@@ -41,13 +41,14 @@ pub use error_policies::{
 };
 pub(super) use facts::CrossKeyCheckState;
 pub use processors::{
-    BinaryMode, BrokenRuleAction, Comparison, ConnectSchemaSource, DebeziumCloudEvent, DebeziumFormats, DecimalMode,
-    EventIdField, FieldForm, FieldSource, FieldTest, FilterCondition, FilterConfig, FilterLiteral, HeaderEncoding,
-    HeaderNames, HeadersSource, IdempotencyConfig, IdempotencyKey, IntervalMode, JsonFieldEncoding, KeptTables,
-    KeyEncoding, KeyRule, MaskAction, MaskConfig, MaskRule, MaskValue, MatchMode, OmittedMembers, OnMismatch,
-    OnMissing, OnMissingSchema, OnNull, OnUpdate, OutboxColumns, OutboxConfig, PayloadEncoding, PayloadRequirement,
-    ProcessorConfig, RegistrySubjects, RetryColumns, SchemaStorage, SchemasConfig, SequenceConfig, TableLayout,
-    TimeMode, TimestampColumn, TopicRule, UniqueConfig, ValidateConfig, column_names_match_loosely, find_column,
+    AdditionalHeader, BinaryMode, BrokenRuleAction, Comparison, ConnectSchemaSource, DebeziumCloudEvent,
+    DebeziumFormats, DecimalMode, EventIdField, FieldForm, FieldSource, FieldTest, FilterCondition, FilterConfig,
+    FilterLiteral, HeaderEncoding, HeaderNames, HeadersSource, IdempotencyConfig, IdempotencyKey, IntervalMode,
+    JsonFieldEncoding, KeptTables, KeyEncoding, KeyRule, MaskAction, MaskConfig, MaskRule, MaskValue, MatchMode,
+    OmittedMembers, OnMismatch, OnMissing, OnMissingSchema, OnNull, OnUpdate, OutboxColumns, OutboxConfig,
+    PayloadEncoding, PayloadRequirement, ProcessorConfig, RegistrySubjects, RetryColumns, SchemaStorage, SchemasConfig,
+    SequenceConfig, TableLayout, TimeMode, TimestampColumn, TopicRule, UniqueConfig, ValidateConfig,
+    column_names_match_loosely, find_column,
 };
 pub use schema_registry::{RegistryLogin, SchemaRegistry};
 pub use shared_stores::{NatsBucket, SharedStorage, StateTable};

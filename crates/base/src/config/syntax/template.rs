@@ -59,6 +59,11 @@ impl FieldConversion {
         .chain((0..=9).map(Self::TimeWithDecimals))
     }
 
+    /// Whether the conversion writes a time. A header's template has only these, and writes them without quotes.
+    pub(crate) fn is_time(self) -> bool {
+        matches!(self, Self::Time | Self::TimeWithDecimals(_))
+    }
+
     /// The start of the placeholder, as in `${json:payload}`.
     pub fn prefix(self) -> &'static str {
         match self {
@@ -151,9 +156,13 @@ impl Template {
     }
 
     /// Takes placeholders such as `${json:field}` as conversions, instead of as fields with such names.
-    pub fn with_conversions(mut self) -> Self {
+    pub fn with_conversions(self) -> Self {
+        self.with_conversions_where(|_| true)
+    }
+
+    pub(crate) fn with_conversions_where(mut self, is_allowed: fn(FieldConversion) -> bool) -> Self {
         for part in &mut self.parts {
-            for conversion in FieldConversion::all() {
+            for conversion in FieldConversion::all().filter(|conversion| is_allowed(*conversion)) {
                 if let TemplatePart::Field(path) = part
                     && let Some(name) = path[0]
                         .strip_prefix(conversion.prefix())

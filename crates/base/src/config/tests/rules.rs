@@ -188,7 +188,7 @@ spec:
     let headers: Vec<_> = processor
         .additional_headers
         .iter()
-        .map(|(name, column)| format!("{name}={}", column.name))
+        .map(|(name, column)| format!("{name}={}", column.field().unwrap().name))
         .collect();
     assert_eq!(headers, ["x-b=b", "x-a=a"]);
     assert!(processor.strict && processor.id == "first");

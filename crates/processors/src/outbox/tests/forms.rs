@@ -31,7 +31,7 @@ fn a_key_a_value_and_a_header_are_sent_as_their_bytes_or_decoded() {
     ] {
         let mut config = Config {
             key: Some(KeyRule::Field(field("c", form))),
-            additional_headers: vec![("h".to_owned(), field("c", form))],
+            additional_headers: vec![("h".to_owned(), AdditionalHeader::Field(field("c", form)))],
             ..outbox()
         };
         config.columns.payload = field("c", form);
@@ -121,7 +121,7 @@ fn the_origin_of_a_row_gives_topic_key_headers_and_id_unless_the_row_has_such_a_
     let mut config = Config {
         topic: Some(rule("${source.db}.${source.table}")),
         key: Some(KeyRule::Template(template("${source.schema}/${id}"))),
-        additional_headers: vec![("tenant".to_owned(), field("source.db", FieldForm::Text))],
+        additional_headers: vec![("tenant".to_owned(), "source.db".to_owned().into())],
         ..outbox()
     };
     config.columns.event_id = EventIdField::Joined {

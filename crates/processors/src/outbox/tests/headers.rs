@@ -302,3 +302,46 @@ fn the_headers_and_trace_fields_of_an_event_become_record_headers() {
     assert_eq!(kind, ProcessErrorKind::Invalid);
     assert!(text.contains("`meta` holds no headers"), "{text}");
 }
+
+#[test]
+fn a_header_from_a_template_follows_aliases_on_null_and_on_missing() {
+    let config = |on_null, on_missing| {
+        let text = template("shop.${event_type}@${time3:at}").with_conversions();
+        let mut config = Config {
+            additional_headers: vec![("h".to_owned(), AdditionalHeader::Template(text))],
+            on_null,
+            on_missing,
+            ..outbox()
+        };
+        config.columns.event_type = "kind".to_owned();
+        config
+    };
+    let event = |members: &str| format!(r#"{{"payload": 1, {members}}}"#);
+    for (members, on_null, expected) in [
+        (
+            r#""kind": "Paid", "at": 1767323045"#,
+            OnNull::Skip,
+            Some(Some("shop.Paid@2026-01-02T03:04:05.000Z")),
+        ),
+        (
+            r#""kind": "", "at": 1767323045"#,
+            OnNull::Skip,
+            Some(Some("shop.@2026-01-02T03:04:05.000Z")),
+        ),
+        (r#""kind": "Paid", "at": null"#, OnNull::Skip, None),
+        (r#""kind": "Paid", "at": null"#, OnNull::Keep, Some(None)),
+        (r#""kind": null"#, OnNull::Keep, None),
+    ] {
+        let record = process(config(on_null, OnMissing::Skip), &event(members));
+        let found = record.headers.iter().find(|header| &*header.name == "h");
+        let found = found.map(|header| header.value.as_deref().map(|value| str::from_utf8(value).unwrap()));
+        assert_eq!(found, expected, "{members}");
+    }
+    for (members, expected) in [
+        (r#""kind": null"#, "no field `at` for the header `h`"),
+        (r#""kind": "Paid", "at": "soon""#, "which `${time3:at}` needs"),
+    ] {
+        let (_, text) = error(config(OnNull::Skip, OnMissing::Reject), &event(members));
+        assert!(text.contains(expected), "{text}");
+    }
+}

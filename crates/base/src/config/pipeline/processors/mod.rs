@@ -13,10 +13,10 @@ pub use filter::{Comparison, FieldTest, FilterCondition, FilterConfig, FilterLit
 pub use mask::{MaskAction, MaskConfig, MaskRule, MaskValue, OnMismatch};
 use order::InspectingProcessor;
 pub use outbox::{
-    BinaryMode, ConnectSchemaSource, DebeziumCloudEvent, DebeziumFormats, DecimalMode, EventIdField, FieldForm,
-    FieldSource, HeaderEncoding, HeaderNames, HeadersSource, IdempotencyConfig, IdempotencyKey, IntervalMode,
-    JsonFieldEncoding, KeyEncoding, KeyRule, OmittedMembers, OnMissing, OnNull, OnUpdate, OutboxColumns, OutboxConfig,
-    PayloadEncoding, RetryColumns, TimeMode, TimestampColumn, TopicRule,
+    AdditionalHeader, BinaryMode, ConnectSchemaSource, DebeziumCloudEvent, DebeziumFormats, DecimalMode, EventIdField,
+    FieldForm, FieldSource, HeaderEncoding, HeaderNames, HeadersSource, IdempotencyConfig, IdempotencyKey,
+    IntervalMode, JsonFieldEncoding, KeyEncoding, KeyRule, OmittedMembers, OnMissing, OnNull, OnUpdate, OutboxColumns,
+    OutboxConfig, PayloadEncoding, RetryColumns, TimeMode, TimestampColumn, TopicRule,
 };
 pub use table_layout::{TableLayout, column_names_match_loosely, find_column};
 pub use validate::{

@@ -3,13 +3,14 @@
 use std::collections::HashSet;
 
 use super::field_source::{FieldSource, field_source_parser};
+use crate::config::document::NodeValue;
 use crate::config::key::{
     ConfigValueParser, Section, free_form_mapping_with_reader, is_text, keys, list, mapping, non_empty_text, text,
 };
 use crate::config::pipeline::template::template_parser;
 use crate::config::pipeline::{CrossKeyCheckState, OutboxColumns};
 use crate::config::reader::{ConfigField, ConfigReader, KeyLocation, ReadResult};
-use crate::config::syntax::template::{ROW_ORIGIN_FIELDS, Template};
+use crate::config::syntax::template::{FieldConversion, ROW_ORIGIN_FIELDS, Template};
 
 keys! {
     /// The names of the headers that carry an event's standard fields. `None` omits that header.
@@ -36,6 +37,35 @@ impl HeaderNames {
             &self.event_type,
         ];
         all.into_iter().flatten().map(String::as_str)
+    }
+}
+
+/// The source of a header in `additional_headers`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum AdditionalHeader {
+    Field(FieldSource),
+    Template(Template),
+}
+
+impl AdditionalHeader {
+    pub fn field(&self) -> Option<&FieldSource> {
+        match self {
+            Self::Field(field) => Some(field),
+            Self::Template(_) => None,
+        }
+    }
+}
+
+impl From<String> for AdditionalHeader {
+    fn from(name: String) -> Self {
+        Self::Field(name.into())
+    }
+}
+
+keys! {
+    struct HeaderTemplateKeys {
+        /// The header's text, with fields of the event.
+        template: Template = template_parser().required(),
     }
 }
 
@@ -147,8 +177,18 @@ impl Default for HeaderNames {
     }
 }
 
-pub(super) fn additional_headers_parser() -> ConfigValueParser<Vec<(String, FieldSource)>> {
-    header_mapping_parser("`{header: column}`", field_source_parser())
+pub(super) fn additional_headers_parser() -> ConfigValueParser<Vec<(String, AdditionalHeader)>> {
+    let template = HeaderTemplateKeys::section().and_then(|_, _, keys| {
+        let template = keys.template.value?.with_conversions_where(FieldConversion::is_time);
+        Ok(AdditionalHeader::Template(template))
+    });
+    let field = field_source_parser().map(AdditionalHeader::Field);
+    header_mapping_parser("`{header: column}`", field.or(mapping(template), has_template_key))
+}
+
+fn has_template_key(value: &NodeValue) -> bool {
+    let is_template = |key: &NodeValue| matches!(key, NodeValue::Text(name) if name == "template");
+    matches!(value, NodeValue::Mapping(pairs) if pairs.iter().any(|(key, _)| is_template(&key.value)))
 }
 
 pub(super) fn fixed_headers_parser() -> ConfigValueParser<Vec<(String, String)>> {

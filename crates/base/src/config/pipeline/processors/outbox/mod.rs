@@ -13,7 +13,7 @@ pub use debezium::{
     BinaryMode, ConnectSchemaSource, DebeziumCloudEvent, DebeziumFormats, DecimalMode, IntervalMode, TimeMode,
 };
 pub use field_source::{FieldForm, FieldSource, HeadersSource, KeyRule};
-pub use headers::{HeaderNames, IdempotencyConfig, IdempotencyKey};
+pub use headers::{AdditionalHeader, HeaderNames, IdempotencyConfig, IdempotencyKey};
 use jiff::tz::TimeZone;
 pub use topic::TopicRule;
 
@@ -65,8 +65,8 @@ keys! {
         columns: OutboxColumns = columns::columns_parser().or_empty_mapping(),
         /// Renames the standard headers; `null` leaves one out.
         header_names: HeaderNames = headers::header_names_parser().or_empty_mapping(),
-        /// More headers, each filled from a field.
-        additional_headers: Vec<(String, FieldSource)> = headers::additional_headers_parser().or_empty(),
+        /// More headers, each from a field or a [template](../operate/records.md#headers).
+        additional_headers: Vec<(String, AdditionalHeader)> = headers::additional_headers_parser().or_empty(),
         /// Headers with the same text in every record.
         fixed_headers: Vec<(String, String)> = headers::fixed_headers_parser().or_empty(),
         // The settings of the idempotency header. `None` if records have no such header.
@@ -172,7 +172,10 @@ fn reject_forms_in_connect_formats(
     let has_form = |field: &FieldSource| field.form != FieldForm::Text;
     let has_key_form = config.key.as_ref().and_then(KeyRule::field).is_some_and(has_form);
     let own_headers = config.columns.headers.iter().map(|headers| &headers.values);
-    let additional_headers = config.additional_headers.iter().map(|(_, field)| field);
+    let additional_headers = config
+        .additional_headers
+        .iter()
+        .filter_map(|(_, header)| header.field());
     let has_header_form = own_headers.chain(additional_headers).any(has_form);
     let clashes = [
         ("key_as", has_key_form && config.key_as == KeyEncoding::Json),

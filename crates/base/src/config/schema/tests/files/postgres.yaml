@@ -35,7 +35,7 @@ spec:
         headers: h
         trace: c
       header_names: {event_id: a, aggregate_type: b, aggregate_id: c, event_type: d}
-      additional_headers: {x: y}
+      additional_headers: {x: y, at: {template: "at ${time3:y}"}}
       idempotency_key: r
       idempotency_header: s
       on_missing: reject
