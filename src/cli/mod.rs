@@ -263,14 +263,14 @@ fn load_pipeline_files(paths: &[PathBuf]) -> Result<Vec<LoadedPipeline>, ExitCod
     print_load_warnings_or_errors(config::load_all(paths, &ProcessEnvironment))
 }
 
-/// Shows the notes or the violations of pipeline files on stderr.
+/// Shows the notes or the violations of pipeline files on stderr. `validate`, `check` and `run` show slips in their own ways.
 fn print_load_warnings_or_errors(
     result: Result<Vec<LoadedPipeline>, config::ConfigErrors>,
 ) -> Result<Vec<LoadedPipeline>, ExitCode> {
     match result {
         Ok(loaded) => {
             for file in &loaded {
-                for note in &file.notes {
+                for note in file.notes.iter().filter(|note| !note.is_slip) {
                     complain!("{note}");
                 }
             }

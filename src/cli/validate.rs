@@ -46,6 +46,9 @@ pub(super) fn run(arguments: &ValidateArguments) -> ExitCode {
     match super::print_load_warnings_or_errors(result) {
         Ok(loaded) => {
             for file in loaded {
+                for slip in file.notes.iter().filter(|note| note.is_slip) {
+                    complain!("warning: {slip}");
+                }
                 let path = file.path.display();
                 let name = file.pipeline.name;
                 print_and_report_write_error(format!("{path}: pipeline `{name}` is valid\n"));

@@ -79,6 +79,8 @@ pub(super) fn run(arguments: &CheckArguments) -> ExitCode {
             arguments.pipelines.state_dir(),
         ));
         findings.extend(group_options::warnings_about_local_state(&file.pipeline).filter(|_| place.is_some()));
+        let slips = file.notes.iter().filter(|note| note.is_slip);
+        findings.extend(slips.map(|slip| Finding::warning("file", format!("{}: {}", slip.path, slip.message))));
         if file.has_line(DRAFT_LINE) {
             let text = "`tailpost init` wrote this file before it could read the rows, so the file can miss waiting rows or \
                         choose wrong columns. Remedy: run the SQL of `init`, and then `init` again";

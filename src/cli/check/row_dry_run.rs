@@ -291,7 +291,9 @@ fn looks_like_large_object_oid(value: &[u8]) -> bool {
 /// Compares the file with the columns of a table that is no outbox. The sources do that for the outboxes.
 fn check_non_outbox_table_config(pipeline: &Pipeline, sample: &TableSample, subject: &str) -> Vec<Finding> {
     let table = &sample.table;
-    let mut findings = Vec::new();
+    let names = table.columns.iter().map(|column| column.name.as_str());
+    let slips = pipeline.source.outbox_fields().describe_slips_with_columns(names);
+    let mut findings = Vec::from_iter(slips.into_iter().map(|slip| Finding::warning(subject, slip)));
     let mut taken = pipeline
         .processors
         .iter()

@@ -150,6 +150,9 @@ impl RunningPipelines {
         // In a group, a pipeline starts only when it is assigned.
         let own = if all.group.is_none() { files } else { Vec::new() };
         for file in own {
+            for slip in file.notes.iter().filter(|note| note.is_slip) {
+                tracing::warn!(name = file.pipeline.name.as_str(), "{slip}");
+            }
             let pipeline = all.build_pipeline(file);
             all.settings.enable_monitoring(&pipeline.file, &pipeline.status)?;
             all.pipelines.push(pipeline);

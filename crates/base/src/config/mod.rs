@@ -25,6 +25,7 @@ pub mod pipeline_names;
 mod reader;
 mod reload;
 mod schema;
+mod slips;
 pub mod small_file;
 pub mod syntax;
 pub mod test_file;
@@ -361,7 +362,7 @@ pub fn load_text(path: &Path, text: &str, environment: &impl Environment) -> Res
     reader.folder = path.parent().unwrap_or(Path::new(""));
     let pipeline = pipeline::read_pipeline(&mut reader, &root);
     let ConfigReader {
-        violations,
+        mut violations,
         notes,
         facts,
         ..
@@ -372,23 +373,26 @@ pub fn load_text(path: &Path, text: &str, environment: &impl Environment) -> Res
                 pipeline.settings_checksum = inputs::digest_with_placeholder_values(text, &ProcessEnvironment);
             }
             let name_number = facts.name_number;
-            let numbers = [name_number].into_iter().chain(notes.iter().map(|note| note.number));
-            let places = document::locate_nodes(text, &numbers.take(max_violations_to_locate(text)).collect());
-            let mut notes: Vec<ConfigNote> = notes
+            let slips = facts.templates.iter().filter_map(|(number, template)| {
+                Some(UnlocatedFinding {
+                    number: *number,
+                    path: template.path.clone(),
+                    what: template.describe_slip(&pipeline.source.outbox_fields().field_names())?,
+                })
+            });
+            let notes = notes.into_iter().map(|note| (note, false));
+            let notes = Vec::from_iter(notes.chain(slips.map(|slip| (slip, true))));
+            let numbers = [name_number]
                 .into_iter()
-                .map(
-                    |UnlocatedFinding {
-                         number,
-                         path: key,
-                         what: message,
-                     }| ConfigNote {
-                        file: path.to_owned(),
-                        place: places.get(&number).copied(),
-                        path: key,
-                        message,
-                    },
-                )
-                .collect();
+                .chain(notes.iter().map(|(note, _)| note.number));
+            let places = document::locate_nodes(text, &numbers.take(max_violations_to_locate(text)).collect());
+            let mut notes = Vec::from_iter(notes.into_iter().map(|(note, is_slip)| ConfigNote {
+                file: path.to_owned(),
+                place: places.get(&note.number).copied(),
+                path: note.path,
+                message: note.what,
+                is_slip,
+            }));
             notes.sort_by_key(|note| note.place);
             Ok(LoadedPipeline {
                 path: path.to_owned(),
@@ -402,10 +406,17 @@ pub fn load_text(path: &Path, text: &str, environment: &impl Environment) -> Res
                 name_place: places.get(&name_number).copied(),
             })
         }
-        _ => Err(ConfigError {
-            path: path.to_owned(),
-            violations: locate_violations(path, text, violations),
-        }),
+        _ => {
+            for (_, template) in &facts.templates {
+                if let Some(violation) = violations.iter_mut().find(|found| found.path == template.path) {
+                    template.add_correction(&mut violation.what);
+                }
+            }
+            Err(ConfigError {
+                path: path.to_owned(),
+                violations: locate_violations(path, text, violations),
+            })
+        }
     }
 }
 

@@ -175,6 +175,8 @@ pub struct ConfigNote {
     pub place: Option<LineAndColumn>,
     pub path: String,
     pub message: String,
+    /// Whether a template probably gives wrong records. `check` counts such a note as a warning, and `run` logs it.
+    pub is_slip: bool,
 }
 
 impl fmt::Display for ConfigNote {

@@ -10,6 +10,7 @@ use super::pipeline::{
     AuditConfig, CleanupConfig, EventIdField, ProcessorConfig, SinkConfig, SourceConfig, TableLayout,
     column_names_match_loosely,
 };
+use super::slips::WrittenTemplate;
 use super::syntax::pattern::OutboxPattern;
 use crate::model::row::{NameCase, Table};
 use crate::model::time::time_format::TimeFormat;
@@ -21,6 +22,7 @@ pub struct OutboxFields {
     inspected: Vec<InspectedFields>,
     cleanup: Option<CleanupConfig>,
     has_masks: bool,
+    templates: Vec<WrittenTemplate>,
 }
 
 #[derive(Debug, Clone)]
@@ -79,6 +81,7 @@ impl OutboxFields {
         sinks: impl Iterator<Item = &'s SinkConfig>,
         cleanup: Option<&CleanupConfig>,
         audit: Option<&AuditConfig>,
+        templates: Vec<WrittenTemplate>,
     ) -> Self {
         let sinks: Vec<&SinkConfig> = sinks.collect();
         let outboxes = processors.iter().filter_map(ProcessorConfig::as_outbox);
@@ -106,10 +109,42 @@ impl OutboxFields {
                 .filter_map(|processor| referenced::fields_read_by_processor(processor, source))
                 .collect(),
             cleanup: cleanup.cloned(),
+            templates,
             has_masks: processors
                 .iter()
                 .any(|processor| matches!(processor, ProcessorConfig::Mask(_))),
         }
+    }
+
+    /// The fields that the pipeline file names. A name with a colon is left out, because it may be a misspelt prefix.
+    pub(super) fn field_names(&self) -> Vec<&str> {
+        let of_outboxes = self
+            .processors
+            .iter()
+            .flat_map(|processor| processor.fields.iter().chain(&processor.delivery_fields));
+        let fields = of_outboxes.chain(self.inspected.iter().flat_map(|inspected| &inspected.fields));
+        fields
+            .map(|field| field.name.as_str())
+            .filter(|name| !name.contains(':'))
+            .collect()
+    }
+
+    /// The slips in templates that only a table's columns show. Each text follows the table's name.
+    pub fn describe_slips_with_columns<'c>(&'c self, columns: impl Iterator<Item = &'c str>) -> Vec<String> {
+        let named = self.field_names();
+        let all = Vec::from_iter(columns.chain(named.iter().copied()));
+        let unsuspected = self
+            .templates
+            .iter()
+            .filter(|template| template.describe_slip(&named).is_none());
+        let slips = unsuspected.filter_map(|template| {
+            let slip = template.describe_slip(&all)?;
+            Some(format!(
+                "has a column that `{}` names but does not read: {slip}",
+                template.path
+            ))
+        });
+        slips.collect()
     }
 
     /// The first outbox processor that handles the table.

@@ -8,6 +8,7 @@ use super::processors::order::InspectingProcessor;
 use super::sink::WrittenEncoding;
 use crate::config::pipeline::{BackfillConfig, OnUpdate, SchemaRegistry, SinkConfig};
 use crate::config::reader::{KeyLocation, ReadResult};
+use crate::config::slips::WrittenTemplate;
 use crate::config::syntax::pattern::OutboxPattern;
 
 /// The facts about the keys that were read so far. They are recorded even if other keys are invalid.
@@ -24,6 +25,8 @@ pub(in crate::config) struct CrossKeyCheckState {
     pub(super) processor_ids: HashSet<String>,
     /// The topics for events or dead letters that do not depend on the event.
     pub(super) topics: Vec<(String, KeyLocation)>,
+    /// All templates, each after the number of the YAML node with its key.
+    pub(in crate::config) templates: Vec<(usize, WrittenTemplate)>,
     /// The header names of all outbox processors.
     pub(super) headers: Vec<(String, KeyLocation)>,
     /// The header names that the current outbox processor already uses, each with the message for a second use.

@@ -160,6 +160,7 @@ fn build_spec(reader: &mut ConfigReader<'_>, keys: SpecKeys) -> ReadResult<Pipel
         all_sinks(),
         cleanup.as_ref().ok().and_then(Option::as_ref),
         keys.audit.value.as_ref().ok().and_then(Option::as_ref),
+        Vec::from_iter(reader.facts.templates.iter().map(|(_, template)| template.clone())),
     ));
     if let Ok(CheckpointConfig::Shared(place)) = &checkpoint {
         source.register_state_table(place);

@@ -5,6 +5,7 @@ use crate::config::error::suggest::closest_match;
 use crate::config::error::text::describe_value;
 use crate::config::key::{ConfigValueParser, ValueDescription, describe_text_format, validated_text};
 use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
+use crate::config::slips::WrittenTemplate;
 use crate::config::syntax::placeholder::{self, TextSegment, is_in_capitals};
 use crate::config::syntax::template::{
     SOURCE_FACTS, Template, TemplateError, TemplatePart, is_env_or_file_placeholder,
@@ -19,6 +20,12 @@ pub(super) fn template_parser() -> ConfigValueParser<Template> {
 /// an upper-case name is taken from the environment if that variable is set.
 fn read_template(reader: &mut ConfigReader<'_>, field: &ConfigField<'_>) -> ReadResult<Template> {
     let source = reader.read_unexpanded_text(field)?;
+    let templates = &mut reader.facts.templates;
+    // A value with a missing variable is read once for each stand-in.
+    if templates.last().is_none_or(|(_, last)| last.path != field.path) {
+        let (path, text) = (field.path.clone(), source.to_owned());
+        templates.push((field.key, WrittenTemplate { path, text }));
+    }
     let segments = match placeholder::split_into_segments(source) {
         Ok(segments) => segments,
         Err(message) => return Err(reader.report_at_value(field, FileProblem::Placeholder { message })),

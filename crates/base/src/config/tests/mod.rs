@@ -19,6 +19,7 @@ mod rules;
 mod secrets;
 mod several_sinks;
 mod sinks;
+mod slips;
 mod transactions;
 mod violations;
 

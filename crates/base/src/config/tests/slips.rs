@@ -1,0 +1,31 @@
+//! Slips in whole files.
+
+use super::*;
+
+#[test]
+fn a_slip_in_a_valid_template_is_one_note_with_the_corrected_text() {
+    for (text, corrected) in [
+        (processor_with("key: aggregate_id"), "${aggregate_id}"),
+        (
+            processor_with("key: customer\n      columns: {aggregate_id: customer}"),
+            "${customer}",
+        ),
+        (
+            processor_with("additional_headers: {h: {template: 'shop.$kind'}}"),
+            "shop.${kind}",
+        ),
+        (sink_with("payload_template: '${jsno:a}'"), "${json:a}"),
+    ] {
+        let notes = notes(&text);
+        assert!(
+            matches!(&notes[..], [note] if note.ends_with(&format!("write `{corrected}`"))),
+            "{notes:?}"
+        );
+    }
+}
+
+#[test]
+fn a_refused_template_gets_its_corrected_text() {
+    let found = violation(&with("${aggregate_type}.${event_type}", "$a.{b}"));
+    assert!(found.ends_with("; write `${a}.${b}`"), "{found}");
+}
