@@ -140,10 +140,10 @@ fn strip_byte_order_mark(text: &str) -> &str {
 fn parse_yaml(path: &Path, text: &str) -> Result<document::DocumentNode, ConfigError> {
     document::parse(text).map_err(|unreadable| {
         let mut error = ConfigError::without_line_number(path, unreadable.problem);
-        error
-            .violations
-            .iter_mut()
-            .for_each(|violation| violation.place = unreadable.place);
+        for violation in &mut error.violations {
+            violation.place = unreadable.place;
+            slips::yaml::explain_by_line(text, violation);
+        }
         error
     })
 }
@@ -440,6 +440,9 @@ fn locate_violations(file: &Path, text: &str, mut findings: Vec<UnlocatedFinding
         problem: what,
     };
     let mut violations: Vec<Violation> = findings.into_iter().map(violation).collect();
+    for violation in &mut violations {
+        slips::yaml::explain_by_line(text, violation);
+    }
     violations.sort_by_key(|violation| violation.place);
     if count > 0 {
         violations.push(Violation {

@@ -5,6 +5,7 @@
 
 mod json;
 mod placeholders;
+pub(super) mod yaml;
 
 use super::error::FileProblem;
 use super::syntax::template::is_change_metadata;

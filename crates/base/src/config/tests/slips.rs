@@ -29,3 +29,23 @@ fn a_refused_template_gets_its_corrected_text() {
     let found = violation(&with("${aggregate_type}.${event_type}", "$a.{b}"));
     assert!(found.ends_with("; write `${a}.${b}`"), "{found}");
 }
+
+#[test]
+fn an_invisible_character_or_missing_quotes_are_named() {
+    for (line, expected) in [
+        ("\tstrict: true", "column 7 has a tab"),
+        ("strict:\u{a0}true", "column 14 has a no-break space"),
+        ("\u{a0}strict: true", "column 7 has a no-break space"),
+        ("key: {{id}}", "write `${id}`"),
+        ("key: {{a}}-{{b}}", "write `${a}-${b}`"),
+        ("additional_headers: {h: {template: ${id}}}", "needs quotes"),
+    ] {
+        let found = violations(&processor_with(line));
+        assert!(
+            found
+                .iter()
+                .any(|text| text.starts_with("19:") && text.contains(expected)),
+            "{found:?}"
+        );
+    }
+}
