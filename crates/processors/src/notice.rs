@@ -7,7 +7,8 @@ use super::{AnyProcessor, ProcessorChain, UnknownColumn};
 pub enum Notice {
     SequenceFaults(SequenceFaults),
     KeyConflicts(KeyConflicts),
-    /// The configured columns that their tables lack, with the effect in words. The list may be empty.
+    /// The configured columns that their tables lack or have in another type, with the effect in words. The list may
+    /// be empty.
     UnknownColumns(&'static str, Vec<UnknownColumn>),
     /// This outbox gave one id to two events.
     DuplicateIds(String),
@@ -26,6 +27,15 @@ impl ProcessorChain {
             "sink",
             Notice::UnknownColumns(effect, self.tables.take_unknown_columns()),
         );
+    }
+
+    /// The fields whose values have broken the JSON of the sink's `payload_template` since the last call.
+    pub fn take_misquoted_field_names(&mut self) -> Vec<String> {
+        let fields = self.processors.iter_mut().flat_map(|processor| match processor {
+            AnyProcessor::Outbox(outbox) => outbox.take_misquoted_fields(),
+            _ => Vec::new(),
+        });
+        fields.map(|field| field.path).collect()
     }
 
     /// Drains the notices of a dry run, which reports only [`Notice::UnknownColumns`].
@@ -57,6 +67,10 @@ impl AnyProcessor {
                 let effect = "an event lacks the field for its key, so its record has no key and is not ordered per \
                      aggregate. Remedy: name the field in `columns.aggregate_id` or `key` of the outbox processor";
                 let columns = outbox.take_missing_key_fields();
+                report(&outbox.id, Notice::UnknownColumns(effect, columns));
+                let effect = "`payload_template` gives broken JSON, because this field is a text without quotes or a \
+                     document in quotes. Remedy: write it as `${json:FIELD}`, without quotes";
+                let columns = outbox.take_misquoted_fields();
                 report(&outbox.id, Notice::UnknownColumns(effect, columns));
                 for name in outbox.take_outboxes_with_duplicate_ids() {
                     report(&outbox.id, Notice::DuplicateIds(name));

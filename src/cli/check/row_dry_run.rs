@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tailpost_base::config::pipeline::KeyRule;
 use tailpost_base::config::syntax::template::column_of_path;
-use tailpost_base::config::{ErrorPolicy, Pipeline, ProcessorConfig, SinkConfig};
+use tailpost_base::config::{ErrorPolicy, Pipeline, ProcessorConfig, SinkConfig, SinkPayloadSource};
 use tailpost_base::model::event::{ChangeEvent, SelectedAs};
 use tailpost_base::model::record::Record;
 use tailpost_base::model::report::error_text::error_chain;
 use tailpost_base::model::report::finding::Finding;
+use tailpost_base::model::row::{ColumnKind, Table};
 use tailpost_engine::readers::schemas::{ProcessedEvent, process_to_end};
 use tailpost_io::clients::schema_registry::{RegistryError, SchemaRequest};
 use tailpost_processors::{ProcessError, ProcessorChain};
@@ -52,6 +53,7 @@ struct ProcessedRows {
     errors: Vec<ProcessError>,
     /// Whether two records for one topic have the same id of their own.
     has_repeated_id: bool,
+    misquoted_fields: BTreeSet<String>,
 }
 
 impl SampleRowDryRun {
@@ -109,6 +111,14 @@ impl SampleRowDryRun {
                 sample,
                 &format!("table {table}"),
             ));
+        }
+        // The rows of an outbox show more than the types do.
+        if sample.selection == SelectedAs::Table || !sample.rows.as_ref().is_ok_and(|rows| rows.count > 0) {
+            let fields = pipeline
+                .sinks()
+                .flat_map(|sink| find_misquoted_columns(sink, &sample.table));
+            self.findings
+                .extend(fields.map(|field| warn_of_misquoted_field(&subject, &field)));
         }
         let rows = match &sample.rows {
             Ok(rows) if rows.count > 0 => rows,
@@ -195,6 +205,7 @@ async fn dry_run_processors(
                 if !id.is_empty() && !id.contains(&event.position.to_string()) {
                     processed.has_repeated_id |= !ids.insert((record.topic.to_string(), id));
                 }
+                processed.misquoted_fields.extend(chain.take_misquoted_field_names());
                 processed.records.push(record);
             }
             ProcessedEvent::Skipped(_) => {}
@@ -208,7 +219,11 @@ impl ProcessedRows {
     /// Finds the signs of a wrong column in records that no processor has refused.
     fn find_mapping_mistakes(&self, pipeline: &Pipeline, subject: &str) -> Vec<Finding> {
         let outboxes = || pipeline.processors.iter().filter_map(ProcessorConfig::as_outbox);
-        let mut findings = Vec::new();
+        let mut findings = Vec::from_iter(
+            self.misquoted_fields
+                .iter()
+                .map(|field| warn_of_misquoted_field(subject, field)),
+        );
         if self.has_repeated_id {
             let text = "two events have the same id, so a target or a consumer drops one as a repeat. Remedy: name a \
                         unique column in `columns.event_id`, or `null` for ids from the log";
@@ -280,6 +295,34 @@ impl ProcessedRows {
         };
         Finding::warning(subject, format!("{tried}: {doubt}"))
     }
+}
+
+/// The columns whose types do not suit their quotes in the sink's `payload_template`.
+fn find_misquoted_columns(sink: &SinkConfig, table: &Table) -> Vec<String> {
+    let SinkPayloadSource::Template(template) = sink.payload_source() else {
+        return Vec::new();
+    };
+    let fields = template
+        .fields_that_can_break_json()
+        .into_iter()
+        .filter_map(|(path, is_quoted)| {
+            let name = column_of_path(path).filter(|name| Some(*name) == path.last())?;
+            let is_misquoted = match table.columns.get(table.column_index(name)?)?.kind {
+                ColumnKind::Json => is_quoted,
+                ColumnKind::Text | ColumnKind::Uuid | ColumnKind::Binary => !is_quoted,
+                ColumnKind::Boolean | ColumnKind::Integer | ColumnKind::Float | ColumnKind::Numeric => false,
+            };
+            is_misquoted.then(|| path.join("."))
+        });
+    fields.collect()
+}
+
+fn warn_of_misquoted_field(subject: &str, field: &str) -> Finding {
+    let text = format!(
+        "`payload_template` gives broken JSON, because `{field}` is a text without quotes or a document in quotes. \
+         Remedy: write `${{json:{field}}}`, without quotes"
+    );
+    Finding::warning(subject, text)
 }
 
 /// Hibernate writes such a number also into a column of type `text`.

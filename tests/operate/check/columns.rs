@@ -31,6 +31,11 @@ fn a_missing_column_is_reported_with_the_key_that_names_it(db: Db) {
         ),
         (pipeline("key: aggregate_id"), 0, "write `${aggregate_id}`"),
         (pipeline("key: eventtype"), 0, "write `${eventtype}`"),
+        (
+            sink(r#"payload_template: '{"a": ${payload}}'"#),
+            0,
+            "write `${json:payload}`",
+        ),
         (pipeline("tables: [other]"), 1, "taken by no outbox processor"),
         (sink("topic: '${source.table}.${x}'"), 1, "`topic` of sink `out`"),
         (sink("payload_template: '${x}'"), 1, "`payload_template`"),

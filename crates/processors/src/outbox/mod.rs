@@ -19,6 +19,7 @@ mod field_headers;
 mod id_scope;
 mod idempotency;
 mod library_envelope;
+mod misquoted_fields;
 mod missing_key;
 mod noted_outboxes;
 mod payload;
@@ -35,6 +36,7 @@ use duplicate_ids::DuplicateIdDetector;
 use field_headers::TraceColumn;
 pub(super) use id_scope::EventIdNamespaces;
 use idempotency::IdempotencyHeader;
+use misquoted_fields::MisquotedFieldDetector;
 use missing_key::KeylessEventTracker;
 use noted_outboxes::NotedOutboxes;
 use payload::PayloadEncoder;
@@ -89,6 +91,7 @@ pub(crate) struct OutboxProcessor {
     value_wrapper: Option<DebeziumValueWrapper>,
     /// The sink's template for the value, which replaces the payload and the envelope.
     payload_template: Option<CompiledTemplate<OutboxField>>,
+    misquoted_fields: MisquotedFieldDetector,
     envelope: EnvelopeWriter,
     /// `None` unless the sink encodes this processor's records.
     schema_fields: Option<SchemaSelectorFields>,
@@ -327,6 +330,7 @@ impl OutboxProcessor {
             })),
             SinkPayloadSource::Usual | SinkPayloadSource::Field(_) => None,
         };
+        let misquoted_fields = MisquotedFieldDetector::new(sink.payload, &mut names);
         let headers = build_header_mapping(config, &mut names);
         let idempotency = config
             .idempotency
@@ -372,6 +376,7 @@ impl OutboxProcessor {
             payload_form,
             value_wrapper,
             payload_template,
+            misquoted_fields,
             envelope,
             schema_fields,
             missing_keys: KeylessEventTracker::default(),
@@ -393,6 +398,10 @@ impl OutboxProcessor {
     /// The outboxes whose events lacked the key's field since the last call.
     pub(super) fn take_missing_key_fields(&mut self) -> Vec<UnknownColumn> {
         self.missing_keys.take_unreported_missing_key_fields()
+    }
+
+    pub(super) fn take_misquoted_fields(&mut self) -> Vec<UnknownColumn> {
+        self.misquoted_fields.take_unreported()
     }
 
     pub(super) fn allow_reused_ids(&mut self) {
@@ -492,6 +501,7 @@ impl OutboxProcessor {
         let mut beside = HeaderList::new();
         let value = match (&self.payload_template, &self.payload_form) {
             (Some(template), _) => {
+                self.misquoted_fields.inspect(change, &fields);
                 let value = Some(sink_payload::render_payload_template(template, |place| {
                     place.find(&fields, facts)
                 })?);

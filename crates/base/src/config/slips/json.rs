@@ -3,7 +3,7 @@
 use super::placeholders::{leading_path, next_piece};
 use super::{SlipContext, is_false_space};
 use crate::config::syntax::placeholder::{TextSegment, split_into_segments};
-use crate::config::syntax::template::{FieldConversion, ROW_ORIGIN_FIELDS};
+use crate::config::syntax::template::{FieldConversion, ROW_ORIGIN_FIELDS, Template, TemplatePart};
 
 /// The search for a repair takes quadratic time.
 const MAX_REPAIRED_BYTES: usize = 2_000;
@@ -21,6 +21,26 @@ impl QuoteTracker {
             self.is_in_string ^= byte == b'"' && !self.is_escaped;
             self.is_escaped = byte == b'\\' && !self.is_escaped;
         }
+    }
+}
+
+impl Template {
+    /// The fields whose types decide whether the template gives JSON, each with whether it stands inside a string. The
+    /// list is empty if the template is not meant as JSON, or is broken anyway.
+    pub fn fields_that_can_break_json(&self) -> Vec<(&[String], bool)> {
+        let text = self.to_string();
+        let (mut fields, mut quotes) = (Vec::new(), QuoteTracker::default());
+        if !is_meant_as_json(&text) || is_broken(&text) {
+            return fields;
+        }
+        for part in self.parts() {
+            match part {
+                TemplatePart::Literal(text) => quotes.pass(text),
+                TemplatePart::Field(path) => fields.push((path.as_slice(), quotes.is_in_string)),
+                TemplatePart::Converted(..) => {}
+            }
+        }
+        fields
     }
 }
 
