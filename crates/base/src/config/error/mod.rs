@@ -124,9 +124,9 @@ pub enum FileProblem {
     /// A missing variable in a processor's setting, where a name in small letters is more often meant as a field.
     #[error(
         "environment variable `{name}` is not set. If you mean the event's field, write `{name}` without `${{}}`, because this \
-         setting takes no template"
+         setting takes no template{hint}"
     )]
-    FieldAsVariable { name: String },
+    FieldAsVariable { name: String, hint: &'static str },
     #[error("file `{path}` cannot be read: {}", describe_read_error(*.kind))]
     SecretFile { path: String, kind: io::ErrorKind },
     #[error("{message}")]

@@ -154,7 +154,12 @@ impl ConfigReader<'_> {
             (Err(FileProblem::MissingVariable { name }), _)
                 if name == asked && name == name.to_lowercase() && field.at.path.starts_with("spec.processors") =>
             {
-                Err(self.report_at_value(field, FileProblem::FieldAsVariable { name }))
+                let hint = if field.at.path.contains("_headers.") {
+                    ". For a header from a template, write `additional_headers: {NAME: {template: '...'}}`"
+                } else {
+                    ""
+                };
+                Err(self.report_at_value(field, FileProblem::FieldAsVariable { name, hint }))
             }
             (Err(problem), _) => Err(self.report_at_value(field, problem)),
         }
