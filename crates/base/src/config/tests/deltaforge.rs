@@ -147,3 +147,28 @@ fn a_postgres_outbox_pattern_wider_than_the_tables_list_gives_a_warning() {
         "{notes:?}"
     );
 }
+
+#[test]
+fn a_deltaforge_file_gets_the_lines_that_keep_its_partitions_and_its_header_until_it_has_them() {
+    const HEADER: &str = "fixed_headers: {df-source-kind: outbox}";
+    const PARTITIONER: &str = "client_conf: {partitioner: consistent_random}";
+    let with_header = theirs("raw_payload: true", HEADER);
+    for (text, lines) in [
+        (EXAMPLE.to_owned(), &[HEADER, PARTITIONER][..]),
+        (
+            their_sink("client_conf: {compression.type: lz4}"),
+            &[HEADER, PARTITIONER],
+        ),
+        (their_sink("client_conf: {partitioner: murmur2_random}"), &[HEADER]),
+        (format!("{with_header}        {PARTITIONER}\n"), &[]),
+        (ours(), &[]),
+    ] {
+        let notes = load_text(Path::new("orders.yaml"), &text, &environment())
+            .unwrap()
+            .notes;
+        assert_eq!(notes.len(), lines.len(), "{notes:?}");
+        for (note, line) in notes.iter().zip(lines) {
+            assert!(note.message.contains(line), "{note}");
+        }
+    }
+}

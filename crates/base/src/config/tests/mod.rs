@@ -86,8 +86,13 @@ fn environment() -> BTreeMap<String, String> {
     ])
 }
 
+/// Leaves out the notes that every unchanged DeltaForge file gets. They have their own test.
 fn load_with(text: &str, environment: &BTreeMap<String, String>) -> Result<LoadedPipeline, ConfigError> {
-    load_text(Path::new("orders.yaml"), text, environment)
+    let mut loaded = load_text(Path::new("orders.yaml"), text, environment)?;
+    loaded
+        .notes
+        .retain(|note| !note.message.starts_with("unlike DeltaForge"));
+    Ok(loaded)
 }
 
 fn loaded(text: &str) -> LoadedPipeline {

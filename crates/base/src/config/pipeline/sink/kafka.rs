@@ -157,9 +157,23 @@ pub(super) fn kafka_section() -> Section<SinkConfig> {
         })
         .with_cross_key_check(check_login_conflicts)
         .with_cross_key_check(check_tls_conflicts)
+        .with_cross_key_check(warn_of_deltaforge_partitioner)
         .map_to_settings()
         .with_validation_only_keys([define_ignored_deltaforge_key("send_timeout_secs")])
         .map(SinkConfig::Kafka)
+}
+
+/// The default cannot follow DeltaForge, because that would move the keys of everybody who has switched already.
+fn warn_of_deltaforge_partitioner(reader: &mut ConfigReader<'_>, whole: &ConfigField<'_>, keys: &mut KafkaKeys) {
+    let mut given = keys.client_conf.value.iter().flatten();
+    if reader.is_deltaforge_file() && !given.any(|(name, _)| name == PARTITIONER) {
+        reader.add_warning(
+            whole,
+            "unlike DeltaForge, tailpost hashes keys with murmur2, so a switch moves most keys to other partitions. \
+             Remedy: before the first start, add `client_conf: {partitioner: consistent_random}`. If tailpost has \
+             already replaced DeltaForge, write `murmur2_random` instead",
+        );
+    }
 }
 
 /// Rejects `auth` if `client_conf` asks for another login, or for none.

@@ -155,6 +155,7 @@ keys! {
 
 pub(crate) fn outbox_section() -> Section<OutboxConfig> {
     OutboxKeys::section()
+        .with_cross_key_check(warn_of_deltaforge_header)
         .with_cross_key_check(check_layout_and_set_defaults)
         .with_cross_key_check(reject_keys_without_effect)
         .with_cross_key_check(reject_keys_needing_connect_json)
@@ -196,6 +197,18 @@ fn reject_forms_in_connect_formats(
             Err(reader.refuse_value(&field, "cannot be combined with a field's `as`: remove one of the two"))
         }
         None => Ok(config),
+    }
+}
+
+fn warn_of_deltaforge_header(reader: &mut ConfigReader<'_>, whole: &ConfigField<'_>, keys: &mut OutboxKeys) {
+    let fixed = keys.fixed_headers.value.iter().flatten().map(|(name, _)| name);
+    let additional = keys.additional_headers.value.iter().flatten().map(|(name, _)| name);
+    if reader.is_deltaforge_file() && !fixed.chain(additional).any(|name| name == "df-source-kind") {
+        reader.add_warning(
+            whole,
+            "unlike DeltaForge, tailpost sends no header `df-source-kind`. Remedy: to keep it, add \
+             `fixed_headers: {df-source-kind: outbox}`",
+        );
     }
 }
 
