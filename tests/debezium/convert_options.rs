@@ -482,3 +482,17 @@ fn a_mongodb_connector_keeps_its_login_in_the_url_its_capture_target_and_dotted_
         );
     }
 }
+
+const STEPS: &str = "to do before the first start";
+
+#[test]
+fn a_slot_of_another_plugin_is_a_step_and_the_file_is_complete() {
+    for (plugin, option) in [(None, "plugin.name, by default"), (Some("wal2json"), "plugin.name")] {
+        let ended = with_option("plugin.name", plugin.into());
+        assert!(
+            ended.code == 0 && ended.stdout.contains("slot: s_tailpost"),
+            "{ended:?}"
+        );
+        assert_told(&ended, STEPS, option);
+    }
+}

@@ -70,12 +70,12 @@ fn convert_postgres_options(conversion: &mut ConversionState, config: &mut YamlM
                 Some(given) => (given.value.as_str(), given.option.as_str()),
                 None => ("decoderbufs", by_default!("plugin.name")),
             };
-            conversion.report_unsupported(
+            conversion.report_required_manual_step(
                 option,
                 format!(
                     "slot `{slot}` was created with the plugin {name}, but tailpost needs pgoutput, so the pipeline \
                      file names a new slot. Start tailpost first to create that slot, then stop the connector when \
-                     it is idle. Events between these two steps are delivered twice"
+                     it is idle. Events between these two steps are delivered twice. In the other order, they are lost"
                 ),
             );
             config.set("slot", YamlNode::text(format!("{slot}_tailpost")), &slot_option);
