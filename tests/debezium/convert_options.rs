@@ -496,3 +496,35 @@ fn a_slot_of_another_plugin_is_a_step_and_the_file_is_complete() {
         assert_told(&ended, STEPS, option);
     }
 }
+
+#[test]
+fn a_list_that_debezium_ignores_removes_no_outbox() {
+    const BOTH: &str = "a.outbox, b.outbox";
+    let (version_1, version_2) = (("database.server.name", "srv"), ("topic.prefix", "srv"));
+    for (option, value, others, tables, heading) in [
+        (
+            "schema.whitelist",
+            "a",
+            &[version_1, ("schema.include.list", "a,b")][..],
+            BOTH,
+            "not needed",
+        ),
+        ("table.blacklist", "b.outbox", &[version_2], BOTH, "not needed"),
+        ("table.whitelist", "a.outbox", &[version_1], BOTH, "not needed"),
+        ("schema.whitelist", "a", &[version_2], BOTH, "not needed"),
+        ("database.include.list", "a", &[version_2], BOTH, "different"),
+        ("schema.whitelist", "a", &[version_1], "a.outbox", "taken over"),
+        ("schema.whitelist", "a", &[version_1, version_2], "a.outbox", STEPS),
+    ] {
+        let mut options = serde_json::json!({"table.include.list": BOTH, "topic.prefix": null, option: value});
+        for &(name, value) in others {
+            options[name] = value.into();
+        }
+        let ended = with_options(options);
+        assert!(
+            ended.code == 0 && ended.stdout.contains(&format!("tables: [{tables}]")),
+            "{ended:?}"
+        );
+        assert_told(&ended, heading, option);
+    }
+}

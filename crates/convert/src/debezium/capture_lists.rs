@@ -275,6 +275,49 @@ impl ConnectorCaptureLists {
     }
 }
 
+/// Removes the lists that do not restrict the connector's tables. It must run before the topic prefix is consumed,
+/// because the name of that option shows Debezium's version.
+pub(super) fn discard_ignored_lists(conversion: &mut ConversionState, database: ConnectorDatabase) {
+    let may_be_version_2 = conversion.settings.get("topic.prefix").is_some();
+    let is_version_2 = may_be_version_2 && conversion.settings.get("database.server.name").is_none();
+    let (own_level, other_level) = match database {
+        ConnectorDatabase::Postgres => ("schema", "database"),
+        ConnectorDatabase::Mysql | ConnectorDatabase::Mariadb | ConnectorDatabase::Mongodb => ("database", "schema"),
+    };
+    for (new, old) in [("include.list", "whitelist"), ("exclude.list", "blacklist")] {
+        for name in [new, old] {
+            if let Some(given) = conversion.take_option(&format!("{other_level}.{name}")) {
+                let text = format!("this list is not applied, because this connector's list is {own_level}.{new}");
+                conversion.report_behavior_difference(&given.option, text);
+            }
+        }
+        for level in [own_level, "table"] {
+            let name = format!("{level}.{old}");
+            let Some(given) = conversion.settings.get(&name).cloned() else {
+                continue;
+            };
+            let reason = match conversion.settings.get(&format!("{level}.{new}")) {
+                Some(newer) => format!("{} overrides this option", newer.option),
+                // Without the list of tables, nothing would name the outbox.
+                None if is_version_2 && name != "table.whitelist" => {
+                    "Debezium ignores this option since 2.0".to_owned()
+                }
+                None if may_be_version_2 => {
+                    conversion.report_required_manual_step(
+                        &given.option,
+                        "this list was applied, but Debezium ignores it since 2.0: make sure that `outbox.tables` and \
+                         `tables` have all tables that your consumers need",
+                    );
+                    continue;
+                }
+                None => continue,
+            };
+            conversion.take_option(&name);
+            conversion.report_not_needed(&given.option, &reason);
+        }
+    }
+}
+
 /// Restricts a table pattern to the schemas that these regular expressions include.
 fn restrict_pattern_to_schemas(table: &str, schemas: &[String]) -> Result<Vec<String>, InexpressiblePatternError> {
     let (schema, name) = table.split_once('.').ok_or(InexpressiblePatternError)?;

@@ -145,6 +145,7 @@ pub fn convert(connector: Connector<'_>) -> Result<Conversion, ConvertError> {
     if database == ConnectorDatabase::Mongodb {
         conversion.settings.rename_options(mongodb::name_in_other_connectors);
     }
+    capture_lists::discard_ignored_lists(&mut conversion, database);
     let chain = transforms::take_and_parse_transforms(&mut conversion);
     let pipeline = build_pipeline(&mut conversion, database, chain)?;
     converters::discard_shared_format_options(&mut conversion);
