@@ -528,3 +528,21 @@ fn a_list_that_debezium_ignores_removes_no_outbox() {
         assert_told(&ended, heading, option);
     }
 }
+
+#[test]
+fn a_name_in_capitals_in_a_topic_is_a_variable_unless_it_is_a_group() {
+    let ended = with_options(serde_json::json!({
+        "table.include.list": "public.outbox",
+        "transforms": "outbox,rename",
+        "transforms.outbox.route.topic.regex": "(?<KIND>.*)",
+        "transforms.outbox.route.topic.replacement": "${APP_ENV}.${KIND}",
+        "transforms.rename.type": "org.apache.kafka.connect.transforms.RegexRouter",
+        "transforms.rename.regex": "(.*)",
+        "transforms.rename.replacement": "${REGION}.$1",
+    }));
+    for expected in ["${env:APP_ENV}.${KIND}", "${env:REGION}.${1}"] {
+        assert!(ended.code == 0 && ended.stdout.contains(expected), "{ended:?}");
+    }
+    let ended = with_option("transforms.outbox.route.topic.replacement", "${stage}.events".into());
+    assert!(ended.code == 1 && ended.stderr.contains("${env:NAME}"), "{ended:?}");
+}

@@ -91,10 +91,19 @@ impl ConversionState {
         self.rewrite_placeholders(given, "", |_| true, |text| text.replace('$', "$$"))
     }
 
-    /// Converts an option's value for use in a template. A placeholder without a config provider stays a template
-    /// field.
+    /// Converts an option's value for use in a template.
     pub(super) fn convert_to_template(&mut self, given: &ConnectorOption, literal: fn(&str) -> String) -> String {
-        self.rewrite_placeholders(given, "env:", |placeholder| placeholder.contains(':'), literal)
+        self.convert_replacement(given, "", literal)
+    }
+
+    /// Converts the replacement for the matches of `regex` into a template.
+    pub(super) fn convert_replacement(
+        &mut self,
+        given: &ConnectorOption,
+        regex: &str,
+        literal: fn(&str) -> String,
+    ) -> String {
+        self.rewrite_placeholders(given, "env:", |placeholder| is_variable(placeholder, regex), literal)
     }
 
     /// Rewrites the placeholders in an option's value. `is_ours` selects the placeholders that become variables, and
@@ -103,7 +112,7 @@ impl ConversionState {
         &mut self,
         given: &ConnectorOption,
         head: &str,
-        is_ours: fn(&str) -> bool,
+        is_ours: impl Fn(&str) -> bool,
         literal: fn(&str) -> String,
     ) -> String {
         let mut out = String::with_capacity(given.value.len());
@@ -203,6 +212,17 @@ impl ConversionState {
         );
         format!("${{{variable}}}")
     }
+}
+
+/// Whether a config provider or a deployment script fills in this placeholder of a template. An unknown name with small
+/// letters is more likely a misspelt group of `regex`.
+pub(super) fn is_variable(placeholder: &str, regex: &str) -> bool {
+    placeholder.contains(':') || is_variable_name(placeholder) && !regex.contains(&format!("<{placeholder}>"))
+}
+
+pub(super) fn is_variable_name(name: &str) -> bool {
+    let is_letter = |c: char| c.is_ascii_uppercase() || c == '_';
+    name.starts_with(is_letter) && name.chars().all(|c| is_letter(c) || c.is_ascii_digit())
 }
 
 /// Derives a variable name from an option name: `database.password` becomes `DATABASE_PASSWORD`.

@@ -117,7 +117,7 @@ impl HeaderAndTopicEdits {
                  to the new name, and tailpost does not: compare the topics with `tailpost verify --follow`",
             );
         }
-        let template = conversion.convert_to_template(replacement, translate_java_replacement);
+        let template = conversion.convert_replacement(replacement, &regex.value, translate_java_replacement);
         let mut rename = YamlMapping::default();
         rename.set("regex", YamlNode::text(expression), &regex.option);
         rename.set("replacement", YamlNode::text(template), &replacement.option);

@@ -9,7 +9,7 @@ use super::column_placements::{
 use super::other_transforms::TRACE_COLUMN;
 use super::record_edits::HeaderAndTopicEdits;
 use crate::debezium::ConnectorDatabase;
-use crate::debezium::conversion_state::ConversionState;
+use crate::debezium::conversion_state::{ConversionState, is_variable};
 use crate::debezium::converters::{KeyFormat, PayloadFormat, RecordFormats};
 use crate::debezium::java_regex;
 use crate::debezium::settings::ConnectorOption;
@@ -116,7 +116,7 @@ fn build_route(conversion: &mut ConversionState, router: &mut Transform) -> Yaml
     let replacement = take_router_option(router, "route.topic.replacement", "outbox.event.${routedByValue}");
     let expression = java_regex::java_regex_to_rust(&regex.value);
     // Check the replacement without its variable placeholders, because their values are not known yet.
-    let groups = translate_java_replacement(&strip_provider_placeholders(&replacement.value));
+    let groups = translate_java_replacement(&strip_variables(&replacement.value, &regex.value));
     match Template::parse(&groups) {
         Err(error) => conversion.report_unsupported(
             &replacement.option,
@@ -146,13 +146,18 @@ fn build_route(conversion: &mut ConversionState, router: &mut Transform) -> Yaml
                     option,
                     format!(
                         "{error}: set {path}.regex to a regular expression that has the groups of the replacement, \
-                         and no look-around, back reference or possessive quantifier"
+                         and no look-around, back reference or possessive quantifier. In the replacement, write an \
+                         environment variable as `${{env:NAME}}`"
                     ),
                 );
             }
         }
     }
-    let ours = conversion.convert_to_template(&replacement.to_connector_option(), translate_java_replacement);
+    let ours = conversion.convert_replacement(
+        &replacement.to_connector_option(),
+        &regex.value,
+        translate_java_replacement,
+    );
     // If the expression cannot be translated, leave out `regex`. The pipeline file is then invalid until the user adds
     // one.
     if let Some(expression) = expression {
@@ -211,14 +216,14 @@ fn push_literal(out: &mut String, character: char) {
     }
 }
 
-/// Removes config provider placeholders such as `${env:NAME}`, because they are not references to regex groups.
-fn strip_provider_placeholders(replacement: &str) -> String {
+/// Removes variables such as `${env:NAME}`, because they are not references to regex groups.
+fn strip_variables(replacement: &str, regex: &str) -> String {
     let mut out = String::new();
     let mut rest = replacement;
     while let Some((before, after)) = rest.split_once("${") {
         out.push_str(before);
         match after.split_once('}') {
-            Some((inside, after)) if inside.contains(':') => rest = after,
+            Some((inside, after)) if is_variable(inside, regex) => rest = after,
             _ => {
                 out.push_str("${");
                 rest = after;
