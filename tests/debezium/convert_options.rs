@@ -546,3 +546,16 @@ fn a_name_in_capitals_in_a_topic_is_a_variable_unless_it_is_a_group() {
     let ended = with_option("transforms.outbox.route.topic.replacement", "${stage}.events".into());
     assert!(ended.code == 1 && ended.stderr.contains("${env:NAME}"), "{ended:?}");
 }
+
+const JSON_CONVERTER: &str = "org.apache.kafka.connect.json.JsonConverter";
+
+#[test]
+fn only_debeziums_byte_array_converter_has_a_delegate() {
+    for (package, has_delegate) in [("io.debezium", true), ("org.apache.kafka.connect", false)] {
+        let ended = with_options(serde_json::json!({
+            "key.converter": format!("{package}.converters.ByteArrayConverter"),
+            "key.converter.delegate.converter.type": JSON_CONVERTER,
+        }));
+        assert_eq!(ended.stdout.contains("key_as: json"), has_delegate, "{ended:?}");
+    }
+}

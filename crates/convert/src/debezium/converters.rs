@@ -153,6 +153,8 @@ fn resolve_converter(
 const DELEGATE: &str = "delegate.converter.type";
 /// The prefix of the delegate converter's own options.
 const DELEGATES_OWN: &str = "delegate.converter.type.";
+/// Kafka's class with the same simple name has no delegate.
+const DELEGATING_BYTE_ARRAY: &str = "io.debezium.converters.ByteArrayConverter";
 const BINARY_KEY: &str = "tailpost writes a binary key in Base64, which changes its partition";
 
 fn resolve_kafka_connect_converter(
@@ -191,7 +193,8 @@ fn resolve_kafka_connect_converter(
         return (Converter::CloudEvents(options), given.option);
     }
     // A binary converter passes non-binary values to a delegate converter, which has its own settings.
-    let is_of_binary = matches!(simple_class_name(&given), "BinaryDataConverter" | "ByteBufferConverter");
+    let is_of_binary = matches!(simple_class_name(&given), "BinaryDataConverter" | "ByteBufferConverter")
+        || given.value == DELEGATING_BYTE_ARRAY;
     let delegate = settings.iter().position(|(name, _)| is_of_binary && name == DELEGATE);
     let delegate = delegate.map(|at| settings.remove(at).1);
     // Assume that the payload is binary, and that keys and headers are not and so use the delegate.
