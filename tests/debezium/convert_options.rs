@@ -559,3 +559,24 @@ fn only_debeziums_byte_array_converter_has_a_delegate() {
         assert_eq!(ended.stdout.contains("key_as: json"), has_delegate, "{ended:?}");
     }
 }
+
+#[test]
+fn a_guess_about_the_records_bytes_is_a_step_before_the_first_start() {
+    for (converter, option, value) in [
+        (JSON_CONVERTER, "key.converter", None),
+        (JSON_CONVERTER, "value.converter.schemas.enable", Some("${SCHEMAS}")),
+        (
+            JSON_CONVERTER,
+            "transforms.outbox.table.expand.json.payload",
+            Some("${env:EXPAND}"),
+        ),
+        (
+            "io.debezium.converters.ByteArrayConverter",
+            "value.converter.delegate.converter.type",
+            Some(JSON_CONVERTER),
+        ),
+    ] {
+        let ended = with_options(serde_json::json!({"value.converter": converter, option: value}));
+        assert_told(&ended, STEPS, option);
+    }
+}

@@ -45,6 +45,16 @@ impl ConversionState {
         self.report.add(OptionOutcome::BeforeStart, option, step);
     }
 
+    /// A flag that decides the records' bytes cannot stay a placeholder, because it selects the file's keys.
+    pub(super) fn report_if_flag_is_guessed(&mut self, given: &ConnectorOption, assumed: bool) {
+        if given.value.contains(['$', '{']) {
+            let step = format!(
+                "the file assumes that this placeholder is `{assumed}`: otherwise, fill it in and convert again"
+            );
+            self.report_required_manual_step(&given.option, step);
+        }
+    }
+
     pub(super) fn report_unsupported(&mut self, option: &str, remedy: impl Into<String>) {
         self.report.add(OptionOutcome::NotPossible, option, remedy);
     }

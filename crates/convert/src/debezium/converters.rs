@@ -155,7 +155,8 @@ const DELEGATE: &str = "delegate.converter.type";
 const DELEGATES_OWN: &str = "delegate.converter.type.";
 /// Kafka's class with the same simple name has no delegate.
 const DELEGATING_BYTE_ARRAY: &str = "io.debezium.converters.ByteArrayConverter";
-const BINARY_KEY: &str = "tailpost writes a binary key in Base64, which changes its partition";
+const BINARY_KEY: &str = "the file assumes that the key's column is not binary. A binary key would be sent in Base64, which changes \
+     its partition: to keep its bytes, set `key: {from: COLUMN, as: bytes}` in place of all other key settings";
 
 fn resolve_kafka_connect_converter(
     conversion: &mut ConversionState,
@@ -203,7 +204,7 @@ fn resolve_kafka_connect_converter(
     let prefix = if delegate.is_some() { DELEGATES_OWN } else { "" };
     if let Some(class) = RegistryConverterClass::from_class_name(&used.value).filter(|_| of != "header") {
         if is_of_binary {
-            conversion.report_behavior_difference(&given.option, BINARY_KEY);
+            conversion.report_required_manual_step(&given.option, BINARY_KEY);
         }
         let own = settings
             .into_iter()
@@ -232,7 +233,7 @@ fn resolve_kafka_connect_converter(
         report_delegate_converter(conversion, of, &given, delegate, converter);
     }
     if of == "key" && (is_of_binary || class == "ByteArrayConverter") {
-        conversion.report_behavior_difference(&given.option, BINARY_KEY);
+        conversion.report_required_manual_step(&given.option, BINARY_KEY);
     }
     if class == "StringConverter" && of == "value" {
         conversion.report_behavior_difference(
@@ -259,6 +260,7 @@ fn report_converter_settings(
     for (name, given) in settings {
         match (converter, name.strip_prefix(prefix).unwrap_or_default()) {
             (Converter::Json { .. }, "schemas.enable") => {
+                conversion.report_if_flag_is_guessed(given, true);
                 conversion.report_converted(&given.option, path_of_format_setting(of));
             }
             (Converter::Other, _) => conversion.report_unsupported(
@@ -268,6 +270,10 @@ fn report_converter_settings(
             (Converter::Json { .. }, "decimal.format") if of != "value" => conversion.report_behavior_difference(
                 &given.option,
                 "decimals in keys and headers have the same format as in values: see `column_formats.decimals`",
+            ),
+            _ if of == "value" && prefix == DELEGATES_OWN => conversion.report_behavior_difference(
+                &given.option,
+                "this setting matters only if the payload is not binary: see the entry for the delegate",
             ),
             _ => conversion.report_not_needed(&given.option, "tailpost sends payloads unchanged"),
         }
@@ -293,11 +299,11 @@ fn report_delegate_converter(
     converter: Converter,
 ) {
     match (delegate, converter) {
-        (Some(delegate), _) if of == "value" => conversion.report_behavior_difference(
+        (Some(delegate), _) if of == "value" => conversion.report_required_manual_step(
             &delegate.option,
-            "Debezium uses this converter for expanded payloads and for payloads that are not binary, such as a \
-             jsonb or text column; tailpost sends them unchanged. A JsonConverter writes them as quoted strings: for \
-             the same result, set `payload_as: json_string`. For a converter with a registry, set the sink's `encoding`",
+            "the file assumes a binary payload, and sends it unchanged. Debezium gives any other payload, such as jsonb \
+             or text, to this converter; a JsonConverter quotes it, as `payload_as: json_string` does. If your column is \
+             not binary, make this class and its settings the `value.converter`, and convert again",
         ),
         (Some(delegate), Converter::CloudEvents(_) | Converter::Other) => {
             conversion.report_unsupported(
@@ -355,10 +361,11 @@ fn convert_confluent_format(conversion: &mut ConversionState, of: &str, given: C
 /// Assumes a text converter when the connector's file names none and the worker's converter is not known.
 fn assume_text_converter(conversion: &mut ConversionState, of: &str, name: &str) -> (Converter, String) {
     if of != "header" {
-        conversion.report_behavior_difference(
+        conversion.report_required_manual_step(
             name,
-            "the connector leaves this option to the Connect worker, so a StringConverter is assumed: pass the \
-             worker's properties with --worker to use the real value",
+            "the connector leaves this option to the Connect worker, and the file assumes a StringConverter. Debezium's \
+             image has a JsonConverter by default, which writes other bytes: convert again with --worker and the \
+             worker's properties, environment variables or Compose file",
         );
     }
     (Converter::Text, format!("{name}, assumed"))
@@ -405,6 +412,9 @@ fn resolve_debezium_server_converter(
         "simplestring" | "binary" => Converter::Text,
         _ => Converter::Other,
     };
+    if let (Some(given), Converter::Json { .. }) = (&schemas, converter) {
+        conversion.report_if_flag_is_guessed(given, true);
+    }
     let known = given.filter(|_| converter != Converter::Other);
     for given in [known, schemas].into_iter().flatten() {
         conversion.report_converted(&given.option, path_of_format_setting(of));

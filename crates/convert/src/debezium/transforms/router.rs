@@ -410,6 +410,7 @@ fn set_key_payload_header_formats(
         processor.set("payload_as", YamlNode::text(*word), comment);
     }
     if let Some((given, _)) = expand {
+        conversion.report_if_flag_is_guessed(&given, false);
         conversion.report_converted(&given.option, &format!("{PROCESSOR}.payload_as"));
     }
     let is_expanded = form.is_some_and(|(word, _)| word == EXPANDED);
