@@ -63,9 +63,12 @@ pub enum InputError {
     Resources { count: usize },
     #[error(
         "the file has no worker options: expected the properties of a Kafka Connect worker, with key.converter, \
-         value.converter or bootstrap.servers, as in connect-distributed.properties"
+         value.converter or bootstrap.servers, or its container's variables, such as BOOTSTRAP_SERVERS or \
+         CONNECT_KEY_CONVERTER"
     )]
     NoWorker,
+    #[error("the file has several workers with different options: expected only the worker that runs this connector")]
+    SeveralWorkers,
 }
 
 const SOURCE: &str = "debezium.source.";
@@ -125,26 +128,7 @@ fn is_strimzi_manifest(text: &str) -> bool {
     text.lines().any(|line| line.starts_with("kind:"))
 }
 
-/// Parses the properties file of a Kafka Connect worker.
-pub(super) fn parse_worker_properties(text: &str) -> Result<ConnectorOptions, InputError> {
-    const KNOWN: [&str; 4] = [
-        "key.converter",
-        "value.converter",
-        "header.converter",
-        "bootstrap.servers",
-    ];
-    let mut settings = ConnectorOptions::default();
-    for (name, value) in parse_properties(text.trim_start_matches('\u{feff}'))? {
-        settings.insert(name.clone(), name, &value);
-    }
-    if KNOWN.iter().any(|name| settings.get(name).is_some()) {
-        Ok(settings)
-    } else {
-        Err(InputError::NoWorker)
-    }
-}
-
-fn parse_properties(text: &str) -> Result<Vec<(String, String)>, InputError> {
+pub(super) fn parse_properties(text: &str) -> Result<Vec<(String, String)>, InputError> {
     let mut pairs = Vec::new();
     java_properties::PropertiesIter::new_with_encoding(io::Cursor::new(text), encoding_rs::UTF_8)
         .read_into(|name, value| pairs.push((name, value)))
@@ -340,16 +324,5 @@ mod tests {
             parse_connector(text).unwrap().settings.take("slot.name"),
             given("slot.name", "s")
         );
-    }
-
-    #[test]
-    fn a_worker_file_without_a_known_worker_option_is_refused() {
-        for text in ["{\"key.converter\": \"x\"}", "CONNECT_KEY_CONVERTER=x\n", ""] {
-            assert!(
-                matches!(parse_worker_properties(text), Err(InputError::NoWorker)),
-                "{text}"
-            );
-        }
-        assert!(parse_worker_properties("\u{feff}key.converter=x\n").is_ok());
     }
 }

@@ -38,6 +38,7 @@ mod settings;
 mod sink;
 mod source;
 mod transforms;
+mod worker;
 
 pub(crate) use input::InputError;
 use thiserror::Error;
@@ -49,6 +50,7 @@ use self::settings::ConnectorOption;
 use self::source::SourceSelection;
 use self::transforms::Transform;
 use self::transforms::router::RoutedOutboxes;
+use self::worker::ConnectWorker;
 use super::Conversion;
 use super::report::{ConversionReport, OptionOutcome};
 use super::yaml::{YamlMapping, YamlNode};
@@ -63,8 +65,8 @@ const DECODER: &str = "io.debezium.connector.postgresql.transforms.DecodeLogical
 pub struct Connector<'t> {
     /// The connector's configuration as JSON, properties or YAML.
     pub text: &'t str,
-    /// The properties of the Kafka Connect worker that runs the connector. They supply the converters and the Kafka
-    /// settings.
+    /// The properties or variables of the Kafka Connect worker that runs the connector. They supply the converters and
+    /// the Kafka settings.
     pub worker: Option<&'t str>,
 }
 
@@ -125,17 +127,20 @@ impl ConnectorDatabase {
 /// router.
 pub fn convert(connector: Connector<'_>) -> Result<Conversion, ConvertError> {
     let ConnectorInput { platform, settings } = input::parse_connector(connector.text)?;
-    let worker = connector.worker.map(input::parse_worker_properties).transpose();
+    let worker = connector.worker.map(ConnectWorker::parse).transpose();
     let mut conversion = ConversionState {
         platform,
         settings,
-        worker: worker.map_err(ConvertError::Worker)?,
+        worker: None,
         report: ConversionReport::default(),
         has_ordinary: false,
         has_placed: false,
     };
     for given in conversion.settings.take_options_with_empty_value() {
         conversion.report_not_needed(&given.option, "the option is empty");
+    }
+    if let Some(worker) = worker.map_err(ConvertError::Worker)? {
+        worker.add_to_conversion(&mut conversion);
     }
     let class = conversion.take_option("connector.class").ok_or(ConvertError::NoClass)?;
     let database = ConnectorDatabase::from_connector_class(&class.value).ok_or_else(|| ConvertError::OtherClass {
