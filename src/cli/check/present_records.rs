@@ -1,10 +1,11 @@
 //! Warns if a start would move the keys that the topics have now, or would send again what another relay has sent.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tailpost_base::config::pipeline::KeyHash;
-use tailpost_base::config::{Pipeline, SinkConfig};
+use tailpost_base::config::{Pipeline, PrefixPattern, SinkConfig, Template};
 use tailpost_base::model::position::Position;
 use tailpost_base::model::record::Record;
 use tailpost_base::model::report::finding::Finding;
@@ -19,6 +20,7 @@ use crate::cli::shared::sent_records::{
 const PARTITIONS: &str = "partitions";
 const REPEATS: &str = "repeats";
 const LONGEST_COUNT: Duration = Duration::from_secs(10);
+const LONGEST_TOPIC_SEARCH: Duration = Duration::from_secs(5);
 
 /// `tried` has the records of the newest rows, by the id of their sink.
 pub(super) async fn compare_with_topics(
@@ -37,11 +39,13 @@ pub(super) async fn compare_with_topics(
                 .iter()
                 .any(|record| record.key.is_some() && record.partition.is_none());
         let names = list_topics(&single, built);
-        if names.is_empty() {
+        let patterns = list_topic_patterns(&single, built.is_empty() && saved.is_none());
+        if names.is_empty() && patterns.is_empty() {
             continue;
         }
         // A pipeline needs no right to read its topics.
-        let Ok(topics) = TopicSampler::connect(kafka, &single).and_then(|sampler| sampler.read_newest_records(&names))
+        let Ok((topics, sampler)) = TopicSampler::connect(kafka, &single)
+            .and_then(|sampler| Ok((sampler.read_newest_records(&names)?, sampler)))
         else {
             findings.push(Finding::good(
                 PARTITIONS,
@@ -49,6 +53,22 @@ pub(super) async fn compare_with_topics(
             ));
             continue;
         };
+        if is_placed_by_key && (built.is_empty() || KeyPlacement::of(&topics, []).keys == 0) {
+            let mut matching = sampler.list_partitioned_topics();
+            // Kafka and its tools begin the names of their own topics with an underscore.
+            matching.retain(|topic| {
+                !topic.starts_with('_')
+                    && !names.contains(topic)
+                    && patterns.iter().any(|pattern| pattern.matches(topic))
+            });
+            findings.extend(check_matching_topics(
+                kafka.key_hash(),
+                &sampler,
+                &matching,
+                saved.is_none(),
+            ));
+        }
+        drop(sampler);
         if topics.iter().all(|topic| topic.records.is_empty()) {
             continue;
         }
@@ -64,6 +84,63 @@ pub(super) async fn compare_with_topics(
     findings
 }
 
+/// The file's topic templates and routes as patterns. A pattern without a word, such as `*.*`, also matches the topics
+/// of other applications, so it counts only if neither a row nor an earlier run gives evidence.
+fn list_topic_patterns(pipeline: &Pipeline, lacks_evidence: bool) -> Vec<PrefixPattern> {
+    let destinations = pipeline.describe_destinations(&pipeline.sink);
+    // Each processor without a rule would read a field `topic`, but most outboxes have none.
+    let texts = destinations
+        .iter()
+        .filter(|text| destinations.len() == 1 || *text != "${topic}");
+    texts
+        .filter_map(|text| Some(Template::parse(text).ok()?.render_with_all_fields_as("*")))
+        .filter(|text| text.contains('*') && (lacks_evidence || text.contains(char::is_alphanumeric)))
+        .filter_map(|text| PrefixPattern::parse(&text).ok())
+        .collect()
+}
+
+/// Judges each topic alone, because only its name connects it with the pipeline.
+fn check_matching_topics(
+    hash: KeyHash,
+    sampler: &TopicSampler,
+    topics: &[Arc<str>],
+    is_first_start: bool,
+) -> Option<Finding> {
+    let deadline = Instant::now() + LONGEST_TOPIC_SEARCH;
+    let in_time = topics.iter().take_while(|_| Instant::now() < deadline);
+    let (mut unread, mut fitting, mut moved) = (topics.len(), 0_usize, Vec::new());
+    for sample in in_time.filter_map(|topic| sampler.read_newest_keys(topic)) {
+        unread -= 1;
+        let placement = KeyPlacement::of(std::slice::from_ref(&sample), []);
+        match placement.describe_moved_keys(hash) {
+            _ if !is_worth_reporting(&placement, is_first_start) => {}
+            Some(text) => moved.push((placement.keys, sample.topic, text)),
+            None => fitting += 1,
+        }
+    }
+    if let Some((_, topic, text)) = moved.iter().max() {
+        let count = format_count_with_noun(moved.len(), "topic");
+        let text = format!("keys would move in {count} that the file can name. If events go to `{topic}`, {text}");
+        return Some(Finding::warning(PARTITIONS, text));
+    }
+    let text = match (fitting, unread) {
+        (0, 0) => return None,
+        (_, 0) => format!(
+            "the partitioner fits the keys of {} that the file can name",
+            format_count_with_noun(fitting, "topic")
+        ),
+        _ => format!(
+            "not compared for {unread} of the topics that the file can name, for lack of time or of the right to read"
+        ),
+    };
+    Some(Finding::good(PARTITIONS, text))
+}
+
+/// After a first start, keys that fit no partitioner have moved already, or the topic has got more partitions.
+fn is_worth_reporting(placement: &KeyPlacement, is_first_start: bool) -> bool {
+    placement.keys > 0 && (is_first_start || !placement.fitting_partitioners().is_empty())
+}
+
 /// The keys of the newest rows decide. If the topics have none of them, the other keys can only give a warning.
 fn check_partitions(
     hash: KeyHash,
@@ -75,9 +152,7 @@ fn check_partitions(
     let of_rows = Some(KeyPlacement::of(topics, own.iter().copied())).filter(|found| !own.is_empty() && found.keys > 0);
     let has_own_keys = of_rows.is_some();
     let placement = of_rows.unwrap_or_else(|| KeyPlacement::of(topics, []));
-    // After a first start, keys that fit no partitioner have moved already, or the topic has got more partitions.
-    let matters = placement.keys > 0 && (is_first_start || !placement.fitting_partitioners().is_empty());
-    matters.then(|| match placement.describe_moved_keys(hash) {
+    is_worth_reporting(&placement, is_first_start).then(|| match placement.describe_moved_keys(hash) {
         Some(text) => Finding::warning(PARTITIONS, text),
         None if has_own_keys => Finding::good(PARTITIONS, "the present keys stay in their partitions"),
         None => Finding::good(

@@ -30,6 +30,37 @@ impl TopicSampler {
         block_in_place(|| KafkaReader::connect(kafka, pipeline, ReadPurpose::Following)).map(Self)
     }
 
+    /// The topics in which a key has a choice of partitions, sorted by name.
+    pub fn list_partitioned_topics(&self) -> Vec<Arc<str>> {
+        let mut topics = self.0.topics();
+        topics.retain(|topic| self.0.partition_count(topic).is_some_and(|count| count > 1));
+        topics.sort();
+        topics
+    }
+
+    /// A small sample without values and headers. `None` if the topic cannot be read.
+    pub fn read_newest_keys(&self, topic: &Arc<str>) -> Option<TopicSample> {
+        const MOST_KEYS: usize = 200;
+        let partitions = self.0.partition_count(topic)?;
+        let mut records = Vec::new();
+        let keep_key = |mut record: Record| {
+            record.value = None;
+            record.headers.clear();
+            records.push(record);
+        };
+        block_in_place(|| {
+            self.0
+                .read_last_records(topic, MOST_KEYS.div_ceil(partitions) as i64, keep_key)
+        })
+        .ok()?;
+        records.sort_by_key(|record| std::cmp::Reverse(record.timestamp_ms));
+        Some(TopicSample {
+            topic: Arc::clone(topic),
+            partitions,
+            records,
+        })
+    }
+
     /// Leaves out the topics that do not exist, and those after the first twenty.
     pub fn read_newest_records(&self, topics: &[Arc<str>]) -> Result<Vec<TopicSample>, DeliveryError> {
         let existing = topics
