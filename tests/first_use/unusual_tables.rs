@@ -195,3 +195,14 @@ fn a_table_from_go_with_zero_times_and_binary_header_values_gives_its_waiting_ro
     let record = user.first_record(&[], "SELECT 1");
     assert_eq!(record["headers"], json!({"df-event-id": "2", "a": "eu"}));
 }
+
+#[test]
+fn init_warns_of_a_table_that_is_partitioned_by_the_pollers_mark() {
+    let user = Newcomer::with_tables(
+        Db::Postgres,
+        "CREATE TABLE outbox (id int, payload json, sent_at timestamptz) PARTITION BY LIST (sent_at);
+         CREATE TABLE rest PARTITION OF outbox DEFAULT",
+    );
+    let ended = user.init(&["--backfill", "none"]);
+    assert!(ended.stderr.contains("partitioned by `sent_at`"), "{ended:?}");
+}

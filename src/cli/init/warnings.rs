@@ -98,6 +98,12 @@ pub(super) fn warn_of_pipelines_on_same_outbox(outbox_name: &str, name: &str, di
 pub(super) fn add_table_warnings(table: &FoundTable, unsent: &[&FoundColumn], dialogue: &mut UserDialogue) {
     warn_of_unreadable_data(table, dialogue);
     warn_of_delays(table, unsent, dialogue);
+    if let Some(column) = &table.updated_partition_column {
+        dialogue.add_warning(format!(
+            "The table is partitioned by `{column}`. An UPDATE that moves a row to another partition sends its event \
+             again, so stop the poller and all other updates of that column as soon as tailpost runs."
+        ));
+    }
     if !unsent.is_empty() {
         let names = quoted_list(unsent.iter().map(|column| &column.name));
         dialogue.add_note(format!("These columns are not sent: {names}."));

@@ -35,3 +35,27 @@ fn check_finds_moving_keys_in_the_topics_of_a_template_or_route_without_a_row() 
             .checked(0, &["the partitioner fits the keys of 1 topic"]);
     }
 }
+
+#[test]
+fn check_and_the_log_warn_of_an_outbox_whose_rows_move_between_partitions() {
+    const WARNING: &str = "moves a row to another partition";
+    for (key, inner_key, is_warned) in [
+        ("LIST ((shipped IS NULL))", "RANGE (id)", true),
+        ("RANGE (created_at)", "LIST (status)", true),
+        ("LIST (tenant)", "RANGE (created_at, published_at)", false),
+    ] {
+        let bed = Bed::new(Db::Postgres);
+        bed.app().run(&format!(
+            "CREATE TABLE o (id int, payload json, tenant text, status text, created_at timestamptz, shipped timestamptz,
+               published_at timestamptz DEFAULT now()) PARTITION BY {key};
+             CREATE TABLE part PARTITION OF o DEFAULT PARTITION BY {inner_key};
+             CREATE TABLE leaf PARTITION OF part DEFAULT"
+        ));
+        let mut relay = bed.relay(&pipeline("topic: events"));
+        assert_eq!(relay.checked(0, &[]).contains(WARNING), is_warned, "{key}");
+        if is_warned {
+            relay.start();
+            relay.wait_log(WARNING);
+        }
+    }
+}

@@ -18,6 +18,8 @@ pub struct FoundTable {
     pub allows_backfill: bool,
     /// Whether the server's statistics show that rows were deleted. False proves nothing.
     pub has_deleted_rows: bool,
+    /// A column of the partition key that a poller or the application is likely to update.
+    pub updated_partition_column: Option<String>,
     /// Whether this is a collection of MongoDB.
     pub has_documents: bool,
     /// A problem with the values in the samples.

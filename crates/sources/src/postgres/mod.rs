@@ -10,6 +10,7 @@ pub(super) mod discovery;
 mod error;
 mod leftovers;
 mod monitor;
+mod moving_rows;
 mod open_writers;
 mod pgoutput;
 mod preflight;

@@ -19,6 +19,7 @@ use tokio_postgres::error::SqlState;
 use super::OLDEST_VERSION;
 use super::connection::control::{ControlConnection, check_target_session_attrs, column_value, quote_identifier};
 use super::error::PostgresError;
+use super::moving_rows::UpdatedPartitionKey;
 use super::publication::catalog::GENERATED_COLUMNS;
 use crate::contract::DatabaseDiscovery;
 use crate::discovery::{
@@ -167,6 +168,14 @@ impl DatabaseDiscovery for PostgresDiscovery {
                 table.columns.push(column);
             } else {
                 table.unlogged_columns.push(column.name);
+            }
+        }
+        for UpdatedPartitionKey { root, column, .. } in UpdatedPartitionKey::read_all(&self.control).await? {
+            if let Some(table) = tables
+                .iter_mut()
+                .find(|table| table.schema == root.schema && table.name == root.name)
+            {
+                table.updated_partition_column = Some(column);
             }
         }
         Ok(tables)

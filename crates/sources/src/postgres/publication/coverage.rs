@@ -13,6 +13,7 @@ use super::statements::{quoted_table_names, replica_identity_full_statements};
 use crate::postgres::assemble::KnownTables;
 use crate::postgres::connection::control::{ControlConnection, quote_identifier};
 use crate::postgres::error::{PostgresError, USE_ADMINISTRATOR};
+use crate::postgres::moving_rows::UpdatedPartitionKey;
 use crate::postgres::pgoutput::relation::RelationName;
 use crate::select::ChangeSelector;
 use crate::table_coverage::TableCoverageResult;
@@ -28,6 +29,7 @@ pub(crate) struct PublicationCoverage<'a> {
     pub(super) published: PublishedTables,
     /// `None` if the publication is missing, or the pipeline selects no table.
     pub(super) rows: Option<PublicationCatalogRows>,
+    updated_partition_keys: Vec<UpdatedPartitionKey>,
 }
 
 /// A table pattern for which no rows can arrive at present.
@@ -58,11 +60,13 @@ impl<'a> PublicationCoverage<'a> {
         config: &'a config::PostgresSourceConfig,
         selector: &'a ChangeSelector,
     ) -> Result<Self, PostgresError> {
+        let catalog = MatchedRelations::read(control, selector).await?;
+        let has_partitions = catalog.tables.iter().any(|table| table.partitioned);
         Ok(Self {
             config,
             selector,
             version: control.version(),
-            catalog: MatchedRelations::read(control, selector).await?,
+            catalog,
             published: if selector.selects_any_table() {
                 PublishedTable::read(control, &config.publication).await?
             } else {
@@ -73,6 +77,11 @@ impl<'a> PublicationCoverage<'a> {
                 PublicationCatalogRows::read(control, &config.publication).await?
             } else {
                 None
+            },
+            updated_partition_keys: if has_partitions {
+                UpdatedPartitionKey::read_all(control).await?
+            } else {
+                Vec::new()
             },
         })
     }
@@ -316,6 +325,7 @@ impl<'a> PublicationCoverage<'a> {
             }
         }
         self.report_unlogged_tables(&mut comparison);
+        comparison.warnings.extend(self.moving_row_warnings());
         let mut listed = self.tables_to_publish();
         for table in &listed {
             self.report_omitted_data(table, &mut comparison);
@@ -336,6 +346,15 @@ impl<'a> PublicationCoverage<'a> {
             }));
         self.report_omitted_operations(&mut comparison);
         comparison
+    }
+
+    fn moving_row_warnings(&self) -> BTreeSet<String> {
+        let warnings = self.updated_partition_keys.iter().filter_map(|key| {
+            let table = self.catalog.tables.iter().find(|table| table.oid == key.table_id)?;
+            let selected = table.selected_own_or_ancestor_name(self.selector)?;
+            self.is_outbox(selected).then(|| key.warning())
+        });
+        warnings.collect()
     }
 
     /// Reports unlogged partitions and child tables, and unlogged tables that a wildcard matches.
