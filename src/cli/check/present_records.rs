@@ -9,13 +9,13 @@ use tailpost_base::config::{Pipeline, PrefixPattern, SinkConfig, Template};
 use tailpost_base::model::position::Position;
 use tailpost_base::model::record::Record;
 use tailpost_base::model::report::finding::Finding;
+use tailpost_engine::readers::comparison::sent_records::{
+    BuiltRow, KeyPlacement, build_records, has_own_id_header, list_topics, pair_rows_with_records, read_newest_rows,
+};
 use tailpost_engine::readers::scan::{EventScan, ScanOutcome};
 use tailpost_sinks::read_back::{TopicSample, TopicSampler};
 
 use crate::cli::shared::output::format_count_with_noun;
-use crate::cli::shared::sent_records::{
-    BuiltRow, KeyPlacement, build_records, has_own_id_header, list_topics, pair_rows_with_records, read_newest_rows,
-};
 
 const PARTITIONS: &str = "partitions";
 const REPEATS: &str = "repeats";

@@ -40,6 +40,7 @@ use table_choice::TableChoice;
 use tailpost_base::config::dsn::DatabaseDsn;
 use tailpost_base::config::{ProcessEnvironment, SinkConfig, TableLayout};
 use tailpost_base::model::report::error_text::error_chain;
+use tailpost_engine::readers::comparison::sent_records::read_newest_rows;
 use tailpost_sources::database::{self, DatabaseDiscovery};
 use tailpost_sources::discovery::{FoundTable, NewOutbox, OutboxPlan, ServerSetup};
 use target::{SinkTarget, SinkType};
@@ -47,7 +48,6 @@ use variable::SecretVariable;
 
 use super::shared::new_file::{DRAFT_LINE, write_new_file};
 use super::shared::output::print_and_return_exit_code;
-use super::shared::sent_records::read_newest_rows;
 
 pub(super) const EXAMPLE: &str = "Example:\n  tailpost init \"$POSTGRES_DSN\" --to kafka://localhost:9092 --sql \
     setup.sql > orders.yaml\n\nExit codes: 0 the file was written; 1 an answer or a privilege is missing, or the database cannot be \

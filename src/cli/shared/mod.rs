@@ -8,6 +8,4 @@ pub(super) mod option_values;
 pub(super) mod output;
 pub(super) mod pipeline_choice;
 pub(super) mod progress;
-pub(super) mod record_difference;
-pub(super) mod sent_records;
 pub(super) mod signals;

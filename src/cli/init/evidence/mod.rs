@@ -20,15 +20,15 @@ use tailpost_base::model::position::{EventPosition, RowIdentity};
 use tailpost_base::model::record::Record;
 use tailpost_base::model::report::diagnosis::Diagnosis;
 use tailpost_base::model::report::error_text::error_chain;
+use tailpost_engine::readers::comparison::sent_records::{
+    BuiltRow, KeyPlacement, MOST_ROWS, RecordPair, build_records, has_own_id_header, list_topics,
+    pair_rows_with_records, read_newest_rows,
+};
 use tailpost_sinks::read_back::{TopicSample, TopicSampler};
 pub(super) use topics::warn_of_listed_topics;
 pub(super) use trial::{adopt_partitioner, adopt_record_settings, warn_of_refused_rows};
 
 use super::dialogue::{UserDialogue, quoted_list};
-use crate::cli::shared::sent_records::{
-    BuiltRow, KeyPlacement, MOST_ROWS, RecordPair, build_records, has_own_id_header, list_topics,
-    pair_rows_with_records, read_newest_rows,
-};
 
 /// A poller seems to work if its newest record is younger than this.
 const ACTIVE_MS: i64 = 60_000;

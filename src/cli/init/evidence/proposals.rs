@@ -7,12 +7,12 @@ use serde_json::Value;
 use tailpost_base::config::pipeline::FieldForm;
 use tailpost_base::model::record::Record;
 use tailpost_convert::yaml::YamlNode;
+use tailpost_engine::readers::comparison::record_difference::is_same_json;
 
 use super::fields::{PairedField, PairedFields, may_be_constant, may_be_secret, mostly_agree};
 use crate::cli::init::forms::field_source_node;
 use crate::cli::init::placeholder::{format_placeholder, text_node_with_dollars_escaped};
 use crate::cli::init::variable::SecretVariable;
-use crate::cli::shared::record_difference::is_same_json;
 
 /// An application can make up the names of headers.
 const MOST_HEADERS: usize = 30;

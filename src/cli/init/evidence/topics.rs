@@ -8,13 +8,13 @@ use tailpost_base::config::pipeline::FieldForm;
 use tailpost_base::model::event::ChangeEvent;
 use tailpost_base::model::record::Record;
 use tailpost_convert::yaml::{YamlMapping, YamlNode};
+use tailpost_engine::readers::comparison::sent_records::{build_records, list_topics};
 
 use super::fields::{PairedField, PairedFields};
 use super::proposals::Proposal;
 use crate::cli::init::dialogue::{UserDialogue, quoted_list};
 use crate::cli::init::file::PipelineFileDraft;
 use crate::cli::init::placeholder::{format_placeholder, text_node_with_dollars_escaped};
-use crate::cli::shared::sent_records::{build_records, list_topics};
 
 /// A column with more values is no kind of event.
 const MOST_KINDS: usize = 50;

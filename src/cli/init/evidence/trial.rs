@@ -6,6 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use tailpost_base::config::{Pipeline, ProcessorConfig, SinkConfig};
 use tailpost_base::model::event::ChangeEvent;
 use tailpost_convert::yaml::YamlNode;
+use tailpost_engine::readers::comparison::record_difference::{
+    RecordDifference, RecordPart, compare_records, rejected_event_difference,
+};
+use tailpost_engine::readers::comparison::sent_records::build_record;
 use tailpost_io::clients::kafka::native::calls::partition_for_key;
 
 use super::TopicEvidence;
@@ -16,8 +20,6 @@ use super::wrapper::propose_wrapper;
 use crate::cli::init::dialogue::{UserDialogue, quoted_list};
 use crate::cli::init::field::{ColumnChoice, EventField};
 use crate::cli::init::file::PipelineFileDraft;
-use crate::cli::shared::record_difference::{RecordDifference, RecordPart, compare_records, rejected_event_difference};
-use crate::cli::shared::sent_records::build_record;
 
 const COMMENT: &str = "as in the poller's records";
 const PARTITIONER: [&str; 2] = ["client_conf", "partitioner"];

@@ -9,10 +9,10 @@ use tailpost_base::config::pipeline::FieldForm;
 use tailpost_base::config::syntax::template::FieldConversion;
 use tailpost_base::json;
 use tailpost_base::model::record::Record;
+use tailpost_engine::readers::comparison::record_difference::is_same_json;
 
 use super::fields::{PairedField, PairedFields, may_be_constant, may_be_secret, mostly_agree};
 use super::proposals::Proposal;
-use crate::cli::shared::record_difference::is_same_json;
 
 const DEEPEST_WRAPPER: usize = 4;
 /// An object can have made-up names.

@@ -1,6 +1,5 @@
 //! `tailpost verify --follow`: compares new events with the records that another relay, such as Debezium, sends for them.
 
-mod pairing;
 mod report;
 
 use std::sync::Arc;
@@ -9,12 +8,14 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use globset::{Glob, GlobMatcher};
 use jiff::Timestamp;
-use pairing::RecordPairing;
-use report::RehearsalReport;
+use report::{log_new_kind, print_report};
 use tailpost_base::config::Pipeline;
 use tailpost_base::config::syntax::quantity::parse_duration;
 use tailpost_base::model::report::error_text::error_chain;
 use tailpost_engine::readers::comparison::fingerprint::Fingerprinter;
+use tailpost_engine::readers::comparison::live::{ROUND, RecordPairing};
+use tailpost_engine::readers::comparison::live_report::RehearsalReport;
+use tailpost_engine::readers::comparison::record_difference::rejected_event_difference;
 use tailpost_engine::readers::comparison::reencoder::Reencoder;
 use tailpost_engine::readers::comparison::{CLOCK_SKEW_MS, MOST_TOPICS};
 use tailpost_engine::readers::scan::{EventScan, ScanOutcome, ScannedEvent};
@@ -24,11 +25,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{VerifyArguments, VerifyError, VerifyVerdict};
 use crate::cli::shared::progress::ProgressBar;
-use crate::cli::shared::record_difference::rejected_event_difference;
 use crate::cli::shared::signals::stop_on_signals;
 
-/// The time between two reads of the target.
-const ROUND: Duration = Duration::from_millis(250);
 /// A shorter `--for` still waits this long for the start of the stream.
 const START_PATIENCE: Duration = Duration::from_secs(10);
 const NEVER_STARTED: &str = "the database has not begun to send events. PostgreSQL first waits for all open transactions, and \
@@ -79,7 +77,7 @@ pub(super) async fn compare_live_with_other_relay(
     pipeline: &Pipeline,
 ) -> Result<VerifyVerdict, VerifyError> {
     let options = &arguments.rehearsal;
-    let report = RehearsalReport::new(arguments.show_values);
+    let report = RehearsalReport::new(arguments.show_values, log_new_kind);
     let mut rehearsal = LiveComparison {
         options,
         target: TargetReader::connect(pipeline, ReadPurpose::Following).await?,
@@ -112,7 +110,8 @@ pub(super) async fn compare_live_with_other_relay(
     let report = rehearsal.pairing.into_report();
     match ended {
         Err(error) if report.counts.events == 0 => Err(error),
-        ended => report.print(
+        ended => print_report(
+            report,
             ended.err().map(|error| error_chain(&error)).or(never_started),
             arguments.json,
         ),

@@ -1,4 +1,4 @@
-//! Compares events with the records in the target, for `verify` and for `replay --kept`.
+//! Compares events with the records in the target, for `init`, `check`, `verify` and `replay --kept`.
 
 mod checksum_set;
 pub mod dead_letters;
@@ -8,9 +8,13 @@ pub mod fate;
 pub mod fingerprint;
 pub mod kept_rows;
 mod labels;
+pub mod live;
+pub mod live_report;
 mod matching;
 pub mod past;
+pub mod record_difference;
 pub mod reencoder;
+pub mod sent_records;
 pub mod tally;
 
 use std::io;

@@ -6,8 +6,8 @@ mod placement;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-pub(in crate::cli) use pairing::{RecordPair, pair_rows_with_records};
-pub(in crate::cli) use placement::KeyPlacement;
+pub use pairing::{RecordPair, pair_rows_with_records};
+pub use placement::KeyPlacement;
 use tailpost_base::config::{Pipeline, ProcessorConfig};
 use tailpost_base::model::event::{ChangeEvent, SelectedAs};
 use tailpost_base::model::record::Record;
@@ -15,10 +15,10 @@ use tailpost_processors::{ProcessError, ProcessOutcome, ProcessorChain};
 use tailpost_sources::backfill::sample::WantedRows;
 use tailpost_sources::database;
 
-pub(in crate::cli) const MOST_ROWS: usize = 300;
+pub const MOST_ROWS: usize = 300;
 
 /// The newest rows of the first outbox that meet the condition, the newest first. `None` if they cannot be read.
-pub(in crate::cli) async fn read_newest_rows(pipeline: &Pipeline, condition: Option<&str>) -> Option<Vec<ChangeEvent>> {
+pub async fn read_newest_rows(pipeline: &Pipeline, condition: Option<&str>) -> Option<Vec<ChangeEvent>> {
     let mut sampler = database::open_row_sampler(&pipeline.source).await.ok()?;
     let sample = sampler
         .sample_next_table(WantedRows {
@@ -37,7 +37,7 @@ pub(in crate::cli) async fn read_newest_rows(pipeline: &Pipeline, condition: Opt
 }
 
 /// `None` if the file skips the row, or needs a schema for it.
-pub(in crate::cli) fn build_record(pipeline: &Pipeline, row: &ChangeEvent) -> Option<Result<Record, ProcessError>> {
+pub fn build_record(pipeline: &Pipeline, row: &ChangeEvent) -> Option<Result<Record, ProcessError>> {
     match ProcessorChain::new(pipeline).process(row.clone()) {
         Ok(ProcessOutcome::Publish(record)) => Some(Ok(record)),
         Ok(ProcessOutcome::Skip(_) | ProcessOutcome::Wait) => None,
@@ -46,25 +46,22 @@ pub(in crate::cli) fn build_record(pipeline: &Pipeline, row: &ChangeEvent) -> Op
 }
 
 /// A row, and the record that the file makes of it.
-pub(in crate::cli) type BuiltRow<'r> = (&'r ChangeEvent, Option<Record>);
+pub type BuiltRow<'r> = (&'r ChangeEvent, Option<Record>);
 
-pub(in crate::cli) fn build_records<'r>(pipeline: &Pipeline, rows: &'r [ChangeEvent]) -> Vec<BuiltRow<'r>> {
+pub fn build_records<'r>(pipeline: &Pipeline, rows: &'r [ChangeEvent]) -> Vec<BuiltRow<'r>> {
     let build = |row| (row, build_record(pipeline, row).and_then(Result::ok));
     rows.iter().map(build).collect()
 }
 
 /// The topics that the file names, and those of its records.
-pub(in crate::cli) fn list_topics<'r>(
-    pipeline: &Pipeline,
-    built: impl IntoIterator<Item = &'r Record>,
-) -> Vec<Arc<str>> {
+pub fn list_topics<'r>(pipeline: &Pipeline, built: impl IntoIterator<Item = &'r Record>) -> Vec<Arc<str>> {
     let mut topics = BTreeSet::from_iter(built.into_iter().map(|record| Arc::clone(&record.topic)));
     topics.extend(pipeline.literal_topics().into_iter().map(Arc::from));
     Vec::from_iter(topics)
 }
 
 /// Whether the record has the header in which this file sends an event's id.
-pub(in crate::cli) fn has_own_id_header(pipeline: &Pipeline, record: &Record) -> bool {
+pub fn has_own_id_header(pipeline: &Pipeline, record: &Record) -> bool {
     let outboxes = pipeline.processors.iter().filter_map(ProcessorConfig::as_outbox);
     let mut names = outboxes.filter_map(|outbox| outbox.header_names.event_id.as_deref());
     names.any(|name| record.headers.iter().any(|header| *header.name == *name))

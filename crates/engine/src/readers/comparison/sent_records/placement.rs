@@ -10,9 +10,9 @@ use tailpost_sinks::read_back::TopicSample;
 /// A partitioner fits if it moves at most one of this many keys. A few keys can come from another producer.
 const KEYS_FOR_ONE_OUTLIER: usize = 20;
 
-pub(in crate::cli) struct KeyPlacement {
+pub struct KeyPlacement {
     /// Number of keys in the topics that have several partitions.
-    pub(in crate::cli) keys: usize,
+    pub keys: usize,
     /// The number of keys that each of [`KeyHash::NAMED`] would move.
     moved: [usize; KeyHash::NAMED.len()],
 }
@@ -20,7 +20,7 @@ pub(in crate::cli) struct KeyPlacement {
 impl KeyPlacement {
     /// Only the newest record of each key counts. Other producers may share the topics, so `own` limits the keys to those
     /// of these records, unless it is empty.
-    pub(in crate::cli) fn of<'r>(topics: &[TopicSample], own: impl IntoIterator<Item = &'r Record>) -> Self {
+    pub fn of<'r>(topics: &[TopicSample], own: impl IntoIterator<Item = &'r Record>) -> Self {
         let own = HashSet::<_>::from_iter(own.into_iter().map(|record| (&record.topic, &record.key)));
         let mut placement = Self { keys: 0, moved: [0; _] };
         for topic in topics.iter().filter(|topic| topic.partitions > 1) {
@@ -40,14 +40,14 @@ impl KeyPlacement {
     }
 
     /// The partitioners that keep the keys in their partitions, the default first.
-    pub(in crate::cli) fn fitting_partitioners(&self) -> Vec<(&'static str, KeyHash)> {
+    pub fn fitting_partitioners(&self) -> Vec<(&'static str, KeyHash)> {
         let named = KeyHash::NAMED.into_iter().zip(self.moved);
         let fitting = named.filter(|(_, moved)| moved * KEYS_FOR_ONE_OUTLIER <= self.keys);
         fitting.map(|(partitioner, _)| partitioner).collect()
     }
 
     /// Says how many keys this hash would move, with the remedy; `None` if it fits.
-    pub(in crate::cli) fn describe_moved_keys(&self, hash: KeyHash) -> Option<String> {
+    pub fn describe_moved_keys(&self, hash: KeyHash) -> Option<String> {
         let (_, moved) = KeyHash::NAMED
             .into_iter()
             .zip(self.moved)

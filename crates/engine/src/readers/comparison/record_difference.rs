@@ -8,10 +8,11 @@ use serde::Serialize;
 use serde_json::Value;
 use tailpost_base::json;
 use tailpost_base::model::record::Record;
-use tailpost_engine::readers::comparison::fingerprint::headers_stable_across_deliveries;
-use tailpost_engine::readers::comparison::format_bytes_preview;
-use tailpost_engine::readers::comparison::reencoder::schema_id_of;
 use tailpost_processors::ProcessError;
+
+use super::fingerprint::headers_stable_across_deliveries;
+use super::format_bytes_preview;
+use super::reencoder::schema_id_of;
 
 const TOPIC_KEYS: &str = "change `topic` or `route`";
 /// A shown value begins this many bytes before its first difference.
@@ -19,7 +20,7 @@ const CONTEXT_BYTES: usize = 200;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(in crate::cli) enum RecordPart {
+pub enum RecordPart {
     Record,
     Topic,
     Partition,
@@ -30,23 +31,23 @@ pub(in crate::cli) enum RecordPart {
 
 /// Names topics and headers, but has none of an event's values.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub(in crate::cli) struct DifferenceKind {
-    pub(in crate::cli) part: RecordPart,
-    pub(in crate::cli) text: String,
-    pub(in crate::cli) remedy: String,
+pub struct DifferenceKind {
+    pub part: RecordPart,
+    pub text: String,
+    pub remedy: String,
 }
 
 /// A name and its value.
 type ProcessorSetting = (&'static str, &'static str);
 
-pub(in crate::cli) struct RecordDifference {
-    pub(in crate::cli) kind: DifferenceKind,
+pub struct RecordDifference {
+    pub kind: DifferenceKind,
     /// The built value and the target's value.
-    pub(in crate::cli) values: Option<(String, String)>,
+    pub values: Option<(String, String)>,
     /// `None` unless one setting of the outbox processor should remove the difference.
-    pub(in crate::cli) setting: Option<ProcessorSetting>,
+    pub setting: Option<ProcessorSetting>,
     /// Whether both sides have the same JSON.
-    pub(in crate::cli) is_only_spelling: bool,
+    pub is_only_spelling: bool,
 }
 
 impl RecordPart {
@@ -92,25 +93,25 @@ impl RecordDifference {
     }
 }
 
-pub(in crate::cli) fn missing_record_difference(built: &Record) -> RecordDifference {
+pub(super) fn missing_record_difference(built: &Record) -> RecordDifference {
     let remedy = format!("check that the other relay runs, or {TOPIC_KEYS}. --topics finds records that go elsewhere");
     RecordPart::Record.into_difference(format!("no record arrived in `{}` within --wait", built.topic), remedy)
 }
 
-pub(in crate::cli) fn extra_record_difference(found: &Record) -> RecordDifference {
+pub(super) fn extra_record_difference(found: &Record) -> RecordDifference {
     RecordPart::Record.into_difference(
         format!("`{}` got a record that this file does not make", found.topic),
         "unless it is a repeat or comes from another producer, check `outbox` and `tables` of the source, and the filters",
     )
 }
 
-pub(in crate::cli) fn rejected_event_difference(error: &ProcessError) -> RecordDifference {
+pub fn rejected_event_difference(error: &ProcessError) -> RecordDifference {
     let remedy = format!("correct the file; otherwise `{}` decides", error.policy_config_key());
     RecordPart::Record.into_difference(format!("this file makes no record: {}", error.problem), remedy)
 }
 
 /// `built` has the partition that the sink would choose.
-pub(in crate::cli) fn compare_records(built: &Record, found: &Record) -> Vec<RecordDifference> {
+pub fn compare_records(built: &Record, found: &Record) -> Vec<RecordDifference> {
     let mut differences = Vec::new();
     if built.topic != found.topic {
         let text = format!("the topic is `{}`, and this file gives `{}`", found.topic, built.topic);
@@ -408,7 +409,7 @@ fn is_null_or_empty_array(value: &Value) -> bool {
 }
 
 /// Compares numbers by their value. An ignored member may be absent on the other side.
-pub(in crate::cli) fn is_same_json(one: &Value, other: &Value, is_ignored: fn(&Value) -> bool) -> bool {
+pub fn is_same_json(one: &Value, other: &Value, is_ignored: fn(&Value) -> bool) -> bool {
     match (one, other) {
         (Value::Object(one), Value::Object(other)) => {
             let has_partner = |(name, value)| {

@@ -11,21 +11,21 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 use tailpost_base::model::event::ChangeEvent;
 use tailpost_base::model::record::Record;
-use tailpost_engine::readers::comparison::fingerprint::checksum;
 
 use super::BuiltRow;
+use crate::readers::comparison::fingerprint::checksum;
 
 /// Checksums of the values in a payload or a record.
 type Content = HashSet<u64>;
 
-pub(in crate::cli) struct RecordPair {
+pub struct RecordPair {
     /// The row's index.
-    pub(in crate::cli) row: usize,
-    pub(in crate::cli) record: Record,
+    pub row: usize,
+    pub record: Record,
 }
 
 /// Rows, records and the result have the newest first.
-pub(in crate::cli) fn pair_rows_with_records(rows: &[BuiltRow<'_>], records: &[&Record]) -> Vec<RecordPair> {
+pub fn pair_rows_with_records(rows: &[BuiltRow<'_>], records: &[&Record]) -> Vec<RecordPair> {
     let contents = Vec::from_iter(records.iter().map(|record| content_of_record(record)));
     let mut records_by_value = HashMap::<u64, Vec<usize>>::new();
     for (at, content) in contents.iter().enumerate() {

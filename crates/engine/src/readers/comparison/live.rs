@@ -6,14 +6,16 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tailpost_base::model::record::Record;
-use tailpost_engine::readers::comparison::fingerprint::{Fingerprint, Fingerprinter, checksum};
-use tailpost_engine::readers::comparison::reencoder::Reencoder;
 use tailpost_sinks::RECORD_OVERHEAD;
 use tailpost_sinks::read_back::{RecordPlace, TargetReader};
 
-use super::report::RehearsalReport;
-use crate::cli::shared::record_difference::{compare_records, extra_record_difference, missing_record_difference};
+use super::fingerprint::{Fingerprint, Fingerprinter, checksum};
+use super::live_report::RehearsalReport;
+use super::record_difference::{compare_records, extra_record_difference, missing_record_difference};
+use super::reencoder::Reencoder;
 
+/// The time between two reads of the target.
+pub const ROUND: Duration = Duration::from_millis(250);
 /// The memory for the unpaired records of each side.
 const MOST_BYTES: u64 = 32 << 20;
 
@@ -134,7 +136,7 @@ fn estimate_memory_bytes(record: &Record) -> u64 {
     (record.byte_len() + record.unencoded_copies_byte_len()) as u64 + RECORD_OVERHEAD
 }
 
-pub(super) struct RecordPairing {
+pub struct RecordPairing {
     fingerprinter: Fingerprinter,
     /// `None` if the sink encodes nothing.
     reencoder: Option<Reencoder>,
@@ -148,11 +150,11 @@ pub(super) struct RecordPairing {
     first_event_ms: i64,
     /// Whether a record was dropped early for lack of memory. The lack of a partner then proves nothing.
     has_overflowed: bool,
-    pub(super) report: RehearsalReport,
+    pub report: RehearsalReport,
 }
 
 impl RecordPairing {
-    pub(super) fn new(
+    pub fn new(
         fingerprinter: Fingerprinter,
         reencoder: Option<Reencoder>,
         wait: Duration,
@@ -172,15 +174,15 @@ impl RecordPairing {
         }
     }
 
-    pub(super) fn is_waiting_for_records(&self) -> bool {
+    pub fn is_waiting_for_records(&self) -> bool {
         !self.expected.records.is_empty()
     }
 
-    pub(super) fn is_event_queue_full(&self) -> bool {
+    pub fn is_event_queue_full(&self) -> bool {
         self.expected.bytes > MOST_BYTES
     }
 
-    pub(super) fn add_expected_record(&mut self, id: String, mut record: Record) {
+    pub fn add_expected_record(&mut self, id: String, mut record: Record) {
         // A slice would keep the source's whole read buffer alive.
         let parts = record
             .headers
@@ -199,7 +201,7 @@ impl RecordPairing {
         self.expected.push(id, self.fingerprinter.fingerprint(&record), record);
     }
 
-    pub(super) fn add_target_record(&mut self, record: Record, place: RecordPlace) {
+    pub fn add_target_record(&mut self, record: Record, place: RecordPlace) {
         self.found.push(place, self.fingerprinter.fingerprint(&record), record);
         if self.found.bytes > MOST_BYTES {
             self.pair_unambiguous_records();
@@ -211,7 +213,7 @@ impl RecordPairing {
     }
 
     /// Compares the new pairs, and reports the records without a partner. The target was read up to the time `now`.
-    pub(super) async fn compare_pairs_and_report_unpaired(&mut self, now: Instant, target: &TargetReader) {
+    pub async fn compare_pairs_and_report_unpaired(&mut self, now: Instant, target: &TargetReader) {
         self.pair_unambiguous_records();
         let due = self.expected.overdue_record_numbers(now, self.wait);
         PairingCriterion::LIKELY
@@ -239,10 +241,10 @@ impl RecordPairing {
             }
         }
         // The event of a record may come late, and then waits itself.
-        self.report_extra_records(now, self.wait.saturating_mul(2).saturating_add(super::ROUND * 4));
+        self.report_extra_records(now, self.wait.saturating_mul(2).saturating_add(ROUND * 4));
     }
 
-    pub(super) fn into_report(mut self) -> RehearsalReport {
+    pub fn into_report(mut self) -> RehearsalReport {
         if !self.is_waiting_for_records() {
             self.report_extra_records(Instant::now(), Duration::ZERO);
         }
