@@ -1,5 +1,6 @@
 //! Pairs the built records with those of the target. Either one can come first, and any part of them can differ.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
@@ -9,6 +10,7 @@ use tailpost_base::model::record::Record;
 use tailpost_sinks::RECORD_OVERHEAD;
 use tailpost_sinks::read_back::{RecordPlace, TargetReader};
 
+use super::content::record_content_checksum;
 use super::fingerprint::{Fingerprint, Fingerprinter, checksum};
 use super::live_report::RehearsalReport;
 use super::record_difference::{compare_records, extra_record_difference, missing_record_difference};
@@ -27,6 +29,7 @@ enum PairingCriterion {
     IdValue,
     IdKey,
     TopicKeyValue,
+    TopicKeyContent,
     TopicValue,
     TopicKey,
 }
@@ -34,25 +37,29 @@ enum PairingCriterion {
 impl PairingCriterion {
     const CERTAIN: [Self; 2] = [Self::IdTopicKeyValue, Self::IdTopic];
     /// These are tried only when an event can wait no longer for a better partner.
-    const LIKELY: [Self; 5] = [
+    const LIKELY: [Self; 6] = [
         Self::IdValue,
         Self::IdKey,
         Self::TopicKeyValue,
+        Self::TopicKeyContent,
         Self::TopicValue,
         Self::TopicKey,
     ];
 
     /// `None` if these parts do not identify such a record.
-    fn checksum(self, fingerprint: &Fingerprint) -> Option<u64> {
+    fn checksum<Origin>(self, unpaired: &UnpairedRecord<Origin>) -> Option<u64> {
         let Fingerprint {
             id, topic, key, value, ..
-        } = *fingerprint;
+        } = unpaired.fingerprint;
         Some(match self {
             Self::IdTopicKeyValue => checksum((id, topic, key, value)),
             Self::IdTopic => checksum((id?, topic)),
             Self::IdValue => checksum((id?, value)),
             Self::IdKey => checksum((id?, key)),
             Self::TopicKeyValue => checksum((topic, key, value)),
+            Self::TopicKeyContent => *unpaired
+                .content
+                .get_or_init(|| record_content_checksum(&unpaired.record)),
             Self::TopicValue => checksum((topic, value)),
             Self::TopicKey => checksum((topic, key)),
         })
@@ -63,7 +70,7 @@ impl PairingCriterion {
         let is_new = found.record.timestamp_ms >= first_event_ms;
         match self {
             Self::IdTopicKeyValue | Self::IdTopic | Self::IdValue | Self::IdKey => true,
-            Self::TopicKeyValue => is_new,
+            Self::TopicKeyValue | Self::TopicKeyContent => is_new,
             Self::TopicValue | Self::TopicKey => is_new && found.fingerprint.id.is_none(),
         }
     }
@@ -74,6 +81,8 @@ struct UnpairedRecord<Origin> {
     origin: Origin,
     record: Record,
     fingerprint: Fingerprint,
+    /// Most records are paired before this checksum is needed.
+    content: OnceCell<u64>,
     since: Instant,
 }
 
@@ -102,6 +111,7 @@ impl<Origin> UnpairedQueue<Origin> {
                 origin,
                 record,
                 fingerprint,
+                content: OnceCell::new(),
                 since: Instant::now(),
             },
         );
@@ -286,14 +296,14 @@ impl RecordPairing {
         let mut candidates = HashMap::<u64, VecDeque<u64>>::new();
         for (number, found) in &self.found.records {
             if let Some(shared) = parts
-                .checksum(&found.fingerprint)
+                .checksum(found)
                 .filter(|_| parts.may_pair_with_record(found, self.first_event_ms))
             {
                 candidates.entry(shared).or_default().push_back(*number);
             }
         }
         let mut take_pair = |number: &u64| {
-            let shared = parts.checksum(&self.expected.records.get(number)?.fingerprint)?;
+            let shared = parts.checksum(self.expected.records.get(number)?)?;
             let found = self.found.remove(candidates.get_mut(&shared)?.pop_front()?)?;
             Some((self.expected.remove(*number)?, found))
         };

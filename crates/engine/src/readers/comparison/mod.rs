@@ -1,6 +1,7 @@
 //! Compares events with the records in the target, for `init`, `check`, `verify` and `replay --kept`.
 
 mod checksum_set;
+pub mod content;
 pub mod dead_letters;
 mod disk_sort;
 mod earlier_encodings;

@@ -10,6 +10,7 @@ use tailpost_base::json;
 use tailpost_base::model::record::Record;
 use tailpost_processors::ProcessError;
 
+use super::content::{NullMembers, json_checksum};
 use super::fingerprint::headers_stable_across_deliveries;
 use super::format_bytes_preview;
 use super::reencoder::schema_id_of;
@@ -229,6 +230,7 @@ impl RecordPartConfigKeys {
         if built == found {
             return None;
         }
+        let content = |bytes: Option<&[u8]>| json_checksum(bytes?, NullMembers::Count);
         let mut difference = match self.explain_schema_id_difference(built, found) {
             Some((text, remedy)) => self.part.into_difference(text, remedy),
             None if self.part == RecordPart::Value && is_compact_form(found, built) => RecordDifference {
@@ -236,6 +238,14 @@ impl RecordPartConfigKeys {
                 ..self
                     .part
                     .into_difference_with_setting("is the same JSON without spaces", ("payload_as", "compact"))
+            },
+            None if content(built).is_some_and(|ours| content(found) == Some(ours)) => RecordDifference {
+                // Another spelling of a key chooses another partition.
+                is_only_spelling: self.part != RecordPart::Key,
+                ..self.part.into_difference(
+                    "is the same JSON in another spelling",
+                    format!("change {}", self.spacing),
+                )
             },
             None => self.explain_content_difference(&parse_json_or_text(built), &parse_json_or_text(found)),
         };
@@ -286,7 +296,7 @@ impl RecordPartConfigKeys {
                     format!("remove {}", self.schema),
                 );
             }
-            (Some(ours), Some(theirs)) if ours.1 != theirs.1 => {
+            (Some(ours), Some(theirs)) if !is_same_json(ours.1, theirs.1, |_| false) => {
                 return self.explain_content_difference(
                     &JsonOrText::Json(ours.1.clone()),
                     &JsonOrText::Json(theirs.1.clone()),
@@ -298,13 +308,6 @@ impl RecordPartConfigKeys {
             _ => {}
         }
         let of_json = match (built, found) {
-            (JsonOrText::Json(ours), JsonOrText::Json(theirs)) if is_same_json(ours, theirs, |_| false) => {
-                return RecordDifference {
-                    // Another spelling of a key chooses another partition.
-                    is_only_spelling: part != RecordPart::Key,
-                    ..change("is the same JSON in another spelling", self.spacing)
-                };
-            }
             (JsonOrText::Json(ours), JsonOrText::Json(theirs)) if part == RecordPart::Value => {
                 explain_payload_difference(ours, theirs)
             }

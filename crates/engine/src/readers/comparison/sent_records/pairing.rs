@@ -4,19 +4,19 @@
 //! rows with equal payloads, the other cells decide.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashSet};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::Value;
 use tailpost_base::model::event::ChangeEvent;
 use tailpost_base::model::record::Record;
 
 use super::BuiltRow;
+use crate::readers::comparison::content::for_each_scalar;
 use crate::readers::comparison::fingerprint::checksum;
 
-/// Checksums of the values in a payload or a record.
-type Content = HashSet<u64>;
+/// Checksums of the values in a payload or a record, sorted and each once.
+type Content = Box<[u64]>;
 
 pub struct RecordPair {
     /// The row's index.
@@ -27,12 +27,11 @@ pub struct RecordPair {
 /// Rows, records and the result have the newest first.
 pub fn pair_rows_with_records(rows: &[BuiltRow<'_>], records: &[&Record]) -> Vec<RecordPair> {
     let contents = Vec::from_iter(records.iter().map(|record| content_of_record(record)));
-    let mut records_by_value = HashMap::<u64, Vec<usize>>::new();
-    for (at, content) in contents.iter().enumerate() {
-        content
-            .iter()
-            .for_each(|value| records_by_value.entry(*value).or_default().push(at));
+    let mut records_by_value = Vec::with_capacity(contents.iter().map(|content| content.len()).sum());
+    for (content, at) in contents.iter().zip(0..) {
+        records_by_value.extend(content.iter().map(|value| (*value as u32, at)));
     }
+    records_by_value.sort_unstable();
     let cells = Vec::from_iter(rows.iter().map(|(row, _)| named_cells(row)));
     let search = PartnerSearch {
         contents,
@@ -49,6 +48,9 @@ pub fn pair_rows_with_records(rows: &[BuiltRow<'_>], records: &[&Record]) -> Vec
     let mut best = search.pair_by_payloads(&Vec::from_iter(built));
     // The file may name the wrong column, or the wrong form.
     for name in BTreeSet::from_iter(cells.iter().flatten().map(|(name, _)| *name)) {
+        if best.len() == rows.len().min(records.len()) {
+            break;
+        }
         let column = || {
             cells
                 .iter()
@@ -81,7 +83,8 @@ fn named_cells(event: &ChangeEvent) -> Vec<(&str, Option<&[u8]>)> {
 struct PartnerSearch {
     /// By the record's index.
     contents: Vec<Content>,
-    records_by_value: HashMap<u64, Vec<usize>>,
+    /// Half of a value's checksum with the index of a record that has the value, sorted.
+    records_by_value: Vec<(u32, u32)>,
     /// The checksums of each row's cells.
     cells: Vec<Vec<Option<u64>>>,
 }
@@ -92,11 +95,13 @@ impl PartnerSearch {
         let mut candidates = Vec::new();
         for (row, payload) in payloads.iter().enumerate() {
             let Some(payload) = payload else { continue };
-            let holders = payload
-                .iter()
-                .map(|value| self.records_by_value.get(value).map_or(&[][..], Vec::as_slice));
-            for &record in holders.min_by_key(|records| records.len()).unwrap_or_default() {
-                if payload.is_subset(&self.contents[record]) {
+            let holders = payload.iter().map(|value| self.records_that_may_have(*value));
+            for (_, record) in holders.min_by_key(|records| records.len()).unwrap_or_default() {
+                let record = *record as usize;
+                if payload
+                    .iter()
+                    .all(|value| self.contents[record].binary_search(value).is_ok())
+                {
                     candidates.push((Reverse(self.count_shared_cells(row, record)), row, record));
                 }
             }
@@ -120,67 +125,49 @@ impl PartnerSearch {
         Vec::from_iter(candidates.into_iter().map(|(_, row, record)| (row, record)))
     }
 
+    fn records_that_may_have(&self, value: u64) -> &[(u32, u32)] {
+        let all = &self.records_by_value;
+        let rest = &all[all.partition_point(|(half, _)| *half < value as u32)..];
+        &rest[..rest.partition_point(|(half, _)| *half == value as u32)]
+    }
+
     fn count_shared_cells(&self, row: usize, record: usize) -> usize {
         self.cells[row]
             .iter()
             .flatten()
-            .filter(|cell| self.contents[record].contains(cell))
+            .filter(|cell| self.contents[record].binary_search(cell).is_ok())
             .count()
     }
 }
 
 /// A JSON document gives its values with their names. Any other payload counts only as a whole.
 fn content_of_payload(payload: Option<&[u8]>) -> Content {
-    let mut content = Content::new();
-    if let Some(document) = payload.and_then(parse_document) {
-        for_each_value("", &document, &mut |name, value| {
-            // Serializers write 1.0 as 1.
-            let number = value
-                .as_f64()
-                .filter(|number| number.abs() < 1e15)
-                .map(|number| number.to_string());
-            content.insert(checksum((name, number.unwrap_or_else(|| value.to_string()))));
-        });
-    }
-    if content.is_empty() {
-        content.insert(checksum(("whole", payload)));
-    }
-    content
+    to_content(list_values(payload, |_| {}))
 }
 
 /// The payload's content, and each text that a row's cell may have given.
 fn content_of_record(record: &Record) -> Content {
-    let mut content = content_of_payload(record.value.as_deref());
     let headers = record.headers.iter().map(|header| &header.value);
-    content.extend(headers.chain([&record.key]).flatten().map(|bytes| checksum(&bytes[..])));
-    if let Some(document) = record.value.as_deref().and_then(parse_document) {
-        for_each_value("", &document, &mut |_, value| {
-            let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-            content.insert(checksum(text.as_bytes()));
-        });
-    }
-    content
+    let mut texts = Vec::from_iter(headers.chain([&record.key]).flatten().map(|bytes| checksum(&bytes[..])));
+    let values = list_values(record.value.as_deref(), |text| texts.push(checksum(text.as_bytes())));
+    to_content([values, texts].concat())
 }
 
-/// An object or an array, also if it was written into a JSON string.
-fn parse_document(bytes: &[u8]) -> Option<Value> {
-    match serde_json::from_slice(bytes).ok()? {
-        Value::String(text) => parse_document(text.as_bytes()),
-        value => Some(value).filter(|value| value.is_object() || value.is_array()),
+fn list_values(payload: Option<&[u8]>, mut take_text: impl FnMut(&str)) -> Vec<u64> {
+    let mut values = Vec::new();
+    let is_document = for_each_scalar(payload.unwrap_or_default(), &mut |name, text| {
+        values.push(checksum((name, text)));
+        take_text(text);
+    });
+    if is_document && !values.is_empty() {
+        values
+    } else {
+        vec![checksum(("whole", payload))]
     }
 }
 
-/// Visits each value that is neither null nor a container, with the name of its member.
-fn for_each_value(name: &str, value: &Value, visit: &mut impl FnMut(&str, &Value)) {
-    match value {
-        Value::Null => {}
-        Value::Object(members) => members
-            .iter()
-            .for_each(|(name, member)| for_each_value(name, member, visit)),
-        Value::Array(items) => items.iter().for_each(|item| for_each_value(name, item, visit)),
-        _ => match value.as_str().and_then(|text| parse_document(text.as_bytes())) {
-            Some(document) => for_each_value(name, &document, visit),
-            None => visit(name, value),
-        },
-    }
+fn to_content(mut values: Vec<u64>) -> Content {
+    values.sort_unstable();
+    values.dedup();
+    values.into()
 }
