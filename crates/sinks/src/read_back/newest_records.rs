@@ -1,12 +1,11 @@
 //! Tells whether a replayed record would erase a newer record of its key in a compacted Kafka topic.
 
 use std::collections::HashMap;
-use std::hash::{BuildHasher, RandomState};
+use std::hash::BuildHasher;
 use std::sync::Arc;
 
-use tailpost_base::config::{Pipeline, ProcessorConfig};
+use tailpost_base::config::Pipeline;
 use tailpost_base::model::record::Record;
-use tailpost_base::model::record::envelope_version::split_around_version;
 use tokio::task::block_in_place;
 
 use super::ReadPurpose;
@@ -35,7 +34,8 @@ pub struct NewestRecordsByKey {
     newer_if: NewerIf,
     /// For each topic, the timestamp from which a record needs no further read.
     known_since_ms: HashMap<Arc<str>, i64>,
-    checksums: RecordChecksums,
+    identify_event: IdentifyEvent,
+    /// By the checksum of the topic and the key.
     newest: HashMap<u64, NewestRecord>,
 }
 
@@ -44,45 +44,20 @@ struct NewestRecord {
     event_checksum: u64,
 }
 
-struct RecordChecksums {
-    hasher: RandomState,
-    id_headers: Vec<String>,
-}
-
-impl RecordChecksums {
-    fn topic_and_key_checksum(&self, record: &Record) -> u64 {
-        self.hasher.hash_one((&record.topic, &record.key))
-    }
-
-    /// The value stands in for a missing id.
-    fn event_id_or_value_checksum(&self, record: &Record) -> u64 {
-        let id = record
-            .headers
-            .iter()
-            .find(|header| self.id_headers.iter().any(|name| **name == *header.name));
-        match id {
-            Some(id) => self.hasher.hash_one(&id.value),
-            None => self.hasher.hash_one(record.value.as_deref().map(split_around_version)),
-        }
-    }
-}
+/// Gives the same checksum for all records of one event.
+type IdentifyEvent = Box<dyn Fn(&Record) -> u64 + Send>;
 
 impl NewestRecordsByKey {
     /// `None` unless the pipeline's leading sink is Kafka.
-    pub fn for_kafka_sink(pipeline: &Pipeline, newer_if: NewerIf) -> Option<Self> {
+    pub fn for_kafka_sink(pipeline: &Pipeline, newer_if: NewerIf, identify_event: IdentifyEvent) -> Option<Self> {
         pipeline.sink.as_kafka()?;
-        let outboxes = pipeline.processors.iter().filter_map(ProcessorConfig::as_outbox);
-        let id_headers = outboxes.filter_map(|outbox| outbox.header_names.event_id.as_deref());
         Some(Self {
             pipeline: pipeline.clone(),
             reader: None,
             has_tried_to_connect: false,
             newer_if,
             known_since_ms: HashMap::new(),
-            checksums: RecordChecksums {
-                hasher: RandomState::new(),
-                id_headers: id_headers.map(str::to_owned).collect(),
-            },
+            identify_event,
             newest: HashMap::new(),
         })
     }
@@ -103,10 +78,9 @@ impl NewestRecordsByKey {
             Some(_) => {}
         }
         self.newest
-            .get(&self.checksums.topic_and_key_checksum(record))
+            .get(&self.newest.hasher().hash_one((&record.topic, &record.key)))
             .is_some_and(|newest| {
-                newest.timestamp_ms >= earliest_ms
-                    && newest.event_checksum != self.checksums.event_id_or_value_checksum(record)
+                newest.timestamp_ms >= earliest_ms && newest.event_checksum != (self.identify_event)(record)
             })
     }
 
@@ -125,10 +99,10 @@ impl NewestRecordsByKey {
         let Some(reader) = reader else { return };
         reader.rewind_for_skipped_records();
         reader.read_to_end(&[(Arc::clone(topic), since_ms)].into(), &mut |record, _| {
-            let key = self.checksums.topic_and_key_checksum(&record);
+            let key = self.newest.hasher().hash_one((&record.topic, &record.key));
             if self.newest.len() < MOST_KEYS || self.newest.contains_key(&key) {
                 let timestamp_ms = record.timestamp_ms;
-                let event_checksum = self.checksums.event_id_or_value_checksum(&record);
+                let event_checksum = (self.identify_event)(&record);
                 self.newest.insert(
                     key,
                     NewestRecord {

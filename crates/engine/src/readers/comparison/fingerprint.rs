@@ -57,7 +57,7 @@ impl Fingerprinter {
         }
     }
 
-    pub fn fingerprint(&self, record: &Record) -> Fingerprint {
+    fn id_checksum(&self, record: &Record) -> Option<u64> {
         let named = |name: &String| {
             record
                 .headers
@@ -66,11 +66,21 @@ impl Fingerprinter {
                 .value
                 .as_ref()
         };
+        self.id_headers.iter().find_map(named).map(checksum)
+    }
+
+    /// The value stands in for a missing id.
+    pub(crate) fn id_or_value_checksum(&self, record: &Record) -> u64 {
+        let value = || self.value_checksum(record.value.as_deref());
+        self.id_checksum(record).or_else(value).unwrap_or_default()
+    }
+
+    pub(super) fn fingerprint(&self, record: &Record) -> Fingerprint {
         let headers = headers_stable_across_deliveries(record)
             .filter(|header| !(self.is_from_rows && &*header.name == "ce_time"))
             .filter(|header| !(self.ignores_content_type && header.name.eq_ignore_ascii_case("content-type")));
         Fingerprint {
-            id: self.id_headers.iter().find_map(named).map(checksum),
+            id: self.id_checksum(record),
             topic: checksum(&record.topic),
             key: checksum(&record.key),
             value: self.value_checksum(record.value.as_deref()),
@@ -118,7 +128,7 @@ impl Fingerprinter {
 }
 
 /// The headers that are the same in each delivery of an event.
-pub fn headers_stable_across_deliveries(record: &Record) -> impl Iterator<Item = &Header> {
+pub(super) fn headers_stable_across_deliveries(record: &Record) -> impl Iterator<Item = &Header> {
     record
         .headers
         .iter()

@@ -9,6 +9,8 @@ use tailpost_base::model::record::Record;
 use tailpost_sinks::read_back::{NewerIf, NewestRecordsByKey, ReadPurpose, TargetReader};
 use tokio::sync::mpsc;
 
+use crate::readers::comparison::fingerprint::Fingerprinter;
+
 const MOST_CHECKED_TOPICS: usize = 1000;
 
 pub const MAY_ERASE_NEWER_RECORD: &str = "the topic is compacted, and the key's last record is another \
@@ -23,8 +25,10 @@ pub struct NewerRecordGuard {
 
 impl NewerRecordGuard {
     pub fn for_kafka_sink(pipeline: &Pipeline, newer_if: NewerIf) -> Option<Arc<Self>> {
+        let fingerprinter = Fingerprinter::new(pipeline, false);
+        let identify_event = Box::new(move |record: &Record| fingerprinter.id_or_value_checksum(record));
         Some(Arc::new(Self {
-            newest: Mutex::new(NewestRecordsByKey::for_kafka_sink(pipeline, newer_if)?),
+            newest: Mutex::new(NewestRecordsByKey::for_kafka_sink(pipeline, newer_if, identify_event)?),
             held_back: AtomicU64::new(0),
         }))
     }
