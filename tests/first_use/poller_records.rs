@@ -163,6 +163,40 @@ fn init_takes_key_partitioner_wrapper_headers_and_waiting_rows_from_the_pollers_
 }
 
 #[test]
+fn verify_finds_the_pollers_records_and_calls_an_event_missing_only_if_no_record_can_be_its_own() {
+    let shop = Shop {
+        record_age_ms: 0,
+        ..Shop::new(Db::Postgres, ", created_at timestamptz DEFAULT now()")
+    };
+    shop.write(1..=SENT + 1);
+    shop.send(1..SENT, plain);
+    shop.send(SENT..=SENT, |n| Shape {
+        value: payload(n).replace(' ', ""),
+        ..plain(n)
+    });
+    let (mut relay, _) = shop.init(&["--backfill", "none"]);
+    relay.run_once();
+    let flags = [
+        "--since",
+        "1d",
+        "--from",
+        "rows",
+        "--time-column",
+        "created_at",
+        "--before-start",
+    ];
+    let said = relay.command(&["verify"], &flags).stdout;
+    assert!(said.contains("30 found") && said.contains(" 1 missing"), "{said}");
+
+    shop.send(SENT + 1..=SENT + 1, wrapped);
+    let said = relay.command(&["verify"], &flags).stdout;
+    assert!(
+        said.contains("30 found") && said.contains(" 0 missing") && !said.contains("replay"),
+        "{said}"
+    );
+}
+
+#[test]
 fn check_names_the_partitioner_before_keys_move_and_init_finds_it_without_rows() {
     let shop = Shop::new(Db::Postgres, "");
     shop.send(1..=SENT, plain);

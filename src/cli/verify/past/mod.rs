@@ -55,6 +55,11 @@ pub(super) async fn verify_past_time_range(
     let mut comparison = PastEventsComparison::connect(tally, pipeline, letters, is_from_rows, start_progress)
         .await
         .map_err(VerifyError::TemporaryFile)?;
+    if arguments.selection.before_start {
+        comparison
+            .accept_records_of_other_relay(pipeline)
+            .map_err(VerifyError::TemporaryFile)?;
+    }
     let capture_faults =
         scan_events_into_comparison(EventScan::open_past_events(pipeline, events.clone()), &mut comparison).await?;
     facts.compares_values = comparison.fingerprinter.compares_values;

@@ -281,6 +281,7 @@ mod tests {
                 topic: None,
                 partition,
                 earliest_ms: hour * HOUR_MS,
+                content: None,
                 kept_row: None,
             };
             OrderingKeyHistory::default()

@@ -18,6 +18,8 @@ pub(super) struct EventLabel {
     pub(super) partition: Option<i32>,
     /// The earlier of the event's time and its record's timestamp.
     pub(super) earliest_ms: i64,
+    /// The checksum by which another relay's record is known; `None` if no such record is searched.
+    pub(super) content: Option<u64>,
     pub(super) kept_row: Option<KeptRowLabel>,
 }
 
@@ -35,7 +37,7 @@ pub(super) struct EventRefusal {
 }
 
 struct_as_disk_entry!(EventRefusal: is_skipped, reason);
-struct_as_disk_entry!(EventLabel: id, position, time_us, is_before_checkpoint, dead_letter, refusal, topic, partition, earliest_ms, kept_row);
+struct_as_disk_entry!(EventLabel: id, position, time_us, is_before_checkpoint, dead_letter, refusal, topic, partition, earliest_ms, content, kept_row);
 struct_as_disk_entry!(KeptRowLabel: table, print, stamps);
 
 pub struct EventLabelFile {

@@ -12,6 +12,7 @@ mod labels;
 pub mod live;
 pub mod live_report;
 mod matching;
+mod other_relay;
 pub mod past;
 pub mod record_difference;
 pub mod reencoder;

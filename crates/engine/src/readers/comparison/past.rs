@@ -16,6 +16,7 @@ use super::fate::{self, EventFate, ExplainedFate, MissingRecordEvidence, Orderin
 use super::fingerprint::{Fingerprinter, checksum};
 use super::labels::{EventLabel, EventLabelFile, EventRefusal, KeptRowLabel};
 use super::matching::{ExpectedRecord, FoundCopies, RangeMatches, TargetRecord, id_or_content_hash, match_records};
+use super::other_relay::OtherRelayRecords;
 use super::reencoder::{Reencoder, UnencodedPart};
 use super::tally::FateTally;
 use super::{CLOCK_SKEW_MS, MOST_TOPICS, StartProgress};
@@ -40,6 +41,8 @@ pub struct PastEventsComparison {
     has_ordering_setting: bool,
     /// `None` if the sink encodes nothing.
     encodings: Option<EarlierEncodings>,
+    /// `None` unless the range has events from before the first start.
+    other_relay: Option<OtherRelayRecords>,
     /// See [`fate::explain_possible_silent_skip`].
     traceless_skip: Option<String>,
     pub topics: StartTimeByTopic,
@@ -72,6 +75,7 @@ impl PastEventsComparison {
         Ok(Self {
             target,
             encodings: encodings.transpose()?,
+            other_relay: None,
             traceless_skip: fate::explain_possible_silent_skip(pipeline),
             fingerprinter: Fingerprinter::new(pipeline, is_from_rows),
             dead_letters,
@@ -88,6 +92,12 @@ impl PastEventsComparison {
             tally,
             start_progress,
         })
+    }
+
+    /// Lets a poller's record count for an event. Must be called before the first event is added.
+    pub fn accept_records_of_other_relay(&mut self, pipeline: &Pipeline) -> io::Result<()> {
+        self.other_relay = Some(OtherRelayRecords::create(pipeline)?);
+        Ok(())
     }
 
     pub fn add_event(&mut self, event: ScannedEvent) -> io::Result<()> {
@@ -137,6 +147,9 @@ impl PastEventsComparison {
         };
         label.earliest_ms = label.earliest_ms.min(record.timestamp_ms);
         target.convert_to_stored_form(&mut record);
+        if let (Some(other), None) = (&self.other_relay, fate::classify_undelivered_event(&label)) {
+            label.content = other.content_to_search(&record);
+        }
         self.add_expected_record(&label, &record, parts, order_key, event.is_wanted)
     }
 
@@ -157,6 +170,7 @@ impl PastEventsComparison {
             topic: None,
             partition: None,
             earliest_ms: self.last_commit_ms,
+            content: None,
             kept_row: event.kept_row.as_ref().map(|receipt| {
                 let mut stamps = SchemaStamps::default();
                 if let ScanOutcome::Record(record) = &event.outcome {
@@ -274,6 +288,9 @@ impl PastEventsComparison {
                 encodings.record_target_schema_ids(&record, &fingerprint);
                 is_plain_after_encoded = encodings.track_and_detect_missing_encoding(&record, fingerprint.topic, place);
             }
+            if let (Some(other), Ok(())) = (&mut self.other_relay, &written) {
+                written = other.add_record(&record, place);
+            }
             if written.is_ok() {
                 written = stored.push(TargetRecord {
                     identity,
@@ -371,6 +388,9 @@ impl PastEventsComparison {
     ) -> io::Result<(FateTally, EventLabelFile)> {
         let (mut matches, spots) = self.match_with_widening_search().await?;
         let mut matched = matches.events.read_sorted()?;
+        if let Some(other) = &mut self.other_relay {
+            matched = other.tally_its_events(matched, &mut self.labels, &mut self.tally)?;
+        }
         let most_lead_ms = if self.is_from_rows { ROW_CLOCK_LEAD_MS } else { 0 };
         let mut key = None;
         let mut history = OrderingKeyHistory::default();
@@ -397,6 +417,7 @@ impl PastEventsComparison {
                 unmeasured_clock_lead_ms: matches.clock_lead_ms.map_or(most_lead_ms, |_| 0),
                 has_changed_twin: event.key_and_time.is_some_and(|own| matches.unclaimed.contains(&own)),
             };
+            let lead_ms = clues.row_clock_lead_ms + clues.unmeasured_clock_lead_ms + CLOCK_SKEW_MS;
             let mut fate = fate::classify_undelivered_event(&label).unwrap_or_else(|| {
                 if self.is_from_rows && label.id == label.position {
                     EventFate::CannotKnow.with_reason(UNRECOGNISABLE_ROW)
@@ -409,6 +430,10 @@ impl PastEventsComparison {
                     )
                 }
             });
+            if let (EventFate::Missing, Some(other), Some(_)) = (fate.fate, &self.other_relay, label.content) {
+                let earliest_ms = label.earliest_ms.saturating_sub(lead_ms);
+                fate = other.explain_missing_event(event.topic, earliest_ms).unwrap_or(fate);
+            }
             if fate.fate == EventFate::Missing && self.may_replay_overwrite_newer(&label).await {
                 fate = EventFate::Missing.with_reason("a replay could erase a newer record");
                 self.tally.unsafe_to_replay += 1;
