@@ -2,6 +2,8 @@
 
 use std::io::{self, BufRead, IsTerminal};
 
+use tailpost_learn::remarks::Remarks;
+
 use super::error::InitError;
 use crate::cli::shared::output::print_to_stderr;
 
@@ -31,6 +33,11 @@ impl UserDialogue {
 
     pub(super) fn add_warning(&mut self, text: impl AsRef<str>) {
         self.doubts.push(blank_out_control_chars(text.as_ref()));
+    }
+
+    pub(super) fn add_remarks(&mut self, remarks: Remarks) {
+        remarks.notes.into_iter().for_each(|note| self.add_note(note));
+        remarks.doubts.into_iter().for_each(|doubt| self.add_warning(doubt));
     }
 
     pub(super) fn warnings_as_yaml_comments(&self) -> String {
@@ -86,9 +93,4 @@ impl UserDialogue {
 /// A name from the database must neither end a comment's line nor steer the terminal.
 pub(super) fn blank_out_control_chars(text: &str) -> String {
     text.replace(tailpost_convert::yaml::needs_escape, " ")
-}
-
-pub(super) fn quoted_list(names: impl IntoIterator<Item = impl AsRef<str>>) -> String {
-    let names: Vec<String> = names.into_iter().map(|name| format!("`{}`", name.as_ref())).collect();
-    names.join(", ")
 }

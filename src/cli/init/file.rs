@@ -6,12 +6,16 @@ use std::path::Path;
 use tailpost_base::config::{self, OutboxTable, Pipeline, Severity};
 use tailpost_base::model::row::NameCase;
 use tailpost_convert::yaml::{YamlMapping, YamlNode};
+use tailpost_learn::field::ColumnChoice;
+use tailpost_learn::placeholder::{format_placeholder, text_node_with_dollars_escaped};
+use tailpost_learn::records::{RecordSettings, UserChoices, learn_record_settings};
+use tailpost_learn::remarks::Remarks;
+use tailpost_learn::sample::PollerSample;
 use tailpost_sources::discovery::{DiscoveredSourceSettings, FirstStart, FoundTable, OutboxPlan};
 
 use super::InitArguments;
 use super::error::InitError;
 use super::kafka_url::KafkaUrl;
-use super::placeholder::{format_placeholder, text_node_with_dollars_escaped};
 use super::processor::ProcessorPlan;
 use super::switch::PollerSwitch;
 use super::target::{SinkTarget, SinkType};
@@ -30,11 +34,46 @@ pub(super) struct PipelineFileDraft {
     pub(super) switch: PollerSwitch,
     pub(super) processor: ProcessorPlan,
     pub(super) target: SinkTarget,
+    /// The constants of the poller's records that may be secrets.
+    pub(super) constants: Vec<SecretVariable>,
 }
 
 impl PipelineFileDraft {
     pub(super) fn secret_variables(&self) -> impl Iterator<Item = &SecretVariable> {
-        std::iter::once(&self.dsn).chain(&self.target.variables)
+        std::iter::once(&self.dsn)
+            .chain(&self.target.variables)
+            .chain(&self.constants)
+    }
+
+    /// Changes the file so that it gives the poller's records.
+    pub(super) fn learn_from(&mut self, sample: &PollerSample, columns: &[ColumnChoice]) -> Remarks {
+        let guess = RecordSettings {
+            processor: self.processor.keys.clone(),
+            sink: self.target.config.clone(),
+            secrets: Vec::new(),
+            unsent_columns: self.processor.unsent_columns.clone(),
+        };
+        let choices = UserChoices {
+            columns,
+            names_topics: !self.target.listed_topics.is_empty(),
+        };
+        let (learnt, remarks) = learn_record_settings(sample, guess, choices, &mut |settings| {
+            self.set_record_settings(settings.clone());
+            Some(self.render_and_validate().ok()?.1)
+        });
+        self.set_record_settings(learnt);
+        remarks
+    }
+
+    fn set_record_settings(&mut self, settings: RecordSettings) {
+        const DESCRIPTION: &str = "a constant in the poller's records that may be a secret";
+        self.processor.keys = settings.processor;
+        self.processor.unsent_columns = settings.unsent_columns;
+        self.target.config = settings.sink;
+        let secrets = settings.secrets.iter();
+        self.constants = Vec::from_iter(
+            secrets.map(|secret| SecretVariable::for_password(&secret.value, &secret.variable, DESCRIPTION)),
+        );
     }
 
     /// Refuses a template that names a column which the table lacks.

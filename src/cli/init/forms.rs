@@ -4,14 +4,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use tailpost_base::config::pipeline::FieldForm;
-use tailpost_convert::yaml::{YamlMapping, YamlNode};
+use tailpost_learn::field::{EventField, name_contains_any_part};
 use tailpost_processors::stored_header_values;
 use tailpost_sources::discovery::{FoundColumn, StoredType};
 
 use super::dialogue::UserDialogue;
-use super::field::{EventField, name_contains_any_part};
 use super::mapping::ColumnMapping;
-use super::placeholder::text_node_with_dollars_escaped;
 
 pub(super) struct StoredForms {
     pub(super) payload: FieldForm,
@@ -139,22 +137,4 @@ fn is_printable(bytes: &[u8]) -> bool {
         && !bytes
             .iter()
             .any(|byte| byte.is_ascii_control() && !byte.is_ascii_whitespace())
-}
-
-/// The value of a key that names fields: a plain name, or a mapping with `from` and `as`.
-pub(super) fn field_source_node(names: &[&str], form: FieldForm) -> YamlNode {
-    let from = match names {
-        [name] if form == FieldForm::Text => return text_node_with_dollars_escaped(name),
-        [name] => text_node_with_dollars_escaped(name),
-        _ => YamlNode::Texts(names.iter().map(|name| name.replace('$', "$$")).collect()),
-    };
-    let mut source = YamlMapping::default();
-    source.set("from", from, "");
-    for (word, _) in FieldForm::NAMED
-        .iter()
-        .filter(|(_, named)| *named == form && form != FieldForm::Text)
-    {
-        source.set("as", YamlNode::text(*word), "");
-    }
-    YamlNode::Mapping(source)
 }

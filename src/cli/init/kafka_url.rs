@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use percent_encoding::percent_decode_str;
 use tailpost_convert::yaml::{YamlMapping, YamlNode};
+use tailpost_learn::placeholder::{format_placeholder, text_node_with_dollars_escaped};
 
 use super::error::InitError;
-use super::placeholder::{format_placeholder, text_node_with_dollars_escaped};
 use super::variable::SecretVariable;
 
 pub(super) const KAFKA_PASSWORD: &str = "KAFKA_PASSWORD";

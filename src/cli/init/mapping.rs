@@ -6,12 +6,13 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value};
 use tailpost_base::config::lowercase_alphanumerics;
 use tailpost_base::config::pipeline::FieldForm;
+use tailpost_learn::field::{ColumnChoice, EventField, matches_any_ignoring_affixes, name_contains_any_part};
+use tailpost_learn::remarks::quoted_list;
 use tailpost_sources::discovery::{FoundColumn, FoundTable, StoredType};
 
 use super::NONE;
-use super::dialogue::{UserDialogue, quoted_list};
+use super::dialogue::UserDialogue;
 use super::error::InitError;
-use super::field::{ColumnChoice, EventField, matches_any_ignoring_affixes, name_contains_any_part};
 
 /// Parts of the names of ids that do not identify an aggregate.
 const TECHNICAL_IDS: &str =

@@ -3,16 +3,13 @@
 //! The file goes to stdout. Questions, notes and the SQL go to stderr. No output has a password, or a value
 //! other than a poller's status, the constants in its records, and the kinds of events that choose its topics.
 
-mod condition;
 mod dialogue;
 mod error;
 mod evidence;
-mod field;
 mod file;
 mod forms;
 mod kafka_url;
 mod mapping;
-mod placeholder;
 mod processor;
 mod report;
 mod switch;
@@ -22,7 +19,6 @@ mod target;
 mod tests;
 mod topic;
 mod variable;
-mod waiting_rows;
 mod warnings;
 
 use std::path::PathBuf;
@@ -33,7 +29,6 @@ use clap::builder::PossibleValuesParser;
 use dialogue::UserDialogue;
 use error::InitError;
 use evidence::TopicEvidence;
-use field::ColumnChoice;
 use file::PipelineFileDraft;
 use switch::{PolledOutbox, PollerSwitch};
 use table_choice::TableChoice;
@@ -41,6 +36,9 @@ use tailpost_base::config::dsn::DatabaseDsn;
 use tailpost_base::config::{ProcessEnvironment, SinkConfig, TableLayout};
 use tailpost_base::model::report::error_text::error_chain;
 use tailpost_engine::readers::comparison::sent_records::read_newest_rows;
+use tailpost_learn::field::{ColumnChoice, NONE};
+use tailpost_learn::records::{warn_of_listed_topics, warn_of_refused_rows};
+use tailpost_learn::remarks::Remarks;
 use tailpost_sources::database::{self, DatabaseDiscovery};
 use tailpost_sources::discovery::{FoundTable, NewOutbox, OutboxPlan, ServerSetup};
 use target::{SinkTarget, SinkType};
@@ -52,9 +50,6 @@ use super::shared::output::print_and_return_exit_code;
 pub(super) const EXAMPLE: &str = "Example:\n  tailpost init \"$POSTGRES_DSN\" --to kafka://localhost:9092 --sql \
     setup.sql > orders.yaml\n\nExit codes: 0 the file was written; 1 an answer or a privilege is missing, or the database cannot be \
     used; 2 the options are invalid.";
-
-/// The answer for "no column" and "no layout".
-const NONE: &str = "none";
 
 #[derive(Debug, Args)]
 pub(super) struct InitArguments {
@@ -175,6 +170,7 @@ async fn generate_pipeline_file_and_sql(arguments: &InitArguments) -> Result<Exi
         processor,
         name,
         target,
+        constants: Vec::new(),
     };
     let look = match &outbox {
         OutboxPlan::Table(table) => look_at_topics(&draft, table, &mut dialogue).await?,
@@ -185,15 +181,17 @@ async fn generate_pipeline_file_and_sql(arguments: &InitArguments) -> Result<Exi
         TopicLook::Evidence(evidence) => Some(*evidence),
         TopicLook::NeedsRows | TopicLook::Nothing => None,
     };
-    if evidence.as_ref().is_some_and(|evidence| !evidence.pairs.is_empty()) {
+    if evidence
+        .as_ref()
+        .is_some_and(|evidence| !evidence.sample.pairs.is_empty())
+    {
         // The comparison with the records answers the questions and doubts of the guess.
         dialogue.notes.append(&mut guesses.notes);
     } else {
         draft.processor = processor::plan_processor(&outbox, arguments, &draft.target, &outbox_name, &mut dialogue)?;
     }
     if let Some(evidence) = &evidence {
-        evidence::adopt_partitioner(evidence, &mut draft, &mut dialogue);
-        evidence::adopt_record_settings(evidence, &mut draft, &arguments.columns, &mut dialogue);
+        dialogue.add_remarks(draft.learn_from(&evidence.sample, &arguments.columns));
     }
     if let OutboxPlan::Table(table) = &outbox {
         let given = arguments.backfill.as_deref();
@@ -211,14 +209,22 @@ async fn generate_pipeline_file_and_sql(arguments: &InitArguments) -> Result<Exi
         PipelineFileDraft::compare_with_table(&pipeline, table)?;
     }
     let rows = match (evidence, &outbox) {
-        (Some(evidence), _) => evidence.rows,
+        (Some(evidence), _) => evidence.sample.rows,
         (None, OutboxPlan::Table(table)) if table.has_samples() => {
             read_newest_rows(&pipeline, None).await.unwrap_or_default()
         }
         (None, _) => Vec::new(),
     };
-    evidence::warn_of_listed_topics(&draft, &pipeline, &rows, &mut dialogue);
-    evidence::warn_of_refused_rows(&pipeline, &rows, &mut dialogue);
+    let mut remarks = Remarks::default();
+    warn_of_listed_topics(
+        &draft.target.listed_topics,
+        &draft.processor.keys,
+        &pipeline,
+        &rows,
+        &mut remarks,
+    );
+    warn_of_refused_rows(&pipeline, &rows, &mut remarks);
+    dialogue.add_remarks(remarks);
     let mut setup = database
         .plan_setup(&pipeline.source, &outbox, draft.switch.backfill.is_some())
         .await?;
@@ -257,7 +263,7 @@ async fn look_at_topics(
         _ => Err("only Kafka shows what a poller has sent".to_owned()),
     };
     match &evidence {
-        Ok(evidence) => evidence.warn_of_unpaired_rows(dialogue),
+        Ok(_) => {}
         // A poller that sends to Kafka may use any key, headers and wrapper.
         Err(reason) if draft.target.kind == SinkType::Kafka && table.has_samples() => dialogue.add_warning(format!(
             "Key, headers, value and partition are guessed from the table alone, because {reason}."

@@ -1,15 +1,17 @@
 //! Plans the switch from the application's own poller: which present rows the first start sends, and the steps for that.
 
 use tailpost_base::config::BackfillConfig;
+use tailpost_learn::remarks::quoted_list;
+use tailpost_learn::waiting::{
+    ConditionSyntax, SentMarks, WaitingRows, choose_by_records, describe_fault, find_creation_time,
+};
 use tailpost_sources::database::DatabaseDiscovery;
 use tailpost_sources::discovery::{DiscoveredSourceSettings, FirstStart, FoundColumn, FoundTable};
 use tailpost_sources::{SourceError, SqlDialect};
 
 use super::NONE;
-use super::condition::ConditionSyntax;
-use super::dialogue::{UserDialogue, quoted_list};
-use super::evidence::{ConditionVerdict, TopicEvidence};
-use super::waiting_rows::{SentMarks, WaitingRows, find_creation_time};
+use super::dialogue::UserDialogue;
+use super::evidence::TopicEvidence;
 
 const BACKFILL_NEEDS: &str = "a backfill needs a primary key, and on MySQL also InnoDB and gtid_mode = ON";
 
@@ -77,7 +79,7 @@ impl PollerSwitch {
         if switch.has_poller {
             note_work_of_poller(&marks.column_names(), table, dialogue);
         }
-        let evidence = evidence.filter(|evidence| !evidence.pairs.is_empty());
+        let evidence = evidence.filter(|evidence| !evidence.sample.pairs.is_empty());
         let allows_backfill = table.allows_backfill && source.allows_backfill;
         if switch.backfill.is_some() && !allows_backfill {
             dialogue.add_warning(format!(
@@ -100,7 +102,16 @@ impl PollerSwitch {
             return Ok(switch);
         }
         let choice = match evidence {
-            Some(evidence) => choose_by_records(by_table, &marks, evidence, syntax).await,
+            Some(evidence) => {
+                choose_by_records(
+                    by_table,
+                    &marks,
+                    &evidence.sample,
+                    async |condition| evidence.test_condition(condition).await,
+                    syntax,
+                )
+                .await
+            }
             None => by_table.map(|WaitingRows { condition, doubt }| WaitingRows {
                 condition,
                 doubt: doubt
@@ -163,58 +174,6 @@ impl PollerSwitch {
             }
         }
         steps
-    }
-}
-
-/// Takes the first condition that the records confirm, and otherwise the best one with its doubt. `by_table` is the
-/// condition that the names of the columns give.
-async fn choose_by_records(
-    by_table: Option<WaitingRows>,
-    marks: &SentMarks<'_>,
-    evidence: &TopicEvidence,
-    syntax: ConditionSyntax<'_>,
-) -> Option<WaitingRows> {
-    const MOST_TESTS: usize = 3;
-    let mut fallback = None;
-    if let Some(mut waiting) = by_table.filter(|waiting| waiting.condition != BackfillConfig::EVERY_ROW) {
-        match evidence.test_condition(&waiting.condition).await {
-            ConditionVerdict::Holds => {
-                waiting.doubt.take_if(|_| marks.has_seen_unmarked_row(evidence));
-                return Some(waiting);
-            }
-            ConditionVerdict::Repeats(rows) if rows == evidence.pairs.len() => {}
-            verdict => {
-                fallback = Some(WaitingRows {
-                    doubt: describe_fault(verdict),
-                    ..waiting
-                })
-            }
-        }
-    }
-    // If the sent rows vanish, the poller deletes them.
-    let all = WaitingRows {
-        condition: BackfillConfig::EVERY_ROW.to_owned(),
-        doubt: None,
-    };
-    let mut others = marks.propose_from_sent_rows(evidence, syntax);
-    others.sort_by_key(|waiting| waiting.doubt.is_some());
-    for waiting in others.into_iter().take(MOST_TESTS).chain([all]) {
-        if evidence.test_condition(&waiting.condition).await == ConditionVerdict::Holds {
-            return Some(waiting);
-        }
-    }
-    fallback
-}
-
-/// `None` if the condition holds.
-fn describe_fault(verdict: ConditionVerdict) -> Option<String> {
-    match verdict {
-        ConditionVerdict::Holds => None,
-        ConditionVerdict::Skips(rows) => Some(format!(
-            "it leaves out {rows} of the newest rows that have no record, unless your poller sends them to another topic"
-        )),
-        ConditionVerdict::Repeats(rows) => Some(format!("{rows} of the rows that it selects have a record already")),
-        ConditionVerdict::Untested => Some("it could not be tried on the rows".to_owned()),
     }
 }
 

@@ -4,11 +4,12 @@ use std::cmp::Reverse;
 
 use tailpost_base::config::TableLayout;
 use tailpost_base::config::pipeline::column_names_match_loosely;
+use tailpost_learn::field::{EventField, name_contains_any_part};
+use tailpost_learn::remarks::quoted_list;
 use tailpost_sources::discovery::{FoundTable, StoredType};
 
-use super::dialogue::{UserDialogue, quoted_list};
+use super::dialogue::UserDialogue;
 use super::error::InitError;
-use super::field::{EventField, name_contains_any_part};
 
 /// Parts of the names of tables that resemble an outbox, and have another purpose.
 const OTHER_PURPOSES: &str = "inbox incoming inbound received consumed consumer processed dead dlq failed \

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use tailpost_convert::yaml::{YamlMapping, YamlNode};
+use tailpost_learn::placeholder::text_node_with_dollars_escaped;
 
 use super::error::InitError;
 use super::kafka_url::{KAFKA_PASSWORD, KafkaUrl};
-use super::placeholder::text_node_with_dollars_escaped;
 use super::topic::is_valid_topic_char;
 use super::variable::SecretVariable;
 

@@ -1,17 +1,17 @@
 //! Tests of the choice of a table and of its columns. A model wrote these tables in the styles of many applications.
 
 use tailpost_convert::yaml::YamlMapping;
+use tailpost_learn::field::EventField;
+use tailpost_learn::waiting::{ConditionSyntax, SentMarks};
 use tailpost_sources::discovery::{FoundColumn, FoundTable, RowGroup, StoredType};
 
 use super::dialogue::UserDialogue;
-use super::field::EventField;
 use super::forms::StoredForms;
 use super::kafka_url::KafkaUrl;
 use super::mapping::ColumnMapping;
 use super::table_choice::{TableChoice, choose_outbox_table};
 use super::target::SinkType;
 use super::topic::add_topic_rule;
-use super::waiting_rows::SentMarks;
 
 /// Reads `name column column:type column:type=value|value`. The default type is `varchar`. The first column is unique.
 fn table(description: &str) -> FoundTable {
@@ -323,7 +323,7 @@ fn the_condition_for_the_waiting_rows_leaves_out_only_rows_that_are_known_to_be_
         }));
         let marks = SentMarks::find(&table, &Vec::from_iter(&table.columns));
         let found = marks
-            .propose_waiting_rows(&groups, super::condition::ConditionSyntax::Sql(&str::to_owned))
+            .propose_waiting_rows(&groups, ConditionSyntax::Sql(&str::to_owned))
             .map_or_else(
                 || "nothing".to_owned(),
                 |waiting| waiting.condition + waiting.doubt.map_or("", |_| "?"),

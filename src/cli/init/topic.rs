@@ -8,12 +8,12 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use tailpost_base::config::syntax::route::compile_anchored;
 use tailpost_convert::yaml::{YamlMapping, YamlNode};
+use tailpost_learn::field::EventField;
+use tailpost_learn::placeholder::{format_placeholder, text_node_with_dollars_escaped};
 use tailpost_sources::discovery::{FoundColumn, StoredType};
 
 use super::dialogue::UserDialogue;
-use super::field::EventField;
 use super::mapping::ColumnMapping;
-use super::placeholder::{format_placeholder, text_node_with_dollars_escaped};
 use super::target::SinkType;
 
 /// Debezium's default, so that its consumers find the same topics.

@@ -6,11 +6,12 @@ use std::path::PathBuf;
 use jiff::Timestamp;
 use tailpost_base::config::pipeline::FieldForm;
 use tailpost_base::model::time::future::{SampledTimes, TimeColumnType, columns_with_future_times};
+use tailpost_learn::field::{EventField, matches_any_ignoring_affixes, name_contains_any_part};
+use tailpost_learn::remarks::quoted_list;
 use tailpost_processors::stored_header_values;
 use tailpost_sources::discovery::{FirstStart, FoundColumn, FoundTable, ServerSetup, StoredType};
 
-use super::dialogue::{UserDialogue, quoted_list};
-use super::field::{EventField, matches_any_ignoring_affixes, name_contains_any_part};
+use super::dialogue::UserDialogue;
 use super::file::PipelineFileDraft;
 use super::forms::StoredForms;
 use super::mapping::{ColumnMapping, has_structured_content};

@@ -5,7 +5,7 @@ use tailpost_sources::discovery::{FoundColumn, StoredType};
 
 /// Each condition is also true of a row without a value.
 #[derive(Clone, Copy)]
-pub(super) enum ConditionSyntax<'a> {
+pub enum ConditionSyntax<'a> {
     /// The function writes a column's name.
     Sql(&'a dyn Fn(&str) -> String),
     Filter,

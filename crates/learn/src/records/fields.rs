@@ -13,7 +13,7 @@ use tailpost_base::model::row::ColumnKind;
 use tailpost_base::model::time::time_format::TimeFormat;
 use tailpost_processors::format_as_uuid_or_hex;
 
-use crate::cli::init::field::name_contains_any_part;
+use crate::field::name_contains_any_part;
 
 /// Number of levels of a JSON column whose members count as fields.
 const DEEPEST_MEMBER: usize = 2;

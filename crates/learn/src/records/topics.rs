@@ -12,9 +12,8 @@ use tailpost_engine::readers::comparison::sent_records::{build_records, list_top
 
 use super::fields::{PairedField, PairedFields};
 use super::proposals::Proposal;
-use crate::cli::init::dialogue::{UserDialogue, quoted_list};
-use crate::cli::init::file::PipelineFileDraft;
-use crate::cli::init::placeholder::{format_placeholder, text_node_with_dollars_escaped};
+use crate::placeholder::{format_placeholder, text_node_with_dollars_escaped};
+use crate::remarks::{Remarks, quoted_list};
 
 /// A column with more values is no kind of event.
 const MOST_KINDS: usize = 50;
@@ -77,20 +76,20 @@ fn build_route(column: &str, topics: &TopicByValue<'_>) -> YamlNode {
 }
 
 /// Says what the file's rule leaves open about the topics of `--topic A,B`.
-pub(in crate::cli::init) fn warn_of_listed_topics(
-    draft: &PipelineFileDraft,
+pub fn warn_of_listed_topics(
+    listed: &[String],
+    processor: &YamlMapping,
     pipeline: &Pipeline,
     rows: &[ChangeEvent],
-    dialogue: &mut UserDialogue,
+    remarks: &mut Remarks,
 ) {
-    let listed = &draft.target.listed_topics;
     if listed.is_empty() {
         return;
     }
-    if draft.processor.keys.contains_key("route") {
-        dialogue.add_warning(
+    if processor.contains_key("route") {
+        remarks.doubts.push(
             "The `route` knows only the values of the newest rows, and another value makes a dead letter. Add each rare value \
-             to `route.regex`, and to the `regex` of its topic.",
+             to `route.regex`, and to the `regex` of its topic.".to_owned(),
         );
     }
     let built = build_records(pipeline, rows);
@@ -101,7 +100,7 @@ pub(in crate::cli::init) fn warn_of_listed_topics(
             .filter(|topic| !used.iter().any(|used| **used == ***topic)),
     );
     if !unused.is_empty() {
-        dialogue.add_warning(format!(
+        remarks.doubts.push(format!(
             "This file sends none of the newest rows to {unused}, because the records do not show which events go there. Give \
              --topic a template, or write a `route`."
         ));

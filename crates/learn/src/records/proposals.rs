@@ -9,10 +9,9 @@ use tailpost_base::model::record::Record;
 use tailpost_convert::yaml::YamlNode;
 use tailpost_engine::readers::comparison::record_difference::is_same_json;
 
+use super::SecretConstant;
 use super::fields::{PairedField, PairedFields, may_be_constant, may_be_secret, mostly_agree};
-use crate::cli::init::forms::field_source_node;
-use crate::cli::init::placeholder::{format_placeholder, text_node_with_dollars_escaped};
-use crate::cli::init::variable::SecretVariable;
+use crate::placeholder::{field_source_node, format_placeholder, text_node_with_dollars_escaped};
 
 /// An application can make up the names of headers.
 const MOST_HEADERS: usize = 30;
@@ -24,7 +23,7 @@ pub(super) struct Proposal {
     /// The processor's settings by their path. `None` removes a setting.
     pub(super) settings: Vec<(Vec<String>, Option<YamlNode>)>,
     pub(super) payload_template: Option<String>,
-    pub(super) variables: Vec<SecretVariable>,
+    pub(super) secrets: Vec<SecretConstant>,
     /// The columns that the settings read.
     pub(super) columns: Vec<String>,
     /// Whether the proposal is better than the file even if it removes no difference.
@@ -57,11 +56,12 @@ impl Proposal {
         let name = name
             .replace(|letter: char| !letter.is_ascii_alphanumeric(), "_")
             .to_uppercase();
-        let description = "a constant in the poller's records that may be a secret";
-        let variable = SecretVariable::for_secret_value(text, &format!("RECORD_{name}"), description);
-        let name = variable.name.clone();
-        self.variables.push(variable);
-        name
+        let variable = format!("RECORD_{name}");
+        self.secrets.push(SecretConstant {
+            variable: variable.clone(),
+            value: text.to_owned(),
+        });
+        variable
     }
 }
 

@@ -11,8 +11,11 @@ use tailpost_base::config::pipeline::FieldForm;
 use tailpost_processors::stored_header_values;
 use tailpost_sources::discovery::{FoundColumn, FoundTable, StoredType};
 
+/// The answer for "no column" and "no layout".
+pub const NONE: &str = "none";
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum EventField {
+pub enum EventField {
     Payload,
     Topic,
     AggregateType,
@@ -34,7 +37,7 @@ const SUFFIXES: &str = "json jsonb text bytes blob base64 utc str string bin bin
 
 impl EventField {
     /// The fields in the order in which they choose their columns.
-    pub(super) const ALL: [Self; 11] = [
+    pub const ALL: [Self; 11] = [
         Self::Payload,
         Self::Topic,
         Self::AggregateType,
@@ -48,7 +51,7 @@ impl EventField {
         Self::Partition,
     ];
 
-    pub(super) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Payload => "payload",
             Self::Topic => "topic",
@@ -123,7 +126,7 @@ impl EventField {
     }
 
     /// How clearly a name means this field, where 0 is clearest; `None` if it does not.
-    pub(super) fn name_match_rank(self, name: &str) -> Option<usize> {
+    pub fn name_match_rank(self, name: &str) -> Option<usize> {
         let listed = self
             .usual_column_names()
             .iter()
@@ -145,7 +148,7 @@ impl EventField {
     }
 
     /// The columns whose names mean this field, each with its rank.
-    pub(super) fn columns_with_matching_names(self, table: &FoundTable) -> impl Iterator<Item = (usize, &FoundColumn)> {
+    pub fn columns_with_matching_names(self, table: &FoundTable) -> impl Iterator<Item = (usize, &FoundColumn)> {
         let prefix = common_column_prefix(table);
         table.columns.iter().filter_map(move |column| {
             let rank = self
@@ -155,7 +158,7 @@ impl EventField {
         })
     }
 
-    pub(super) fn accepts_column_type(self, stored_as: StoredType) -> bool {
+    pub fn accepts_column_type(self, stored_as: StoredType) -> bool {
         use StoredType::{Binary, Instant, Integer, Json, LargeObject, LongText, Map, ShortText, Uuid};
         match self {
             Self::Payload => matches!(stored_as, Json | LongText | ShortText | Binary | LargeObject),
@@ -172,7 +175,7 @@ impl EventField {
     }
 
     /// What else the chosen column may mean; `None` if its name, its constraints or its rows leave no doubt.
-    pub(super) fn describe_column_ambiguity(self, column: &FoundColumn, table: &FoundTable) -> Option<&'static str> {
+    pub fn describe_column_ambiguity(self, column: &FoundColumn, table: &FoundTable) -> Option<&'static str> {
         match self {
             Self::Topic if matches_any_ignoring_affixes(&column.name, "subject channel stream route") => {
                 Some("it may not name a destination")
@@ -196,7 +199,7 @@ impl EventField {
     }
 
     /// Why a column with a fitting name and type is not used; `None` if nothing speaks against it.
-    pub(super) fn reason_to_reject_column(self, column: &FoundColumn) -> Option<&'static str> {
+    pub fn reason_to_reject_column(self, column: &FoundColumn) -> Option<&'static str> {
         let is_unseen = column.non_null_samples().next().is_none();
         match self {
             Self::Topic | Self::EventId if is_unseen && !column.samples.is_empty() => {
@@ -251,7 +254,7 @@ fn common_column_prefix(table: &FoundTable) -> Option<&str> {
 }
 
 /// Whether a name is one of `names`, also with a usual prefix or suffix.
-pub(super) fn matches_any_ignoring_affixes(name: &str, names: &str) -> bool {
+pub fn matches_any_ignoring_affixes(name: &str, names: &str) -> bool {
     let name = lowercase_alphanumerics(name);
     let mut stems = vec![name.as_str()];
     stems.extend(SUFFIXES.split(' ').filter_map(|suffix| name.strip_suffix(suffix)));
@@ -271,18 +274,18 @@ pub(super) fn matches_any_ignoring_affixes(name: &str, names: &str) -> bool {
     })
 }
 
-pub(super) fn name_contains_any_part(name: &str, parts: &str) -> bool {
+pub fn name_contains_any_part(name: &str, parts: &str) -> bool {
     let name = lowercase_alphanumerics(name);
     parts.split(' ').any(|part| name.contains(part))
 }
 
 /// The value of one `--column`.
 #[derive(Debug, Clone)]
-pub(super) struct ColumnChoice {
-    pub(super) field: EventField,
+pub struct ColumnChoice {
+    pub field: EventField,
     /// A column, or a path into a JSON column; `None` if the field is to have no column.
-    pub(super) column: Option<String>,
-    pub(super) form: Option<FieldForm>,
+    pub column: Option<String>,
+    pub form: Option<FieldForm>,
 }
 
 impl FromStr for ColumnChoice {
@@ -311,7 +314,7 @@ impl FromStr for ColumnChoice {
         Ok(Self {
             field,
             form,
-            column: (column != super::NONE).then(|| column.to_owned()),
+            column: (column != NONE).then(|| column.to_owned()),
         })
     }
 }

@@ -11,9 +11,9 @@ use tailpost_base::model::time::time_format::TimeFormat;
 use tailpost_sources::discovery::{FoundColumn, FoundTable, RowGroup, StoredType};
 
 use super::condition::ConditionSyntax;
-use super::dialogue::quoted_list;
-use super::evidence::TopicEvidence;
-use super::field::{EventField, matches_any_ignoring_affixes, name_contains_any_part};
+use crate::field::{EventField, matches_any_ignoring_affixes, name_contains_any_part};
+use crate::remarks::quoted_list;
+use crate::sample::PollerSample;
 
 /// The words for a sent row, in the name of a column or as a status. The clearest come first.
 const SENT: &str = "sent published dispatched delivered relayed forwarded produced emitted processed completed handled \
@@ -33,21 +33,21 @@ const OLDEST_IN_QUEUE: SignedDuration = SignedDuration::from_hours(24);
 const ZERO_TIMES: [&str; 4] = ["0000-", "0001-01-01", "1970-01-01", "-infinity"];
 
 /// The columns in which a poller may mark a row as sent.
-pub(super) struct SentMarks<'t> {
+pub struct SentMarks<'t> {
     table: &'t FoundTable,
     /// The columns that no part of a record comes from, without those of claims and other updates.
     candidates: Vec<&'t FoundColumn>,
-    pub(super) status: Option<&'t FoundColumn>,
+    pub status: Option<&'t FoundColumn>,
     flag: Option<&'t FoundColumn>,
-    pub(super) time: Option<&'t FoundColumn>,
+    pub time: Option<&'t FoundColumn>,
     has_claims: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct WaitingRows {
-    pub(super) condition: String,
+pub struct WaitingRows {
+    pub condition: String,
     /// A special reason why the condition may be wrong.
-    pub(super) doubt: Option<String>,
+    pub doubt: Option<String>,
 }
 
 impl WaitingRows {
@@ -58,7 +58,7 @@ impl WaitingRows {
 
 impl<'t> SentMarks<'t> {
     /// `unsent` are the columns that no part of a record comes from.
-    pub(super) fn find(table: &'t FoundTable, unsent: &[&'t FoundColumn]) -> Self {
+    pub fn find(table: &'t FoundTable, unsent: &[&'t FoundColumn]) -> Self {
         let columns = || unsent.iter().copied();
         let mut time_words = SENT
             .split(' ')
@@ -78,17 +78,17 @@ impl<'t> SentMarks<'t> {
         }
     }
 
-    pub(super) fn column_names(&self) -> Vec<&'t str> {
+    pub fn column_names(&self) -> Vec<&'t str> {
         let columns = [self.status, self.flag, self.time].into_iter().flatten();
         columns.map(|column| column.name.as_str()).collect()
     }
 
-    pub(super) fn shows_poller(&self) -> bool {
+    pub fn shows_poller(&self) -> bool {
         self.has_claims || self.table.has_deleted_rows || !self.column_names().is_empty()
     }
 
     /// The columns in which a poller may mark its rows, although their names do not say so.
-    pub(super) fn possible_marks(&self) -> Vec<&'t str> {
+    pub fn possible_marks(&self) -> Vec<&'t str> {
         let is_possible = |column: &&&FoundColumn| {
             let is_flag = column.stored_as == StoredType::Boolean
                 || (column.stored_as == StoredType::Integer
@@ -106,11 +106,11 @@ impl<'t> SentMarks<'t> {
     /// which a newer row lacks the mark have no doubt. Of the others, only the status counts.
     pub(super) fn propose_from_sent_rows(
         &self,
-        evidence: &TopicEvidence,
+        sample: &PollerSample,
         syntax: ConditionSyntax<'_>,
     ) -> Vec<WaitingRows> {
         let propose = |column: &&FoundColumn| {
-            let (mark, is_seen_unset) = find_mark_of_sent_rows(column, evidence)?;
+            let (mark, is_seen_unset) = find_mark_of_sent_rows(column, sample)?;
             let condition = match (column.stored_as, &*mark) {
                 (StoredType::Boolean, "t") => syntax.unset_flag(column),
                 (StoredType::Boolean, _) => syntax.uncleared_flag(column),
@@ -124,9 +124,9 @@ impl<'t> SentMarks<'t> {
     }
 
     /// Whether a newer row lacks the mark that the sent rows have in a column whose name fits.
-    pub(super) fn has_seen_unmarked_row(&self, evidence: &TopicEvidence) -> bool {
+    pub(super) fn has_seen_unmarked_row(&self, sample: &PollerSample) -> bool {
         let mut columns = [self.status, self.flag, self.time].into_iter().flatten();
-        columns.any(|column| find_mark_of_sent_rows(column, evidence).is_some_and(|(_, is_seen_unset)| is_seen_unset))
+        columns.any(|column| find_mark_of_sent_rows(column, sample).is_some_and(|(_, is_seen_unset)| is_seen_unset))
     }
 
     fn has_history(&self, groups: &[RowGroup]) -> bool {
@@ -141,7 +141,7 @@ impl<'t> SentMarks<'t> {
     }
 
     /// `None` if the table does not show which rows wait.
-    pub(super) fn propose_waiting_rows(&self, groups: &[RowGroup], syntax: ConditionSyntax<'_>) -> Option<WaitingRows> {
+    pub fn propose_waiting_rows(&self, groups: &[RowGroup], syntax: ConditionSyntax<'_>) -> Option<WaitingRows> {
         let status = self.status.map(|column| StatusValues { column, groups, syntax });
         let by_flag = self.flag.map(|flag| syntax.unset_flag(flag));
         let by_time = self
@@ -170,15 +170,15 @@ impl<'t> SentMarks<'t> {
     }
 }
 
-pub(super) fn find_creation_time(table: &FoundTable) -> Option<&FoundColumn> {
+pub fn find_creation_time(table: &FoundTable) -> Option<&FoundColumn> {
     let mut times = table.columns.iter().filter(|column| is_time(column));
     times.find(|column| EventField::Timestamp.name_match_rank(&column.name).is_some())
 }
 
 /// The value that the older half of the sent rows has, and whether a newer row lacks it. All times count as one value.
-fn find_mark_of_sent_rows(column: &FoundColumn, evidence: &TopicEvidence) -> Option<(String, bool)> {
+fn find_mark_of_sent_rows(column: &FoundColumn, sample: &PollerSample) -> Option<(String, bool)> {
     let mark_in = |at: usize| {
-        let (table, row) = evidence.rows[at].change.inserted_row()?;
+        let (table, row) = sample.rows[at].change.inserted_row()?;
         let text = str::from_utf8(row.values.get(table.column_index(&column.name)?)?.bytes()?).ok()?;
         match column.stored_as {
             StoredType::Boolean | StoredType::Integer | StoredType::ShortText | StoredType::LongText => {
@@ -187,7 +187,7 @@ fn find_mark_of_sent_rows(column: &FoundColumn, evidence: &TopicEvidence) -> Opt
             _ => (is_optional_time(column) && !is_zero_time(text)).then_some("a time"),
         }
     };
-    let older = &evidence.pairs[evidence.pairs.len() / 2..];
+    let older = &sample.pairs[sample.pairs.len() / 2..];
     let mark = mark_in(older.first()?.row).filter(|mark| older.iter().all(|pair| mark_in(pair.row) == Some(mark)))?;
     Some((mark.to_owned(), (0..older[0].row).any(|at| mark_in(at) != Some(mark))))
 }

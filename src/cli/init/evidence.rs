@@ -1,0 +1,144 @@
+//! Reads the rows and the records from which `init` learns. It writes nothing to Kafka, and joins no group.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use jiff::Timestamp;
+use tailpost_base::config::{KafkaConfig, Pipeline};
+use tailpost_base::model::event::ChangeEvent;
+use tailpost_base::model::position::{EventPosition, RowIdentity};
+use tailpost_base::model::report::diagnosis::Diagnosis;
+use tailpost_base::model::report::error_text::error_chain;
+use tailpost_engine::readers::comparison::sent_records::{MOST_ROWS, build_records, list_topics, read_newest_rows};
+use tailpost_learn::sample::PollerSample;
+use tailpost_learn::waiting::ConditionVerdict;
+use tailpost_sinks::read_back::TopicSampler;
+
+/// A poller seems to work if its newest record is younger than this.
+const ACTIVE_MS: i64 = 60_000;
+/// How long a working poller may take to send a row that was read.
+const POLLER_PATIENCE: Duration = Duration::from_secs(10);
+/// How long a working poller may take to mark or delete a row that it has sent.
+const MARK_PATIENCE: Duration = Duration::from_secs(2);
+const PAUSE: Duration = Duration::from_millis(250);
+
+pub(super) struct TopicEvidence {
+    /// The file before anything was learnt.
+    guess: Pipeline,
+    /// The topics of `--topic A,B`.
+    listed_topics: Vec<Arc<str>>,
+    sampler: TopicSampler,
+    pub(super) sample: PollerSample,
+}
+
+impl TopicEvidence {
+    /// The error says why the topics show nothing.
+    pub(super) async fn gather(
+        guess: Pipeline,
+        kafka: &KafkaConfig,
+        listed_topics: &[String],
+        rows: Vec<ChangeEvent>,
+    ) -> Result<Self, String> {
+        let sampler = TopicSampler::connect(kafka, &guess).map_err(|error| cause_of(&error))?;
+        let mut evidence = Self {
+            sample: PollerSample::new(&guess, rows, Vec::new()),
+            guess,
+            listed_topics: Vec::from_iter(listed_topics.iter().map(|topic| Arc::from(&**topic))),
+            sampler,
+        };
+        let deadline = Instant::now() + POLLER_PATIENCE;
+        evidence.sample = evidence.read_and_pair_records()?;
+        // All rows may still wait, and a poller that deletes its rows leaves no others.
+        while evidence.sample.pairs.is_empty() && evidence.is_poller_active() && Instant::now() < deadline {
+            tokio::time::sleep(PAUSE).await;
+            evidence.add_new_rows().await;
+            evidence.sample = evidence.read_and_pair_records()?;
+        }
+        if evidence.sample.records().next().is_some() {
+            return Ok(evidence);
+        }
+        Err(match &evidence.topic_names()[..] {
+            [] => "no row names a topic".to_owned(),
+            [topic] => format!("`{topic}` has no record of a poller"),
+            _ => "the topics have no record of a poller".to_owned(),
+        })
+    }
+
+    fn is_poller_active(&self) -> bool {
+        let since_ms = Timestamp::now().as_millisecond() - ACTIVE_MS;
+        self.sample.records().any(|record| record.timestamp_ms > since_ms)
+    }
+
+    fn topic_names(&self) -> Vec<Arc<str>> {
+        if self.listed_topics.is_empty() {
+            let built = build_records(&self.guess, &self.sample.rows);
+            list_topics(&self.guess, built.iter().filter_map(|(_, record)| record.as_ref()))
+        } else {
+            self.listed_topics.clone()
+        }
+    }
+
+    async fn add_new_rows(&mut self) {
+        if self.sample.rows.len() < MOST_ROWS {
+            let known = HashSet::<_>::from_iter(self.sample.rows.iter().map(identify));
+            let mut rows = read_newest_rows(&self.guess, None).await.unwrap_or_default();
+            rows.retain(|row| !known.contains(&identify(row)));
+            self.sample.rows.splice(..0, rows);
+        }
+    }
+
+    fn read_and_pair_records(&self) -> Result<PollerSample, String> {
+        let topics = self
+            .sampler
+            .read_newest_records(&self.topic_names())
+            .map_err(|error| cause_of(&error))?;
+        Ok(PollerSample::new(&self.guess, self.sample.rows.clone(), topics))
+    }
+
+    /// The rows are selected before the records are read again, so a row that the poller sends meanwhile has its record.
+    pub(super) async fn test_condition(&self, condition: &str) -> ConditionVerdict {
+        let select = async || {
+            let rows = read_newest_rows(&self.guess, Some(condition)).await?;
+            Some(HashSet::<_>::from_iter(rows.iter().map(identify)))
+        };
+        let (Some(oldest), Some(selected)) = (self.sample.pairs.last(), select().await) else {
+            return ConditionVerdict::Untested;
+        };
+        let Ok(later) = self.read_and_pair_records() else {
+            return ConditionVerdict::Untested;
+        };
+        let sent = HashSet::<_>::from_iter(self.sample.pairs.iter().chain(&later.pairs).map(|pair| pair.row));
+        let is_skipped = |at: &usize| !sent.contains(at) && !selected.contains(&identify(&self.sample.rows[*at]));
+        if let skipped @ 1.. = (0..oldest.row).filter(is_skipped).count() {
+            return ConditionVerdict::Skips(skipped);
+        }
+        let count_repeats = |selected: &HashSet<_>| {
+            self.sample
+                .pairs
+                .iter()
+                .filter(|pair| selected.contains(&identify(&self.sample.rows[pair.row])))
+                .count()
+        };
+        let (mut repeats, deadline) = (count_repeats(&selected), Instant::now() + MARK_PATIENCE);
+        while repeats > 0 && self.is_poller_active() && Instant::now() < deadline {
+            tokio::time::sleep(PAUSE).await;
+            repeats = select().await.as_ref().map_or(repeats, count_repeats);
+        }
+        match repeats {
+            0 => ConditionVerdict::Holds,
+            _ => ConditionVerdict::Repeats(repeats),
+        }
+    }
+}
+
+fn identify(row: &ChangeEvent) -> Option<RowIdentity> {
+    match row.position.whole_change_position() {
+        EventPosition::Backfill(row) => Some(row.identity),
+        _ => None,
+    }
+}
+
+fn cause_of(error: &(dyn std::error::Error + 'static)) -> String {
+    Diagnosis::from_message(error_chain(error)).cause
+}
