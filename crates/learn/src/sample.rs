@@ -40,15 +40,29 @@ impl PollerSample {
         KeyPlacement::of(&self.topics, self.pairs.iter().map(|pair| &pair.record))
     }
 
+    pub(crate) fn has_record(&self, row: usize) -> bool {
+        self.pairs.binary_search_by_key(&row, |pair| pair.row).is_ok()
+    }
+
+    /// The number of newest rows for which a missing record tells something. An older row's record may not have been read.
+    pub(crate) fn count_judged_rows(&self) -> usize {
+        let complete_after_ms = self.topics.iter().map(|topic| topic.complete_after_ms).max();
+        let run = self
+            .pairs
+            .iter()
+            .take_while(|pair| Some(pair.record.timestamp_ms) > complete_after_ms);
+        run.last().or(self.pairs.first()).map_or(0, |pair| pair.row + 1)
+    }
+
     /// Says what the pairs cannot show.
     pub(crate) fn warn_of_unpaired_rows(&self, remarks: &mut Remarks) {
         /// A poller may have failed to send one of this many rows.
         const ROWS_FOR_ONE_FAILURE: usize = 10;
-        let (Some(newest), Some(oldest)) = (self.pairs.first(), self.pairs.last()) else {
+        let Some(newest) = self.pairs.first() else {
             return self.warn_that_no_row_has_a_record(remarks);
         };
-        let rows = oldest.row - newest.row + 1;
-        let passed_over = rows - self.pairs.len();
+        let rows = newest.row..self.count_judged_rows();
+        let (rows, passed_over) = (rows.len(), rows.filter(|row| !self.has_record(*row)).count());
         if passed_over * ROWS_FOR_ONE_FAILURE > rows {
             remarks.doubts.push(format!(
                 "{passed_over} of {rows} rows have no record in {}, although newer rows have one. If your poller sends them to other \

@@ -72,7 +72,7 @@ pub(super) async fn compare_with_topics(
         if topics.iter().all(|topic| topic.records.is_empty()) {
             continue;
         }
-        let rows = read_newest_rows(&single, None).await.unwrap_or_default();
+        let rows = read_newest_rows(&single).await.unwrap_or_default();
         let built = build_records(&single, &rows);
         if is_placed_by_key {
             findings.extend(check_partitions(kafka.key_hash(), &topics, &built, saved.is_none()));

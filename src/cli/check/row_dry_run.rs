@@ -25,6 +25,7 @@ const SUBJECT: &str = "rows";
 const MOST_TABLES: usize = 20;
 const TRIED_ROWS: WantedRows<'_> = WantedRows {
     most: 10,
+    most_bytes: usize::MAX,
     condition: None,
 };
 

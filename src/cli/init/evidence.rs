@@ -10,7 +10,9 @@ use tailpost_base::model::event::ChangeEvent;
 use tailpost_base::model::position::{EventPosition, RowIdentity};
 use tailpost_base::model::report::diagnosis::Diagnosis;
 use tailpost_base::model::report::error_text::error_chain;
-use tailpost_engine::readers::comparison::sent_records::{MOST_ROWS, build_records, list_topics, read_newest_rows};
+use tailpost_engine::readers::comparison::sent_records::{
+    MOST_ROW_BYTES, MOST_ROWS, build_records, list_topics, read_newest_rows, select_newest_rows,
+};
 use tailpost_learn::sample::PollerSample;
 use tailpost_learn::waiting::ConditionVerdict;
 use tailpost_sinks::read_back::TopicSampler;
@@ -80,9 +82,10 @@ impl TopicEvidence {
     }
 
     async fn add_new_rows(&mut self) {
-        if self.sample.rows.len() < MOST_ROWS {
+        let bytes: usize = self.sample.rows.iter().map(ChangeEvent::byte_len).sum();
+        if self.sample.rows.len() < MOST_ROWS && bytes < MOST_ROW_BYTES {
             let known = HashSet::<_>::from_iter(self.sample.rows.iter().map(identify));
-            let mut rows = read_newest_rows(&self.guess, None).await.unwrap_or_default();
+            let mut rows = read_newest_rows(&self.guess).await.unwrap_or_default();
             rows.retain(|row| !known.contains(&identify(row)));
             self.sample.rows.splice(..0, rows);
         }
@@ -99,7 +102,7 @@ impl TopicEvidence {
     /// The rows are selected before the records are read again, so a row that the poller sends meanwhile has its record.
     pub(super) async fn test_condition(&self, condition: &str) -> ConditionVerdict {
         let select = async || {
-            let rows = read_newest_rows(&self.guess, Some(condition)).await?;
+            let rows = select_newest_rows(&self.guess, Some(condition)).await?.events;
             Some(HashSet::<_>::from_iter(rows.iter().map(identify)))
         };
         let (Some(oldest), Some(selected)) = (self.sample.pairs.last(), select().await) else {

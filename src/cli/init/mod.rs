@@ -211,7 +211,7 @@ async fn generate_pipeline_file_and_sql(arguments: &InitArguments) -> Result<Exi
     let rows = match (evidence, &outbox) {
         (Some(evidence), _) => evidence.sample.rows,
         (None, OutboxPlan::Table(table)) if table.has_samples() => {
-            read_newest_rows(&pipeline, None).await.unwrap_or_default()
+            read_newest_rows(&pipeline).await.unwrap_or_default()
         }
         (None, _) => Vec::new(),
     };
@@ -252,7 +252,7 @@ async fn look_at_topics(
     let evidence = match guess.sink.clone() {
         SinkConfig::Kafka(_) if draft.target.lacks_kafka_password() => Err("KAFKA_PASSWORD is not set".to_owned()),
         SinkConfig::Kafka(kafka) => {
-            let Some(rows) = read_newest_rows(&guess, None).await else {
+            let Some(rows) = read_newest_rows(&guess).await else {
                 dialogue.add_warning(
                     "The records are guessed from the table alone, because the role cannot read whole rows yet.",
                 );

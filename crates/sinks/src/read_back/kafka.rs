@@ -219,12 +219,13 @@ impl KafkaReader {
     }
 
     /// Reads the last `count` offsets of each partition.
+    /// Returns the partitions that have, or once had, older records.
     pub(super) fn read_last_records(
         &self,
         topic: &str,
         count: i64,
         mut take: impl FnMut(Record),
-    ) -> Result<(), DeliveryError> {
+    ) -> Result<Vec<i32>, DeliveryError> {
         let mut read = || {
             let ends = self.list_offsets(&self.consumer, topic, Offset::End)?;
             let starts = self.list_offsets(&self.consumer, topic, Offset::Beginning)?;
@@ -232,10 +233,17 @@ impl KafkaReader {
             for range in ranges.values_mut() {
                 range.start = range.start.max(range.end - count);
             }
+            let cut = Vec::from_iter(
+                ranges
+                    .iter()
+                    .filter(|(_, range)| range.start > 0)
+                    .map(|(partition, _)| *partition),
+            );
             self.read_offset_ranges(topic, ranges, |record, _, _| {
                 take(record);
                 true
             })
+            .map(|()| cut)
         };
         read().map_err(|error| explain_read_error(topic, &error))
     }

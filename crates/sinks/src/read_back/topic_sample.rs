@@ -13,7 +13,7 @@ use super::kafka::KafkaReader;
 
 /// All partitions of a read share these two limits.
 const MOST_RECORDS: usize = 2_000;
-const MOST_BYTES: usize = 64 << 20;
+const MOST_BYTES: usize = 12 << 20;
 const MOST_TOPICS: usize = 20;
 
 pub struct TopicSample {
@@ -21,6 +21,8 @@ pub struct TopicSample {
     pub partitions: usize,
     /// The newest first. Each has its partition.
     pub records: Vec<Record>,
+    /// The sample has each record with a later timestamp.
+    pub complete_after_ms: i64,
 }
 
 pub struct TopicSampler(KafkaReader);
@@ -58,6 +60,7 @@ impl TopicSampler {
             topic: Arc::clone(topic),
             partitions,
             records,
+            complete_after_ms: i64::MAX,
         })
     }
 
@@ -71,20 +74,32 @@ impl TopicSampler {
         let read = |(topic, partitions): (&Arc<str>, usize)| {
             let mut kept = BTreeMap::<_, (VecDeque<Record>, usize)>::new();
             let count = MOST_RECORDS.div_ceil(all_partitions) as i64;
-            self.0.read_last_records(topic, count, |record| {
+            let mut complete_after_ms = i64::MIN;
+            let cut = self.0.read_last_records(topic, count, |record| {
                 let (records, bytes) = kept.entry(record.partition).or_default();
                 *bytes += record.byte_len();
                 records.push_front(record);
-                while *bytes > MOST_BYTES / all_partitions && records.len() > 1 {
-                    *bytes -= records.pop_back().map_or(0, |oldest| oldest.byte_len());
+                while *bytes > MOST_BYTES / all_partitions
+                    && records.len() > 1
+                    && let Some(oldest) = records.pop_back()
+                {
+                    *bytes -= oldest.byte_len();
+                    complete_after_ms = complete_after_ms.max(oldest.timestamp_ms);
                 }
             })?;
+            for oldest in cut
+                .into_iter()
+                .filter_map(|partition| kept.get(&Some(partition))?.0.back())
+            {
+                complete_after_ms = complete_after_ms.max(oldest.timestamp_ms);
+            }
             let mut records = Vec::from_iter(kept.into_values().flat_map(|(records, _)| records));
             records.sort_by_key(|record| std::cmp::Reverse(record.timestamp_ms));
             Ok(TopicSample {
                 topic: Arc::clone(topic),
                 partitions,
                 records,
+                complete_after_ms,
             })
         };
         block_in_place(|| existing.into_iter().map(read).collect())

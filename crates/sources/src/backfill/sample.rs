@@ -12,6 +12,8 @@ use crate::SourceError;
 #[derive(Debug, Clone, Copy)]
 pub struct WantedRows<'a> {
     pub most: usize,
+    /// No further row is kept once the rows have this size.
+    pub most_bytes: usize,
     /// A condition as in `start.backfill.where`; `None` for all rows.
     pub condition: Option<&'a str>,
 }
@@ -28,6 +30,8 @@ pub struct TableSample {
 
 pub struct SampledRows {
     pub count: usize,
+    /// Whether no limit was reached, so that no other row meets the condition.
+    pub is_complete: bool,
     pub choice: RowChoice,
     /// The newest first. The row of a library can give no event, or several.
     pub events: Vec<ChangeEvent>,

@@ -68,10 +68,21 @@ impl DocumentCursor {
         reply.map_err(|error| MongodbError::from_driver(READ, error))
     }
 
-    pub(super) async fn collect(mut self) -> Result<Vec<RawDocumentBuf>, MongodbError> {
-        let mut documents = Vec::new();
+    pub(super) async fn collect(self) -> Result<Vec<RawDocumentBuf>, MongodbError> {
+        self.collect_up_to(usize::MAX).await
+    }
+
+    /// Keeps no further document once the documents have this size.
+    async fn collect_up_to(mut self, most_bytes: usize) -> Result<Vec<RawDocumentBuf>, MongodbError> {
+        let (mut documents, mut bytes) = (Vec::new(), 0);
         while let Some(reply) = self.next_reply().await? {
-            documents.extend(documents_of(&reply)?.into_iter().map(ToOwned::to_owned));
+            for document in documents_of(&reply)? {
+                documents.push(document.to_owned());
+                bytes += document.as_bytes().len();
+                if bytes >= most_bytes {
+                    return Ok(documents);
+                }
+            }
         }
         Ok(documents)
     }
@@ -182,7 +193,8 @@ impl MongodbServer {
         collection: &Collection,
         most: u32,
     ) -> Result<Vec<RawDocumentBuf>, MongodbError> {
-        self.read_last_matches(collection, Document::new(), most).await
+        self.read_last_matches(collection, Document::new(), most, usize::MAX)
+            .await
     }
 
     pub(crate) async fn read_last_matches(
@@ -190,13 +202,17 @@ impl MongodbServer {
         collection: &Collection,
         filter: Document,
         most: u32,
+        most_bytes: usize,
     ) -> Result<Vec<RawDocumentBuf>, MongodbError> {
         let stages = vec![
             doc! {"$match": filter},
             doc! {"$sort": {"_id": -1}},
             doc! {"$limit": most},
         ];
-        self.aggregate(collection, stages, ReadTime::Now).await?.collect().await
+        self.aggregate(collection, stages, ReadTime::Now)
+            .await?
+            .collect_up_to(most_bytes)
+            .await
     }
 
     pub(crate) async fn has_ttl_index(&self, collection: &Collection) -> Result<bool, MongodbError> {

@@ -47,10 +47,18 @@ impl<'a> SqlRowSampler<'a> {
             source.outbox_fields().fields_for_table(&table.table).time_column,
         );
         let all = Vec::from_iter(0..table.columns.len());
-        let mut rows = Vec::new();
+        let (mut rows, mut bytes) = (Vec::new(), 0);
         let mut take = |cells| {
+            if bytes >= wanted.most_bytes {
+                return;
+            }
             let mut values = vec![CellValue::Absent; all.len()];
             let filled = table.fill_row(&mut values, &all, cells);
+            bytes += values
+                .iter()
+                .filter_map(CellValue::bytes)
+                .map(|cell| cell.len())
+                .sum::<usize>();
             rows.push(filled.map(|()| values));
         };
         let choice = self
@@ -75,6 +83,7 @@ impl<'a> SqlRowSampler<'a> {
         }
         Ok(SampledRows {
             count,
+            is_complete: count < wanted.most && bytes < wanted.most_bytes,
             choice,
             events,
             future_columns,

@@ -44,7 +44,7 @@ impl RowSampler for DocumentSampler<'_> {
         let documents = match parse_filter(wanted.condition.unwrap_or(BackfillConfig::EVERY_ROW)) {
             Ok(filter) => {
                 self.server
-                    .read_last_matches(&collection, filter, wanted.most as u32)
+                    .read_last_matches(&collection, filter, wanted.most as u32, wanted.most_bytes)
                     .await
             }
             Err(error) => Err(error),
@@ -52,6 +52,12 @@ impl RowSampler for DocumentSampler<'_> {
         let mut decoder = DocumentDecoder::new(self.config);
         let rows = documents.map(|documents| SampledRows {
             count: documents.len(),
+            is_complete: documents.len() < wanted.most
+                && documents
+                    .iter()
+                    .map(|document| document.as_bytes().len())
+                    .sum::<usize>()
+                    < wanted.most_bytes,
             choice: RowChoice::HighestKeys,
             events: Vec::from_iter(
                 documents

@@ -12,28 +12,48 @@ use tailpost_base::config::{Pipeline, ProcessorConfig};
 use tailpost_base::model::event::{ChangeEvent, SelectedAs};
 use tailpost_base::model::record::Record;
 use tailpost_processors::{ProcessError, ProcessOutcome, ProcessorChain};
-use tailpost_sources::backfill::sample::WantedRows;
+use tailpost_sources::backfill::sample::{SampledRows, WantedRows};
 use tailpost_sources::database;
 
-pub const MOST_ROWS: usize = 300;
+pub const MOST_ROWS: usize = 1_000;
+pub const MOST_ROW_BYTES: usize = 8 << 20;
 
-/// The newest rows of the first outbox that meet the condition, the newest first. `None` if they cannot be read.
-pub async fn read_newest_rows(pipeline: &Pipeline, condition: Option<&str>) -> Option<Vec<ChangeEvent>> {
+/// The newest rows of the first outbox, the newest first. `None` if they cannot be read.
+pub async fn read_newest_rows(pipeline: &Pipeline) -> Option<Vec<ChangeEvent>> {
+    Some(select_newest_rows(pipeline, None).await?.events)
+}
+
+/// Reads a few rows first. Their size tells how many are worth fetching from the server.
+pub async fn select_newest_rows(pipeline: &Pipeline, condition: Option<&str>) -> Option<SampledRows> {
+    const FEW: usize = 20;
+    let few = Box::pin(select_rows(pipeline, condition, FEW)).await?;
+    let bytes: usize = few.events.iter().map(ChangeEvent::byte_len).sum();
+    if few.is_complete || bytes >= MOST_ROW_BYTES {
+        return Some(few);
+    }
+    drop(few);
+    Box::pin(select_rows(
+        pipeline,
+        condition,
+        MOST_ROWS.min(2 * FEW * MOST_ROW_BYTES / bytes.max(1)),
+    ))
+    .await
+}
+
+async fn select_rows(pipeline: &Pipeline, condition: Option<&str>, most: usize) -> Option<SampledRows> {
     let mut sampler = database::open_row_sampler(&pipeline.source).await.ok()?;
     let sample = sampler
         .sample_next_table(WantedRows {
-            most: MOST_ROWS,
+            most,
+            most_bytes: MOST_ROW_BYTES,
             condition,
         })
         .await;
     sampler.close().await;
-    Some(
-        sample
-            .filter(|sample| sample.selection == SelectedAs::Outbox)?
-            .rows
-            .ok()?
-            .events,
-    )
+    sample
+        .filter(|sample| sample.selection == SelectedAs::Outbox)?
+        .rows
+        .ok()
 }
 
 /// `None` if the file skips the row, or needs a schema for it.
