@@ -1,6 +1,7 @@
 //! All that was read of a poller's work: the outbox's newest rows, the topics' newest records, and the pairs among them.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use tailpost_base::config::Pipeline;
 use tailpost_base::model::event::ChangeEvent;
@@ -38,6 +39,26 @@ impl PollerSample {
 
     pub(crate) fn key_placement(&self) -> KeyPlacement {
         KeyPlacement::of(&self.topics, self.pairs.iter().map(|pair| &pair.record))
+    }
+
+    /// `None` if the cell is null, or no text.
+    pub(crate) fn text_in(&self, row: usize, column: &str) -> Option<&str> {
+        Some(str::from_utf8(self.cell_in(row, column)?).ok()?.trim_end())
+    }
+
+    pub(crate) fn cell_in(&self, row: usize, column: &str) -> Option<&[u8]> {
+        let (table, row) = self.rows[row].change.inserted_row()?;
+        Some(row.values.get(table.column_index(column)?)?.bytes()?)
+    }
+
+    /// The rows that are newer than each sent row. Most of them are still as the application has inserted them.
+    pub(crate) fn unsent_new_rows(&self) -> Range<usize> {
+        0..self.pairs.first().map_or(self.rows.len(), |pair| pair.row)
+    }
+
+    /// The poller has had the time to mark these rows.
+    pub(crate) fn older_half_of_pairs(&self) -> &[RecordPair] {
+        &self.pairs[self.pairs.len() / 2..]
     }
 
     pub(crate) fn has_record(&self, row: usize) -> bool {

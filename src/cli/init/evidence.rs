@@ -14,7 +14,7 @@ use tailpost_engine::readers::comparison::sent_records::{
     MOST_ROW_BYTES, MOST_ROWS, build_records, list_topics, read_newest_rows, select_newest_rows,
 };
 use tailpost_learn::sample::PollerSample;
-use tailpost_learn::waiting::ConditionVerdict;
+use tailpost_learn::waiting::Selection;
 use tailpost_sinks::read_back::TopicSampler;
 
 /// A poller seems to work if its newest record is younger than this.
@@ -100,38 +100,40 @@ impl TopicEvidence {
     }
 
     /// The rows are selected before the records are read again, so a row that the poller sends meanwhile has its record.
-    pub(super) async fn test_condition(&self, condition: &str) -> ConditionVerdict {
-        let select = async || {
-            let rows = select_newest_rows(&self.guess, Some(condition)).await?.events;
-            Some(HashSet::<_>::from_iter(rows.iter().map(identify)))
-        };
-        let (Some(oldest), Some(selected)) = (self.sample.pairs.last(), select().await) else {
-            return ConditionVerdict::Untested;
-        };
-        let Ok(later) = self.read_and_pair_records() else {
-            return ConditionVerdict::Untested;
-        };
-        let sent = HashSet::<_>::from_iter(self.sample.pairs.iter().chain(&later.pairs).map(|pair| pair.row));
-        let is_skipped = |at: &usize| !sent.contains(at) && !selected.contains(&identify(&self.sample.rows[*at]));
-        if let skipped @ 1.. = (0..oldest.row).filter(is_skipped).count() {
-            return ConditionVerdict::Skips(skipped);
-        }
-        let count_repeats = |selected: &HashSet<_>| {
-            self.sample
-                .pairs
-                .iter()
-                .filter(|pair| selected.contains(&identify(&self.sample.rows[pair.row])))
-                .count()
-        };
-        let (mut repeats, deadline) = (count_repeats(&selected), Instant::now() + MARK_PATIENCE);
-        while repeats > 0 && self.is_poller_active() && Instant::now() < deadline {
+    pub(super) async fn select_rows(&self, condition: &str) -> Option<Selection> {
+        let deadline = Instant::now() + MARK_PATIENCE;
+        let (mut selection, mut outside) = self.select_once(Some(condition)).await?;
+        while selection.count_repeats(&self.sample) > 0 && self.is_poller_active() && Instant::now() < deadline {
             tokio::time::sleep(PAUSE).await;
-            repeats = select().await.as_ref().map_or(repeats, count_repeats);
+            (selection, outside) = self.select_once(Some(condition)).await?;
         }
-        match repeats {
-            0 => ConditionVerdict::Holds,
-            _ => ConditionVerdict::Repeats(repeats),
+        if selection.count_repeats(&self.sample) > 0 {
+            return Some(selection);
         }
+        // A row outside the sample is old, unless it is among the newest rows or the poller has just taken it.
+        if !outside.is_empty() {
+            let (_, newest) = self.select_once(None).await?;
+            let (_, still_selected) = self.select_once(Some(condition)).await?;
+            selection.older_rows = (&outside - &newest).intersection(&still_selected).count();
+        }
+        let pairs = self.read_and_pair_records().ok()?.pairs;
+        selection.sent_by_now.extend(pairs.iter().map(|pair| pair.row));
+        Some(selection)
+    }
+
+    /// Also returns the selected rows that the sample lacks.
+    async fn select_once(&self, condition: Option<&str>) -> Option<(Selection, HashSet<Option<RowIdentity>>)> {
+        let selected = select_newest_rows(&self.guess, condition).await?;
+        let mut outside = HashSet::from_iter(selected.events.iter().map(identify));
+        let known = &self.sample.rows;
+        let selection = Selection {
+            rows: (0..known.len())
+                .filter(|at| outside.remove(&identify(&known[*at])))
+                .collect(),
+            is_complete: selected.is_complete,
+            ..Selection::default()
+        };
+        Some((selection, outside))
     }
 }
 

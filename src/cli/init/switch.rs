@@ -3,7 +3,7 @@
 use tailpost_base::config::BackfillConfig;
 use tailpost_learn::remarks::quoted_list;
 use tailpost_learn::waiting::{
-    ConditionSyntax, SentMarks, WaitingRows, choose_by_records, describe_fault, find_creation_time,
+    ConditionSearch, ConditionSyntax, SentMarks, describe_counts, describe_rows, find_creation_time,
 };
 use tailpost_sources::database::DatabaseDiscovery;
 use tailpost_sources::discovery::{DiscoveredSourceSettings, FirstStart, FoundColumn, FoundTable};
@@ -68,8 +68,9 @@ impl PollerSwitch {
             .map_or(ConditionSyntax::Filter, |quote| ConditionSyntax::Sql(quote));
         let marks = SentMarks::find(table, unsent);
         let [status, time] = [marks.status, marks.time].map(|column| column.map(|column| column.name.as_str()));
-        let groups = database.count_row_groups(table, status, time).await?;
-        let by_table = marks.propose_waiting_rows(&groups, syntax);
+        let groups = database
+            .count_row_groups(table, status, time, BackfillConfig::EVERY_ROW)
+            .await?;
         let time_column = find_creation_time(table).map(|column| column.name.clone());
         let mut switch = Self {
             has_poller: marks.shows_poller() || evidence.is_some(),
@@ -79,7 +80,15 @@ impl PollerSwitch {
         if switch.has_poller {
             note_work_of_poller(&marks.column_names(), table, dialogue);
         }
-        let evidence = evidence.filter(|evidence| !evidence.sample.pairs.is_empty());
+        let search = ConditionSearch {
+            marks: &marks,
+            groups: &groups,
+            syntax,
+            sample: evidence
+                .map(|evidence| &evidence.sample)
+                .filter(|sample| !sample.pairs.is_empty()),
+            select: async |condition: &str| Box::pin(evidence?.select_rows(condition)).await,
+        };
         let allows_backfill = table.allows_backfill && source.allows_backfill;
         if switch.backfill.is_some() && !allows_backfill {
             dialogue.add_warning(format!(
@@ -87,10 +96,12 @@ impl PollerSwitch {
             ));
         }
         if given.is_some() {
-            if let (Some(evidence), Some(condition)) = (evidence, &switch.backfill)
-                && let Some(fault) = describe_fault(evidence.test_condition(condition).await)
-            {
-                dialogue.add_note(format!("The file has your --backfill, although {fault}."));
+            if let Some(condition) = &switch.backfill {
+                let selected = database.count_row_groups(table, status, None, condition).await?;
+                dialogue.notes.extend(describe_counts(&selected));
+                if let Some(doubt) = search.doubt_given_condition(condition).await {
+                    dialogue.add_note(format!("The file has your --backfill, although {doubt}."));
+                }
             }
             return Ok(switch);
         }
@@ -101,35 +112,13 @@ impl PollerSwitch {
             ));
             return Ok(switch);
         }
-        let choice = match evidence {
-            Some(evidence) => {
-                choose_by_records(
-                    by_table,
-                    &marks,
-                    &evidence.sample,
-                    async |condition| evidence.test_condition(condition).await,
-                    syntax,
-                )
-                .await
-            }
-            None => by_table.map(|WaitingRows { condition, doubt }| WaitingRows {
-                condition,
-                doubt: doubt
-                    .or_else(|| Some("only your poller's query can show that these are the waiting rows".to_owned())),
-            }),
-        };
-        match choice {
-            Some(WaitingRows { condition, doubt }) => {
-                let rows = describe_rows(&condition);
-                match doubt {
-                    Some(doubt) => dialogue.add_warning(format!(
-                        "The first start sends {rows}, but {doubt}. Confirm or correct it with --backfill CONDITION."
-                    )),
-                    None => dialogue.add_note(format!(
-                        "The first start sends {rows}. The poller's records confirm that these wait."
-                    )),
-                }
-                switch.backfill = Some(condition);
+        match search.choose_condition().await {
+            Some(waiting) => {
+                let selected = database
+                    .count_row_groups(table, status, None, &waiting.condition)
+                    .await?;
+                dialogue.add_remarks(search.describe_choice(&waiting, &selected));
+                switch.backfill = Some(waiting.condition);
             }
             None if table.has_samples() || switch.has_poller => warn_of_unknown_waiting_rows(&marks, table, dialogue),
             None => dialogue.add_note("Rows from before the first start are not sent. --backfill sends them."),
@@ -209,11 +198,4 @@ fn note_work_of_poller(marks: &[&str], table: &FoundTable, dialogue: &mut UserDi
         "tailpost sends each INSERT at its commit, and no UPDATE. It deletes {deletes}. docs/migrate/poller.md has the switch, and \
          the way back."
     ));
-}
-
-fn describe_rows(condition: &str) -> String {
-    match condition {
-        BackfillConfig::EVERY_ROW => "all present rows".to_owned(),
-        _ => format!("the present rows where {condition}"),
-    }
 }

@@ -300,7 +300,7 @@ fn the_condition_for_the_waiting_rows_leaves_out_only_rows_that_are_known_to_be_
         ("processed:int", "", "processed <> 1"),
         ("status", "SENT NEW SENDING", "status <> 'SENT'"),
         ("state=pending", "dead done", "state NOT IN ('dead', 'done')?"),
-        ("status processed_at:time", "SENT@ FAILED@", "status <> 'SENT'?"),
+        ("status processed_at:time", "SENT@ FAILED@", "status <> 'SENT'"),
         ("status sent_at:time", "WAIT", "sent_at IS NULL"),
         ("status:int processed_at:time", "2@ 0", "status <> 2"),
         ("status:int processed_at:time", "2@ 1@ 0", "status <> 2?"),

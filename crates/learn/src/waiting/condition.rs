@@ -1,6 +1,7 @@
 //! Writes the conditions of `start.backfill.where`: SQL, or a filter for MongoDB.
 
 use serde_json::{Value, json};
+use tailpost_base::config::BackfillConfig;
 use tailpost_sources::discovery::{FoundColumn, StoredType};
 
 /// Each condition is also true of a row without a value.
@@ -16,6 +17,14 @@ impl ConditionSyntax<'_> {
         match self {
             Self::Sql(_) => format!("{one} OR {other}"),
             Self::Filter => format!(r#"{{"$or":[{one},{other}]}}"#),
+        }
+    }
+
+    pub(super) fn both(self, one: &str, other: &str) -> String {
+        match self {
+            _ if one == BackfillConfig::EVERY_ROW => other.to_owned(),
+            Self::Sql(_) => format!("({one}) AND ({other})"),
+            Self::Filter => format!(r#"{{"$and":[{one},{other}]}}"#),
         }
     }
 

@@ -3,25 +3,21 @@
 //! A condition names the rows that seem finished, and takes all others, so a state that no row has shown yet loses no event.
 //! No table proves what its marks mean. Only the poller's records or the user can confirm a condition.
 
-use std::collections::BTreeSet;
-
 use jiff::{SignedDuration, Timestamp};
 use tailpost_base::config::{BackfillConfig, lowercase_alphanumerics};
 use tailpost_base::model::time::time_format::TimeFormat;
 use tailpost_sources::discovery::{FoundColumn, FoundTable, RowGroup, StoredType};
 
 use super::condition::ConditionSyntax;
+use super::status::{StatusValues, is_plain, is_unfinished};
 use crate::field::{EventField, matches_any_ignoring_affixes, name_contains_any_part};
-use crate::remarks::quoted_list;
 use crate::sample::PollerSample;
 
 /// The words for a sent row, in the name of a column or as a status. The clearest come first.
-const SENT: &str = "sent published dispatched delivered relayed forwarded produced emitted processed completed handled \
+pub(super) const SENT: &str = "sent published dispatched delivered relayed forwarded produced emitted processed completed handled \
     acked finished done success succeeded successful complete ok";
 /// Further parts of the names of the columns with the time of sending.
 const SENDING_TIMES: &str = "sendtime senddate publishtime publishdate dispatchtime processtime completion deletedat";
-/// Parts of the statuses of rows that the poller will never send.
-const GIVEN_UP: &str = "dead dlq discard cancel skip expire abandon poison";
 /// Parts of the names of the columns in which a poller claims a row or counts its attempts.
 const CLAIMS: &str = "attempt retry retries tries lock lease leader claim acquired";
 /// Parts of the names of the columns that can also change when an attempt fails.
@@ -36,7 +32,7 @@ const ZERO_TIMES: [&str; 4] = ["0000-", "0001-01-01", "1970-01-01", "-infinity"]
 pub struct SentMarks<'t> {
     table: &'t FoundTable,
     /// The columns that no part of a record comes from, without those of claims and other updates.
-    candidates: Vec<&'t FoundColumn>,
+    pub(super) candidates: Vec<&'t FoundColumn>,
     pub status: Option<&'t FoundColumn>,
     flag: Option<&'t FoundColumn>,
     pub time: Option<&'t FoundColumn>,
@@ -178,16 +174,15 @@ pub fn find_creation_time(table: &FoundTable) -> Option<&FoundColumn> {
 /// The value that the older half of the sent rows has, and whether a newer row lacks it. All times count as one value.
 fn find_mark_of_sent_rows(column: &FoundColumn, sample: &PollerSample) -> Option<(String, bool)> {
     let mark_in = |at: usize| {
-        let (table, row) = sample.rows[at].change.inserted_row()?;
-        let text = str::from_utf8(row.values.get(table.column_index(&column.name)?)?.bytes()?).ok()?;
+        let text = sample.text_in(at, &column.name)?;
         match column.stored_as {
             StoredType::Boolean | StoredType::Integer | StoredType::ShortText | StoredType::LongText => {
-                Some(text.trim_end()).filter(|text| is_plain(text))
+                Some(text).filter(|text| is_plain(text))
             }
             _ => (is_optional_time(column) && !is_zero_time(text)).then_some("a time"),
         }
     };
-    let older = &sample.pairs[sample.pairs.len() / 2..];
+    let older = sample.older_half_of_pairs();
     let mark = mark_in(older.first()?.row).filter(|mark| older.iter().all(|pair| mark_in(pair.row) == Some(mark)))?;
     Some((mark.to_owned(), (0..older[0].row).any(|at| mark_in(at) != Some(mark))))
 }
@@ -243,115 +238,4 @@ fn is_zero_time(value: &str) -> bool {
 fn has_zero_times(time: &FoundColumn) -> bool {
     let values = time.non_null_samples().filter_map(|value| str::from_utf8(value).ok());
     values.chain(time.default.as_deref()).any(is_zero_time)
-}
-
-/// The values of a status column.
-struct StatusValues<'a> {
-    column: &'a FoundColumn,
-    /// The largest group comes first.
-    groups: &'a [RowGroup],
-    syntax: ConditionSyntax<'a>,
-}
-
-impl StatusValues<'_> {
-    /// The values in the counted and in the newest rows, the most frequent first. Only plain words and numbers count,
-    /// because the values are printed.
-    fn in_rows(&self) -> impl Iterator<Item = &str> {
-        let counted = self.groups.iter().filter_map(|group| group.status.as_deref());
-        let newest = self
-            .column
-            .non_null_samples()
-            .filter_map(|value| str::from_utf8(value).ok());
-        counted.chain(newest).filter(|value| is_plain(value))
-    }
-
-    /// `None` unless a value is a known word for a sent row. `by_time` is the condition that the time column gives.
-    fn by_words(&self, by_time: Option<&WaitingRows>) -> Option<WaitingRows> {
-        let labels = self
-            .column
-            .labels
-            .iter()
-            .map(String::as_str)
-            .filter(|label| is_plain(label));
-        let values: BTreeSet<_> = self.in_rows().chain(labels).collect();
-        let is_sent = |value: &&str| SENT.split(' ').any(|word| value.eq_ignore_ascii_case(word));
-        values.iter().copied().find(is_sent)?;
-        let is_finished = |value: &&str| is_sent(value) || name_contains_any_part(value, GIVEN_UP);
-        let finished = Vec::from_iter(values.into_iter().filter(is_finished));
-        let failed = self.in_rows().find(|value| name_contains_any_part(value, "fail error"));
-        let mut condition = self.syntax.none_of(self.column, &finished);
-        let lacks_time =
-            |group: &RowGroup| !group.has_time && group.status.as_deref().is_some_and(|value| is_sent(&value));
-        // A poller that never sets the time contradicts nothing.
-        let is_contradicted = self.groups.iter().any(lacks_time) && self.groups.iter().any(|group| group.has_time);
-        let doubt = match (by_time.filter(|_| is_contradicted), &finished[..], failed) {
-            (Some(by_time), ..) => {
-                condition = self.syntax.either(&condition, &by_time.condition);
-                Some("the two columns disagree in some rows".to_owned())
-            }
-            (None, [_, _, ..], _) => Some(format!(
-                "rows with one of {} may not be sent yet",
-                quoted_list(&finished)
-            )),
-            (None, _, failed) => failed.map(|failed| format!("your poller may have given up the rows with `{failed}`")),
-        };
-        Some(WaitingRows { condition, doubt })
-    }
-
-    /// Takes the most frequent value that new rows do not have. `None` if the rows show no such value.
-    fn by_rows(&self) -> Option<WaitingRows> {
-        let statuses_of = |has_time: bool| {
-            let groups = self.groups.iter().filter(move |group| group.has_time == has_time);
-            groups
-                .filter_map(|group| group.status.as_deref())
-                .filter(|value| is_plain(value))
-        };
-        let lowest = self
-            .in_rows()
-            .filter_map(|value| value.parse::<u32>().ok())
-            .min()
-            .map(|number| number.to_string());
-        let initial = self.column.default.as_deref().or(lowest.as_deref());
-        let has_only_timed_rows = |value: &&str| !statuses_of(false).any(|other| other == *value);
-        let timed = statuses_of(true).find(has_only_timed_rows);
-        let sent = match timed {
-            Some(sent) => sent,
-            // The time tells more than a status that does not follow it.
-            None if statuses_of(true).next().is_some() => return None,
-            None => self
-                .in_rows()
-                .find(|value| initial.is_some_and(|initial| initial != *value))?,
-        };
-        if is_unfinished(sent) {
-            return None;
-        }
-        let is_certain = timed.is_some() && statuses_of(true).count() == 1;
-        Some(WaitingRows {
-            condition: self.syntax.none_of(self.column, &[sent]),
-            doubt: (!is_certain)
-                .then(|| format!("it is a guess that `{sent}` marks a sent row{}", self.describe_counts())),
-        })
-    }
-
-    fn describe_counts(&self) -> String {
-        let counts = self.groups.iter().filter_map(|group| {
-            let value = group.status.as_deref().filter(|value| is_plain(value))?;
-            Some(format!("{} with `{value}`", group.rows))
-        });
-        match Vec::from_iter(counts).join(", ") {
-            counts if counts.is_empty() => counts,
-            counts => format!(" (rows read: {counts})"),
-        }
-    }
-}
-
-fn is_unfinished(status: &str) -> bool {
-    name_contains_any_part(status, "fail error pend wait new ing retry progress")
-}
-
-fn is_plain(value: &str) -> bool {
-    (1..=32).contains(&value.len())
-        && value
-            .bytes()
-            .all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte))
 }

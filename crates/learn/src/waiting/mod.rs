@@ -1,74 +1,191 @@
-//! Finds the condition for the rows that wait for the poller.
+//! Finds the condition for the rows that wait for the poller, and says which rows it sends.
 
 mod condition;
 mod marks;
+mod status;
+mod verdict;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 pub use condition::ConditionSyntax;
 pub use marks::{SentMarks, WaitingRows, find_creation_time};
+use status::{StatusValues, is_plain, means_failed, means_given_up, means_waiting};
 use tailpost_base::config::BackfillConfig;
+use tailpost_sources::discovery::RowGroup;
+use verdict::ConditionVerdict;
+pub use verdict::Selection;
 
+use crate::remarks::{Remarks, quoted_list};
 use crate::sample::PollerSample;
 
-/// The result of testing a backfill's condition: does it select exactly the rows that have no record in Kafka?
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ConditionVerdict {
-    Holds,
-    /// It leaves out this many rows that have no record.
-    Skips(usize),
-    /// It selects this many rows that have a record.
-    Repeats(usize),
-    Untested,
+pub struct ConditionSearch<'a, Select> {
+    pub marks: &'a SentMarks<'a>,
+    /// The counts of all rows.
+    pub groups: &'a [RowGroup],
+    pub syntax: ConditionSyntax<'a>,
+    /// `None` unless a row has a record.
+    pub sample: Option<&'a PollerSample>,
+    /// Asks the database. `None` if it gives no answer.
+    pub select: Select,
 }
 
-/// Takes the first condition that the records confirm, and otherwise the best one with its doubt. `by_table` is the
-/// condition that the names of the columns give.
-pub async fn choose_by_records(
-    by_table: Option<WaitingRows>,
-    marks: &SentMarks<'_>,
-    sample: &PollerSample,
-    test: impl AsyncFn(&str) -> ConditionVerdict,
-    syntax: ConditionSyntax<'_>,
-) -> Option<WaitingRows> {
-    const MOST_TESTS: usize = 3;
-    let mut fallback = None;
-    if let Some(mut waiting) = by_table.filter(|waiting| waiting.condition != BackfillConfig::EVERY_ROW) {
-        match test(&waiting.condition).await {
-            ConditionVerdict::Holds => {
-                waiting.doubt.take_if(|_| marks.has_seen_unmarked_row(sample));
+impl<Select: AsyncFn(&str) -> Option<Selection>> ConditionSearch<'_, Select> {
+    /// `None` if nothing shows which rows wait.
+    pub async fn choose_condition(&self) -> Option<WaitingRows> {
+        const MOST_TESTS: usize = 3;
+        const UNTESTED: &str = "only your poller's query can show that these are the waiting rows";
+        let by_names = self.marks.propose_waiting_rows(self.groups, self.syntax);
+        let Some(sample) = self.sample else {
+            let mut waiting = by_names?;
+            waiting.doubt.get_or_insert_with(|| UNTESTED.to_owned());
+            return Some(waiting);
+        };
+        let mut fallback = None;
+        if let Some(mut waiting) = by_names.filter(|waiting| waiting.condition != BackfillConfig::EVERY_ROW) {
+            waiting.doubt.take_if(|_| self.marks.has_seen_unmarked_row(sample));
+            // Only a record can refute the condition that the names give.
+            match self.narrow_and_test(waiting, sample).await {
+                (waiting, ConditionVerdict::Repeats(rows)) => fallback = (rows < sample.pairs.len()).then_some(waiting),
+                (waiting, _) => return Some(waiting),
+            }
+        }
+        // This holds only if each row that has got its record has vanished: the poller deletes its rows.
+        let all = WaitingRows {
+            condition: BackfillConfig::EVERY_ROW.to_owned(),
+            doubt: None,
+        };
+        let mut others = self.marks.propose_from_sent_rows(sample, self.syntax);
+        others.sort_by_key(|waiting| waiting.doubt.is_some());
+        for waiting in [all].into_iter().chain(others.into_iter().take(MOST_TESTS)) {
+            if let (waiting, ConditionVerdict::Holds { .. }) = self.narrow_and_test(waiting, sample).await {
                 return Some(waiting);
             }
-            ConditionVerdict::Repeats(rows) if rows == sample.pairs.len() => {}
-            verdict => {
-                fallback = Some(WaitingRows {
-                    doubt: describe_fault(verdict),
-                    ..waiting
-                })
+        }
+        fallback
+    }
+
+    /// What speaks against the condition of `--backfill`.
+    pub async fn doubt_given_condition(&self, condition: &str) -> Option<String> {
+        self.test(condition, self.sample?).await.describe_doubt()
+    }
+
+    async fn test(&self, condition: &str, sample: &PollerSample) -> ConditionVerdict {
+        let marks = Vec::from_iter(self.marks.candidates.iter().map(|column| &*column.name));
+        let selection = (self.select)(condition).await;
+        selection.map_or(ConditionVerdict::Untested, |selection| selection.judge(sample, &marks))
+    }
+
+    /// Leaves out each status that means given up, unless a row with it has a record. A cancelled order is sent.
+    async fn narrow_and_test(
+        &self,
+        mut waiting: WaitingRows,
+        sample: &PollerSample,
+    ) -> (WaitingRows, ConditionVerdict) {
+        let tested = self
+            .marks
+            .candidates
+            .iter()
+            .copied()
+            .find(|column| waiting.condition.contains(&column.name));
+        if let Some(column) = self.marks.status.or(tested) {
+            let statuses = StatusValues {
+                column,
+                groups: self.groups,
+                syntax: self.syntax,
+            };
+            let status_of = |row| sample.text_in(row, &column.name).filter(|status| is_plain(status));
+            let sent = BTreeSet::from_iter(sample.pairs.iter().filter_map(|pair| status_of(pair.row)));
+            let named = BTreeSet::from_iter(waiting.condition.split(['\'', '"']));
+            let mut given_up = statuses.all();
+            given_up.extend((0..sample.rows.len()).filter_map(status_of));
+            given_up.retain(|status| means_given_up(status) && !sent.contains(status) && !named.contains(status));
+            if !given_up.is_empty() {
+                let doubt = format!(
+                    "only the word shows that your poller never sends a row with {}",
+                    quoted_list(&given_up)
+                );
+                let narrowing = self.syntax.none_of(column, &Vec::from_iter(given_up));
+                waiting.condition = self.syntax.both(&waiting.condition, &narrowing);
+                waiting.doubt.get_or_insert(doubt);
             }
         }
+        let verdict = self.test(&waiting.condition, sample).await;
+        waiting.doubt = verdict.describe_doubt().or(waiting.doubt);
+        (waiting, verdict)
     }
-    // If the sent rows vanish, the poller deletes them.
-    let all = WaitingRows {
-        condition: BackfillConfig::EVERY_ROW.to_owned(),
-        doubt: None,
-    };
-    let mut others = marks.propose_from_sent_rows(sample, syntax);
-    others.sort_by_key(|waiting| waiting.doubt.is_some());
-    for waiting in others.into_iter().take(MOST_TESTS).chain([all]) {
-        if test(&waiting.condition).await == ConditionVerdict::Holds {
-            return Some(waiting);
+
+    /// Says what the first start sends. `selected` has the counts of the rows that meet the condition.
+    pub fn describe_choice(&self, waiting: &WaitingRows, selected: &[RowGroup]) -> Remarks {
+        let mut remarks = Remarks::default();
+        let sends = format!("The first start sends {}", describe_rows(&waiting.condition));
+        match (self.doubt_statuses(&waiting.condition, selected), &waiting.doubt) {
+            (None, None) => remarks.notes.push(format!(
+                "{sends}. None of them has a record among those that were read."
+            )),
+            (of_statuses, doubt) => {
+                let doubt = doubt.as_ref().map(|doubt| format!(", but {doubt}")).unwrap_or_default();
+                let advice =
+                    of_statuses.unwrap_or_else(|| "Confirm or correct it with --backfill CONDITION.".to_owned());
+                remarks.doubts.push(format!("{sends}{doubt}. {advice}"));
+            }
         }
+        remarks.notes.extend(describe_counts(selected));
+        remarks
     }
-    fallback
+
+    /// Names the selected statuses that neither mean waiting nor are those of new rows.
+    fn doubt_statuses(&self, condition: &str, selected: &[RowGroup]) -> Option<String> {
+        let column = self.marks.status?;
+        let is_usual = |status: &str| {
+            self.sample.is_none_or(|sample| {
+                let has_it = |row: usize| sample.text_in(row, &column.name) == Some(status);
+                let new = sample.unsent_new_rows();
+                sample.pairs.iter().any(|pair| has_it(pair.row))
+                    || new.len() + 1 < 2 * new.filter(|row| has_it(*row)).count()
+            })
+        };
+        let unclear = Vec::from_iter(count_by_status(selected).into_keys().flatten().filter(|status| {
+            let seems_new = means_waiting(status) || column.default.as_deref() == Some(status) || is_usual(status);
+            means_failed(status) || means_given_up(status) || !seems_new
+        }));
+        (!unclear.is_empty()).then(|| {
+            format!(
+                "That includes the rows with {}. If your poller has given them up, give --backfill the condition `{}`.",
+                quoted_list(&unclear),
+                self.syntax.both(condition, &self.syntax.none_of(column, &unclear))
+            )
+        })
+    }
 }
 
-/// `None` if the condition holds.
-pub fn describe_fault(verdict: ConditionVerdict) -> Option<String> {
-    match verdict {
-        ConditionVerdict::Holds => None,
-        ConditionVerdict::Skips(rows) => Some(format!(
-            "it leaves out {rows} of the newest rows that have no record, unless your poller sends them to another topic"
-        )),
-        ConditionVerdict::Repeats(rows) => Some(format!("{rows} of the rows that it selects have a record already")),
-        ConditionVerdict::Untested => Some("it could not be tried on the rows".to_owned()),
+pub fn describe_rows(condition: &str) -> String {
+    match condition {
+        BackfillConfig::EVERY_ROW => "all present rows".to_owned(),
+        _ => format!("the present rows where {condition}"),
     }
+}
+
+/// `None` if no row was counted.
+pub fn describe_counts(selected: &[RowGroup]) -> Option<String> {
+    let counts = count_by_status(selected);
+    let total = Some(counts.values().sum::<u64>()).filter(|total| *total > 0)?;
+    let precision = if total >= RowGroup::MOST_ROWS { "at least " } else { "" };
+    let statuses = counts
+        .iter()
+        .filter_map(|(status, rows)| Some(format!(", {rows} with `{}`", (*status)?)));
+    Some(format!(
+        "Rows that the first start would send now: {precision}{total} in all{}.",
+        String::from_iter(statuses)
+    ))
+}
+
+/// A status that must not be printed counts as none.
+fn count_by_status(groups: &[RowGroup]) -> BTreeMap<Option<&str>, u64> {
+    let mut counts = BTreeMap::new();
+    for group in groups {
+        *counts
+            .entry(group.status.as_deref().filter(|status| is_plain(status)))
+            .or_default() += group.rows;
+    }
+    counts
 }

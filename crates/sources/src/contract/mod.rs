@@ -225,12 +225,13 @@ pub trait DatabaseDiscovery: Send {
     /// Adds no samples if the server refuses the query.
     async fn read_sample_rows(&mut self, table: &mut FoundTable) -> Result<(), SourceError>;
 
-    /// Counts the rows by two columns. Gives no groups if the server refuses the query.
+    /// Counts the rows that meet a backfill's condition, by two columns. Gives no groups if the server refuses the query.
     async fn count_row_groups(
         &mut self,
         table: &FoundTable,
         status: Option<&str>,
         time: Option<&str>,
+        condition: &str,
     ) -> Result<Vec<RowGroup>, SourceError>;
 
     /// The setup that lets the user see all of the table, or without it all tables. `None` if nothing is hidden.

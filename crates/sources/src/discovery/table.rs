@@ -78,7 +78,7 @@ pub struct RowGroup {
 
 impl RowGroup {
     /// No more rows of a table are counted.
-    pub(crate) const MOST_ROWS: u64 = 100_000;
+    pub const MOST_ROWS: u64 = 100_000;
 
     /// Reads a row of [`FoundTable::row_groups_sql`].
     pub(crate) fn from_cells(cells: &[Option<Bytes>]) -> Option<Self> {
@@ -140,12 +140,19 @@ impl FoundTable {
         )
     }
 
-    /// The query that counts the table's first rows by their status, and by whether they have a time.
-    pub(crate) fn row_groups_sql(&self, quote: fn(&str) -> String, status: Option<&str>, time: Option<&str>) -> String {
+    /// The query that counts the first rows that meet the condition by their status, and by whether they have a time.
+    pub(crate) fn row_groups_sql(
+        &self,
+        quote: fn(&str) -> String,
+        status: Option<&str>,
+        time: Option<&str>,
+        condition: &str,
+    ) -> String {
         let [status, time] = [status, time].map(|name| name.map_or_else(|| "NULL".to_owned(), quote));
         format!(
-            "SELECT status, has_time, count(*) FROM (SELECT CAST({status} AS CHAR(64)) AS status, CASE WHEN {time} IS NULL \
-             THEN 0 ELSE 1 END AS has_time FROM {}.{} LIMIT {}) t GROUP BY 1, 2 ORDER BY 3 DESC LIMIT 40",
+            "SELECT /*+ MAX_EXECUTION_TIME(5000) */ status, has_time, count(*) FROM (SELECT CAST({status} AS CHAR(64)) AS status, \
+             CASE WHEN {time} IS NULL THEN 0 ELSE 1 END AS has_time FROM {}.{} WHERE ({condition}\n) LIMIT {}) t \
+             GROUP BY 1, 2 ORDER BY 3 DESC LIMIT 40",
             quote(&self.schema),
             quote(&self.name),
             RowGroup::MOST_ROWS

@@ -151,10 +151,15 @@ impl DatabaseDiscovery for MongodbDiscovery {
         table: &FoundTable,
         status: Option<&str>,
         time: Option<&str>,
+        condition: &str,
     ) -> Result<Vec<RowGroup>, SourceError> {
         let [status, time] = [status, time].map(|name| name.map(|name| format!("${name}")));
         let text = doc! {"$convert": {"input": status, "to": "string", "onError": null}};
+        let Ok(filter) = super::backfill::parse_filter(condition) else {
+            return Ok(Vec::new());
+        };
         let stages = vec![
+            doc! {"$match": filter},
             doc! {"$limit": RowGroup::MOST_ROWS as i64},
             doc! {"$group": {"_id": {"status": text, "has_time": {"$gt": [time, null]}}, "rows": {"$sum": 1}}},
             doc! {"$sort": {"rows": -1}},

@@ -10,6 +10,7 @@ mod sample;
 mod snapshot;
 
 use futures_util::future::BoxFuture;
+pub(super) use plan::parse_filter;
 use sample::DocumentSampler;
 use snapshot::DocumentSnapshot;
 use tailpost_base::config::{MongodbSourceConfig, SourceConfig};

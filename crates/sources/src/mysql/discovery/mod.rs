@@ -245,8 +245,11 @@ impl DatabaseDiscovery for MysqlDiscovery {
         table: &FoundTable,
         status: Option<&str>,
         time: Option<&str>,
+        condition: &str,
     ) -> Result<Vec<RowGroup>, SourceError> {
-        let rows = self.read_rows(&table.row_groups_sql(quote_name, status, time)).await?;
+        let rows = self
+            .read_rows(&table.row_groups_sql(quote_name, status, time, condition))
+            .await?;
         Ok(rows.iter().filter_map(|row| RowGroup::from_cells(row)).collect())
     }
 

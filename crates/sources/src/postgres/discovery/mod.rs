@@ -204,9 +204,10 @@ impl DatabaseDiscovery for PostgresDiscovery {
         table: &FoundTable,
         status: Option<&str>,
         time: Option<&str>,
+        condition: &str,
     ) -> Result<Vec<RowGroup>, SourceError> {
         let mut rows = Vec::new();
-        let query = table.row_groups_sql(quote_identifier, status, time);
+        let query = table.row_groups_sql(quote_identifier, status, time, condition);
         self.read_rows(&query, &mut |row| rows.push(row)).await?;
         Ok(rows.iter().filter_map(|row| RowGroup::from_cells(row)).collect())
     }
