@@ -135,7 +135,10 @@ fn init_takes_key_partitioner_wrapper_headers_and_waiting_rows_from_the_pollers_
         "{said}"
     );
     assert!(
-        !said.contains("Unsure") && !said.contains(TOKEN) && said.contains("export RECORD_AUTHORIZATION="),
+        said.matches("# Unsure").count() == 1
+            && said.contains("the header `app` is a constant")
+            && !said.contains(TOKEN)
+            && said.contains("export RECORD_AUTHORIZATION="),
         "{said}"
     );
 
@@ -340,7 +343,7 @@ fn a_member_that_the_poller_writes_only_for_some_rows_is_optional() {
         said.contains("30 of the poller's 30") && !said.contains("Unsure"),
         "{said}"
     );
-    assert!(said.contains(r#"{"coupon":${optional:coupon},"#), "{said}");
+    assert!(said.contains(r#"{"coupon":${optional:string:coupon},"#), "{said}");
 }
 
 #[test]
@@ -386,9 +389,10 @@ fn the_records_of_another_producer_change_neither_partitioner_nor_constants() {
     shop.send(100..200, plain);
     let (relay, said) = shop.init(&["--backfill", "none"]);
     assert!(
-        said.contains("30 of the poller's 30") && !said.contains("Unsure"),
+        said.contains("30 of the poller's 30") && said.contains("In this file, the header `app` is a constant."),
         "{said}"
     );
+    assert_eq!(said.matches("# Unsure").count(), 1, "{said}");
     relay.checked(0, &["the present keys stay"]);
 }
 

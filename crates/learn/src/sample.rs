@@ -1,6 +1,6 @@
 //! All that was read of a poller's work: the outbox's newest rows, the topics' newest records, and the pairs among them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::ops::Range;
 
 use tailpost_base::config::Pipeline;
@@ -12,6 +12,9 @@ use tailpost_engine::readers::comparison::sent_records::{
 use tailpost_sinks::read_back::TopicSample;
 
 use crate::remarks::{Remarks, quoted_list};
+
+/// Fewer pairs may all come from one transaction.
+const ENOUGH_PAIRS: usize = 20;
 
 pub struct PollerSample {
     /// The newest first.
@@ -35,6 +38,49 @@ impl PollerSample {
 
     pub fn records(&self) -> impl Iterator<Item = &Record> {
         self.topics.iter().flat_map(|topic| &topic.records)
+    }
+
+    pub fn has_few_pairs(&self) -> bool {
+        self.pairs.len() < ENOUGH_PAIRS
+    }
+
+    /// The records whose rows are deleted, or were not read.
+    ///
+    /// Among many pairs, a record without a row is another producer's. So is each record with the same names of headers.
+    pub(crate) fn records_without_row(&self) -> Vec<&Record> {
+        let paired = HashSet::<_>::from_iter(self.pairs.iter().map(|pair| pair.record.value.as_deref()));
+        let alone = self
+            .records()
+            .filter(|record| !paired.contains(&record.value.as_deref()));
+        let times = || self.pairs.iter().map(|pair| pair.record.timestamp_ms);
+        let (oldest_ms, newest_ms) = (times().min().unwrap_or(0), times().max().unwrap_or(0));
+        let (mut own, later): (Vec<_>, Vec<_>) =
+            alone.partition(|record| self.has_few_pairs() || record.timestamp_ms <= oldest_ms);
+        let names = |record: &Record| BTreeSet::from_iter(record.headers.iter().map(|header| header.name.clone()));
+        let among = later.into_iter().filter(|record| record.timestamp_ms < newest_ms);
+        let foreign = HashSet::<_>::from_iter(among.map(names));
+        own.retain(|record| !foreign.contains(&names(record)));
+        own
+    }
+
+    /// The topics that other rows would have, if a column whose value is in the pairs' topics chooses the topic.
+    pub fn guess_further_topics(&self) -> BTreeSet<String> {
+        let first = self.pairs.first();
+        let table = first.and_then(|pair| self.rows[pair.row].change.inserted_row());
+        let topics_by = |column: &str| {
+            let (before, after) = first?.record.topic.split_once(self.text_in(first?.row, column)?)?;
+            let topic_of = |row| Some([before, self.text_in(row, column)?, after].concat());
+            let fits = self
+                .pairs
+                .iter()
+                .all(|pair| topic_of(pair.row).as_deref() == Some(&pair.record.topic));
+            fits.then(|| BTreeSet::from_iter((0..self.rows.len()).filter_map(topic_of)))
+        };
+        let columns = table.iter().flat_map(|(table, _)| &table.columns);
+        let topics = columns.filter_map(|column| topics_by(&column.name)).flatten();
+        topics
+            .filter(|topic| self.topics.iter().all(|read| *read.topic != **topic))
+            .collect()
     }
 
     pub(crate) fn key_placement(&self) -> KeyPlacement {

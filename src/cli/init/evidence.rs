@@ -28,7 +28,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 pub(super) struct TopicEvidence {
     /// The file before anything was learnt.
     guess: Pipeline,
-    /// The topics of `--topic A,B`.
+    /// The topics to read. If it is empty, the file's rule names them.
     listed_topics: Vec<Arc<str>>,
     sampler: TopicSampler,
     pub(super) sample: PollerSample,
@@ -49,14 +49,9 @@ impl TopicEvidence {
             listed_topics: Vec::from_iter(listed_topics.iter().map(|topic| Arc::from(&**topic))),
             sampler,
         };
-        let deadline = Instant::now() + POLLER_PATIENCE;
         evidence.sample = evidence.read_and_pair_records()?;
-        // All rows may still wait, and a poller that deletes its rows leaves no others.
-        while evidence.sample.pairs.is_empty() && evidence.is_poller_active() && Instant::now() < deadline {
-            tokio::time::sleep(PAUSE).await;
-            evidence.add_new_rows().await;
-            evidence.sample = evidence.read_and_pair_records()?;
-        }
+        evidence.wait_for_pairs().await?;
+        evidence.try_further_topics();
         if evidence.sample.records().next().is_some() {
             return Ok(evidence);
         }
@@ -65,6 +60,40 @@ impl TopicEvidence {
             [topic] => format!("`{topic}` has no record of a poller"),
             _ => "the topics have no record of a poller".to_owned(),
         })
+    }
+
+    /// All rows may still wait, and a poller that deletes its rows leaves no others.
+    async fn wait_for_pairs(&mut self) -> Result<(), String> {
+        let (begun, mut last_pair_at) = (Instant::now(), Instant::now());
+        while self.sample.has_few_pairs()
+            && self.is_poller_active()
+            && begun.elapsed() < POLLER_PATIENCE
+            && (self.sample.pairs.is_empty() || last_pair_at.elapsed() < MARK_PATIENCE)
+        {
+            tokio::time::sleep(PAUSE).await;
+            let pairs = self.sample.pairs.len();
+            self.add_new_rows().await;
+            self.sample = self.read_and_pair_records()?;
+            if self.sample.pairs.len() > pairs {
+                last_pair_at = Instant::now();
+            }
+        }
+        Ok(())
+    }
+
+    /// `--topic` may name only the busiest topic. Other topics count if they have records of the rows.
+    fn try_further_topics(&mut self) {
+        let further = self.sample.guess_further_topics();
+        if self.listed_topics.is_empty() || further.is_empty() {
+            return;
+        }
+        let listed = self.listed_topics.len();
+        self.listed_topics
+            .extend(further.iter().map(|topic| Arc::from(&**topic)));
+        match self.read_and_pair_records() {
+            Ok(wider) if wider.pairs.iter().any(|pair| further.contains(&*pair.record.topic)) => self.sample = wider,
+            _ => self.listed_topics.truncate(listed),
+        }
     }
 
     fn is_poller_active(&self) -> bool {

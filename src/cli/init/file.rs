@@ -46,7 +46,12 @@ impl PipelineFileDraft {
     }
 
     /// Changes the file so that it gives the poller's records.
-    pub(super) fn learn_from(&mut self, sample: &PollerSample, columns: &[ColumnChoice]) -> Remarks {
+    pub(super) fn learn_from(
+        &mut self,
+        sample: &PollerSample,
+        table: &FoundTable,
+        columns: &[ColumnChoice],
+    ) -> Remarks {
         let guess = RecordSettings {
             processor: self.processor.keys.clone(),
             sink: self.target.config.clone(),
@@ -55,9 +60,9 @@ impl PipelineFileDraft {
         };
         let choices = UserChoices {
             columns,
-            names_topics: !self.target.listed_topics.is_empty(),
+            names_topics: !self.target.named_topics().is_empty(),
         };
-        let (learnt, remarks) = learn_record_settings(sample, guess, choices, &mut |settings| {
+        let (learnt, remarks) = learn_record_settings(sample, table, guess, choices, &mut |settings| {
             self.set_record_settings(settings.clone());
             Some(self.render_and_validate().ok()?.1)
         });

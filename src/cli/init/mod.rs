@@ -190,8 +190,8 @@ async fn generate_pipeline_file_and_sql(arguments: &InitArguments) -> Result<Exi
     } else {
         draft.processor = processor::plan_processor(&outbox, arguments, &draft.target, &outbox_name, &mut dialogue)?;
     }
-    if let Some(evidence) = &evidence {
-        dialogue.add_remarks(draft.learn_from(&evidence.sample, &arguments.columns));
+    if let (Some(evidence), OutboxPlan::Table(table)) = (&evidence, &outbox) {
+        dialogue.add_remarks(draft.learn_from(&evidence.sample, table, &arguments.columns));
     }
     if let OutboxPlan::Table(table) = &outbox {
         let given = arguments.backfill.as_deref();
@@ -258,7 +258,7 @@ async fn look_at_topics(
                 );
                 return Ok(TopicLook::NeedsRows);
             };
-            Box::pin(TopicEvidence::gather(guess, &kafka, &draft.target.listed_topics, rows)).await
+            Box::pin(TopicEvidence::gather(guess, &kafka, draft.target.named_topics(), rows)).await
         }
         _ => Err("only Kafka shows what a poller has sent".to_owned()),
     };

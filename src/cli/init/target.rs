@@ -200,6 +200,14 @@ impl SinkTarget {
         Ok(self)
     }
 
+    /// The topics that the user has named; none for a template.
+    pub(super) fn named_topics(&self) -> &[String] {
+        match &self.topic {
+            Some(topic) if self.listed_topics.is_empty() && !topic.contains('$') => self.topic.as_slice(),
+            _ => &self.listed_topics,
+        }
+    }
+
     pub(super) fn lacks_kafka_password(&self) -> bool {
         self.variables
             .iter()

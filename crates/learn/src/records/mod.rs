@@ -1,27 +1,35 @@
 //! Learns the settings that give the poller's records.
 //!
 //! [`proposals`] guesses settings from the pairs of rows and records. [`trial`] keeps a setting only if the processors
-//! then make records that are closer to the poller's.
+//! then make records that are closer to the poller's. [`refutation`] then looks for reasons to doubt the result.
 
+mod constants;
 mod fields;
+mod part;
 mod proposals;
+mod refutation;
 mod topics;
 mod trial;
 mod wrapper;
 
 use std::collections::BTreeSet;
 
+use fields::PairedFields;
+use proposals::Examples;
+use refutation::Refutation;
 use tailpost_base::config::Pipeline;
 use tailpost_base::model::event::ChangeEvent;
 use tailpost_convert::yaml::{YamlMapping, YamlNode};
 use tailpost_engine::readers::comparison::record_difference::RecordPart;
 use tailpost_engine::readers::comparison::sent_records::build_record;
+use tailpost_sources::discovery::FoundTable;
 pub use topics::warn_of_listed_topics;
 use trial::Trial;
 
 use crate::field::{ColumnChoice, EventField};
 use crate::remarks::{Remarks, quoted_list};
 use crate::sample::PollerSample;
+use crate::waiting::SentMarks;
 
 const PARTITIONER: [&str; 2] = ["client_conf", "partitioner"];
 
@@ -57,6 +65,7 @@ pub type LoadPipeline<'a> = &'a mut dyn FnMut(&RecordSettings) -> Option<Pipelin
 /// `settings` are those that the table alone suggests. For a library's table, only the partitioner is learnt.
 pub fn learn_record_settings(
     sample: &PollerSample,
+    table: &FoundTable,
     mut settings: RecordSettings,
     choices: UserChoices<'_>,
     load: LoadPipeline<'_>,
@@ -69,7 +78,25 @@ pub fn learn_record_settings(
         return (settings, remarks);
     };
     if let Some(unsent) = settings.unsent_columns.filter(|_| !sample.pairs.is_empty()) {
-        trial.try_proposals(&unsent, &given, choices.names_topics);
+        let columns = Vec::from_iter(table.columns.iter().filter(|column| unsent.contains(&column.name)));
+        let filled = SentMarks::find(table, &columns).columns_filled_by_poller(sample);
+        let rows = Vec::from_iter(sample.pairs.iter().map(|pair| &sample.rows[pair.row]));
+        let examples = Examples {
+            fields: PairedFields::new(&rows, &unsent, &filled),
+            records: Vec::from_iter(sample.pairs.iter().map(|pair| &pair.record)),
+            others: sample.records_without_row(),
+        };
+        trial.try_proposals(&examples, &given, choices.names_topics);
+        let refutation = Refutation {
+            sample,
+            examples: &examples,
+            table,
+            pipeline: &trial.pipeline,
+            unsent: trial.settings.unsent_columns.as_deref().unwrap_or_default(),
+        };
+        remarks
+            .doubts
+            .extend(refutation.list_doubts(std::mem::take(&mut trial.unproved)));
     }
     trial.report(&given, &mut remarks);
     (trial.settings, remarks)

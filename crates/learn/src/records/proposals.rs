@@ -3,19 +3,38 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use serde_json::Value;
 use tailpost_base::config::pipeline::FieldForm;
 use tailpost_base::model::record::Record;
-use tailpost_convert::yaml::YamlNode;
-use tailpost_engine::readers::comparison::record_difference::is_same_json;
+use tailpost_convert::yaml::{YamlMapping, YamlNode};
 
 use super::SecretConstant;
-use super::fields::{PairedField, PairedFields, may_be_constant, may_be_secret, mostly_agree};
+use super::constants::{may_be_constant, may_be_secret};
+use super::fields::{PairedField, PairedFields, SampledValue};
+use super::part::{SampledPart, count_few_mismatches};
 use crate::placeholder::{field_source_node, format_placeholder, text_node_with_dollars_escaped};
 
 /// An application can make up the names of headers.
 const MOST_HEADERS: usize = 30;
-const ENOUGH_FOR_A_CONSTANT: usize = 20;
+
+/// The sample, arranged for the search.
+pub(super) struct Examples<'a> {
+    pub(super) fields: PairedFields,
+    /// One for each pair.
+    pub(super) records: Vec<&'a Record>,
+    /// The records without a row.
+    pub(super) others: Vec<&'a Record>,
+}
+
+impl Examples<'_> {
+    pub(super) fn part<'p>(&'p self, name: &'p str, text_in: impl Fn(&Record) -> Option<Bytes>) -> SampledPart<'p> {
+        SampledPart {
+            fields: &self.fields,
+            name,
+            wanted: self.records.iter().map(|record| text_in(record)).collect(),
+            others: self.others.iter().filter_map(|record| text_in(record)).collect(),
+        }
+    }
+}
 
 /// Changes of the file that belong together.
 #[derive(Default)]
@@ -30,6 +49,8 @@ pub(super) struct Proposal {
     pub(super) wins_tie: bool,
     /// Sentences for the `Unsure` line. `init` prints them if the value still differs with this proposal.
     pub(super) doubts: Vec<String>,
+    /// What the settings claim although the pairs cannot show it, such as "the header `app` is a constant".
+    pub(super) unproved: Vec<String>,
 }
 
 impl Proposal {
@@ -65,62 +86,62 @@ impl Proposal {
     }
 }
 
-pub(super) fn propose_payloads(fields: &PairedFields, records: &[&Record]) -> Vec<Proposal> {
-    let wanted = Vec::from_iter(records.iter().map(|record| record.value.clone()));
-    let documents = Vec::from_iter(
-        wanted
-            .iter()
-            .map(|value| serde_json::from_slice::<Value>(value.as_ref()?).ok()),
-    );
-    let has_documents = |field: &&PairedField| {
-        let pairs = field.values.iter().zip(&documents);
-        mostly_agree(pairs.map(|(ours, theirs)| {
-            theirs.as_ref().map(|theirs| {
-                ours.as_ref()
-                    .is_some_and(|ours| is_same_json(ours, theirs, Value::is_null))
-            })
-        }))
-    };
-    let as_text = fields.find_source("payload", &wanted).map(|(field, form)| match form {
+pub(super) fn propose_payloads(examples: &Examples<'_>) -> Vec<Proposal> {
+    let part = examples.part("payload", |record| record.value.clone());
+    let documents = Vec::from_iter(part.wanted.iter().map(|value| SampledValue::parse(value.as_ref()?)));
+    let as_text = part.find_field().map(|(field, form)| match form {
         // A payload's bytes need no form.
         FieldForm::Bytes => (field, FieldForm::Text),
         _ => (field, form),
     });
-    let as_json = fields.all().find(has_documents).map(|field| (field, FieldForm::Text));
-    let sources = as_text.into_iter().chain(as_json);
+    let as_json = part.find_best(examples.fields.all(), |field, pair| {
+        field.values[pair].has_content_of(documents[pair].as_ref()?)
+    });
+    let sources = as_text.into_iter().chain(as_json.map(|field| (field, FieldForm::Text)));
     let propose = |(field, form)| Proposal::from_field(&["columns", "payload"], field, form);
     sources.map(propose).collect()
 }
 
-pub(super) fn propose_keys(fields: &PairedFields, records: &[&Record]) -> Vec<Proposal> {
-    let wanted = Vec::from_iter(records.iter().map(|record| record.key.clone()));
-    if wanted.iter().all(Option::is_none) {
+pub(super) fn propose_keys(examples: &Examples<'_>) -> Vec<Proposal> {
+    let plain = examples.part("key", |record| record.key.clone());
+    if plain.wanted.iter().all(Option::is_none) {
+        // A file without a key says so in any case, which ends the warnings of `check` and `run`.
         let absent = Proposal {
             wins_tie: true,
             ..Proposal::default()
         };
         return vec![absent.set(&["key"], YamlNode::Plain("null".to_owned()))];
     }
-    let propose = |wanted: &[Option<Bytes>]| match fields.find_source("key", wanted) {
-        Some((field, FieldForm::Text)) => {
-            Some(Proposal::reading([field]).set(&["key"], YamlNode::text(format_placeholder(&field.path))))
-        }
-        Some((field, form)) => Some(Proposal::from_field(&["key"], field, form)),
-        None => {
-            let (template, used) = fields.find_template(wanted)?;
-            Some(Proposal::reading(used).set(&["key"], YamlNode::text(template)))
-        }
+    let propose = |part: SampledPart<'_>| {
+        let by_field = part.find_field().map(|(field, form)| match form {
+            FieldForm::Text => {
+                Proposal::reading([field]).set(&["key"], YamlNode::text(format_placeholder(&field.path)))
+            }
+            _ => Proposal::from_field(&["key"], field, form),
+        });
+        let by_template = part.find_template().map(|(template, used)| Proposal {
+            unproved: Vec::from_iter(
+                part.explain_lack_of_proof(&template, &used)
+                    .map(|claim| format!("the key {claim}")),
+            ),
+            ..Proposal::reading(used).set(&["key"], YamlNode::text(template))
+        });
+        by_field.into_iter().chain(by_template)
     };
-    let unquote = |key: &Option<Bytes>| serde_json::from_slice::<String>(key.as_ref()?).ok().map(Bytes::from);
-    let of_json = propose(&Vec::from_iter(wanted.iter().map(unquote)));
-    let of_json = of_json.map(|proposal| proposal.set(&["key_as"], YamlNode::text("json")));
-    of_json.into_iter().chain(propose(&wanted)).collect()
+    let quoted = examples.part("key", |record| {
+        serde_json::from_slice::<String>(record.key.as_ref()?)
+            .ok()
+            .map(Bytes::from)
+    });
+    let of_json = propose(quoted).map(|proposal| proposal.set(&["key_as"], YamlNode::text("json")));
+    of_json.chain(propose(plain)).collect()
 }
 
-pub(super) fn propose_partitions(fields: &PairedFields, records: &[&Record]) -> Vec<Proposal> {
+pub(super) fn propose_partitions(examples: &Examples<'_>) -> Vec<Proposal> {
     const PATH: [&str; 2] = ["columns", "partition"];
-    let wanted = Vec::from_iter(records.iter().map(|record| Some(record.partition?.to_string().into())));
-    let source = fields.find_source("partition", &wanted);
+    let source = examples
+        .part("partition", |record| Some(record.partition?.to_string().into()))
+        .find_field();
     let named = source.map(|(field, _)| Proposal::from_field(&PATH, field, FieldForm::Text));
     [Proposal::default().set(&PATH, None)]
         .into_iter()
@@ -129,20 +150,25 @@ pub(super) fn propose_partitions(fields: &PairedFields, records: &[&Record]) -> 
 }
 
 /// The columns that may have all headers of a record. `guessed` names the headers that the file takes from single columns.
-pub(super) fn propose_stored_headers(fields: &PairedFields, records: &[&Record], guessed: &[String]) -> Vec<Proposal> {
+pub(super) fn propose_stored_headers(examples: &Examples<'_>, guessed: &[String]) -> Vec<Proposal> {
     const PATH: [&str; 2] = ["columns", "headers"];
     // A poller may copy single members of the payload into headers, but then not all of them.
     let gives_only_known_headers = |field: &&PairedField| {
-        mostly_agree(field.values.iter().zip(records).map(|(value, record)| {
-            let is_sent = |name: &String| record.headers.iter().any(|header| *header.name == **name);
-            match value.as_ref()? {
-                Value::Object(members) => Some(members.iter().all(|(name, value)| value.is_null() || is_sent(name))),
-                Value::Array(_) => Some(true),
-                _ => None,
-            }
-        }))
+        let comparisons = field.values.iter().zip(&examples.records).map(|(value, record)| {
+            let is_sent = |(name, json): (String, Bytes)| {
+                json == "null" || record.headers.iter().any(|header| *header.name == name)
+            };
+            value
+                .is_document()
+                .then(|| value.members().into_iter().flatten().all(is_sent))
+        });
+        count_few_mismatches(comparisons).is_some()
     };
-    let holders = fields.all().filter(gives_only_known_headers).take(MOST_HEADERS);
+    let holders = examples
+        .fields
+        .all()
+        .filter(gives_only_known_headers)
+        .take(MOST_HEADERS);
     let stored = holders
         .flat_map(|field| [FieldForm::Text, FieldForm::Base64].map(|form| Proposal::from_field(&PATH, field, form)));
     let removed = [PATH, ["columns", "trace"]]
@@ -154,57 +180,73 @@ pub(super) fn propose_stored_headers(fields: &PairedFields, records: &[&Record],
         .collect()
 }
 
-/// `all` are the topics' records, paired or not. If there are few pairs, a constant must be the same in all of them.
-pub(super) fn propose_single_headers(fields: &PairedFields, records: &[&Record], all: &[&Record]) -> Vec<Proposal> {
-    let all = if records.len() < ENOUGH_FOR_A_CONSTANT {
-        all
-    } else {
-        records
-    };
-    let names = BTreeSet::from_iter(
-        records
-            .iter()
-            .flat_map(|record| &record.headers)
-            .map(|header| &*header.name),
+/// The names in the paired records come first.
+pub(super) fn list_header_names<'r>(examples: &Examples<'r>) -> Vec<&'r str> {
+    let mut seen = BTreeSet::new();
+    let headers = examples
+        .records
+        .iter()
+        .chain(&examples.others)
+        .flat_map(|record| &record.headers);
+    let names = headers.map(|header| &*header.name).filter(|name| seen.insert(*name));
+    names.take(MOST_HEADERS).collect()
+}
+
+pub(super) fn header_in(record: &Record, name: &str) -> Option<Bytes> {
+    record
+        .headers
+        .iter()
+        .rfind(|header| *header.name == *name)?
+        .value
+        .clone()
+}
+
+pub(super) fn propose_header(examples: &Examples<'_>, name: &str) -> Option<Proposal> {
+    let (path, part) = (
+        ["additional_headers", name],
+        examples.part(name, |record| header_in(record, name)),
     );
-    let propose = |name: &str| {
-        let value_in = |record: &&Record| {
-            record
-                .headers
-                .iter()
-                .rfind(|header| *header.name == *name)?
-                .value
-                .clone()
-        };
-        let (path, wanted) = (
-            ["additional_headers", name],
-            Vec::from_iter(records.iter().map(value_in)),
-        );
-        if let Some((field, form)) = fields.find_source(name, &wanted) {
-            return Some(Proposal::from_field(&path, field, form));
-        }
-        if let Some(field) = fields
-            .candidates_for(name, &wanted)
-            .into_iter()
-            .find(|field| field.has_times(&wanted))
-        {
-            let proposal = Proposal {
-                wins_tie: true,
-                ..Proposal::from_field(&path, field, FieldForm::Text)
-            };
-            return Some(proposal.set(&["column_formats", "times"], YamlNode::text("isostring")));
-        }
-        let text = str::from_utf8(wanted.first()?.as_ref()?)
-            .ok()
-            .filter(|text| may_be_constant(name, text))?;
-        let is_constant = all.len() > 1 && all.iter().all(|record| value_in(record) == wanted[0]);
-        let mut proposal = is_constant.then(Proposal::default)?;
-        let node = if may_be_secret(name, text) {
-            YamlNode::text(format_placeholder(&proposal.hide_constant(name, text)))
-        } else {
-            text_node_with_dollars_escaped(text)
-        };
-        Some(proposal.set(&path, None).set(&["fixed_headers", name], node))
+    let unproved = |template: &str, used: &[&PairedField]| {
+        Vec::from_iter(
+            part.explain_lack_of_proof(template, used)
+                .map(|claim| format!("the header `{name}` {claim}")),
+        )
     };
-    names.into_iter().take(MOST_HEADERS).filter_map(propose).collect()
+    if let Some((field, form)) = part.find_field() {
+        return Some(Proposal {
+            unproved: unproved("", &[field]),
+            ..Proposal::from_field(&path, field, form)
+        });
+    }
+    if let Some((template, used)) = part.find_time(1).or_else(|| part.find_template()) {
+        let mut source = YamlMapping::default();
+        source.set("template", YamlNode::text(&template), "");
+        return Some(Proposal {
+            // A time in another spelling is better than none.
+            wins_tie: true,
+            unproved: unproved(&template, &used),
+            ..Proposal::reading(used).set(&path, YamlNode::Mapping(source))
+        });
+    }
+    let Some(text) = part.is_constant().then_some(&part.wanted[0])? else {
+        let field = examples.fields.find_unset_column(name)?;
+        return Some(Proposal {
+            wins_tie: true,
+            unproved: vec![format!("the header `{name}` comes from `{}`", field.path)],
+            ..Proposal::from_field(&path, field, FieldForm::Text)
+        });
+    };
+    let text = str::from_utf8(text)
+        .ok()
+        .filter(|text| may_be_constant(name, text) && part.may_be_frozen())?;
+    let mut proposal = Proposal {
+        unproved: unproved("", &[]),
+        ..Proposal::default()
+    };
+    let node = if may_be_secret(name, text) {
+        YamlNode::text(format_placeholder(&proposal.hide_constant(name, text)))
+    } else {
+        text_node_with_dollars_escaped(text)
+    };
+    Some(proposal.set(&path, None).set(&["fixed_headers", name], node))
 }

@@ -1,4 +1,4 @@
-//! Guesses the rule by which a poller divides its events among the topics of `--topic A,B`.
+//! Guesses the rule by which a poller divides its events among its topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,8 +10,9 @@ use tailpost_base::model::record::Record;
 use tailpost_convert::yaml::{YamlMapping, YamlNode};
 use tailpost_engine::readers::comparison::sent_records::{build_records, list_topics};
 
-use super::fields::{PairedField, PairedFields};
-use super::proposals::Proposal;
+use super::fields::PairedField;
+use super::proposals::{Examples, Proposal};
+use crate::field::EventField;
 use crate::placeholder::{format_placeholder, text_node_with_dollars_escaped};
 use crate::remarks::{Remarks, quoted_list};
 
@@ -22,17 +23,23 @@ const MOST_KINDS: usize = 50;
 type TopicByValue<'r> = BTreeMap<String, &'r str>;
 
 /// A template comes first, because it also covers the values that the rows do not show.
-pub(super) fn propose_topics(fields: &PairedFields, records: &[&Record]) -> Option<Proposal> {
-    let first = &records.first()?.topic;
-    if records.iter().all(|record| record.topic == *first) {
-        return Some(Proposal::default().set(&["topic"], text_node_with_dollars_escaped(first)));
+pub(super) fn propose_topics(examples: &Examples<'_>) -> Option<Proposal> {
+    let records = &examples.records;
+    let part = examples.part("topic", |record| Some(Bytes::from(record.topic.to_string())));
+    let may_decide = |field: &PairedField| {
+        !field.is_constant() || (field.is_column() && EventField::Topic.name_match_rank(&field.path).is_some())
+    };
+    // No word of a topic's name is a secret.
+    if let Some((template, used)) = part.find_template_with(may_decide, |_| true) {
+        return Some(Proposal {
+            wins_tie: true,
+            ..Proposal::reading(used).set(&["topic"], YamlNode::text(template))
+        });
     }
-    let wanted = Vec::from_iter(records.iter().map(|record| Some(Bytes::from(record.topic.to_string()))));
-    // The user has named these topics, so no word of them is a secret.
-    if let Some((template, used)) = fields.find_template_with_words(&wanted, |_| true) {
-        return Some(Proposal::reading(used).set(&["topic"], YamlNode::text(template)));
+    if part.is_constant() {
+        return Some(Proposal::default().set(&["topic"], text_node_with_dollars_escaped(&records.first()?.topic)));
     }
-    let columns = fields.candidates_for("topic", &wanted).into_iter();
+    let columns = part.candidates().into_iter();
     let deciding = columns.filter_map(|field| Some((field, map_values_to_topics(field, records)?)));
     let (field, topics) = deciding.min_by_key(|(_, topics)| topics.len())?;
     let proposal = Proposal::reading([field]).set(&["topic"], None);

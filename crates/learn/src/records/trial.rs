@@ -11,8 +11,7 @@ use tailpost_engine::readers::comparison::record_difference::{
 use tailpost_engine::readers::comparison::sent_records::build_record;
 use tailpost_io::clients::kafka::native::calls::partition_for_key;
 
-use super::fields::PairedFields;
-use super::proposals::{self, Proposal};
+use super::proposals::{self, Examples, Proposal};
 use super::topics::propose_topics;
 use super::wrapper::propose_wrapper;
 use super::{LoadPipeline, RecordSettings};
@@ -26,11 +25,13 @@ pub(super) struct Trial<'a> {
     load: LoadPipeline<'a>,
     pub(super) settings: RecordSettings,
     /// The pipeline with `settings`.
-    pipeline: Pipeline,
+    pub(super) pipeline: Pipeline,
     /// For each pair.
     differences: Vec<Vec<RecordDifference>>,
     /// The doubts of the adopted proposals. All are about the value.
     doubts: Vec<String>,
+    /// The claims of the adopted proposals that the pairs cannot show.
+    pub(super) unproved: Vec<String>,
 }
 
 /// `None` unless the sink is Kafka.
@@ -74,39 +75,48 @@ impl<'a> Trial<'a> {
             settings,
             pipeline,
             doubts: Vec::new(),
+            unproved: Vec::new(),
         })
     }
 
-    pub(super) fn try_proposals(&mut self, unsent: &[String], given: &BTreeSet<RecordPart>, names_topics: bool) {
-        let sample = self.sample;
-        let records = Vec::from_iter(sample.pairs.iter().map(|pair| &pair.record));
-        let fields = PairedFields::new(
-            &Vec::from_iter(sample.pairs.iter().map(|pair| &sample.rows[pair.row])),
-            unsent,
-        );
+    pub(super) fn try_proposals(&mut self, examples: &Examples<'_>, given: &BTreeSet<RecordPart>, names_topics: bool) {
         let outboxes = self.pipeline.processors.iter().filter_map(ProcessorConfig::as_outbox);
         let guessed = Vec::from_iter(
             outboxes
                 .flat_map(|outbox| &outbox.additional_headers)
                 .map(|(name, _)| name.clone()),
         );
-        let topics = propose_topics(&fields, &records).filter(|_| names_topics);
+        let topics = propose_topics(examples).filter(|_| names_topics);
         for (part, proposals) in [
             (RecordPart::Topic, Vec::from_iter(topics)),
-            (RecordPart::Value, proposals::propose_payloads(&fields, &records)),
-            (RecordPart::Key, proposals::propose_keys(&fields, &records)),
-            (RecordPart::Partition, proposals::propose_partitions(&fields, &records)),
+            (RecordPart::Value, proposals::propose_payloads(examples)),
+            (RecordPart::Key, proposals::propose_keys(examples)),
+            (RecordPart::Partition, proposals::propose_partitions(examples)),
             (
                 RecordPart::Header,
-                proposals::propose_stored_headers(&fields, &records, &guessed),
+                proposals::propose_stored_headers(examples, &guessed),
             ),
         ] {
             for proposal in proposals.into_iter().filter(|_| !given.contains(&part)) {
                 self.try_proposal(part, proposal);
             }
         }
-        for proposal in proposals::propose_single_headers(&fields, &records, &Vec::from_iter(sample.records())) {
-            self.try_proposal(RecordPart::Header, proposal);
+        for name in proposals::list_header_names(examples) {
+            let is_unpaired = examples
+                .records
+                .iter()
+                .all(|record| proposals::header_in(record, name).is_none());
+            let subject = format!("the header `{name}`");
+            if (is_unpaired
+                || self
+                    .differences
+                    .iter()
+                    .flatten()
+                    .any(|found| found.kind.text.starts_with(&subject)))
+                && let Some(proposal) = proposals::propose_header(examples, name)
+            {
+                self.try_proposal(RecordPart::Header, proposal);
+            }
         }
         let named = self
             .differences
@@ -116,7 +126,9 @@ impl<'a> Trial<'a> {
         for (part, (name, value)) in BTreeSet::from_iter(named) {
             self.try_proposal(part, Proposal::default().set(&[name], YamlNode::text(value)));
         }
-        if let Some(proposal) = propose_wrapper(&fields, &records).filter(|_| self.differs_in(RecordPart::Value)) {
+        if self.differs_in(RecordPart::Value)
+            && let Some(proposal) = propose_wrapper(examples)
+        {
             self.try_proposal(RecordPart::Value, proposal);
         }
     }
@@ -130,8 +142,7 @@ impl<'a> Trial<'a> {
     }
 
     fn try_proposal(&mut self, part: RecordPart, proposal: Proposal) {
-        // A file without a key says so in any case, which ends the warnings of `check` and `run`.
-        if !(self.differs_in(part) || (proposal.wins_tie && part == RecordPart::Key)) {
+        if !self.differs_in(part) && !proposal.wins_tie {
             return;
         }
         let mut settings = self.settings.clone();
@@ -151,6 +162,7 @@ impl<'a> Trial<'a> {
         {
             (self.settings, self.pipeline, self.differences) = (settings, pipeline, differences);
             self.doubts.extend(proposal.doubts);
+            self.unproved.extend(proposal.unproved);
         }
     }
 

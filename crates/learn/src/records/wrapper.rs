@@ -5,33 +5,36 @@ use std::collections::HashSet;
 
 use bytes::Bytes;
 use serde_json::Value;
-use tailpost_base::config::pipeline::FieldForm;
 use tailpost_base::config::syntax::template::FieldConversion;
 use tailpost_base::json;
 use tailpost_base::model::record::Record;
-use tailpost_engine::readers::comparison::record_difference::is_same_json;
 
-use super::fields::{PairedField, PairedFields, may_be_constant, may_be_secret, mostly_agree};
-use super::proposals::Proposal;
+use super::constants::{may_be_constant, may_be_secret};
+use super::fields::{PairedField, PairedFields, SampledValue};
+use super::part::{FoundTemplate, SampledPart};
+use super::proposals::{Examples, Proposal};
+use crate::placeholder::format_placeholder;
 
 const DEEPEST_WRAPPER: usize = 4;
 /// An object can have made-up names.
 const MOST_MEMBERS: usize = 100;
+/// A poller sends most rows within this time.
+const SENDING_SECONDS: i64 = 86_400;
 
 /// `None` unless one member has a whole JSON column. A template of a payload's single members would fail for other events.
-pub(super) fn propose_wrapper(fields: &PairedFields, records: &[&Record]) -> Option<Proposal> {
-    let values: Vec<&str> = records
-        .iter()
-        .map(|record| str::from_utf8(record.value.as_ref()?).ok())
-        .collect::<Option<_>>()?;
+pub(super) fn propose_wrapper(examples: &Examples<'_>) -> Option<Proposal> {
+    let parse = |record: &&Record| SampledValue::parse(record.value.as_ref()?);
+    let values: Vec<_> = examples.records.iter().map(parse).collect::<Option<_>>()?;
+    let first = str::from_utf8(values.first()?.text()?).ok()?;
     let mut search = WrapperSearch {
-        fields,
-        has_spaces: values.first()?.split_once("\":")?.1.starts_with(' '),
+        fields: &examples.fields,
+        has_spaces: first.split_once("\":")?.1.starts_with(' '),
         has_payload: false,
         proposal: Proposal::default(),
     };
+    let others = Vec::from_iter(examples.others.iter().filter_map(parse));
     let template = search
-        .explain_value("", &values, FieldConversion::Json, 0)
+        .explain_value("", &values, &others, 0)
         .filter(|_| search.has_payload)?;
     Some(Proposal {
         // A template for the payload alone would turn tombstones into `null`, so it must remove a difference.
@@ -50,68 +53,35 @@ struct WrapperSearch<'f> {
 }
 
 impl WrapperSearch<'_> {
-    /// The template for a member that has these JSON texts in the paired records.
-    fn explain_value(&mut self, name: &str, written: &[&str], form: FieldConversion, depth: usize) -> Option<String> {
-        let values: Vec<Value> = written
+    /// The template for a member that has these values in the paired records, and `others` in those without a row.
+    fn explain_value(
+        &mut self,
+        name: &str,
+        values: &[SampledValue],
+        others: &[SampledValue],
+        depth: usize,
+    ) -> Option<String> {
+        let part = SampledPart {
+            fields: self.fields,
+            name,
+            wanted: values.iter().map(|value| value.text().cloned()).collect(),
+            others: others.iter().filter_map(SampledValue::text).cloned().collect(),
+        };
+        let is_optional = values
             .iter()
-            .map(|text| serde_json::from_str(text).ok())
-            .collect::<Option<_>>()?;
-        (self.explain_by_field(name, &values, form))
-            .or_else(|| self.explain_object(written, depth))
-            .or_else(|| self.explain_constant(name, written, &values[0]))
-    }
-
-    fn explain_by_field(&mut self, name: &str, values: &[Value], form: FieldConversion) -> Option<String> {
-        let fields = self.fields;
-        let candidates = fields.candidates_for(name, values);
-        let find = |fits: &dyn Fn(&PairedField) -> bool| candidates.iter().copied().find(|field| fits(field));
-        let texts = Vec::from_iter(
-            values
-                .iter()
-                .map(|value| value.as_str().map(|text| Bytes::from(text.to_owned()))),
-        );
-        let has_values = |field: &PairedField| {
-            mostly_agree(field.values.iter().zip(values).map(|(ours, theirs)| {
-                let ours = ours.as_ref().unwrap_or(&Value::Null);
-                (!ours.is_null() || !theirs.is_null()).then(|| is_same_json(ours, theirs, Value::is_null))
-            }))
+            .chain(others)
+            .any(|value| matches!(value, SampledValue::Absent));
+        let (template, used) = match self.explain_by_fields(&part, values, is_optional) {
+            Some(found) => found,
+            None => match self.explain_object(values, others, depth) {
+                Some(object) => return Some(object),
+                None => (self.explain_constant(&part, values)?, Vec::new()),
+            },
         };
-        let has_texts = |field: &PairedField| {
-            mostly_agree(
-                texts
-                    .iter()
-                    .enumerate()
-                    .map(|(pair, text)| Some(text.is_some() && field.render(pair, FieldForm::Text) == *text)),
-            )
-        };
-        let (template, used) = if let Some(field) = find(&has_values) {
-            if form == FieldConversion::Json && field.values.contains(&None) {
-                self.proposal.doubts.push(format!(
-                    "The value's member `{name}` is null if a row lacks `{}`.",
-                    field.path
-                ));
-            }
-            let keeps_spaces =
-                form == FieldConversion::Json && self.has_spaces && field.is_json_column && field.has_documents();
-            (
-                format!("${{{}{}}}", if keeps_spaces { "" } else { form.prefix() }, field.path),
-                vec![field],
-            )
-        } else if let Some(field) = find(&has_texts) {
-            (format!("\"${{{}}}\"", field.path), vec![field])
-        } else if let Some(field) = find(&|field| field.has_times(&texts)) {
-            self.proposal.doubts.push(format!(
-                "The value's member `{name}` has the time of `{}`. tailpost writes it in UTC and without trailing zeros, as in \
-                 2026-01-02T03:04:05.6Z. A consumer that reads ISO 8601 accepts that.",
-                field.path
-            ));
-            (format!("${{time:{}}}", field.path), vec![field])
-        } else {
-            let (template, used) = fields
-                .find_template(&texts)
-                .filter(|(template, _)| !template.contains(['"', '\\']))?;
-            (format!("\"{template}\""), used)
-        };
+        let claim = part.explain_lack_of_proof(template.trim_matches('"'), &used);
+        self.proposal
+            .unproved
+            .extend(claim.map(|claim| format!("the value's member `{name}` {claim}")));
         self.has_payload |= used.iter().any(|field| field.is_column() && field.has_documents());
         self.proposal
             .columns
@@ -119,38 +89,95 @@ impl WrapperSearch<'_> {
         Some(template)
     }
 
-    /// The members keep their order in the fullest object. A member without an explanation is left out.
-    fn explain_object(&mut self, written: &[&str], depth: usize) -> Option<String> {
-        let list_names = |object: &&str| {
-            let mut names = Vec::new();
-            json::for_each_member(object, |name, _| names.extend(name.decoded_text().map(String::from))).ok()?;
-            Some(names)
-        };
-        let mut objects = Vec::from_iter(written.iter().filter_map(list_names));
-        if objects.is_empty() || depth == DEEPEST_WRAPPER {
+    fn explain_by_fields<'p>(
+        &mut self,
+        part: &SampledPart<'p>,
+        values: &[SampledValue],
+        is_optional: bool,
+    ) -> Option<FoundTemplate<'p>> {
+        let name = part.name;
+        let has_only_strings = !values.iter().any(|value| matches!(value, SampledValue::Json(..)));
+        if let Some((field, is_string)) = find_whole_field(part, values, has_only_strings) {
+            if !is_optional && field.values.iter().any(|value| matches!(value, SampledValue::Absent)) {
+                self.proposal.doubts.push(format!(
+                    "The value's member `{name}` is null if a row lacks `{}`.",
+                    field.path
+                ));
+            }
+            let conversion = match (is_string, is_optional) {
+                (true, true) => FieldConversion::OptionalString,
+                (true, false) => FieldConversion::String,
+                (false, true) => FieldConversion::Optional,
+                (false, false) if values.iter().any(is_document_with_spaces) => FieldConversion::Stored,
+                (false, false) => FieldConversion::Json,
+            };
+            return Some((
+                format_placeholder(&[conversion.prefix(), &field.path].concat()),
+                vec![field],
+            ));
+        }
+        if !has_only_strings {
             return None;
         }
-        objects.sort_by_key(|names| Reverse(names.len()));
+        if let Some((template, used)) = part.find_time(SENDING_SECONDS) {
+            let path = &used[0].path;
+            self.proposal.doubts.push(match part.find_time(1) {
+                Some(_) => format!(
+                    "The value's member `{name}` has the time of `{path}`, which tailpost writes in UTC and with a Z, as in \
+                     2026-01-02T03:04:05.6Z."
+                ),
+                None => format!("The value's member `{name}` has a time that no column of a new row has, so it gets that of `{path}`."),
+            });
+            return Some((template, used));
+        }
+        let (template, used) = part
+            .find_template()
+            .filter(|(template, _)| !template.contains(['"', '\\']))?;
+        Some((format!("\"{template}\""), used))
+    }
+
+    /// The members keep their order in the fullest object. A member without an explanation is left out.
+    fn explain_object(&mut self, values: &[SampledValue], others: &[SampledValue], depth: usize) -> Option<String> {
+        let objects = Vec::from_iter(values.iter().map(|value| value.members().unwrap_or_default()));
+        let example = objects
+            .iter()
+            .find(|members| !members.is_empty())
+            .filter(|_| depth < DEEPEST_WRAPPER)?;
+        // An object that lacks half of the members is another producer's.
+        let others = Vec::from_iter(others.iter().filter_map(SampledValue::members).filter(|other| {
+            2 * example
+                .iter()
+                .filter(|(name, _)| find_member(other, name).is_some())
+                .count()
+                > example.len()
+        }));
+        let mut fullest_first = Vec::from_iter(objects.iter().chain(&others));
+        fullest_first.sort_by_key(|members| Reverse(members.len()));
         let mut seen = HashSet::new();
-        let names = objects.iter().flatten().filter(|name| seen.insert(*name));
+        let names = fullest_first
+            .into_iter()
+            .flatten()
+            .map(|(name, _)| name)
+            .filter(|name| seen.insert(*name));
         let space = if self.has_spaces { " " } else { "" };
         let mut members = Vec::new();
         for name in names.take(MOST_MEMBERS) {
-            let values = Vec::from_iter(
-                written
+            let [values, others] = [&objects, &others].map(|objects| {
+                let values = objects
                     .iter()
-                    .map(|object| json::find_member(object, name).unwrap_or("null")),
-            );
-            let form = if objects.iter().all(|names| names.contains(name)) {
-                FieldConversion::Json
-            } else {
-                FieldConversion::Optional
-            };
-            match self.explain_value(name, &values, form, depth + 1) {
+                    .map(|object| SampledValue::parse(find_member(object, name)?));
+                Vec::from_iter(values.map(|value| value.unwrap_or(SampledValue::Absent)))
+            });
+            match self.explain_value(name, &values, &others, depth + 1) {
                 Some(value) => members.push(format!(
                     "{}:{space}{value}",
                     Value::from(&**name).to_string().replace('$', "$$")
                 )),
+                None if values.iter().all(|value| matches!(value, SampledValue::Absent)) => {
+                    self.proposal.unproved.push(format!(
+                        "the value has no member `{name}`, but other records of the topic have it"
+                    ))
+                }
                 None => self.proposal.doubts.push(format!(
                     "No column has the value's member `{name}`, so `payload_template` leaves it out."
                 )),
@@ -159,18 +186,68 @@ impl WrapperSearch<'_> {
         Some(format!("{{{}}}", members.join(&format!(",{space}"))))
     }
 
-    fn explain_constant(&mut self, name: &str, written: &[&str], value: &Value) -> Option<String> {
-        let text = written[0].trim_matches('"');
-        if written.len() < 2 || written.iter().any(|other| *other != written[0]) || !may_be_constant(name, text) {
-            return None;
+    fn explain_constant(&mut self, part: &SampledPart<'_>, values: &[SampledValue]) -> Option<String> {
+        let (written, quote) = match values.first().filter(|_| part.may_be_frozen())? {
+            SampledValue::Absent => return None,
+            SampledValue::Null => return Some("null".to_owned()),
+            SampledValue::Text(text) => (Value::from(str::from_utf8(text).ok()?).to_string(), "\""),
+            SampledValue::Json(json, _) => (str::from_utf8(json).ok()?.to_owned(), ""),
+        };
+        let text = written
+            .strip_prefix(quote)?
+            .strip_suffix(quote)
+            .filter(|text| may_be_constant(part.name, text))?;
+        if !may_be_secret(part.name, text) {
+            return Some(written.replace('$', "$$"));
         }
-        if value.is_null() || !may_be_secret(name, text) {
-            return Some(written[0].replace('$', "$$"));
-        }
-        let quote = if value.is_string() { "\"" } else { "" };
         Some(format!(
             "{quote}${{env:{}}}{quote}",
-            self.proposal.hide_constant(name, text)
+            self.proposal.hide_constant(part.name, text)
         ))
     }
+}
+
+/// The field that a member has, and whether the member has it as a string.
+///
+/// A text column gives a string whatever its later values look like, unless the records show that the poller parses it.
+fn find_whole_field<'p>(
+    part: &SampledPart<'p>,
+    values: &[SampledValue],
+    has_only_strings: bool,
+) -> Option<(&'p PairedField, bool)> {
+    if part.wanted.iter().all(Option::is_none) {
+        return part
+            .fields
+            .find_unset_column(part.name)
+            .map(|field| (field, field.is_text));
+    }
+    let choices = part
+        .candidates()
+        .into_iter()
+        .flat_map(|field| [(field, !field.is_json), (field, field.is_json)]);
+    part.find_best(
+        choices.filter(|(_, is_string)| has_only_strings || !is_string),
+        |(field, is_string), pair| {
+            let ours = &field.values[pair];
+            if *is_string {
+                part.has_text(pair, ours.text().map(|text| &text[..]))
+            } else {
+                ours.has_content_of(&values[pair])
+            }
+        },
+    )
+}
+
+fn find_member<'m>(members: &'m [(String, Bytes)], name: &str) -> Option<&'m Bytes> {
+    members.iter().rfind(|(found, _)| found == name).map(|(_, json)| json)
+}
+
+fn is_document_with_spaces(value: &SampledValue) -> bool {
+    let written = value
+        .text()
+        .filter(|_| value.is_document())
+        .and_then(|json| str::from_utf8(json).ok());
+    written.is_some_and(|written| {
+        json::compact(written, Default::default()).is_some_and(|compact| compact.len() < written.len())
+    })
 }

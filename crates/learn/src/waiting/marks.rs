@@ -3,6 +3,8 @@
 //! A condition names the rows that seem finished, and takes all others, so a state that no row has shown yet loses no event.
 //! No table proves what its marks mean. Only the poller's records or the user can confirm a condition.
 
+use std::collections::HashSet;
+
 use jiff::{SignedDuration, Timestamp};
 use tailpost_base::config::{BackfillConfig, lowercase_alphanumerics};
 use tailpost_base::model::time::time_format::TimeFormat;
@@ -22,6 +24,8 @@ const SENDING_TIMES: &str = "sendtime senddate publishtime publishdate dispatcht
 const CLAIMS: &str = "attempt retry retries tries lock lease leader claim acquired";
 /// Parts of the names of the columns that can also change when an attempt fails.
 const OTHER_UPDATES: &str = "updat modif version error fail last next";
+/// A column with more values has neither the names of a poller's machines nor its attempts, as `claim_id` of an insurer.
+const MOST_CLAIMANTS: usize = 10;
 /// A table with more rows, or with an older row, has a history. It is no queue that a poller keeps empty.
 const LONGEST_QUEUE: u64 = 100;
 const OLDEST_IN_QUEUE: SignedDuration = SignedDuration::from_hours(24);
@@ -125,6 +129,37 @@ impl<'t> SentMarks<'t> {
         columns.any(|column| find_mark_of_sent_rows(column, sample).is_some_and(|(_, is_seen_unset)| is_seen_unset))
     }
 
+    /// The columns that have another value after sending than in the INSERT, which is all that tailpost sees.
+    pub(crate) fn columns_filled_by_poller(&self, sample: &PollerSample) -> Vec<&'t str> {
+        let named = self.column_names();
+        let is_filled = |column: &&FoundColumn| {
+            let cell = |row| sample.cell_in(row, &column.name);
+            let sent = HashSet::<_>::from_iter(sample.older_half_of_pairs().iter().map(|pair| cell(pair.row)));
+            let is_zero = |row| sample.text_in(row, &column.name).is_some_and(is_zero_time);
+            let is_mark = if named.is_empty() {
+                is_optional_time(column)
+            } else {
+                named.contains(&&*column.name)
+            };
+            let is_claim = name_contains_any_part(&column.name, CLAIMS) && sent.len() <= MOST_CLAIMANTS;
+            let is_suspect = (is_mark && (sent.len() == 1 || !is_status(column))) || is_claim;
+            let mut new = sample.unsent_new_rows();
+            match (is_suspect, sent.len()) {
+                _ if sent.contains(&None) => false,
+                (false, _) => new.len() > 2 && new.all(|row| cell(row).is_none()),
+                // Some of the new rows may be claimed already.
+                (true, 1) => new.is_empty() || new.any(|row| !sent.contains(&cell(row))),
+                (true, _) => new.is_empty() || new.any(|row| cell(row).is_none() || is_zero(row)),
+            }
+        };
+        self.table
+            .columns
+            .iter()
+            .filter(is_filled)
+            .map(|column| &*column.name)
+            .collect()
+    }
+
     fn has_history(&self, groups: &[RowGroup]) -> bool {
         let oldest_us = (Timestamp::now() - OLDEST_IN_QUEUE).as_microsecond();
         let is_old = |time: &[u8]| {
@@ -164,6 +199,13 @@ impl<'t> SentMarks<'t> {
             doubt: Some("no column marks a sent row, so your poller seems to delete it".to_owned()),
         })
     }
+}
+
+/// Whether a poller may set the column only if something goes wrong, or while it works on the row.
+pub(crate) fn may_be_bookkeeping(column: &FoundColumn) -> bool {
+    const FAILURES: &str = "reason exception remark note worker owner processor instance dead";
+    let mut lists = [CLAIMS, OTHER_UPDATES, FAILURES].into_iter();
+    is_time(column) || lists.any(|parts| name_contains_any_part(&column.name, parts))
 }
 
 pub fn find_creation_time(table: &FoundTable) -> Option<&FoundColumn> {

@@ -412,7 +412,7 @@ fn is_null_or_empty_array(value: &Value) -> bool {
 }
 
 /// Compares numbers by their value. An ignored member may be absent on the other side.
-pub fn is_same_json(one: &Value, other: &Value, is_ignored: fn(&Value) -> bool) -> bool {
+fn is_same_json(one: &Value, other: &Value, is_ignored: fn(&Value) -> bool) -> bool {
     match (one, other) {
         (Value::Object(one), Value::Object(other)) => {
             let has_partner = |(name, value)| {
