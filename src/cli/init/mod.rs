@@ -191,6 +191,7 @@ async fn generate_pipeline_file_and_sql(arguments: &InitArguments) -> Result<Exi
         draft.processor = processor::plan_processor(&outbox, arguments, &draft.target, &outbox_name, &mut dialogue)?;
     }
     if let (Some(evidence), OutboxPlan::Table(table)) = (&evidence, &outbox) {
+        draft.target.has_topics = true;
         dialogue.add_remarks(draft.learn_from(&evidence.sample, table, &arguments.columns));
     }
     if let OutboxPlan::Table(table) = &outbox {
@@ -254,7 +255,7 @@ async fn look_at_topics(
         SinkConfig::Kafka(kafka) => {
             let Some(rows) = read_newest_rows(&guess).await else {
                 dialogue.add_warning(
-                    "The records are guessed from the table alone, because the role cannot read whole rows yet.",
+                    "The records are guessed from the table alone, because the role lacks some of the rights that a pipeline needs.",
                 );
                 return Ok(TopicLook::NeedsRows);
             };
@@ -333,7 +334,7 @@ fn print_file_and_report(
     };
     report::print_notes_and_warnings(&dialogue);
     report::print_database_setup_steps(setup);
-    report::print_next_steps(draft, setup);
+    report::print_next_steps(draft, setup, arguments.output.as_deref());
     Ok(code)
 }
 

@@ -5,6 +5,7 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use serde_json::{Value, json};
+use tailpost_base::model::report::shell::quote_for_shell;
 use tailpost_sources::discovery::{FirstStart, ServerSetup};
 
 use super::dialogue::{UserDialogue, blank_out_control_chars};
@@ -71,7 +72,7 @@ pub(super) fn save_setup_sql(setup: &ServerSetup, path: Option<&Path>) -> Result
     })
 }
 
-pub(super) fn print_next_steps(draft: &PipelineFileDraft, setup: &ServerSetup) {
+pub(super) fn print_next_steps(draft: &PipelineFileDraft, setup: &ServerSetup, output: Option<&Path>) {
     if needs_second_run(draft, setup) {
         complain!("The file is only a draft. {RUN_AGAIN}");
         return;
@@ -85,8 +86,13 @@ pub(super) fn print_next_steps(draft: &PipelineFileDraft, setup: &ServerSetup) {
     if matches!(draft.source.start, FirstStart::NewSlot) {
         complain!("The first start creates a slot, which keeps the server's log until you drop it.");
     }
-    complain!("Then, with the pipeline file as FILE:");
+    let file = output.map(|path| quote_for_shell(&path.to_string_lossy()));
+    complain!(
+        "Then{}:",
+        file.as_ref().map_or(", with the pipeline file as FILE", |_| "")
+    );
     for step in next_steps(draft) {
+        let step = step.replacen(" FILE", &format!(" {}", file.as_deref().unwrap_or("FILE")), 1);
         complain!("  {}", blank_out_control_chars(&step));
     }
 }

@@ -195,7 +195,7 @@ fn note_work_of_poller(marks: &[&str], table: &FoundTable, dialogue: &mut UserDi
         "delivered rows only if you add `cleanup: {after: 1h}` to `spec`"
     };
     dialogue.add_note(format!(
-        "tailpost sends each INSERT at its commit, and no UPDATE. It deletes {deletes}. docs/migrate/poller.md has the switch, and \
+        "tailpost sends each INSERT at its commit. It deletes {deletes}. docs/migrate/poller.md has the switch, and \
          the way back."
     ));
 }

@@ -46,6 +46,8 @@ pub(super) struct SinkTarget {
     pub(super) topic: Option<String>,
     /// The Kafka topics among which a poller divides its events; empty unless the user has given several. `topic` is the first.
     pub(super) listed_topics: Vec<String>,
+    /// Whether a poller's records show that the topics exist.
+    pub(super) has_topics: bool,
     pub(super) exchange: Option<String>,
     pub(super) doubt: Option<&'static str>,
 }
@@ -93,6 +95,7 @@ impl SinkTarget {
             registry: None,
             topic: None,
             listed_topics: Vec::new(),
+            has_topics: false,
             exchange: None,
             doubt: None,
         }
@@ -234,7 +237,7 @@ impl SinkTarget {
     /// Tells what the user must create in the target; `None` if nothing is needed.
     pub(super) fn describe_required_setup(&self) -> Option<&'static str> {
         match self.kind {
-            SinkType::Kafka => Some("Create the topics, unless the brokers create them."),
+            SinkType::Kafka => (!self.has_topics).then_some("Create the topics, unless the brokers create them."),
             SinkType::Nats => Some("Create a JetStream stream for the subjects."),
             SinkType::Pubsub => Some(
                 "Create the topics, each with a subscription that has message ordering. Set `endpoint` to their region's.",
