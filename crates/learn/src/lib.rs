@@ -7,4 +7,6 @@ pub mod placeholder;
 pub mod records;
 pub mod remarks;
 pub mod sample;
+#[cfg(test)]
+mod tests;
 pub mod waiting;
