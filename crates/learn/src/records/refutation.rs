@@ -1,9 +1,11 @@
 //! Tests the learnt file against what the pairs do not show: the records without a row, the rows without a record, and
 //! the values that never varied.
 
+use tailpost_base::config::pipeline::{FieldForm, KeyHash};
 use tailpost_base::config::{Pipeline, ProcessorConfig};
 use tailpost_base::model::record::Record;
 use tailpost_engine::readers::comparison::sent_records::build_record;
+use tailpost_io::clients::kafka::native::calls::partition_for_key;
 use tailpost_sources::discovery::FoundTable;
 
 use super::proposals::{Examples, header_in, list_header_names};
@@ -41,6 +43,7 @@ impl Refutation<'_> {
             ));
         }
         doubts.extend(self.doubt_new_rows());
+        doubts.extend(self.doubt_partitions_without_key());
         doubts
     }
 
@@ -52,6 +55,39 @@ impl Refutation<'_> {
             None => "there is no key, but other records of the topic have one",
         };
         Some(claim.to_owned())
+    }
+
+    /// Some clients hash a value that they do not send as the key.
+    fn doubt_partitions_without_key(&self) -> Option<String> {
+        let records = &self.examples.records;
+        let part = self
+            .examples
+            .part("partition", |record| Some(record.partition?.to_string().into()));
+        if self.sample.has_few_pairs() || part.is_constant() {
+            return None;
+        }
+        let choices = self
+            .examples
+            .fields
+            .all()
+            .flat_map(|field| KeyHash::NAMED.map(|named| (field, named)));
+        let (field, (partitioner, _)) = part.find_best(choices, |(field, (_, hash)), pair| {
+            let record = records[pair];
+            let topic = self
+                .sample
+                .topics
+                .iter()
+                .find(|topic| topic.topic == record.topic && topic.partitions > 1)?;
+            let hashed = field
+                .render(pair, FieldForm::Text)
+                .and_then(|text| partition_for_key(*hash, &text, topic.partitions));
+            Some(record.key.is_none() && hashed == record.partition)
+        })?;
+        Some(format!(
+            "The records have no key, but `{0}` chooses their partition, so this file loses their order. Remedy: if your \
+             consumers accept a key, set `key: ${{{0}}}`, and `partitioner: {partitioner}` in the sink's `client_conf`.",
+            field.path
+        ))
     }
 
     /// The headers that no paired record has, but either the file or the other records.

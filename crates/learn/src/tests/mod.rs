@@ -91,3 +91,11 @@ fn after_a_skewed_history_each_part_is_the_pollers_or_a_doubt_names_it() {
         }
     }
 }
+
+#[test]
+fn a_column_that_chooses_the_partition_of_records_without_a_key_is_named() {
+    let mut history = History::random(true, &mut StdRng::seed_from_u64(1));
+    (history.poller.key, history.poller.hides_key) = (poller::KEYS[1], true);
+    let doubts = history.learn().doubts_of_records;
+    assert!(doubts.contains("`aggregate_id` chooses their partition"), "{doubts}");
+}

@@ -152,7 +152,7 @@ const PARTS: [Part; 10] = [
     part("origin", |_| json!("shop")),
     part("sentAt", |event| json!(event.time(3).to_string())),
 ];
-const KEYS: [Part; 5] = [
+pub(super) const KEYS: [Part; 5] = [
     part("none", |_| Value::Null),
     part("order", |event| json!(event.order)),
     part("id", |event| json!(event.id)),
@@ -171,8 +171,10 @@ pub(super) enum AfterSending {
 
 #[derive(Debug)]
 pub(super) struct Poller {
-    key: Part,
+    pub(super) key: Part,
     hash: KeyHash,
+    /// Whether the key only chooses the partition.
+    pub(super) hides_key: bool,
     pub(super) headers: Vec<Part>,
     /// The members beside `data`. Without any, the value is the payload.
     pub(super) members: Vec<Part>,
@@ -196,6 +198,7 @@ impl Poller {
             hash: pick(random, &KeyHash::NAMED).1,
             headers,
             members,
+            hides_key: false,
             writes_spaces: random.random(),
             writes_nulls: random.random(),
             after_sending: pick(random, &[SetsStatus("SENT"), SetsStatus("SHIPPED"), SetsTime, Deletes]),
@@ -244,7 +247,7 @@ impl Poller {
             partition: key
                 .as_ref()
                 .map_or(Some(0), |key| partition_for_key(self.hash, key, PARTITIONS)),
-            key,
+            key: key.filter(|_| !self.hides_key),
             value: Some(
                 if self.writes_spaces {
                     with_spaces(&value)
