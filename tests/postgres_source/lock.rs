@@ -88,7 +88,7 @@ fn connect(
 ) -> JoinHandle<(Result<(), SourceError>, LogChannel)> {
     let source = source(pipeline);
     runtime.spawn(async move {
-        let result = source.run(&mut log).await;
+        let result = Box::pin(source.run(&mut log)).await;
         (result, log)
     })
 }

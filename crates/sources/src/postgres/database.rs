@@ -41,7 +41,7 @@ impl Source for PostgresSourceConfig {
                 report: request.report.clone(),
                 refused: request.refused.map(str::to_owned),
             };
-            source.run(log).await
+            Box::pin(source.run(log)).await
         })
     }
 
