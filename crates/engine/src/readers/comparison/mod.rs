@@ -37,7 +37,7 @@ pub fn describe_temporary_file_error(error: &io::Error) -> String {
 }
 
 /// The start of a key, a header's value or a payload, for `--show-values`.
-pub fn format_bytes_preview(bytes: Option<&[u8]>) -> String {
+pub(crate) fn format_bytes_preview(bytes: Option<&[u8]>) -> String {
     let Some(bytes) = bytes else { return "(none)".to_owned() };
     let (start, rest) = bytes.split_at(bytes.len().min(MOST_SHOWN_BYTES));
     let text = start

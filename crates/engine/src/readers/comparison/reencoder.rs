@@ -16,7 +16,7 @@ const MOST_SCHEMAS: usize = 10_000;
 const MOST_FAILED_REQUESTS: usize = 3;
 
 /// `None` if the key or value is null, or not in the wire format.
-pub fn schema_id_of(part: Option<&[u8]>) -> Option<RegistrySchemaId> {
+pub(crate) fn schema_id_of(part: Option<&[u8]>) -> Option<RegistrySchemaId> {
     RegistrySchemaId::from_wire_prefix(part?)
 }
 
@@ -99,7 +99,7 @@ impl Reencoder {
     }
 
     /// Whether `found` has the value of `built`, by a schema that may have been `latest` for its writer.
-    pub async fn is_same_value_in_other_schema(&mut self, built: &Record, found: &Record) -> bool {
+    pub(crate) async fn is_same_value_in_other_schema(&mut self, built: &Record, found: &Record) -> bool {
         self.learn_registry_context_from(built);
         let choice = self
             .encoding_config_of(RecordPart::Value)
