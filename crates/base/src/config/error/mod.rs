@@ -123,10 +123,9 @@ pub enum FileProblem {
     MissingVariable { name: String },
     /// A missing variable in a processor's setting, where a name in small letters is more often meant as a field.
     #[error(
-        "environment variable `{name}` is not set. If you mean the event's field, write `{name}` without `${{}}`, because this \
-         setting takes no template{hint}"
+        "environment variable `{name}` is not set. If you mean the event's field, write {correction}, because this setting takes no template"
     )]
-    FieldAsVariable { name: String, hint: &'static str },
+    FieldAsVariable { name: String, correction: String },
     #[error("file `{path}` cannot be read: {}", describe_read_error(*.kind))]
     SecretFile { path: String, kind: io::ErrorKind },
     #[error("{message}")]

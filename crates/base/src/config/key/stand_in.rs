@@ -154,12 +154,12 @@ impl ConfigReader<'_> {
             (Err(FileProblem::MissingVariable { name }), _)
                 if name == asked && name == name.to_lowercase() && field.at.path.starts_with("spec.processors") =>
             {
-                let hint = if field.at.path.contains("_headers.") {
-                    ". For a header from a template, write `additional_headers: {NAME: {template: '...'}}`"
+                let correction = if field.at.path.contains("_headers.") {
+                    format!("`additional_headers: {{NAME: {{template: '${{{name}}}'}}}}`")
                 } else {
-                    ""
+                    format!("`{name}` without `${{}}`")
                 };
-                Err(self.report_at_value(field, FileProblem::FieldAsVariable { name, hint }))
+                Err(self.report_at_value(field, FileProblem::FieldAsVariable { name, correction }))
             }
             (Err(problem), _) => Err(self.report_at_value(field, problem)),
         }

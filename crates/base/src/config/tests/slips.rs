@@ -53,5 +53,5 @@ fn an_invisible_character_or_missing_quotes_are_named() {
 #[test]
 fn a_field_in_a_fixed_header_is_pointed_to_the_template_form() {
     let found = violation(&processor_with("fixed_headers: {h: 'shop.${event_type}'}"));
-    assert!(found.contains("{template: "), "{found}");
+    assert!(found.contains("{template: ") && !found.contains("without"), "{found}");
 }
