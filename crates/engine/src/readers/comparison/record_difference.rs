@@ -212,7 +212,8 @@ const HEADER: RecordPartConfigKeys = RecordPartConfigKeys {
     schema: "`header_schema`",
     empty: "`headers_as`",
     spacing: "`json_as`; for a number, `column_formats`",
-    content: "`column_formats` for a time, a number or bytes; otherwise its field in `additional_headers` or `columns`",
+    content: "`column_formats` for a time, a number or bytes; otherwise its field in `additional_headers` or `columns`. A \
+        template writes a time only in UTC and with a Z",
 };
 const VALUE: RecordPartConfigKeys = RecordPartConfigKeys {
     part: RecordPart::Value,
@@ -221,7 +222,8 @@ const VALUE: RecordPartConfigKeys = RecordPartConfigKeys {
     unquoted: ("payload_as", "text"),
     schema: "`payload_schema`",
     empty: "`tombstone_on_empty`",
-    spacing: "`payload_as`: Debezium's expanded JSON needs `expanded`",
+    spacing: "`payload_as`: Debezium's expanded JSON needs `expanded`. Other spellings may have no setting, but a consumer \
+        that parses JSON sees no difference",
     content: "`columns.payload`, `payload_as` or the masks",
 };
 
