@@ -201,7 +201,7 @@ impl<'a> SampledPart<'a> {
         let end = template.rsplit(['}', '$']).next().unwrap_or_default().as_bytes();
         let constant = used
             .iter()
-            .filter(|field| field.is_constant() && !field.has_name_like(self.name));
+            .filter(|field| field.is_never_set() || (field.is_constant() && !field.has_name_like(self.name)));
         let constant = quoted_list(constant.map(|field| &field.path));
         Some(match used {
             [] if self.varies_in_others() => {
@@ -215,8 +215,26 @@ impl<'a> SampledPart<'a> {
             {
                 "has fixed words that other records of the topic lack".to_owned()
             }
-            _ if constant.is_empty() => return None,
+            _ if constant.is_empty() => format!(
+                "has a fixed word that may come from `{}`",
+                self.find_field_in_fixed_words(template)?.path
+            ),
             _ => format!("comes from {constant}"),
+        })
+    }
+
+    /// A field that never varied, and whose value is among the template's own words, as `Order` in `order-${id}` or 1 in `.v1`.
+    fn find_field_in_fixed_words(&self, template: &str) -> Option<&PairedField> {
+        let pieces = template.split('}').filter_map(|piece| piece.split("${").next());
+        let fixed = Vec::from_iter(pieces).join(" ").to_lowercase();
+        self.fields.all().filter(|field| field.is_constant()).find(|field| {
+            let value = String::from_utf8_lossy(field.values[0].text().map_or(&[], |text| text)).to_lowercase();
+            let mut words = fixed.split(|letter: char| !letter.is_alphanumeric());
+            match value.len() {
+                0 => false,
+                1..=2 => words.any(|word| word == value || word.strip_prefix('v') == Some(&value)),
+                _ => fixed.contains(&value),
+            }
         })
     }
 }

@@ -31,7 +31,14 @@ pub(super) fn propose_topics(examples: &Examples<'_>) -> Option<Proposal> {
     };
     // No word of a topic's name is a secret.
     if let Some((template, used)) = part.find_template_with(may_decide, |_| true) {
+        let is_named_by_column = used
+            .iter()
+            .any(|field| EventField::Topic.name_match_rank(&field.path).is_some());
+        let claim = part
+            .explain_lack_of_proof(&template, &used)
+            .filter(|_| !is_named_by_column);
         return Some(Proposal {
+            unproved: Vec::from_iter(claim.map(|claim| format!("the topic {claim}"))),
             wins_tie: true,
             ..Proposal::reading(used).set(&["topic"], YamlNode::text(template))
         });

@@ -139,8 +139,8 @@ const fn part(name: &'static str, value: fn(&Event) -> Value) -> Part {
     Part { name, value }
 }
 
-/// A plain poller has only the parts before the last two.
-const PARTS: [Part; 10] = [
+/// A plain poller has only the parts before the last three.
+const PARTS: [Part; 11] = [
     part("eventId", |event| json!(event.id)),
     part("type", |event| json!(event.kind)),
     part("__TypeId__", |event| json!(format!("com.shop.{}Event", event.kind))),
@@ -149,6 +149,9 @@ const PARTS: [Part; 10] = [
     part("causeId", |event| json!(event.cause)),
     part("parent", |event| json!(event.cause)),
     part("time", |event| json!(format!("{:.3}", event.time(0)))),
+    part("path", |event| {
+        json!(format!("{}/{}", event.account.to_uppercase(), event.order))
+    }),
     part("origin", |_| json!("shop")),
     part("sentAt", |event| json!(event.time(3).to_string())),
 ];
@@ -188,7 +191,7 @@ impl Poller {
         use AfterSending::{Deletes, SetsStatus, SetsTime};
         let [headers, members] = [(); 2].map(|()| {
             let count = pick(random, &[0, 2, 4]);
-            PARTS[..PARTS.len() - 2 * usize::from(is_plain)]
+            PARTS[..PARTS.len() - 3 * usize::from(is_plain)]
                 .choose_multiple(random, count)
                 .copied()
                 .collect()
