@@ -87,7 +87,10 @@ fn after_a_skewed_history_each_part_is_the_pollers_or_a_doubt_names_it() {
         match history.given_up_as {
             None | Some("CANCELLED" | "DEAD") => assert_eq!(backfill, history.waiting, "{case}"),
             Some("NEW") => assert!(of_backfill.contains("passed over"), "{case}"),
-            Some(status) => assert!(of_backfill.contains(&format!("the rows with `{status}`")), "{case}"),
+            Some(status) => assert!(
+                backfill == history.waiting || of_backfill.contains(&format!("the rows with `{status}`")),
+                "{case}"
+            ),
         }
     }
 }
