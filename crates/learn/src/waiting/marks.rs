@@ -11,7 +11,7 @@ use tailpost_base::model::time::time_format::TimeFormat;
 use tailpost_sources::discovery::{FoundColumn, FoundTable, RowGroup, StoredType};
 
 use super::condition::ConditionSyntax;
-use super::status::{StatusValues, is_plain, is_unfinished};
+use super::status::{StatusValues, is_plain, is_unfinished, means_waiting};
 use crate::field::{EventField, matches_any_ignoring_affixes, name_contains_any_part};
 use crate::sample::PollerSample;
 
@@ -103,14 +103,15 @@ impl<'t> SentMarks<'t> {
     }
 
     /// A condition for each column that has one mark in the older half of the sent rows. The conditions of the columns in
-    /// which a newer row lacks the mark have no doubt. Of the others, only the status counts.
+    /// which a newer row lacks the mark have no doubt. Of the others, only those with a fitting name count.
     pub(super) fn propose_from_sent_rows(
         &self,
         sample: &PollerSample,
         syntax: ConditionSyntax<'_>,
     ) -> Vec<WaitingRows> {
         let propose = |column: &&FoundColumn| {
-            let (mark, is_seen_unset) = find_mark_of_sent_rows(column, sample)?;
+            let (mark, is_seen_unset) =
+                find_mark_of_sent_rows(column, sample).filter(|(mark, _)| !means_waiting(mark))?;
             let condition = match (column.stored_as, &*mark) {
                 (StoredType::Boolean, "t") => syntax.unset_flag(column),
                 (StoredType::Boolean, _) => syntax.uncleared_flag(column),
@@ -118,7 +119,7 @@ impl<'t> SentMarks<'t> {
                 _ => syntax.none_of(column, &[&mark]),
             };
             let doubt = (!is_seen_unset).then(|| format!("no waiting row has shown another `{}`", column.name));
-            (is_seen_unset || is_status(column)).then_some(WaitingRows { condition, doubt })
+            (is_seen_unset || self.column_names().contains(&&*column.name)).then_some(WaitingRows { condition, doubt })
         };
         self.candidates.iter().filter_map(propose).collect()
     }
