@@ -55,7 +55,11 @@ pub(super) fn is_meant_as_json(text: &str) -> bool {
         .starts_with(':');
     match (opening.contains('{'), opening.contains('[')) {
         (true, _) => is_quoted || (is_member && find_prefix(name).is_none()) || inside.contains("\":"),
-        (false, true) => is_quoted || (inside.strip_prefix("${").and_then(find_prefix).is_some() && text.contains(',')),
+        (false, true) => {
+            is_quoted
+                || (inside.strip_prefix("${").and_then(find_prefix).is_some()
+                    && (text.contains(',') || !text.contains(']')))
+        }
         (false, false) => is_quoted && is_member,
     }
 }

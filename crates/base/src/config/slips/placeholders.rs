@@ -69,7 +69,18 @@ pub(super) fn correct_placeholders(written: &str, context: SlipContext<'_>) -> (
         quotes.pass(&rest[..length]);
         at += length;
     }
+    if !is_payload && let Some(balanced) = remove_stray_brace(&out) {
+        out = balanced;
+        cause.get_or_insert_with(|| "a brace beside a placeholder is sent as text".to_owned());
+    }
     (out, cause)
+}
+
+/// The text without a brace that touches a placeholder and has no partner; `None` if there is no such brace.
+fn remove_stray_brace(text: &str) -> Option<String> {
+    let (opening, closing) = (text.matches('{').count(), text.matches('}').count());
+    let (stray, kept) = if opening > closing { ("{${", "${") } else { ("}}", "}") };
+    (opening != closing && text.contains("${") && text.contains(stray)).then(|| text.replacen(stray, kept, 1))
 }
 
 fn is_word_character(c: char) -> bool {

@@ -28,6 +28,9 @@ fn text_that_is_meant_as_a_placeholder_is_corrected() {
         "${{order_id}}",
         "{order_id}",
         "$(order_id)",
+        "$order_id}",
+        "{order_id",
+        "${order_id}}",
         "${json:order_id}",
         "${order_id}\u{a0}",
     ] {
@@ -46,6 +49,7 @@ fn text_that_is_meant_as_a_placeholder_is_corrected() {
         ),
         ("template", "${tiem3:at}", "${time3:at}"),
         ("url", "https://host/s3cret/:id", "…://…/…/${id}"),
+        ("payload_template", "[${json:id}", "[${json:id}]"),
         ("payload_template", "payload", "${payload}"),
     ] {
         assert_corrected(key, written, corrected);
