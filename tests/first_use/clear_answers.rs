@@ -62,7 +62,7 @@ fn a_mistake_in_the_file_or_in_a_flag_is_answered_with_what_was_meant(db: Db) {
         (
             "  raw_payload:",
             "  additional_headers: {type: '${event_type}'}\n      raw_payload:",
-            "write `event_type` without",
+            "{template: '${event_type}'}",
         ),
         (
             "  brokers: '",
