@@ -120,7 +120,8 @@ fn a_file_from_before_the_grants_is_a_draft_that_check_names_and_a_second_init_r
     );
     user.run_printed_sql();
     assert!(check().contains("and then `init` again"));
-    assert!(user.init(&options).stderr.contains("tailpost run FILE"));
+    let step = format!("tailpost run {}", options[1]);
+    assert!(user.init(&options).stderr.contains(&step));
     assert!(!check().contains("`init` again"));
     assert_eq!(user.init(&options).code, 1);
 }
