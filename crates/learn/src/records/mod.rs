@@ -50,7 +50,7 @@ pub struct SecretConstant {
     pub value: String,
 }
 
-/// What the user has said on the command line.
+/// The options of `init` that limit the learning.
 #[derive(Clone, Copy)]
 pub struct UserChoices<'a> {
     /// No part of a record that these decide is changed.

@@ -49,7 +49,7 @@ pub(super) struct Proposal {
     pub(super) wins_tie: bool,
     /// Sentences for the `Unsure` line. `init` prints them if the value still differs with this proposal.
     pub(super) doubts: Vec<String>,
-    /// What the settings claim although the pairs cannot show it, such as "the header `app` is a constant".
+    /// Phrases for the `Unsure` line. Each names a guess that the sample cannot prove, such as "the header `app` is a constant".
     pub(super) unproved: Vec<String>,
 }
 

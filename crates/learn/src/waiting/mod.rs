@@ -65,7 +65,7 @@ impl<Select: AsyncFn(&str) -> Option<Selection>> ConditionSearch<'_, Select> {
         fallback
     }
 
-    /// What speaks against the condition of `--backfill`.
+    /// Returns a reason why the condition of `--backfill` may be wrong, if the sample shows one.
     pub async fn doubt_given_condition(&self, condition: &str) -> Option<String> {
         self.test(condition, self.sample?).await.describe_doubt()
     }

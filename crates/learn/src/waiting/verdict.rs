@@ -8,7 +8,7 @@ use std::collections::HashSet;
 use super::status::{means_failed, means_given_up};
 use crate::sample::PollerSample;
 
-/// What the database answered to a condition. A row is known by its index in the sample.
+/// The rows that a condition selects in the database. A row is known by its index in the sample.
 #[derive(Debug, Default)]
 pub struct Selection {
     pub rows: HashSet<usize>,
