@@ -21,6 +21,7 @@ const TASKS: [(&str, &[&str]); 4] = [
             "convert",
             "schema",
             "audit",
+            "idle",
             "manual",
             "completions",
             "version",

@@ -17,6 +17,7 @@ mod convert;
 mod demo;
 mod dlq;
 mod help;
+mod idle;
 mod init;
 mod manual;
 mod position;
@@ -189,6 +190,8 @@ enum Command {
     /// Print the script with which a shell completes commands and options.
     #[command(after_help = "Example:\n  tailpost completions bash > /etc/bash_completion.d/tailpost")]
     Completions(manual::CompletionsArguments),
+    /// Keep a container alive without a pipeline, so that other commands can run in it.
+    Idle,
     /// Print the version.
     Version,
 }
@@ -236,6 +239,7 @@ pub fn main() -> ExitCode {
         Command::Demo(arguments) => demo::run(&arguments),
         Command::Manual(arguments) => manual::write_man_pages(&arguments),
         Command::Completions(arguments) => manual::print_completions(&arguments),
+        Command::Idle => idle::run(),
         Command::Version => shared::output::print_and_return_exit_code(Arguments::command().render_version()),
     }
 }
