@@ -21,6 +21,7 @@ RUN apt-get update \
 COPY --from=build /tailpost /usr/local/bin/tailpost
 USER tailpost
 WORKDIR /var/lib/tailpost
+ENV TAILPOST_STATE_DIR=/var/lib/tailpost
 # Checkpoints are here: without a volume they go when the container goes.
 VOLUME /var/lib/tailpost
 EXPOSE 9095

@@ -4,6 +4,7 @@ ARG TARGETARCH
 ADD rootfs-${TARGETARCH}.tar /
 USER 10001:10001
 WORKDIR /var/lib/tailpost
+ENV TAILPOST_STATE_DIR=/var/lib/tailpost
 # The checkpoints are here. Without a volume, they are lost with the container.
 VOLUME /var/lib/tailpost
 EXPOSE 9095

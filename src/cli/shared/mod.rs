@@ -3,6 +3,7 @@
 pub(super) mod coverage_gaps;
 pub(super) mod event_selection;
 pub(super) mod group_options;
+mod image_folders;
 pub(super) mod new_file;
 pub(super) mod option_values;
 pub(super) mod output;

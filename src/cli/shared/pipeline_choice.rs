@@ -6,18 +6,22 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
+use clap::builder::{PathBufValueParser, TypedValueParser};
 use tailpost_base::config::pipeline_names::{NamedPipelineFile, list_files_with_pipeline_names};
 use tailpost_base::config::{LoadedPipeline, Pipeline, ProcessEnvironment};
 use tailpost_base::model::report::shell::pipeline_arguments;
 use tailpost_io::stores::marks::{OneLineStateFile, StateFileKind};
 
+use super::image_folders::{PIPELINES_FOLDER, with_earlier_state, with_mounted_file};
+
 const SEARCH_VARIABLE: &str = "TAILPOST_PIPELINES";
-const DEFAULT_FOLDERS: [&str; 3] = [".", "pipelines", "/etc/tailpost"];
+const DEFAULT_FOLDERS: [&str; 3] = [".", "pipelines", PIPELINES_FOLDER];
 
 #[derive(Debug, Clone, Args)]
 pub(in crate::cli) struct StateFolderArgument {
     /// Directory for checkpoints, and for the state files that a pipeline file names by a relative path.
     #[arg(long, value_name = "DIR", env = "TAILPOST_STATE_DIR", default_value = "./data")]
+    #[arg(value_parser = PathBufValueParser::new().map(with_earlier_state))]
     pub(in crate::cli) state_dir: PathBuf,
 }
 
@@ -126,6 +130,7 @@ impl RunningPipelineArguments {
 fn resolve_pipeline_names(arguments: &[PathBuf]) -> Result<Vec<String>, ExitCode> {
     let mut names = Vec::new();
     for given in arguments {
+        let given = &with_mounted_file(given);
         let word = given.to_str().filter(|text| !text.contains('/') && !given.exists());
         if let Some(name) = as_pipeline_name(given).or(word) {
             names.push(name.to_owned());
@@ -189,7 +194,7 @@ pub(in crate::cli) fn resolve_pipeline_path(given: &Path, state_dir: &Path) -> R
         Some(name) if given.is_dir() && list_files_with_pipeline_names(given, ProcessEnvironment).is_empty() => {
             Ok(find_file_by_pipeline_name(name, state_dir).unwrap_or_else(|_| given.to_owned()))
         }
-        _ => Ok(given.to_owned()),
+        _ => Ok(with_mounted_file(given)),
     }
 }
 
