@@ -1,11 +1,12 @@
 # Alerts on tailpost's metrics. A test checks that their limits equal the defaults of `tailpost alert check`.
 # If you use --metrics-prefix, replace `tailpost` in the metric names with your prefix.
+# Sums use `without`, so that an alert keeps the labels by which it is routed, such as `namespace`.
 groups:
   - name: tailpost
     rules:
       - alert: TailpostUnreachable
         # The second part finds one dead job among several.
-        expr: absent(tailpost_up) or (count by (job) (last_over_time(tailpost_up[6h])) unless count by (job) (tailpost_up))
+        expr: absent(tailpost_up) or (count by (namespace, job) (last_over_time(tailpost_up[6h])) unless count by (namespace, job) (tailpost_up))
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -18,7 +19,7 @@ groups:
           summary: "Pipeline {{ $labels.pipeline }} has failed"
           description: "The pipeline has stopped. tailpost status has the cause and the remedy, and shows whether the pipeline will start again by itself."
       - alert: TailpostDown
-        expr: max by (pipeline) (tailpost_state{state=~"starting|waiting"}) == 1
+        expr: max without (state, instance, pod) (tailpost_state{state=~"starting|waiting"}) == 1
         for: 10m
         labels: {severity: critical}
         annotations:
@@ -81,13 +82,13 @@ groups:
           summary: A deleted pipeline file has left its slot behind
           description: "The slot makes PostgreSQL keep its log until the disk is full. tailpost status names the slot and the remedy."
       - alert: TailpostDeadLetters
-        expr: (sum by (pipeline) (tailpost_dead_letters_stored{state="open"}) > 0 or sum by (pipeline) (increase(tailpost_events_dead_lettered_total[15m]))) >= 1
+        expr: (sum without (state, instance, pod) (tailpost_dead_letters_stored{state="open"}) > 0 or sum without (reason, instance, pod) (increase(tailpost_events_dead_lettered_total[15m]))) >= 1
         labels: {severity: warning}
         annotations:
           summary: "Pipeline {{ $labels.pipeline }} has dead letters"
           description: "{{ $value | humanize }} dead letters are open, or were stored in the last 15 minutes."
       - alert: TailpostSkipped
-        expr: sum by (pipeline) (increase(tailpost_events_skipped_by_policy_total[15m])) >= 1
+        expr: sum without (sink, instance, pod) (increase(tailpost_events_skipped_by_policy_total[15m])) >= 1
         labels: {severity: warning}
         annotations:
           summary: "Pipeline {{ $labels.pipeline }} skips events that it cannot deliver"

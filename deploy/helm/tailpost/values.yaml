@@ -48,7 +48,9 @@ tolerations: []
 
 # These two need the Prometheus Operator. The labels are those that your Prometheus selects.
 podMonitor: {enabled: false, labels: {}}
-rules: {enabled: false, labels: {}}
+# The rules find this release's metrics by `namespace` and `job`, or without the PodMonitor by `namespace` and `pod`.
+# If your metrics have other labels, set `selector`, such as 'job="outbox"'.
+rules: {enabled: false, labels: {}, selector: ""}
 # A ConfigMap with the dashboard, for Grafana's sidecar.
 dashboard:
   enabled: false

@@ -18,13 +18,20 @@ kind: PrometheusRule
 metadata:
   name: {{ $name }}
   labels: {{ merge (include "tailpost.labels" . | fromYaml) .Values.rules.labels | toJson }}
-{{- $rules := .Files.Get "files/rules.yaml" }}
-{{- if .Values.podMonitor.enabled }}
-{{- /* The PodMonitor gives the job its name, so this release can watch its own pods. */}}
-{{- $up := printf `up{job="%s/%s"}` .Release.Namespace $name }}
-{{- $rules = regexReplaceAllLiteral `#.*\s+expr: absent\(tailpost_up\).*` $rules (printf "expr: %s == 0 or absent(%s)" $up $up) }}
+{{- /* The PodMonitor gives the job its name. Any other scrape is recognised by the names of the pods. */}}
+{{- $pods := .Values.podMonitor.enabled | ternary (printf `job="%s/%s"` .Release.Namespace $name) (printf `pod=~"%s-[0-9]+"` $name) }}
+{{- $own := .Values.rules.selector | default (printf `namespace="%s",%s` .Release.Namespace $pods) }}
+{{- $rules := .Files.Get "files/rules.yaml" | fromYaml }}
+{{- range $rules.groups }}
+{{- range .rules }}
+{{- $expr := regexReplaceAll `(tailpost_\w+)(?:\{(.*?)\})?` .expr `${1}{OWN,${2}}` | replace ",}" "}" }}
+{{- if and (eq .alert "TailpostUnreachable") $.Values.podMonitor.enabled }}
+{{- $expr = "up{OWN} == 0 or absent(up{OWN})" }}
 {{- end }}
-spec: {{- $rules | nindent 2 }}
+{{- $_ := set . "expr" (replace "OWN" $own $expr) }}
+{{- end }}
+{{- end }}
+spec: {{- toYaml $rules | nindent 2 }}
 {{- end }}
 {{- if .Values.dashboard.enabled }}
 ---

@@ -91,8 +91,8 @@ fn every_promql_expression_uses_only_existing_metrics_and_labels() {
     for text in expressions {
         let expr = parsed(&text);
         let reads = Reads::of(&expr);
-        // Prometheus adds this label to each metric.
-        let mut labels = BTreeSet::from(["job"]);
+        // Prometheus adds these labels to each metric of a pod.
+        let mut labels = BTreeSet::from(["job", "instance", "namespace", "pod"]);
         for selector in &reads.selectors {
             let name = selector.name.as_deref().unwrap_or_else(|| panic!("no name in {text}"));
             let known = rendered
