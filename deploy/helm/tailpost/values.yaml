@@ -33,6 +33,14 @@ persistence:
   size: 1Gi
   storageClass: ""
 
+# More volumes, and their mounts in tailpost's container, as in a pod. A pipeline file's `schemas` folder is /etc/tailpost/schemas.
+extraVolumes: []
+extraVolumeMounts: []
+# More containers, as in a pod. Make a database's proxy an init container with `restartPolicy: Always` (Kubernetes 1.29 or later).
+# It then starts before tailpost, and stops after it.
+initContainers: []
+extraContainers: []
+
 # The annotations can give the pods a cloud identity, such as an IAM role.
 serviceAccount:
   annotations: {}

@@ -40,7 +40,7 @@ spec:
       labels:
         {{- include "tailpost.labels" . | nindent 8 }}
         {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
-      annotations: {{- toYaml .Values.podAnnotations | nindent 8 }}
+      annotations: {{- merge (dict) (.Values.podAnnotations | default dict) (dict "kubectl.kubernetes.io/default-container" "tailpost") | toYaml | nindent 8 }}
     spec:
       serviceAccountName: {{ $name }}
       # A service's variables could be mistaken for tailpost's own.
@@ -58,6 +58,9 @@ spec:
                 topologyKey: kubernetes.io/hostname
                 labelSelector:
                   matchLabels: {{- include "tailpost.selector" . | nindent 20 }}
+      {{- with .Values.initContainers }}
+      initContainers: {{- toYaml . | nindent 8 }}
+      {{- end }}
       containers:
         - name: tailpost
           image: "{{ required "`image.repository` is empty: name your image of tailpost" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
@@ -82,6 +85,8 @@ spec:
             {{- range $index, $secret := .Values.secretFiles }}
             - {name: secret-{{ $index }}, mountPath: /run/secrets/{{ $secret }}, readOnly: true}
             {{- end }}
+            {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
+        {{- with .Values.extraContainers }}{{ toYaml . | nindent 8 }}{{ end }}
       volumes:
         - {name: pipelines, configMap: {name: {{ $name }}}}
         {{- if not .Values.persistence.enabled }}
@@ -90,6 +95,7 @@ spec:
         {{- range $index, $secret := .Values.secretFiles }}
         - {name: secret-{{ $index }}, secret: {secretName: {{ quote $secret }}}}
         {{- end }}
+        {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
   {{- if .Values.persistence.enabled }}
   volumeClaimTemplates:
     - metadata: {name: state}
