@@ -20,7 +20,12 @@ args: []
 # The address of the HTTP port 9095. The default serves IPv6 and IPv4, whichever the pod has.
 listenAddress: "[::]"
 
+# With true, pods that run no pipeline replace the usual ones, with the same volumes, variables and containers.
+# Use them for the commands that need a stopped pipeline: see docs/operate/kubernetes.md.
+maintenance: false
+
 # With true, a second pod takes over each pipeline that the first loses. Each pipeline then needs a checkpoint that is not a file.
+# If a pipeline has run before, move its position first: see docs/operate/kubernetes.md.
 standby: false
 
 # With a name, Kafka spreads the pipelines over this many pods: see docs/operate/several-machines.md.

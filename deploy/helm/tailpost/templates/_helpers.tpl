@@ -27,7 +27,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- $isShared = or $isShared (eq (dig "config" "exactly_once" false . | toString) "true") -}}
 {{- end -}}
 {{- if and (not $isShared) (or $values.standby $values.group.name (not $values.persistence.enabled)) -}}
-{{- fail (printf "pipelines.%s keeps its checkpoint in a file, which needs `persistence.enabled: true`, `standby: false` and no group: set spec.checkpoint to Kafka or to a shared store" .name) -}}
+{{- fail (printf "pipelines.%s keeps its checkpoint in a file, which needs `persistence.enabled: true`, `standby: false` and no group: set spec.checkpoint to Kafka or to a shared store. If the pipeline has run before, first move its position there with `maintenance: true`, or events can be repeated or lost: see docs/operate/kubernetes.md" .name) -}}
 {{- end -}}
 {{- end -}}
 

@@ -65,8 +65,24 @@ spec:
         - name: tailpost
           image: "{{ required "`image.repository` is empty: name your image of tailpost" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
           imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- if .Values.maintenance }}
+          args: [idle]
+          {{- else }}
           args: {{ concat (list "run" "/etc/tailpost" "--watch" "--state-dir" "/var/lib/tailpost" "--http" (printf "%s:9095" .Values.listenAddress)) $args | toStrings | toJson }}
-          env: {{ toJson .Values.env }}
+          livenessProbe: {httpGet: {path: /healthz, port: http}, timeoutSeconds: 5, failureThreshold: 6}
+          # Not /readyz: a target's outage would then hold back the update that mends it.
+          readinessProbe: {httpGet: {path: /healthz, port: http}, timeoutSeconds: 5}
+          {{- end }}
+          # An image of your own may lack the folder and the variable, which the commands of `kubectl exec` need.
+          workingDir: /var/lib/tailpost
+          env:
+            - {name: TAILPOST_STATE_DIR, value: /var/lib/tailpost}
+            {{- /* A server-side apply refuses a name that occurs twice. */}}
+            {{- range .Values.env }}
+            {{- if ne .name "TAILPOST_STATE_DIR" }}
+            - {{ toJson . }}
+            {{- end }}
+            {{- end }}
           {{- with .Values.secretVariables }}
           envFrom:
             {{- range . }}
@@ -74,9 +90,6 @@ spec:
             {{- end }}
           {{- end }}
           ports: [{name: http, containerPort: 9095}]
-          livenessProbe: {httpGet: {path: /healthz, port: http}, timeoutSeconds: 5, failureThreshold: 6}
-          # Not /readyz: a target's outage would then hold back the update that mends it.
-          readinessProbe: {httpGet: {path: /healthz, port: http}, timeoutSeconds: 5}
           resources: {{ toJson .Values.resources }}
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
           volumeMounts:
