@@ -141,6 +141,29 @@ fn statements_on_other_tables_are_counted_and_warned_of_once(db: Db) {
 }
 over_each!(statements_on_other_tables_are_counted_and_warned_of_once: #[ignore] mysql, #[ignore] mariadb);
 
+fn the_housekeeping_of_a_managed_service_raises_no_warning(db: Db) {
+    let (bed, mut relay, _server) = own(db, "");
+    relay.start_ready();
+    let mut service = bed.admin();
+    for statement in [
+        "CREATE TABLE mysql.rds_heartbeat2 (id INT PRIMARY KEY, value BIGINT)",
+        "CREATE TABLE mysql.heartbeat LIKE mysql.rds_heartbeat2",
+        "SET SESSION binlog_format = STATEMENT",
+        "INSERT INTO mysql.rds_heartbeat2(id, value) VALUES (1, 5) ON DUPLICATE KEY UPDATE value = 5",
+        "UPDATE `mysql`.`heartbeat` SET value = 6",
+        "USE mysql",
+        "DELETE FROM rds_heartbeat2 WHERE id = 1",
+        "FLUSH PRIVILEGES",
+    ] {
+        service.run(statement).unwrap();
+    }
+    insert(&mut bed.app(), 1);
+    relay.wait_published(1);
+    assert_eq!(relay.skipped("statement_form"), 3);
+    assert_eq!(relay.count_log("as a statement"), 0, "{}", relay.log());
+}
+over_each!(the_housekeeping_of_a_managed_service_raises_no_warning: #[ignore] mysql, #[ignore] mariadb);
+
 fn rows_of_triggers_procedures_and_functions_arrive(db: Db) {
     let (bed, mut relay, _server) = own(db, "");
     bed.admin()

@@ -12,6 +12,7 @@ use tailpost_base::model::skip::SkipReason;
 use super::BinlogAssembler;
 use super::columns::TableWithPlan;
 use super::open_transaction::OpenTransaction;
+use super::tables::SYSTEM_SCHEMAS;
 use crate::mysql::binlog::{EventHeader, EventKind, QueryEvent, RowsEvent, RowsHeader, RowsKind};
 use crate::mysql::error::MysqlError;
 use crate::mysql::rows::{RowError, RowIterator, RowPair, count_rows};
@@ -425,7 +426,9 @@ impl BinlogAssembler {
                 self.held.count_skipped(SkipReason::StatementForm, 1);
             }
             (None, _) => {
-                if !mem::replace(&mut self.warned.statement_form, true) {
+                // Managed services write heartbeats into the server's own schemas, whose tables cannot have triggers.
+                let is_housekeeping = target.is_some_and(|table| SYSTEM_SCHEMAS.contains(&table.schema.as_str()));
+                if !is_housekeeping && !mem::replace(&mut self.warned.statement_form, true) {
                     tracing::warn!(
                         transaction = %group.id,
                         place = %self.place,
