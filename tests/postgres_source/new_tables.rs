@@ -230,3 +230,27 @@ fn a_forged_table_added_control_message_is_ignored_and_delays_no_row() {
     assert_eq!(bed.values(1), ["1"]);
     relay.wait_log("it is ignored");
 }
+
+/// The function in `public` imitates Aurora.
+#[test]
+#[ignore = "make test-all"]
+fn adding_a_table_ignores_the_position_that_emit_message_returns() {
+    let bed = TestBed::new();
+    let imitation = format!(
+        "CREATE SEQUENCE calls; GRANT ALL ON calls TO PUBLIC;
+         CREATE FUNCTION public.pg_logical_emit_message(bool, text, bytea) RETURNS pg_lsn LANGUAGE sql AS
+           $$ SELECT nextval('calls'), pg_catalog.pg_logical_emit_message($1, $2, $3); SELECT 'FFFF/0'::pg_lsn $$;
+         ALTER DATABASE {} SET search_path = public, pg_catalog",
+        bed.name
+    );
+    bed.admin().batch_execute(&imitation).unwrap();
+    let _relay = started(&bed);
+    bed.run(&format!("CREATE TABLE o_b {COLUMNS}; {}", insert("o_b", 1)));
+    assert_eq!(bed.values(1), numbers(1));
+    let query = "SELECT obj_description(oid, 'pg_publication') FROM pg_publication, calls WHERE is_called";
+    let journal: String = bed.admin().query_one(query, &[]).unwrap().get(0);
+    assert!(
+        journal.contains(r#""last":"#) && !journal.contains("FFFF/0"),
+        "{journal}"
+    );
+}

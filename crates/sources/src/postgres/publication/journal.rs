@@ -23,7 +23,7 @@ pub(super) struct AdoptionJournal {
     pub(super) pending: Vec<PendingTable>,
     /// The ids of the transactions that added a table or copied its rows.
     pub(super) transactions: Vec<u32>,
-    /// A position inside the last of these transactions.
+    /// A position before the commit of the last of these transactions, and after the commits of the others.
     pub(super) last: Lsn,
     /// The other lines of the publication's comment, which are preserved.
     #[serde(skip)]

@@ -325,7 +325,9 @@ impl TableAdopter<'_> {
             step,
         };
         let content = serde_json::json!(marker).to_string().into_bytes();
-        let sql = "SELECT pg_logical_emit_message(true, $1, $2::bytea)::text, pg_current_xact_id()::xid::text::oid";
+        // On Aurora, the result of pg_logical_emit_message can lie far beyond the end of the log.
+        let sql = "SELECT pg_current_wal_lsn()::text, pg_current_xact_id()::xid::text::oid \
+                   FROM pg_logical_emit_message(true, $1, $2::bytea)";
         for row in control.query_rows(ACTION, sql, &[&MARKER_PREFIX, &content]).await? {
             next.last = parse_lsn(column_value(&row, 0, ACTION)?, ACTION)?;
             next.transactions.push(column_value(&row, 1, ACTION)?);
