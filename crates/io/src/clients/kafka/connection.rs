@@ -20,6 +20,10 @@ pub fn client_config(kafka: &config::KafkaConfig) -> ClientConfig {
         // With the default of 10 s, the client would be slow to notice that a broker is back.
         .set("reconnect.backoff.max.ms", "2000")
         .set_log_level(RDKafkaLogLevel::Warning);
+    if is_in_azure(&kafka.brokers) {
+        // Azure drops a connection in silence after four idle minutes.
+        client.set("connections.max.idle.ms", "230000");
+    }
     for (name, value) in kafka.client_properties() {
         client.set(name, value);
     }
@@ -28,6 +32,10 @@ pub fn client_config(kafka: &config::KafkaConfig) -> ClientConfig {
         client.set("ssl.ca.location", "probe");
     }
     client
+}
+
+fn is_in_azure(brokers: &str) -> bool {
+    KafkaProvider::from_addresses(brokers) == KafkaProvider::EventHubs || brokers.to_ascii_lowercase().contains("azure")
 }
 
 /// Whether the settings or OpenSSL's environment variables say which certificate authorities are trusted.
@@ -116,6 +124,13 @@ pub(crate) fn normalize_error_reason(reason: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn event_hubs_and_other_brokers_in_azure_are_recognised() {
+        assert!(is_in_azure("shop.servicebus.windows.net:9093"));
+        assert!(is_in_azure("pkc-1.westeurope.azure.confluent.cloud:9092"));
+        assert!(!is_in_azure("pkc-1.eu-west-1.aws.confluent.cloud:9092"));
+    }
 
     #[test]
     fn a_limit_on_new_connections_is_no_refused_login() {

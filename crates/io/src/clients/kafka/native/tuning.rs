@@ -31,10 +31,6 @@ pub fn create_producer_with_overrides<C: ProducerContext + ThrottleListener>(
         return config.create_with_context(context);
     }
     let brokers = config.get("bootstrap.servers").unwrap_or_default().to_owned();
-    // Azure drops a connection in silence after four idle minutes. librdkafka allows for that only if it sees the brokers.
-    if brokers.to_ascii_lowercase().contains("azure") && config.get("connections.max.idle.ms").is_none() {
-        config.set("connections.max.idle.ms", "230000");
-    }
     let producer: BaseProducer<C> = config.remove("bootstrap.servers").create_with_context(context)?;
     // SAFETY: the client owns these settings, and lives over all calls below.
     let settings = unsafe { bindings::rd_kafka_conf(producer.client().native_ptr()) }.cast_mut();
