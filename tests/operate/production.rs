@@ -73,6 +73,44 @@ fn the_config_and_commands_of_the_production_guide_work_including_standby_takeov
     app.run(&watch_slots);
 }
 
+#[test]
+fn the_pipeline_of_the_production_guide_survives_an_event_that_is_too_large() {
+    const WARNING: &str = "too large for its own topic";
+    const SETTING: &str = "max.message.bytes=8388608";
+    assert!(include_str!("../../docs/production.md").contains(SETTING));
+    for creates_topics in [false, true] {
+        let bed = Bed::new(Db::Postgres);
+        let [mut pipeline] = code_blocks(PRODUCTION, "yaml", &bed);
+        let mut app = bed.app();
+        app.run(
+            "CREATE TABLE outbox (id serial PRIMARY KEY, aggregate_id text, payload text); GRANT ALL ON outbox TO repl",
+        );
+        if creates_topics {
+            pipeline = pipeline.edit(
+                "brokers:",
+                "create_topics: {partitions: 1, replication_factor: 1}, brokers:",
+            );
+        } else {
+            bed.kafka.create_topic(&bed.events(), 1, &[]);
+            bed.kafka.create_topic(&bed.topic("dead"), 1, &[]);
+            bed.relay(&pipeline).checked(0, &[WARNING, SETTING]);
+            bed.kafka
+                .alter_topic(&bed.topic("dead"), &[SETTING.split_once('=').unwrap()]);
+        }
+        let mut relay = bed.relay(&pipeline);
+        assert!(!relay.checked(0, &[]).contains(WARNING));
+        relay.start_ready();
+        app.run("INSERT INTO outbox (aggregate_id, payload) VALUES ('42', repeat('1', 7000000)), ('42', '2')");
+        assert_eq!(bed.values(1), ["2"]);
+        relay.stop();
+
+        bed.kafka
+            .alter_topic(&bed.events(), &[("max.message.bytes", "8000000")]);
+        run_script("tailpost dlq replay orders.yaml --all", &relay);
+        assert_eq!(bed.values(2)[1].len(), 7_000_000);
+    }
+}
+
 fn the_documented_steps_to_rename_a_pipeline_cause_no_loss_or_duplicates(db: Db) {
     let bed = Bed::new(db);
     let [rename, _] = code_blocks(PIPELINES, "sh", &bed);

@@ -76,6 +76,7 @@ pub struct KafkaSinkParts {
     /// The topic to which each transaction writes its checkpoint; `None` if the sink uses no transactions.
     pub positions: Option<CheckpointDestination>,
     pub(crate) unknown_topics: UnknownTopicPolicy,
+    pub(crate) dead_letter_topic: Option<String>,
     /// Whether records may name their partition. A named partition may not exist.
     pub(crate) names_partitions: bool,
     /// Names the origin of the records' timestamps, for the log.
@@ -130,6 +131,7 @@ impl KafkaSink {
             max_events,
             positions,
             unknown_topics,
+            dead_letter_topic,
             names_partitions,
             timestamp_field,
             batch_limit,
@@ -159,7 +161,7 @@ impl KafkaSink {
             reports,
             transactions,
             admin,
-            topics: TopicCatalog::new(&config, unknown_topics, remembered_topics),
+            topics: TopicCatalog::new(&config, unknown_topics, dead_letter_topic, remembered_topics),
             key_hash: config.key_hash(),
             timestamp_field,
             waiting_since: None,

@@ -25,11 +25,16 @@ pub(crate) fn build_kafka_sink_parts(pipeline: &Pipeline, kafka: &config::KafkaC
             CheckpointConfig::Kafka(_) | CheckpointConfig::File | CheckpointConfig::Shared(_) => None,
         },
         unknown_topics: unknown_topic_policy(pipeline),
+        dead_letter_topic: dead_letter_topic(pipeline).map(str::to_owned),
         names_partitions: pipeline.processors.iter().any(has_partition_column),
         timestamp_field: describe_timestamp_origin(pipeline),
         batch_limit: Arc::new(AtomicU64::new(u64::MAX)),
         remembered_topics: LastSessionTopics::default(),
     }
+}
+
+pub(super) fn dead_letter_topic(pipeline: &Pipeline) -> Option<&str> {
+    pipeline.dead_letter.as_ref()?.topic()
 }
 
 /// Decides what to do with a record whose topic does not exist. Such a record is both unroutable and rejected, so it is

@@ -1,6 +1,7 @@
 //! The checks that `tailpost check` runs against a Kafka cluster.
 
-use std::collections::BTreeSet;
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::error::RDKafkaErrorCode;
@@ -20,9 +21,12 @@ use tailpost_io::clients::kafka::{checkpoint_topic, replicas};
 use super::client::{configured_client_property, producer_config, transaction_timeout, wanted_batch_size};
 use super::diagnosis::reachability;
 use super::error::producer_creation_error;
+use super::parts::dead_letter_topic;
 use super::request_limit;
 use super::size::{RecordSizeChecker, single_record_batch_bytes};
 use super::topics::creation::{create_event_topic, topic_creation_error};
+use super::topics::dead_letters::{LargeEventLimits, limit_for_new_dead_letter_topic};
+use super::topics::limits::DEFAULT_LIMIT;
 use super::topics::risks::check_risky_topic_settings;
 
 /// Limits how many further topics are checked for missing replicas. Each costs a request, and a cluster that lost a
@@ -50,7 +54,7 @@ pub(crate) async fn check_kafka_sink(
 fn check_cluster(
     kafka: &config::KafkaConfig,
     pipeline: &config::Pipeline,
-    mut topics: BTreeSet<String>,
+    topics: BTreeSet<String>,
     samples: &[Record],
     leads: bool,
 ) -> Result<Vec<Finding>, String> {
@@ -88,46 +92,93 @@ fn check_cluster(
     if transactional {
         findings.extend(check_transaction_timeout(&admin, kafka, broker));
     }
-    let request_limit = request_limit::fetch_request_size_limit(&admin, kafka, broker);
-    topics.extend(
-        pipeline
-            .dead_letter
-            .as_ref()
-            .and_then(|dead_letter| dead_letter.topic().map(str::to_owned)),
-    );
+    findings.extend(check_topics(
+        &admin,
+        (&metadata, broker),
+        kafka,
+        pipeline,
+        topics,
+        samples,
+    ));
+    Ok(findings)
+}
+
+fn check_topics(
+    admin: &KafkaAdmin,
+    (metadata, broker): (&Metadata, i32),
+    kafka: &config::KafkaConfig,
+    pipeline: &config::Pipeline,
+    mut topics: BTreeSet<String>,
+    samples: &[Record],
+) -> Vec<Finding> {
+    let defaults = LazyCell::new(|| fetch_settings(admin, SettingsResource::Broker, broker).unwrap_or_default());
+    let default_limit = || defaults.numeric_value("message.max.bytes").unwrap_or(DEFAULT_LIMIT);
+    let request_limit = request_limit::fetch_request_size_limit(admin, kafka, broker);
+    let room = |name: &str| {
+        request_limit.map_or(u64::MAX, |limit| {
+            request_limit::max_batch_bytes_in_request(limit, kafka, name)
+        })
+    };
+    let dead_letters = dead_letter_topic(pipeline);
+    topics.extend(dead_letters.map(str::to_owned));
     let named = Vec::from_iter(topics);
-    for name in &named {
-        let samples = Vec::from_iter(samples.iter().filter(|record| *record.topic == **name));
+    let (mut findings, mut size_limits) = (Vec::new(), BTreeMap::new());
+    for name in named.iter().map(String::as_str) {
+        let samples = Vec::from_iter(samples.iter().filter(|record| *record.topic == *name));
         let Some(topic) = metadata.topics().iter().find(|topic| topic.name() == name) else {
-            let defaults = fetch_settings(&admin, SettingsResource::Broker, broker).unwrap_or_default();
-            findings.push(check_missing_topic(&admin, kafka, name, &defaults));
+            let wanted_limit = limit_for_new_dead_letter_topic(&defaults).filter(|_| dead_letters == Some(name));
+            let (finding, limit) = check_missing_topic(admin, kafka, name, wanted_limit, &defaults);
+            size_limits.insert(name, limit.unwrap_or_else(default_limit));
+            findings.push(finding);
             findings.extend(check_sample_records(kafka, &samples, &defaults));
             continue;
         };
-        let settings = fetch_settings(&admin, SettingsResource::Topic(name), broker).unwrap_or_default();
-        let room = request_limit.map_or(u64::MAX, |limit| {
-            request_limit::max_batch_bytes_in_request(limit, kafka, name)
-        });
+        let settings = fetch_settings(admin, SettingsResource::Topic(name), broker).unwrap_or_default();
         let limit = settings.numeric_value::<u64>("max.message.bytes");
-        let limit = limit.map(|bytes| format!(", records up to {} bytes", bytes.min(room)));
+        size_limits.extend(limit.map(|bytes| (name, bytes)));
+        let limit = limit.map(|bytes| format!(", records up to {} bytes", bytes.min(room(name))));
         let text = format!("{} partitions{}", topic.partitions().len(), limit.unwrap_or_default());
         findings.push(Finding::good(format!("topic {name}"), text));
         findings.extend(check_risky_topic_settings(name, topic.into(), &settings));
         findings.extend(check_sample_records(kafka, &samples, &settings));
-        findings.extend(check_topic_replicas(&admin, &metadata, name));
+        findings.extend(check_topic_replicas(admin, metadata, name));
+    }
+    if let Some(name) = dead_letters.filter(|_| stores_large_events_whole(pipeline)) {
+        let limits = LargeEventLimits {
+            dead_letters: size_limits.remove(name).unwrap_or(u64::MAX),
+            events: size_limits
+                .into_values()
+                .max()
+                .unwrap_or_else(default_limit)
+                .min(pipeline.source.max_message_bytes()),
+            client: RecordSizeChecker::new(kafka).client_limit,
+            request: room(name),
+        };
+        findings.extend(
+            limits
+                .describe_halt()
+                .map(|text| Finding::warning(format!("topic {name}"), text)),
+        );
     }
     if has_dynamic_topics(kafka, pipeline) {
-        findings.extend(check_replicas_of_unlisted_topics(&admin, &metadata, &named));
+        findings.extend(check_replicas_of_unlisted_topics(admin, metadata, &named));
     }
-    Ok(findings)
+    findings
 }
 
+fn stores_large_events_whole(pipeline: &config::Pipeline) -> bool {
+    let oversized = pipeline.dead_letter.as_ref().map(|dead_letter| dead_letter.oversized);
+    pipeline.errors.rejected == config::ErrorPolicy::DeadLetter && oversized == Some(config::OversizedDeadLetter::Halt)
+}
+
+/// Also returns `size_limit`, if the topic will be created with it.
 fn check_missing_topic(
     admin: &KafkaAdmin,
     kafka: &config::KafkaConfig,
     name: &str,
+    size_limit: Option<u64>,
     broker_settings: &KafkaSettings,
-) -> Finding {
+) -> (Finding, Option<u64>) {
     let subject = format!("topic {name}");
     let Some(wanted) = kafka.create_topics else {
         let switches = [
@@ -135,7 +186,7 @@ fn check_missing_topic(
             configured_client_property(kafka, &["allow.auto.create.topics"]),
         ];
         let remedy = admin.provider().missing_topic_remedy();
-        return if switches.contains(&Some("false")) {
+        let finding = if switches.contains(&Some("false")) {
             Finding::bad(
                 subject,
                 format!("does not exist, and automatic creation is off. Remedy: {remedy}"),
@@ -143,10 +194,14 @@ fn check_missing_topic(
         } else {
             Finding::warning(subject, format!("does not exist. Remedy: {remedy}"))
         };
+        return (finding, None);
     };
-    match create_event_topic(admin.client.inner(), name, wanted, TopicCreationMode::Trial) {
-        Ok(()) => Finding::good(subject, "does not exist; it is created when the first event comes"),
-        Err(error) => Finding::bad(subject, topic_creation_error(name, &error).text),
+    match create_event_topic(admin.client.inner(), name, wanted, size_limit, TopicCreationMode::Trial) {
+        Ok(limit) => (
+            Finding::good(subject, "does not exist; it is created when the first event comes"),
+            limit,
+        ),
+        Err(error) => (Finding::bad(subject, topic_creation_error(name, &error).text), None),
     }
 }
 

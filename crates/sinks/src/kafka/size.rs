@@ -32,7 +32,7 @@ pub(super) struct RecordSizeChecker {
     /// `None` if the producer does not compress.
     codec: Option<Codec>,
     /// The limit that `client_conf` gives librdkafka itself.
-    client_limit: u64,
+    pub(super) client_limit: u64,
     measurement: Option<SizeMeasurement>,
 }
 

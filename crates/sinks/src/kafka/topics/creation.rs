@@ -16,22 +16,29 @@ const ONLINE: Duration = Duration::from_secs(10);
 const OPENING: Duration = Duration::from_secs(30);
 const ONLINE_WAIT: Duration = Duration::from_millis(20);
 
-/// Creates a topic for events, unless it exists already.
+/// Creates a topic for events or dead letters, unless it exists already. Returns `size_limit`, or `None` if the topic
+/// did not get it, as when the cluster forbids it.
 pub(crate) fn create_event_topic(
     client: &Client<impl ClientContext>,
     name: &str,
     wanted: config::CreateTopics,
+    size_limit: Option<u64>,
     creation: TopicCreationMode,
-) -> Result<(), TopicCreationError> {
+) -> Result<Option<u64>, TopicCreationError> {
+    let bytes = size_limit.map(|bytes| bytes.to_string());
+    let setting = bytes.as_deref().map(|bytes| ("max.message.bytes", bytes));
     let topic = WantedTopic {
         name,
         partitions: wanted.partitions,
         replication_factor: wanted.replication_factor,
-        settings: &[],
+        settings: setting.as_slice(),
     };
     match create_topic(client, topic, creation) {
-        Err(error) if error.code == RDKafkaErrorCode::TopicAlreadyExists => Ok(()),
-        created => created,
+        Err(error) if error.code == RDKafkaErrorCode::TopicAlreadyExists => Ok(None),
+        Err(error) if error.is_policy_or_config_error() && size_limit.is_some() => {
+            create_event_topic(client, name, wanted, None, creation)
+        }
+        created => created.map(|()| size_limit),
     }
 }
 

@@ -12,7 +12,7 @@ use super::timestamps::TimestampRange;
 use crate::kafka::request_limit::max_batch_bytes_in_request;
 
 /// Kafka's default `max.message.bytes`, for brokers that do not tell.
-const DEFAULT_LIMIT: u64 = 1_048_588;
+pub(crate) const DEFAULT_LIMIT: u64 = 1_048_588;
 
 /// The settings of the broker that answers the look-ups.
 #[derive(Debug, Clone, Copy)]

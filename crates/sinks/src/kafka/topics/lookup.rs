@@ -23,6 +23,7 @@ use tailpost_io::clients::kafka::settings::KafkaSettings;
 use tailpost_io::clients::kafka::wait_reason::KafkaLookupError;
 
 use super::creation::{create_event_topic, topic_creation_error, wait_for_partitions_online};
+use super::dead_letters::limit_for_new_dead_letter_topic;
 use super::limits::{BrokerSettings, TopicLimits};
 use crate::kafka::client::configured_client_property;
 use crate::kafka::producer::SharedProducer;
@@ -60,6 +61,7 @@ pub(super) struct TopicLookup {
     pub(super) kafka: Arc<config::KafkaConfig>,
     pub(super) unknown: UnknownTopicPolicy,
     pub(super) needed: Arc<str>,
+    pub(super) is_for_dead_letters: bool,
     /// The age of the record that waits.
     pub(super) record_age: Duration,
     /// Whether the last look-up of `needed` did not find it.
@@ -119,10 +121,20 @@ impl TopicLookup {
             None => contains_topic(&self.fetch_metadata_and_broker_id(None)?.0, name),
         };
         if !exists {
-            create_event_topic(client, name, wanted, TopicCreationMode::Real)
+            create_event_topic(client, name, wanted, self.choose_size_limit()?, TopicCreationMode::Real)
                 .map_err(|error| topic_creation_error(name, &error))?;
         }
         Ok(!exists)
+    }
+
+    /// The size limit with which to create the needed topic; `None` for the brokers' default.
+    fn choose_size_limit(&self) -> Result<Option<u64>, KafkaLookupError> {
+        if !self.is_for_dead_letters {
+            return Ok(None);
+        }
+        let (_, broker) = self.fetch_metadata_and_broker_id(None)?;
+        let settings = request_broker_settings(self.producer.client(), broker).wait_for_single_answer();
+        Ok(limit_for_new_dead_letter_topic(&settings.unwrap_or_default()))
     }
 
     /// Asks for the topic until it exists, or nobody seems to create it. Also returns the broker that has answered.

@@ -5,6 +5,7 @@
 //! many bad events it has.
 
 pub(super) mod creation;
+pub(super) mod dead_letters;
 pub(super) mod limits;
 mod lookup;
 pub(super) mod risks;
@@ -78,6 +79,7 @@ struct NeededTopic {
 pub(super) struct TopicCatalog {
     kafka: Arc<config::KafkaConfig>,
     unknown: UnknownTopicPolicy,
+    dead_letter_topic: Option<String>,
     known: HashMap<Arc<str>, KnownTopic>,
     missing: HashMap<Arc<str>, MissingTopic>,
     /// The topics of the events that follow, and those that have rejected a record since their last look-up.
@@ -94,6 +96,7 @@ impl TopicCatalog {
     pub(super) fn new(
         kafka: &Arc<config::KafkaConfig>,
         unknown: UnknownTopicPolicy,
+        dead_letter_topic: Option<String>,
         remembered: LastSessionTopics,
     ) -> Self {
         let refresh_ms =
@@ -101,6 +104,7 @@ impl TopicCatalog {
         Self {
             kafka: Arc::clone(kafka),
             unknown,
+            dead_letter_topic,
             known: HashMap::new(),
             missing: HashMap::new(),
             wanted: HashSet::new(),
@@ -237,6 +241,7 @@ impl TopicCatalog {
             kafka: Arc::clone(&self.kafka),
             unknown: self.unknown.clone(),
             needed: Arc::clone(&needed.name),
+            is_for_dead_letters: self.dead_letter_topic.as_deref() == Some(&*needed.name),
             record_age: Duration::from_millis(
                 u64::try_from(now_ms.saturating_sub(needed.record_timestamp_ms)).unwrap_or(0),
             ),
