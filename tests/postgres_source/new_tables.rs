@@ -60,7 +60,7 @@ fn rows_of_child_tables_arrive_as_rows_of_the_parent_table() {
 fn a_replaced_outbox_is_added_to_the_publication_and_its_rows_arrive() {
     let bed = TestBed::new();
     let mut relay = started(&bed);
-    relay.checked(0, &["the rows that the table has at that moment"]);
+    relay.checked(0, &["are added with their rows"]);
     bed.run(&format!(
         "{} DROP TABLE o_a; CREATE TABLE o_a {COLUMNS}; {}",
         insert("o_a", 1),

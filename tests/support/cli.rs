@@ -52,5 +52,18 @@ fn run<S: AsRef<OsStr>>(
     let (stdout, stderr) = (text(&output.stdout), text(&output.stderr));
     let code = output.status.code();
     let code = code.unwrap_or_else(|| panic!("it ended by {}\n{stdout}{stderr}", output.status));
+    assert_ok_lines_are_short(&stdout);
     Ended { code, stdout, stderr }
+}
+
+/// Holds every test's `check` to the rule for `ok` lines. It counts words, because names and paths have any length.
+fn assert_ok_lines_are_short(stdout: &str) {
+    const MOST_WORDS: usize = 18;
+    for line in stdout.lines().filter(|line| line.starts_with("  ok    ")) {
+        let text = line.split_once(": ").map_or(line, |(_subject, text)| text);
+        assert!(
+            text.split(' ').count() <= MOST_WORDS && !text.contains(". ") && !text.contains("Remedy"),
+            "expected one sentence of at most {MOST_WORDS} words, without a remedy: {line}"
+        );
+    }
 }

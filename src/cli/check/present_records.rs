@@ -129,9 +129,7 @@ fn check_matching_topics(
             "the partitioner fits the keys of {} that the file can name",
             format_count_with_noun(fitting, "topic")
         ),
-        _ => format!(
-            "not compared for {unread} of the topics that the file can name, for lack of time or of the right to read"
-        ),
+        _ => format!("not compared for {unread} of the possible topics, for lack of time or rights"),
     };
     Some(Finding::good(PARTITIONS, text))
 }

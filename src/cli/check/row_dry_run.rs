@@ -63,7 +63,7 @@ impl SampleRowDryRun {
         let source = &pipeline.source;
         let mut trial = Self::default();
         if !source.selects_non_outbox_tables() && !source.selects_outbox_tables() {
-            let text = "none to try, because messages are only in the log; `tailpost tail` shows their records";
+            let text = "none to try, because messages are only in the log";
             trial.findings.push(Finding::good(SUBJECT, text));
             return trial;
         }
@@ -79,8 +79,7 @@ impl SampleRowDryRun {
 
     async fn check_sampled_tables(&mut self, pipeline: &Pipeline, mut sampler: Box<dyn RowSampler + '_>) {
         if sampler.remaining_table_count() == 0 {
-            let text = "none to try, because the DSN's user sees no selected table that stores rows; `tailpost tail` \
-                        shows the records of new events";
+            let text = "none to try, because the DSN's user sees no selected table that stores rows";
             self.findings.push(Finding::good(SUBJECT, text));
         }
         for _ in 0..MOST_TABLES {

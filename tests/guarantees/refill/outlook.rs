@@ -38,13 +38,10 @@ fn the_line_names_what_a_table_lacks() {
 
 #[test]
 #[ignore = "make test-all"]
-fn a_file_without_the_key_gets_the_line_without_a_warning() {
-    let bed = kept_rows::bed(Db::Postgres);
-    let output = kept_rows::relay(&bed, "", "").checked(0, &["set `refill: true`"]);
-    assert!(refill_line(&output).starts_with("ok    refill: a gap in `public.events` may wait for --refill"));
+fn a_file_without_the_key_gets_no_line() {
     let bed = Bed::new(Db::Postgres);
     let output = bed.relay(ANY_OUTBOX).checked(0, &[]);
-    assert!(refill_line(&output).starts_with("ok    refill: a gap cannot be filled"));
+    assert!(!output.contains(" refill"), "{output}");
 }
 
 #[test]

@@ -41,12 +41,9 @@ impl DatabaseHosting {
         }
     }
 
-    /// The line of `tailpost check` that says where the managed service keeps the server's settings.
+    /// The line of `tailpost check` that names the managed service.
     pub fn managed_service_finding(self) -> Option<Finding> {
-        let (name, location) = self.service_name_and_settings_hint()?;
-        Some(Finding::good(
-            "managed service",
-            format!("{name}: change server settings {location}"),
-        ))
+        let (name, _) = self.service_name_and_settings_hint()?;
+        Some(Finding::good("managed service", name))
     }
 }

@@ -83,10 +83,7 @@ pub(crate) async fn check_new_tables(
 pub(crate) fn describe_unsent_rows(name: &str, rows: &str, is_undecided: bool) -> Finding {
     let old = format!("`{name}` has {rows}; those from before the start position");
     if !is_undecided {
-        return Finding::good(
-            EXISTING,
-            format!("{old} are not published without `existing_rows: publish`"),
-        );
+        return Finding::good(EXISTING, format!("{old} are not published"));
     }
     let text = format!(
         "{old} will not be sent. Remedy: if some still wait for a poller, name them with `tailpost init --backfill CONDITION` \

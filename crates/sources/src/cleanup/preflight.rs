@@ -61,7 +61,7 @@ fn describe_rows_that_stay(pipeline: &Pipeline, cleanup: &CleanupConfig) -> Opti
     }
     let is_filter =
         |processor: &ProcessorConfig| matches!(processor, ProcessorConfig::Filter(filter) if filter.outboxes);
-    let text = "the rows that a filter drops stay, unless you set `delete_skipped: true`";
+    let text = "the rows that a filter drops stay, because `delete_skipped` is off";
     (!cleanup.delete_skipped && pipeline.processors.iter().any(is_filter)).then(|| Finding::good(SUBJECT, text))
 }
 

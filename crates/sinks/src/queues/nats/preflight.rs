@@ -112,7 +112,7 @@ fn check_ordered_batch_support(
              account's storage limit refuses. Remedy: upgrade to NATS 2.12.4 or later",
         ),
         Ok(_) => Finding::good(about, "a busy key is sent in runs"),
-        Err(why) => Finding::good(about, format!("a busy key moves one event per round trip: {why}")),
+        Err(why) => Finding::good(about, format!("one event per round trip and key: {why}")),
     }
 }
 

@@ -109,7 +109,7 @@ impl Readers {
         match self {
             Self::Unknown => Finding::good(
                 about,
-                "takes the account's messages. To check its subscriptions too, add the role `roles/pubsub.viewer`",
+                "takes the account's messages; its subscriptions are hidden without `roles/pubsub.viewer`",
             ),
             Self::Nobody => Finding::warning(
                 about,

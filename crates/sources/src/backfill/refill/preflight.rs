@@ -56,14 +56,16 @@ fn describe_rows(rows: &RowsToRefill) -> Finding {
     }
 }
 
-/// Says for each outbox what a later gap will bring. `earlier` has the findings about the database.
+/// Says for each outbox what a later gap will bring, if the file sets `refill`. `earlier` has the findings about the database.
 pub(crate) async fn check_refill(
     rows: &dyn Rows,
     pipeline: &Pipeline,
     saved: Option<&Position>,
     earlier: &[Finding],
 ) -> Vec<Finding> {
-    if earlier.iter().any(|found| found.subject == REFILL) {
+    // The file's own warning covers events without rows.
+    let is_expected = pipeline.refill && pipeline.source.events_without_rows().is_none();
+    if !is_expected || earlier.iter().any(|found| found.subject == REFILL) {
         return Vec::new();
     }
     let past = PipelinePast {
@@ -72,23 +74,17 @@ pub(crate) async fn check_refill(
         saved,
         gap_kind: None,
     };
-    // A team that has not asked for a refill gets no warning. The file's own warning covers events without rows.
-    let is_expected = pipeline.refill && pipeline.source.events_without_rows().is_none();
-    let doubtful = |text: Diagnosis| {
-        let level = if is_expected { Finding::warning } else { Finding::good };
-        level(REFILL, text.to_string())
-    };
+    let doubtful = |text: Diagnosis| Finding::warning(REFILL, text.to_string());
     let outlook = match past.look_ahead().await {
         Ok(outlook) => outlook,
         Err(SourceError::Table(obstacle)) if obstacle.fault().action == RecoveryAction::Halt => {
             let text = Diagnosis::from_message(format!("a gap cannot be filled: {}", error_chain(&obstacle)));
             return vec![doubtful(without_recovery_flags(text))];
         }
-        Err(error) if is_expected => {
+        Err(error) => {
             let text = format!("cannot tell what a gap will bring: {}", error_chain(&error));
             return vec![Finding::warning(REFILL, text)];
         }
-        Err(_) => return Vec::new(),
     };
     let lines = group_outboxes_by_doubts(past, &outlook)
         .into_iter()
@@ -111,11 +107,6 @@ fn group_outboxes_by_doubts(past: PipelinePast<'_>, outlook: &RefillOutlook) -> 
     const MOST_NAMED: usize = 5;
     let pipeline = past.pipeline;
     let of_file = [
-        (!pipeline.refill).then(|| {
-            "the file does not allow a refill without an operator. Remedy: if nothing deletes undelivered rows, set `refill: \
-             true` in `spec`"
-                .to_owned()
-        }),
         doubts_about_pipeline(pipeline),
         past.owes_limited_backfill().then(|| {
             "the backfill, which leaves some rows out, has not ended yet. Remedy: run `tailpost check` again after it".to_owned()

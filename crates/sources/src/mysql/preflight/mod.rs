@@ -253,11 +253,7 @@ fn check_binlog_format(config: &config::MysqlSourceConfig, facts: &MysqlServerIn
     let set = |name, value| managed::remedy_for_global_variable(hosting, name, value);
     let setting = |name: &str| facts.variables.get(name).unwrap_or_default();
     findings.push(match setting("binlog_format") {
-        "ROW" | "" => Finding::good(
-            "binlog_format",
-            "ROW; a connection of the application can still set another format, and a change that is logged as a \
-             statement halts the pipeline",
-        ),
+        "ROW" | "" => Finding::good("binlog_format", "ROW"),
         found => Finding::bad(
             "binlog_format",
             MysqlError::BinlogFormat {
@@ -317,8 +313,7 @@ fn check_binlog_format(config: &config::MysqlSourceConfig, facts: &MysqlServerIn
     if facts.variables.is_on("binlog_transaction_compression") {
         findings.push(Finding::good(
             "binlog_transaction_compression",
-            "ON: tailpost decompresses the transactions, and holds each compressed transaction in memory while it \
-             reads it",
+            "ON: tailpost holds each compressed transaction in memory",
         ));
     }
 }

@@ -5,7 +5,7 @@ use tailpost_io::clients::mysql::MysqlClientError;
 use tailpost_io::clients::mysql::client::MysqlClient;
 
 use crate::DatabaseHosting;
-use crate::mysql::connection::managed::{SET_RDS_RETENTION, remedy_for_short_retention};
+use crate::mysql::connection::managed::SET_RDS_RETENTION;
 use crate::mysql::connection::server::ServerVariables;
 use crate::mysql::error::MysqlError;
 
@@ -17,14 +17,10 @@ pub(super) async fn check_binlog_retention(
 ) -> Result<Vec<Finding>, MysqlError> {
     Ok(match variables.hosting() {
         DatabaseHosting::Rds | DatabaseHosting::Aurora => vec![check_rds_retention(client).await?],
-        DatabaseHosting::CloudSql => {
-            let remedy = remedy_for_short_retention(DatabaseHosting::CloudSql);
-            let text = format!(
-                "the server does not show how long the service keeps the binlog. Remedy: if tailpost must survive a \
-                 longer outage, {remedy}"
-            );
-            vec![Finding::good("binlog retention", text)]
-        }
+        DatabaseHosting::CloudSql => vec![Finding::good(
+            "binlog retention",
+            "not checked, because Cloud SQL does not show it",
+        )],
         _ => check_retention_settings(variables),
     })
 }
@@ -54,10 +50,7 @@ async fn check_rds_retention(client: &mut MysqlClient) -> Result<Finding, MysqlE
         Some(hours @ ..24) => warning(&format!(
             "{hours}: events are lost if tailpost is stopped for longer than this number of hours"
         )),
-        Some(hours) => Finding::good(
-            SUBJECT,
-            format!("{hours}: the service may remove binlog files that are older than this number of hours"),
-        ),
+        Some(hours) => Finding::good(SUBJECT, hours.to_string()),
     })
 }
 
@@ -92,8 +85,12 @@ fn check_retention_settings(variables: &ServerVariables) -> Vec<Finding> {
             ),
         )
     }));
-    findings.extend(positive(READERS).map(|count| Finding::good(READERS, format!("{count:.0}: the server does not remove binlog files automatically while fewer than this number of replicas \
-         are connected; tailpost counts as a replica"))));
+    findings.extend(positive(READERS).map(|count| {
+        Finding::good(
+            READERS,
+            format!("{count:.0}: the binlog stays while fewer replicas are connected, including tailpost"),
+        )
+    }));
     findings
 }
 
@@ -118,10 +115,7 @@ fn check_binlog_expiry_time(seconds: Option<f64>, has_size_limit: bool) -> Findi
                  {REMEDY}"
             ),
         ),
-        Some(seconds) => Finding::good(
-            SUBJECT,
-            format!("{seconds:.0}: the server may remove binlog files that are older than this number of seconds"),
-        ),
+        Some(seconds) => Finding::good(SUBJECT, format!("{seconds:.0}")),
     }
 }
 

@@ -131,7 +131,7 @@ pub(super) async fn check_rows_with_unknown_columns(
     else {
         return Ok(vec![Finding::good(
             SUBJECT,
-            "the column names that the pipeline needs are known for all rows that a start without a checkpoint reads",
+            "the needed column names are known for all rows of a first start",
         )]);
     };
     invalid.dedup_by(|(_, later), (_, earlier)| (&later.table, &later.flaw) == (&earlier.table, &earlier.flaw));
@@ -161,10 +161,7 @@ fn outbox_engine_finding(table: &ListedTable) -> Finding {
         "BLACKHOLE" => Finding::good(subject, "BLACKHOLE: rows go to the binlog only"),
         engine => Finding::good(
             subject,
-            format!(
-                "{engine}: rows stay in the table until the application deletes them; a BLACKHOLE table would store \
-                 no rows"
-            ),
+            format!("{engine}: rows stay in the table until something deletes them"),
         ),
     }
 }
@@ -186,7 +183,9 @@ async fn check_id_auto_increment_restart(
         match id {
             EventIdField::Default => Finding::good(
                 subject,
-                format!("{found}, so each id is derived from the event's position in the binlog"),
+                format!(
+                    "the AUTO_INCREMENT column `{column}` restarts, so each id comes from the position in the binlog"
+                ),
             ),
             EventIdField::Named(_) | EventIdField::Joined { .. } | EventIdField::None => Finding::warning(
                 subject,

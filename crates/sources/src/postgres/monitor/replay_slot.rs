@@ -241,7 +241,7 @@ pub(crate) async fn check_replay_slot(
     };
     let text = format!("{holds}; for `replay.keep`, the server keeps the WAL of all its databases");
     Ok(Some(match control.query_slot_wal_limit().await? {
-        Some(limit) => Finding::good(SUBJECT, format!("{text}, up to {} MiB", limit >> 20)),
+        Some(limit) => Finding::good(SUBJECT, format!("{holds}; the limit is {} MiB", limit >> 20)),
         None => Finding::warning(
             SUBJECT,
             format!("{text}, without a limit. Remedy: set max_slot_wal_keep_size"),

@@ -29,7 +29,10 @@ pub(super) async fn check_primary_failover_settings(
         let text = "this PostgreSQL version loses the slot when a standby is promoted, and the pipeline then needs a refill; \
              PostgreSQL 17 and later can synchronise slots to a standby";
         findings.push(match standbys {
-            0 => Finding::good(SUBJECT, text),
+            0 => Finding::good(
+                SUBJECT,
+                "no standby is connected; before PostgreSQL 17, a promotion loses the slot",
+            ),
             _ => Finding::warning(SUBJECT, text),
         });
         return Ok(());
@@ -66,10 +69,7 @@ pub(super) async fn check_primary_failover_settings(
     } else {
         Finding::good(
             SUBJECT,
-            format!(
-                "the server sends an event to tailpost only after the standbys in `synchronized_standby_slots` \
-                 ({named}) have received it"
-            ),
+            format!("each event waits for the standbys in `synchronized_standby_slots` ({named})"),
         )
     });
     Ok(())

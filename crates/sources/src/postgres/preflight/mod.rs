@@ -168,7 +168,7 @@ async fn check_server_settings(
         )),
         size => findings.push(Finding::good(
             "max_slot_wal_keep_size",
-            format!("{size}: the slot is lost if the server writes more log than this while tailpost is stopped"),
+            format!("{size}: the slot is lost if tailpost falls further behind"),
         )),
     }
     if control.version() >= 180_000 {

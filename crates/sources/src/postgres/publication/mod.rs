@@ -170,8 +170,7 @@ pub(super) async fn check_publication(
     {
         findings.push(Finding::good(
             "new tables",
-            "a running pipeline adds each new matching table to the publication within 10 seconds, if the DSN's role \
-             owns the table, and publishes the rows that the table has at that moment",
+            "are added with their rows within 10 seconds, if the DSN's role owns them",
         ));
     }
     findings.extend(coverage.selected_table_findings().into_findings(is_first_start));

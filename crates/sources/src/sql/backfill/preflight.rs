@@ -116,7 +116,7 @@ async fn check_existing_rows_of_new_table(
         return None;
     }
     let rows = connection.describe_row_count(stored).await?;
-    let published = format!("`{name}` has {rows}, which are published when tailpost adds the table to its publication");
+    let published = format!("`{name}` has {rows}, which are published when it joins the publication");
     Some(match (is_copied, is_new) {
         (true, true) => Finding::warning(EXISTING, format!("{published}; `existing_rows: skip` leaves them out")),
         (true, false) => Finding::good(EXISTING, published),

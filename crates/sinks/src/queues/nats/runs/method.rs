@@ -28,11 +28,12 @@ pub(in crate::queues::nats) fn choose_ordered_batch_method(
     if config.max_in_flight_per_key == 1 {
         Err("`max_in_flight_per_key` is 1")
     } else if stream.republish.is_some() {
-        Err("`republish` would pass on the headers of a run, which other streams refuse")
+        // It would pass on the headers of a run, which other streams refuse.
+        Err("`republish` rules out runs")
     } else if server.cluster.is_some() || stream.is_in_cluster || stream.num_replicas > 1 {
         (stream.allow_atomic && stream.num_replicas > 1 && !is_too_old_for_ordered_batches(server))
             .then_some(OrderedBatchMethod::AtomicBatch)
-            .ok_or("runs in a cluster need NATS 2.12.4, and a replicated stream with `allow_atomic`")
+            .ok_or("a cluster's runs need NATS 2.12.4, replicas and `allow_atomic`")
     } else if is_too_old_for_ordered_batches(server) && !config.runs_on_old_server {
         Err("runs need NATS 2.12.4, or `runs_on_old_server`")
     } else {
