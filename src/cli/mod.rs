@@ -196,7 +196,7 @@ enum Command {
     Version,
 }
 
-/// Parses the command line, runs the command, and returns its exit code.
+/// Parses the command line, runs the command, and returns its exit code. The process must have no other thread yet.
 pub fn main() -> ExitCode {
     // If librdkafka started OpenSSL, OpenSSL would free its state at exit. A Kafka thread that is still in a handshake then
     // crashes the process or makes it hang. Started from here, OpenSSL registers no such clean-up.
@@ -248,6 +248,7 @@ fn parse_arguments() -> Result<Arguments, clap::Error> {
     let matches = help::group_commands_by_task(Arguments::command())
         .try_get_matches()
         .map_err(help::explain_word_that_is_no_command)?;
+    shared::temporary_files::fall_back_on_state_folder(&matches);
     Arguments::from_arg_matches(&matches)
 }
 

@@ -10,3 +10,4 @@ pub(super) mod output;
 pub(super) mod pipeline_choice;
 pub(super) mod progress;
 pub(super) mod signals;
+pub(super) mod temporary_files;

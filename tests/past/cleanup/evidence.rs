@@ -162,3 +162,27 @@ fn a_replay_that_fails_for_one_row_counts_for_the_others() {
     wait_for_rows_and_kept_rows(&bed, &relay, 1, 1);
     assert_eq!(bed.app().text("SELECT id FROM events"), "large");
 }
+
+/// A stopped pipeline with two rows that it has delivered before it had a clean-up.
+fn relay_with_delivered_kept_rows(bed: &Bed) -> Relay {
+    let mut relay = kept_rows::relay(bed, "latest", "");
+    relay.run_once();
+    kept_rows::insert(&mut bed.app(), 0..2);
+    relay.run_once();
+    relay.rewrite(&bed.fill(&kept_rows::pipeline(bed, "latest", AT_ONCE)));
+    relay.start_ready();
+    wait_for_rows_and_kept_rows(bed, &relay, 2, 2);
+    relay.stop();
+    relay
+}
+
+#[test]
+fn verify_and_a_replay_of_kept_rows_need_no_temporary_folder() {
+    let bed = bed(Db::Mysql);
+    let relay = relay_with_delivered_kept_rows(&bed).env("TMPDIR", "/no/such/folder");
+    let verified = relay.command(&["verify"], &["--since", "1h", "--from", "rows"]);
+    assert!(!verified.stderr.contains("error:"), "{verified:?}");
+    let replayed = relay.command(&["replay"], &["--kept"]);
+    assert_eq!(replayed.code, 0, "{replayed:?}");
+    bed.reader(&["events"]).exactly(2);
+}
