@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use tailpost_base::config::Pipeline;
-use tailpost_engine::readers::comparison::kept_rows::find_kept_rows_in_target;
+use tailpost_engine::readers::comparison::kept_rows::{TargetLook, find_kept_rows_in_target};
 use tailpost_engine::readers::past_events::PastEventSelection;
 use tailpost_io::stores::delivered::{DeliveryNote, DeliveryNotes};
 use tailpost_sources::cleanup::{CleanupContext, KeptRowSet, ReplayedRowsError, ReplayedRowsFile, ReplayedSink};
@@ -59,13 +59,13 @@ impl ReplayEvidence {
     /// Takes the rows out of `kept` whose records the target has. `rows` selects those of `kept`.
     ///
     /// # Errors
-    /// The reason why the target does not show its records.
+    /// The reason why the look has failed.
     pub(super) async fn leave_out_rows_in_target(
         &mut self,
         kept: &KeptRowSet,
         pipeline: &Pipeline,
         mut rows: PastEventSelection,
-    ) -> Result<(), String> {
+    ) -> Result<TargetLook, String> {
         // The replay counts the rows that it cannot reach, and must not count them twice.
         rows.tally = SharedReplayFindings::default();
         let mut found = Vec::new();

@@ -12,9 +12,11 @@ use evidence::ReplayEvidence;
 use tailpost_base::config::syntax::url::{PORT_AS_HOST, host_is_port_number};
 use tailpost_base::config::{LoadedPipeline, Pipeline, SinkConfig};
 use tailpost_base::model::position::Position;
+use tailpost_base::model::report::diagnosis::Diagnosis;
 use tailpost_base::model::report::error_text::error_chain;
 use tailpost_base::model::skip::SkipReason;
 use tailpost_base::status::Totals;
+use tailpost_engine::readers::comparison::kept_rows::TargetLook;
 use tailpost_engine::readers::dead_letters::read_dead_lettered_events;
 use tailpost_engine::readers::past_events::PastEventSelection;
 use tailpost_engine::readers::replay::newer_records::NewerRecordGuard;
@@ -44,6 +46,7 @@ const WORDS: CommandVerbForms = CommandVerbForms {
     done: "replayed",
     takes: "sends",
 };
+const WITHOUT_LOOK: &str = "try again, or name the events with --id or --ids, which sends them without that search";
 const CHECKPOINT_PATIENCE: Duration = Duration::from_secs(5);
 const CHECKPOINT_POLL: Duration = Duration::from_millis(200);
 
@@ -86,6 +89,11 @@ enum ReplayError {
     InBackfill,
     #[error("the replay was stopped after {0} events: run it again, or an old event can stay the last one of its key")]
     Stopped(u64),
+    #[error(
+        "no event was sent, because the search for earlier copies in the target failed: {}",
+        Diagnosis::from_message(.0).with_added_remedy(Some(WITHOUT_LOOK.to_owned()))
+    )]
+    LookFailed(String),
     #[error("cannot listen for signals")]
     Signals(#[source] std::io::Error),
     #[error(transparent)]
@@ -223,7 +231,10 @@ impl ReplayArguments {
         if events.ids.is_none() {
             evidence.leave_out_listed_rows(kept, context).await?;
             if kept.count() > 0
-                && let Err(reason) = evidence.leave_out_rows_in_target(kept, pipeline, events.clone()).await
+                && let TargetLook::Unsupported(reason) = evidence
+                    .leave_out_rows_in_target(kept, pipeline, events.clone())
+                    .await
+                    .map_err(ReplayError::LookFailed)?
             {
                 gaps.print_note(format!("the target may get some events twice, because {reason}"));
             }

@@ -5,6 +5,7 @@ use crate::support::beds::kept_rows;
 use crate::support::faults::remedy;
 use crate::support::queues::Queue;
 use crate::support::queues::nats::Nats;
+use crate::support::queues::redis::Redis;
 use crate::support::relay::Relay;
 use crate::support::target::{Answer, Target};
 use crate::support::{Bed, DEAD_LETTERS, Db, EditText, over_each};
@@ -185,4 +186,22 @@ fn verify_and_a_replay_of_kept_rows_need_no_temporary_folder() {
     let replayed = relay.command(&["replay"], &["--kept"]);
     assert_eq!(replayed.code, 0, "{replayed:?}");
     bed.reader(&["events"]).exactly(2);
+}
+
+#[test]
+fn a_replay_of_kept_rows_sends_nothing_if_it_may_not_read_the_target() {
+    let (bed, redis) = (bed(Db::Postgres), Redis::start("redis", ""));
+    kept_rows::insert(&mut bed.app(), 0..2);
+    let (kind, keys) = redis.sink();
+    let sink = format!("{{type: {kind}, config: {{id: k1, {keys}}}}}");
+    let mut relay = bed.relay(&kept_rows::pipeline(&bed, "latest", AT_ONCE).edit(KAFKA_SINK, &sink));
+    relay.start_ready();
+    wait_for_rows_and_kept_rows(&bed, &relay, 2, 2);
+    redis.run::<()>(&["ACL", "SETUSER", "default", "-@read", "+dbsize"]);
+    let ended = relay.command(&["replay"], &["--kept"]);
+    assert!(
+        ended.code == 1 && ended.stderr.contains("no event was sent"),
+        "{ended:?}"
+    );
+    assert_eq!(redis.run::<u64>(&["DBSIZE"]), 0);
 }

@@ -89,6 +89,11 @@ impl UnverifiableCause {
         matches!(self, Self::Retention | Self::Compaction)
     }
 
+    /// Whether the target may have records that the reader could not get.
+    pub fn is_failed_read(&self) -> bool {
+        matches!(self, Self::Unreadable(_) | Self::OpenTransaction)
+    }
+
     fn into_unverifiable_range_until(self, until_ms: Option<i64>) -> UnverifiableRange {
         UnverifiableRange {
             partition: None,
@@ -119,6 +124,17 @@ enum AnyReader {
 }
 
 impl TargetReader {
+    /// Whether this kind of target can be read at all.
+    pub fn supports(sink: &SinkConfig) -> bool {
+        match sink {
+            SinkConfig::Queue(queue) => match &queue.target {
+                QueueTarget::Nats(nats) => nats.jetstream,
+                target => matches!(target, QueueTarget::Redis(_)),
+            },
+            sink => matches!(sink, SinkConfig::Kafka(_)),
+        }
+    }
+
     /// Connects to the target of the pipeline's leading sink. Fails for a kind of target that cannot be read.
     pub fn connect(pipeline: &Pipeline, purpose: ReadPurpose) -> BoxFuture<'_, Result<Self, DeliveryError>> {
         Box::pin(async move {

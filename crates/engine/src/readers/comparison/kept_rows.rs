@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use tailpost_base::config::Pipeline;
 use tailpost_base::model::receipt::{RowFingerprint, SchemaStamps};
 use tailpost_base::model::report::error_text::error_chain;
+use tailpost_sinks::read_back::TargetReader;
 
 use super::dead_letters::DeadLetterIndex;
 use super::past::PastEventsComparison;
@@ -12,16 +13,23 @@ use super::{StartProgress, describe_temporary_file_error};
 use crate::readers::past_events::PastEventSelection;
 use crate::readers::scan::{EventScan, ScanOutcome};
 
+/// How a look into the target has ended, unless it has failed.
+pub enum TargetLook {
+    Complete,
+    /// No look can prove a delivery with this pipeline file. Holds the reason.
+    Unsupported(String),
+}
+
 /// `take` gets the table, the print and the schemas of each row whose record the target has.
 ///
 /// # Errors
-/// The reason why the look has failed, or would prove nothing.
+/// The reason why the look has failed.
 pub async fn find_kept_rows_in_target(
     pipeline: &Pipeline,
     rows: PastEventSelection,
     start_progress: StartProgress,
     mut take: impl FnMut(&str, RowFingerprint, SchemaStamps),
-) -> Result<(), String> {
+) -> Result<TargetLook, String> {
     let file_error = |error| describe_temporary_file_error(&error);
     let connecting = PastEventsComparison::connect(
         FateTally::new(0, false),
@@ -31,7 +39,16 @@ pub async fn find_kept_rows_in_target(
         start_progress,
     );
     let mut comparison = connecting.await.map_err(file_error)?;
-    comparison.explain_why_records_prove_nothing().map_or(Ok(()), Err)?;
+    match comparison.connection_error() {
+        Some(reason) if !TargetReader::supports(&pipeline.sink) => return Ok(TargetLook::Unsupported(reason)),
+        _ if !comparison.fingerprinter.compares_values => {
+            return Ok(TargetLook::Unsupported(
+                "a row does not tell all of its envelope".to_owned(),
+            ));
+        }
+        Some(reason) => return Err(reason),
+        None => {}
+    }
     let begun_us = Timestamp::now().as_microsecond();
     let mut show_progress = start_progress("kept rows read");
     let mut scan = EventScan::open_past_events(pipeline, rows);
@@ -49,5 +66,5 @@ pub async fn find_kept_rows_in_target(
     }
     let finding =
         comparison.find_kept_rows(|row| take(&row.table, RowFingerprint(row.print.into()), SchemaStamps(row.stamps)));
-    finding.await.map_err(file_error)
+    finding.await.map_err(file_error)?.map_or(Ok(TargetLook::Complete), Err)
 }

@@ -185,17 +185,14 @@ impl PastEventsComparison {
         }
     }
 
-    /// Why a record of the target cannot show that a row was delivered; `None` if it can.
-    pub(super) fn explain_why_records_prove_nothing(&self) -> Option<String> {
-        let has_envelope =
-            || (!self.fingerprinter.compares_values).then_some("a row does not tell all of its envelope");
-        let unreadable = self.target.as_ref().err().map(DeliveryError::to_string);
-        unreadable.or_else(|| has_envelope().map(str::to_owned))
+    pub(super) fn connection_error(&self) -> Option<String> {
+        self.target.as_ref().err().map(DeliveryError::to_string)
     }
 
-    /// `take` gets each kept row for which the target has a record with the same id, key and value.
-    pub(super) async fn find_kept_rows(mut self, mut take: impl FnMut(KeptRowLabel)) -> io::Result<()> {
-        let (mut matches, _) = self.match_with_widening_search().await?;
+    /// `take` gets each kept row for which the target has a record with the same id, key and value. Returns the reason why
+    /// a part of the target could not be read; `None` if all of it was read.
+    pub(super) async fn find_kept_rows(mut self, mut take: impl FnMut(KeptRowLabel)) -> io::Result<Option<String>> {
+        let (mut matches, spots) = self.match_with_widening_search().await?;
         let mut matched = matches.events.read_sorted()?;
         while let Some(event) = matched.next_if(|_| true)? {
             let differs =
@@ -206,7 +203,8 @@ impl PastEventsComparison {
             }
         }
         close_in_background(self.target);
-        Ok(())
+        let unread = spots.values().flatten().find(|spot| spot.cause.is_failed_read());
+        Ok(unread.map(|spot| spot.cause.to_string()))
     }
 
     fn add_expected_record(
