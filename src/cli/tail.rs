@@ -49,6 +49,7 @@ pub(super) fn run(arguments: &TailArguments) -> ExitCode {
     let closed = CancellationToken::new();
     let ended = runtime.block_on(async {
         let checkpoint = if arguments.pending {
+            arguments.pipeline.report_missing_state_folder();
             Some(read_log_checkpoint(&whole, arguments.pipeline.state_dir()).await?)
         } else {
             None

@@ -104,7 +104,11 @@ fn document(base: u64) -> String {
 
 fn refused(ended: &Ended, code: i32, texts: &[&str]) {
     assert_eq!((ended.code, ended.stdout.as_str()), (code, ""), "{ended:?}");
-    assert_eq!(ended.stderr.trim_end().lines().count(), 1, "{}", ended.stderr);
+    let errors = ended
+        .stderr
+        .lines()
+        .filter(|line| !line.starts_with("note: the state folder"));
+    assert_eq!(errors.count(), 1, "{}", ended.stderr);
     for text in texts {
         assert!(ended.stderr.contains(text), "`{text}` is not in\n{}", ended.stderr);
     }
@@ -433,6 +437,7 @@ mod without_servers {
         assert!(
             shown.stdout.contains("pipeline     orders\n") && shown.stdout.contains("position     none is saved\n")
         );
+        assert!(shown.stderr.contains("/state` does not exist"), "{shown:?}");
         let shown = offline.run("", "show", "state", &["--json"]);
         let shown: Value = serde_json::from_str(&shown.stdout).unwrap();
         assert_eq!((&shown["source"], &shown["position"]), (&json!("pg1"), &Value::Null));

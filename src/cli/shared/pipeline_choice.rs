@@ -73,7 +73,20 @@ impl OnePipelineArguments {
         let code = runtime.block_on(Box::pin(command(file)));
         // Exit without waiting for threads that are still blocked on a broker.
         runtime.shutdown_background();
+        self.report_missing_state_folder();
         code
+    }
+
+    /// A command that looks in the wrong folder finds nothing, which can pass for an answer.
+    pub(in crate::cli) fn report_missing_state_folder(&self) {
+        if let Ok(folder) = std::path::absolute(self.state_dir())
+            && matches!(folder.try_exists(), Ok(false))
+        {
+            complain!(
+                "note: the state folder `{}` does not exist; --state-dir or TAILPOST_STATE_DIR names another",
+                folder.display()
+            );
+        }
     }
 
     /// Another command for this pipeline, such as `tailpost replay orders.yaml --state-dir ./data`.
