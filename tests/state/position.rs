@@ -220,16 +220,13 @@ fn moving_the_checkpoint_from_a_file_to_kafka_and_back_causes_no_loss_or_duplica
     run(&mut relay);
 
     relay.rewrite(&bed.fill(&kept_in_kafka(false)));
-    relay.fails();
-    assert!(relay.log().contains("tailpost position export"), "{}", relay.log());
+    let line = relay.fails();
+    let file = relay.checkpoint_file().display().to_string();
+    assert!(line.contains(&format!("--from {file}`")), "{line}");
     // The pipeline has advanced since that export.
-    refused(
-        &of(&relay, &early, "import", &[]),
-        1,
-        &[&relay.checkpoint_file().display().to_string(), "another position"],
-    );
+    refused(&of(&relay, &early, "import", &[]), 1, &[&file, "another position"]);
     let exported = done(&relay, "", "export", &["--store", "file"]);
-    let imported = done(&relay, &exported, "import", &[]);
+    let imported = done(&relay, "", "import", &["--from", &file]);
     assert!(
         imported.contains("in Kafka topic `")
             && imported.contains("before: none\n")
@@ -249,8 +246,10 @@ fn moving_the_checkpoint_from_a_file_to_kafka_and_back_causes_no_loss_or_duplica
     );
 
     let exported = done(&relay, "", "export", &[]);
+    let output = format!("{file}.exported");
+    done(&relay, "", "export", &["--output", &output]);
     relay.rewrite(&bed.fill(ANY_OUTBOX));
-    done(&relay, &exported, "import", &[]);
+    done(&relay, "", "import", &["--from", &output]);
     assert_eq!(done(&relay, "", "export", &[]), exported);
     run(&mut relay);
 }

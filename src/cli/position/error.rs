@@ -24,8 +24,8 @@ pub(super) enum PositionError {
         "cannot keep the checkpoint in Kafka, because the pipeline's sink is not a Kafka sink: pass `--store file`"
     )]
     NoCluster,
-    #[error("stdin does not contain an exported position")]
-    Document(#[source] DocumentError),
+    #[error("{0} does not contain an exported position")]
+    Document(String, #[source] DocumentError),
     #[error(
         "the imported position belongs to {found}, expected {expected}: if both read the same database, pass \
          --as-this to import the position anyway"
@@ -38,8 +38,10 @@ pub(super) enum PositionError {
     GapNotAccepted,
     #[error("cannot format the position as JSON")]
     Json(#[source] serde_json::Error),
-    #[error("cannot read stdin")]
-    Input(#[source] io::Error),
+    #[error("cannot read {0}")]
+    Input(String, #[source] io::Error),
+    #[error(transparent)]
+    NewFile(#[from] crate::cli::shared::new_file::NewFileError),
     #[error("cannot write to stdout")]
     Output(#[source] io::Error),
 }

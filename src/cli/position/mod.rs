@@ -10,7 +10,9 @@ mod set;
 mod show;
 
 use std::fmt::Display;
-use std::io::Read;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use checkpoint_store::{CheckpointChange, PipelineCheckpoint, SavedCheckpoint};
@@ -26,6 +28,7 @@ use tailpost_observe::logs;
 use tailpost_observe::logs::LogFormat;
 use tailpost_sources::database;
 
+use super::shared::new_file::write_new_file;
 use super::shared::output;
 use super::shared::pipeline_choice::OnePipelineArguments;
 
@@ -46,15 +49,15 @@ enum PositionCommand {
         after_help = "Example:\n  tailpost position show pipelines/orders-postgres.yaml --state-dir /var/lib/tailpost"
     )]
     Show(PositionShowArguments),
-    /// Write the saved position to stdout, as JSON for `import`.
+    /// Write the saved position as JSON for `import`.
     #[command(
-        after_help = "Example:\n  tailpost position export pipelines/orders-postgres.yaml --store file > position.json"
+        after_help = "Example:\n  tailpost position export pipelines/orders-postgres.yaml --output position.json"
     )]
     Export(PositionExportArguments),
-    /// Read a position that `export` wrote from stdin, and save it as the checkpoint. Stop the pipeline first.
+    /// Save an exported position, or that of a checkpoint file, as the checkpoint. Stop the pipeline first.
     #[command(
-        after_help = "Example:\n  tailpost position import pipelines/orders-postgres.yaml --store kafka < position.json\n  \
-             tailpost position import pipelines/shop-mysql.yaml --debezium < offset.json\n\nAn import into Kafka \
+        after_help = "Example:\n  tailpost position import pipelines/orders-postgres.yaml --from data/orders.json\n  \
+             tailpost position import pipelines/shop-mysql.yaml --debezium --from offset.json\n\nAn import into Kafka \
              renames the pipeline's checkpoint file in the state directory (suffix .moved), because `tailpost run` \
              refuses to start with two checkpoints."
     )]
@@ -99,16 +102,22 @@ struct PositionShowArguments {
 struct PositionExportArguments {
     #[command(flatten)]
     target: CheckpointArguments,
+    /// Write to this new file instead of stdout.
+    #[arg(long, value_name = "FILE")]
+    output: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]
 struct ImportArguments {
     #[command(flatten)]
     target: CheckpointArguments,
+    /// Read this file instead of stdin.
+    #[arg(long, value_name = "FILE")]
+    from: Option<PathBuf>,
     /// Import the position even if it belongs to another pipeline or source, for example after a rename.
     #[arg(long)]
     as_this: bool,
-    /// Read the offset of a Debezium connector for MySQL or MariaDB from stdin. The server's binlog must contain it.
+    /// Read the offset of a Debezium connector for MySQL or MariaDB. The server's binlog must contain it.
     #[arg(long)]
     debezium: bool,
     /// Discard a different saved position: in the store, or in the checkpoint file that an import into Kafka renames.
@@ -150,13 +159,13 @@ async fn run_subcommand(
     let stored = PipelineCheckpoint::new(pipeline, target)?;
     match command {
         PositionCommand::Show(arguments) => show::run(&stored, arguments.json).await,
-        PositionCommand::Export(_) => export_checkpoint(&stored).await,
+        PositionCommand::Export(arguments) => export_checkpoint(&stored, arguments.output.as_deref()).await,
         PositionCommand::Import(arguments) => Box::pin(import_checkpoint(&stored, arguments)).await,
         PositionCommand::Set(arguments) => Box::pin(set::run(&stored, arguments)).await,
     }
 }
 
-async fn export_checkpoint(stored: &PipelineCheckpoint<'_>) -> Result<(), PositionError> {
+async fn export_checkpoint(stored: &PipelineCheckpoint<'_>, file: Option<&Path>) -> Result<(), PositionError> {
     let Some(position) = stored.peek_position().await? else {
         return Err(stored.nothing_saved_error());
     };
@@ -164,17 +173,38 @@ async fn export_checkpoint(stored: &PipelineCheckpoint<'_>) -> Result<(), Positi
         .checkpoint_document(&position)
         .to_pretty_json()
         .map_err(PositionError::Json)?;
-    output::print(&text).map_err(PositionError::Output)
+    match file {
+        Some(file) => Ok(write_new_file(file, &String::from_utf8_lossy(&text))?),
+        None => output::print(&text).map_err(PositionError::Output),
+    }
+}
+
+impl ImportArguments {
+    fn input_name(&self) -> String {
+        self.from
+            .as_ref()
+            .map_or_else(|| "stdin".to_owned(), |file| format!("`{}`", file.display()))
+    }
+
+    fn read_input(&self) -> io::Result<Vec<u8>> {
+        let input: Box<dyn Read> = match &self.from {
+            Some(file) => Box::new(File::open(file)?),
+            None => Box::new(io::stdin()),
+        };
+        let mut text = Vec::new();
+        input.take(MAX_DOCUMENT_BYTES).read_to_end(&mut text)?;
+        Ok(text)
+    }
 }
 
 async fn import_checkpoint(stored: &PipelineCheckpoint<'_>, arguments: &ImportArguments) -> Result<(), PositionError> {
-    let mut text = Vec::new();
-    let mut stdin = std::io::stdin().lock().take(MAX_DOCUMENT_BYTES);
-    stdin.read_to_end(&mut text).map_err(PositionError::Input)?;
+    let text = arguments
+        .read_input()
+        .map_err(|error| PositionError::Input(arguments.input_name(), error))?;
     let position = if arguments.debezium {
         resolve_debezium_offset(stored.pipeline, &text, arguments.as_this).await?
     } else {
-        parse_exported_position(stored.pipeline, &text, arguments.as_this)?
+        parse_exported_position(stored.pipeline, &text, arguments)?
     };
     let free = |saved: &SavedCheckpoint, place: String| {
         if arguments.replace || saved.is_empty_or_equal(&position) {
@@ -233,12 +263,16 @@ async fn resolve_debezium_offset(pipeline: &Pipeline, text: &[u8], as_this: bool
 }
 
 /// Reads the position from an exported checkpoint, and checks that it fits this pipeline.
-fn parse_exported_position(pipeline: &Pipeline, text: &[u8], as_this: bool) -> Result<Position, PositionError> {
-    let document = Document::parse(text).map_err(PositionError::Document)?;
+fn parse_exported_position(
+    pipeline: &Pipeline,
+    text: &[u8],
+    arguments: &ImportArguments,
+) -> Result<Position, PositionError> {
+    let document = Document::parse(text).map_err(|error| PositionError::Document(arguments.input_name(), error))?;
     let name = |pipeline: &str, source: &str| format!("pipeline `{pipeline}` with source `{source}`");
     let found = name(&document.pipeline, &document.source);
     let expected = name(&pipeline.name, pipeline.source.id());
-    if found != expected && !as_this {
+    if found != expected && !arguments.as_this {
         return Err(PositionError::Foreign { found, expected });
     }
     database::of(&pipeline.source).require_own_position(&document.position)?;

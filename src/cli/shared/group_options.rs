@@ -97,7 +97,7 @@ pub(in crate::cli) fn file_summaries_by_pipeline(files: &[LoadedPipeline]) -> Fi
 pub(in crate::cli) fn reason_pipeline_cannot_run_in_group(pipeline: &Pipeline) -> Option<&'static str> {
     (pipeline.checkpoint == CheckpointConfig::File).then_some(
         "the checkpoint is a file, which the next machine of the group could not read. Remedy: set spec.checkpoint to \
-         Kafka or to a shared store, and move the position there with `tailpost position export` and `import`",
+         Kafka or to a shared store, and move the position there with `tailpost position import --from NAME.json`",
     )
 }
 

@@ -1,4 +1,4 @@
-//! Writes the pipeline file for `--output`.
+//! Writes the file for `--output`.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};

@@ -140,23 +140,22 @@ fn loses_its_publication(pipeline: &str) {
     assert_arrived(&bed, [1, 2, 4]);
 }
 
-over_each!(after_an_unusable_checkpoint_file_is_deleted_the_pipeline_resumes_from_the_backup_copy:
+over_each!(the_printed_import_replaces_an_unusable_checkpoint_file:
     #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
-fn after_an_unusable_checkpoint_file_is_deleted_the_pipeline_resumes_from_the_backup_copy(db: Db) {
+fn the_printed_import_replaces_an_unusable_checkpoint_file(db: Db) {
     let bed = Bed::new(db);
     let pipeline = at_latest(&bed, ANY_OUTBOX);
     let mut relay = bed.relay(&pipeline);
     deliver(&bed, &mut relay, 1..=1);
-    let remove_and_go_on = |relay: &mut Relay, number, fault| {
+    let import_and_go_on = |relay: &mut Relay, number, fault| {
         write(&bed, "outbox", number..=number);
-        assert_halts(relay, &[fault, "remove"]);
-        fs::remove_file(relay.checkpoint_file()).unwrap();
+        remedy::run_command(&assert_halts(relay, &[fault]), "tailpost position import");
         relay.run_once();
     };
     fs::write(relay.checkpoint_file(), "{").unwrap();
-    remove_and_go_on(&mut relay, 2, "is damaged");
+    import_and_go_on(&mut relay, 2, "is damaged");
     relay.rewrite(&bed.fill(&pipeline).edit("id: src1", "id: src2"));
-    remove_and_go_on(&mut relay, 3, "source `src1`");
+    import_and_go_on(&mut relay, 3, "source `src1`");
     assert_eq!(bed.values(3), ["1", "2", "3"]);
 }
 
@@ -171,7 +170,7 @@ fn a_damaged_checkpoint_in_kafka_can_be_repaired_by_importing_the_local_copy() {
     assert_halts(&mut relay, &["is damaged", "NAME.json.copy"]);
     let (file, state) = (relay.pipeline_file(), relay.state_dir());
     let copy = relay.checkpoint_file().with_extension("json.copy");
-    let command = format!("`tailpost position import --replace {file:?} --state-dir {state:?} < {copy:?}`");
+    let command = format!("`tailpost position import --replace {file:?} --state-dir {state:?} --from {copy:?}`");
     remedy::run_command(&command, "tailpost position import");
     relay.run_once();
     assert_eq!(bed.values(2), ["1", "2"]);

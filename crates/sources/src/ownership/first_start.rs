@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use tailpost_base::config::CheckpointConfig;
 use tailpost_base::model::position::{Position, ReaderIdentity, SlotIdentity};
 use tailpost_base::model::report::finding::Finding;
+use tailpost_base::model::report::shell::quote_for_shell;
 use tailpost_io::stores::marks::{EarlierRunMark, MarkOrigin, StateFileKind};
 
 use super::{OwnerEvidence, OwnershipError, PipelineIdentity, ReaderRole};
@@ -181,9 +182,13 @@ impl PipelineIdentity {
             .map(|context| context.format_cli_command("position import"));
         let import = import.unwrap_or_default();
         match &mark.place {
-            MarkOrigin::File(path) => format!("run `{import} --as-this < {}`", path.display()),
+            MarkOrigin::File(path) => format!(
+                "run `{import} --as-this --from {}`",
+                quote_for_shell(&path.to_string_lossy())
+            ),
             MarkOrigin::Server(_) => format!(
-                "run `tailpost position export` with the earlier pipeline file, and give its output to `{import} --as-this`"
+                "run `tailpost position export --output FILE` with the earlier pipeline file, and then `{import} --as-this \
+                 --from FILE`"
             ),
         }
     }

@@ -8,6 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use tailpost_base::model::position::Position;
+use tailpost_base::model::report::shell::{pipeline_arguments, quote_for_shell};
 
 use super::AcceptedGapTracker;
 use super::document::{Document, DocumentError, VERSION};
@@ -27,22 +28,24 @@ pub enum FileStoreError {
     Locked { pipeline: String, path: PathBuf },
     #[error("cannot read the checkpoint file `{}`", path.display())]
     Read { path: PathBuf, source: io::Error },
-    #[error("checkpoint `{}` is damaged ({reason}). Remedy: restore it, or remove it to continue from the slot's \
-             position (PostgreSQL) or from the copy beside it (MySQL, MariaDB)", path.display())]
+    #[error("checkpoint `{}` is damaged ({reason}). Remedy: restore it, or replace it with its copy: `{} --replace`. \
+             On PostgreSQL, the copy can be behind the slot; if you remove the checkpoint instead, the pipeline continues \
+             from the slot's position", path.display(), import_command(path, StateFileKind::CheckpointCopy))]
     Damaged { path: PathBuf, reason: String },
     #[error("checkpoint `{}` has version {found}, expected {VERSION}: it was written by a later tailpost", path.display())]
     Version { path: PathBuf, found: u32 },
     #[error("checkpoint `{}` belongs to {found}, expected {expected}. Remedy: restore the source's `id`, or give this \
-             pipeline its own --state-dir. To change the `id`, remove the file: the pipeline then continues from the slot's \
-             position (PostgreSQL) or from the copy beside it (MySQL, MariaDB)", path.display())]
+             pipeline its own --state-dir. To change the `id`, run `{} --as-this --replace`",
+             path.display(), import_command(path, StateFileKind::Checkpoint))]
     Foreign {
         path: PathBuf,
         found: String,
         expected: String,
     },
     #[error("this pipeline keeps its checkpoint on a server, but it has a checkpoint file at `{}`. Remedy: move the \
-             checkpoint to the server with `tailpost position export` and `import`, or remove the file if the server \
-             already has a later one", path.display())]
+             checkpoint to the server with `{}`. If the server already has a later one, stop all instances, save it with \
+             `tailpost position export --output FILE`, and import it with `--from FILE --replace`",
+             path.display(), import_command(path, StateFileKind::Checkpoint))]
     Leftover { path: PathBuf },
     #[error("cannot save checkpoint `{}`, expected a writable folder. Remedy: make room on its disk, or grant write \
              permission", path.display())]
@@ -53,6 +56,17 @@ pub enum FileStoreError {
         to: PathBuf,
         source: io::Error,
     },
+}
+
+/// The command that imports a state file of the pipeline that has this checkpoint file.
+fn import_command(checkpoint: &Path, from: StateFileKind) -> String {
+    let folder = atomic_file::parent_folder(checkpoint);
+    let pipeline = checkpoint.file_stem().unwrap_or_default();
+    format!(
+        "tailpost position import {} --from {}",
+        pipeline_arguments(Path::new(pipeline), folder),
+        quote_for_shell(&from.path(folder, &pipeline.to_string_lossy()).to_string_lossy())
+    )
 }
 
 impl FileStoreError {

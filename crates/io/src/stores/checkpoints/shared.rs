@@ -16,14 +16,14 @@ pub enum SharedStoreError {
     Server(#[from] DeliveryError),
     #[error(
         "the checkpoint in {place} cannot be read ({reason}). Remedy: save the copy in the state folder \
-         (NAME.json.copy) with `tailpost position import --replace`. `tailpost position set` also replaces it, and \
+         with `tailpost position import --replace --from NAME.json.copy`. `tailpost position set` also replaces it, and \
          skips the events before the position that you name"
     )]
     Unreadable { place: String, reason: DocumentError },
     #[error(
         "the checkpoint in {place} belongs to source `{found}`, expected `{expected}`. Remedy: restore the source's \
-         `id`, or give this pipeline another name. To change the `id`, run `tailpost position export` with the old \
-         one, and `tailpost position import --as-this --replace` with the new one"
+         `id`, or give this pipeline another name. To change the `id`, run `tailpost position export --output FILE` \
+         with the old one, and `tailpost position import --from FILE --as-this --replace` with the new one"
     )]
     Foreign {
         place: String,
@@ -34,7 +34,7 @@ pub enum SharedStoreError {
         "{place} holds no checkpoint of pipeline `{pipeline}` any more: it was deleted or lost. Remedy: restart \
          tailpost with the same --state-dir, which continues at the slot's position (PostgreSQL) or from the copy in \
          that folder (MySQL, MariaDB; with `exactly_once` it names the command for that). Or save an exported position \
-         with `tailpost position import`"
+         with `tailpost position import --from FILE`"
     )]
     Vanished { place: String, pipeline: String },
     #[error("this instance is fenced: another instance of the pipeline now saves its checkpoint to {place}")]

@@ -64,12 +64,12 @@ pub enum KafkaStoreError {
         "checkpoint topic `{topic}` holds no checkpoint of pipeline `{pipeline}` any more: the topic was deleted or \
          emptied. Remedy: restart tailpost with the same --state-dir, which continues at the slot's position \
          (PostgreSQL) or from the copy in that folder (MySQL, MariaDB). Or save an exported position with `tailpost \
-         position import`"
+         position import --from FILE`"
     )]
     Vanished { topic: String, pipeline: String },
     #[error(
         "checkpoint `{key}` in topic `{topic}` is damaged ({reason}). Remedy: save the copy in the state folder \
-         (NAME.json.copy) with `tailpost position import --replace`. `tailpost position set` also replaces it, and \
+         with `tailpost position import --replace --from NAME.json.copy`. `tailpost position set` also replaces it, and \
          skips the events before the position that you name"
     )]
     Damaged { topic: String, key: String, reason: String },
