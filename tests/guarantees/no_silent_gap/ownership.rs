@@ -5,6 +5,7 @@ use sha2::{Digest, Sha256};
 use super::{IN_KAFKA, assert_arrived, assert_halts, bed_with_more_outboxes, deliver, renamed, run_once_with};
 use super::{as_admin, at_latest, selecting, write};
 use crate::support::cli::tailpost;
+use crate::support::faults::remedy;
 use crate::support::mysql::Script;
 use crate::support::queues::nats::Nats;
 use crate::support::queues::redis::Redis;
@@ -374,18 +375,66 @@ fn removing_a_sink_or_changing_its_address_warns_but_adding_a_sink_does_not() {
     }
 }
 
-#[test]
-fn a_stand_by_halts_at_take_over_if_the_shared_checkpoint_is_lost() {
-    let (bed, redis) = (Bed::new(Db::Mysql), Redis::start("redis", ""));
+fn pair_with_checkpoint_in(redis: &Redis, bed: &Bed) -> [Relay; 2] {
     let pipeline = queues::pipeline(redis.sink(), "orders", QUICK, "  checkpoint: {type: redis}\n");
-    let [mut active, mut other] = [(); 2].map(|()| bed.relay(&at_latest(&bed, &pipeline)));
+    [(); 2].map(|()| bed.relay(&pipeline))
+}
+
+over_each!(a_stand_by_halts_at_take_over_if_the_shared_checkpoint_is_lost: postgres, mysql, #[ignore] mariadb, mongodb);
+fn a_stand_by_halts_at_take_over_if_the_shared_checkpoint_is_lost(db: Db) {
+    let (bed, redis) = (Bed::new(db), Redis::start("redis", ""));
+    let [mut active, mut other] = pair_with_checkpoint_in(&redis, &bed);
     active.start_ready();
     other.start();
-    other.wait_log("standing by");
-    active.freeze();
-    redis.run::<()>(&["FLUSHALL"]);
+    let note = other.checkpoint_file().with_extension("stood-by");
+    eventually(DEADLINE, "the stand-by has seen the pipeline run", || note.exists());
+    other.sigkill();
     active.sigkill();
-    other.wait_halted(&["has run before"]);
+    redis.run::<()>(&["FLUSHALL"]);
+    if db == Db::Postgres {
+        bed.drop_log();
+        as_admin(&bed, "COMMENT ON PUBLICATION <publication> IS NULL");
+    }
+    assert_halts(&mut other, &["stood-by", "has run before", "--accept-gap"]);
+}
+
+over_each!(a_stand_by_halts_until_the_checkpoint_file_of_the_first_instance_is_moved: mysql, #[ignore] mariadb);
+fn a_stand_by_halts_until_the_checkpoint_file_of_the_first_instance_is_moved(db: Db) {
+    let bed = Bed::new(db);
+    let shared = format!("{ANY_OUTBOX}{IN_KAFKA}");
+    let (mut first, mut second) = (bed.relay(ANY_OUTBOX), bed.relay(&shared));
+    deliver(&bed, &mut first, 1..=1);
+    first.start_ready();
+    second.start();
+    second.wait_log("standing by");
+    first.stop();
+    write(&bed, "outbox", 2..=2);
+    second.wait_halted(&["has run before", "position import"]);
+    assert_halts(&mut second, &["has run before"]);
+    first.rewrite(&bed.fill(&shared));
+    remedy::run_command(&first.fails(), "tailpost position import");
+    second.run_once();
+    assert_eq!(bed.values(2), ["1", "2"]);
+}
+
+over_each!(a_stand_by_makes_the_first_start_if_the_first_instance_ends_without_a_position: mysql, #[ignore] mariadb);
+fn a_stand_by_makes_the_first_start_if_the_first_instance_ends_without_a_position(db: Db) {
+    let (bed, redis) = (Bed::new(db), Redis::start("redis", ""));
+    let [mut first, mut second] = pair_with_checkpoint_in(&redis, &bed);
+    // The first instance takes the lock, and then waits for its claim of the checkpoint.
+    redis.run::<()>(&["CLIENT", "PAUSE", "600000", "WRITE"]);
+    first.start();
+    second.start();
+    let stands_by = |relay: &Relay| relay.count_log("standing by") > 0;
+    eventually(DEADLINE, "one instance stands by", || {
+        stands_by(&first) || stands_by(&second)
+    });
+    if stands_by(&first) {
+        std::mem::swap(&mut first, &mut second);
+    }
+    first.sigkill();
+    redis.run::<()>(&["CLIENT", "UNPAUSE"]);
+    second.wait_log("this is a first start");
 }
 
 #[test]

@@ -19,7 +19,9 @@ mod start;
 mod stream;
 mod test_events;
 
+use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use assemble::StreamAssembler;
 use bson::{Bson, Document};
@@ -33,7 +35,6 @@ use stream::OplogConnection;
 use tailpost_base::config::{MongodbSourceConfig, MongodbStart, OnUpdate};
 use tailpost_base::model::position::{LogPosition, Position};
 use tailpost_io::stores::checkpoints::lock::{CheckpointLock, LockState};
-use tailpost_io::stores::marks::StateFileKind;
 use tokio::sync::watch;
 
 use crate::contract::StreamRequest;
@@ -116,16 +117,30 @@ async fn connect_and_lock(
             return Err(SourceError::TakenOver(Box::new(MongodbError::LockTaken.into())));
         }
         log.source_status.enter_stand_by(MongodbError::LockTaken.to_string());
-        if config.start == MongodbStart::Latest {
-            identity
-                .write_state_file_for_later_starts(StateFileKind::StoodBy, "another instance of this pipeline has run");
-        }
-        state = lock.wait_for(|state| matches!(state, LockState::Own)).await;
+        state = tokio::select! {
+            biased; // the note comes before a take-over
+            never = Box::pin(note_when_holder_has_begun(config, identity)) => match never {},
+            state = lock.wait_for(|state| matches!(state, LockState::Own)) => state,
+        };
     }
     match state {
         LockState::Own => Ok(server),
         state => Err(lock_error(state).into()),
     }
+}
+
+/// Runs while this instance stands by. The holder shares the store, so the checkpoint shows whether it has begun.
+async fn note_when_holder_has_begun(config: &MongodbSourceConfig, identity: &PipelineIdentity) -> Infallible {
+    const PACE: Duration = Duration::from_secs(2);
+    // A second start at the oplog's end would skip events, even if the holder could not save its position.
+    let would_skip =
+        config.start == MongodbStart::Latest && identity.pipeline().is_some_and(|own| own.backfill.is_none());
+    while !would_skip && !identity.is_remote_checkpoint_verified_as_own() && identity.peek_checkpoint().await.is_none()
+    {
+        tokio::time::sleep(PACE).await;
+    }
+    identity.note_run_of_other_instance();
+    std::future::pending().await
 }
 
 async fn reject_foreign_checkpoint(

@@ -298,6 +298,7 @@ impl MysqlSource {
         if let Some(read_by) = connection.position.read_by.as_mut().map(Arc::make_mut) {
             read_by.history.renamed_outboxes.clone_from(&renamed_outboxes);
         }
+        Box::pin(connection.held.announce_position()).await?;
         Ok((connection, recovery, left_out, renamed_outboxes))
     }
 

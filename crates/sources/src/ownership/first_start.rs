@@ -128,6 +128,11 @@ impl PipelineIdentity {
         }
     }
 
+    /// Notes that the instance for which this one stands by has a position, so that no later start here is a first start.
+    pub(crate) fn note_run_of_other_instance(&self) {
+        self.write_state_file_for_later_starts(StateFileKind::StoodBy, "another instance of this pipeline has run");
+    }
+
     /// The error for a slot that an earlier start has seen another pipeline read; `None` if no start has.
     pub(crate) fn error_if_other_pipeline_used_slot(&self, slot: &str) -> Option<Box<OwnershipError>> {
         let note = self.role.context()?.marks.state_file(StateFileKind::ForeignSlot);
@@ -150,8 +155,9 @@ impl PipelineIdentity {
                     "restore the checkpoint, or {}, which may send the latest events again",
                     self.position_import_remedy(mark)
                 ),
-                None => "restore the checkpoint, or set `start` to a position up to which all events were delivered \
-                         and start once with --from-slot"
+                None => "restore the checkpoint. If another instance has it in a file, move it to a shared store with \
+                         `tailpost position import --from NAME.json` there, and restart this instance. Or set `start` to a \
+                         position up to which all events were delivered and start once with --from-slot"
                     .to_owned(),
             },
         })

@@ -30,6 +30,10 @@ const FRESH: Duration = Duration::from_secs(8);
 
 const TAKING: &str = "take the pipeline's lock";
 
+/// A further lock beside the badge, which an instance without a checkpoint holds until it has chosen its start position.
+/// If the instance ends before that, it has sent nothing, and its stand-by may make the first start.
+const WITHOUT_POSITION: i64 = 0;
+
 /// The named lock of one pipeline.
 #[derive(Debug, Clone)]
 pub(crate) struct PipelineLock {
@@ -93,6 +97,7 @@ impl PipelineLock {
         let identity_locks = self
             .identity_locks
             .locks_to_hold()
+            .chain((!has_checkpoint).then_some(WITHOUT_POSITION))
             .map(|number| format!("GET_LOCK({}, 0)", identity_lock_name_sql(number, "CONNECTION_ID()")));
         let identity_locks = format!("SELECT {}", identity_locks.collect::<Vec<_>>().join(", "));
         client
@@ -108,6 +113,11 @@ impl PipelineLock {
             let busy = self
                 .error_if_held_by_other(&mut client, identity, has_checkpoint)
                 .await?;
+            if matches!(busy, Some(MysqlError::InUse { .. }))
+                && (has_checkpoint || self.has_holder_with_position(&mut client).await?)
+            {
+                identity.note_run_of_other_instance();
+            }
             return Err(busy.unwrap_or(MysqlError::InUse {
                 connection: "?".to_owned(),
             }));
@@ -181,13 +191,24 @@ impl PipelineLock {
         Ok(connection.map(|connection| (connection, self.identity_locks.identify_holder(&held))))
     }
 
+    async fn has_holder_with_position(&self, client: &mut MysqlClient) -> Result<bool, MysqlError> {
+        let holder = format!("IS_USED_LOCK({})", quote_literal(&self.name));
+        let sign = identity_lock_name_sql(WITHOUT_POSITION, &holder);
+        query_lock_condition(client, &format!("IS_FREE_LOCK({sign}) AND {holder} IS NOT NULL")).await
+    }
+
     /// Whether this connection still holds the lock.
     async fn is_held(&self, client: &mut MysqlClient) -> Result<bool, MysqlError> {
-        let statement = format!("SELECT IS_USED_LOCK({}) = CONNECTION_ID()", quote_literal(&self.name));
-        let rows = client.query("check the pipeline's lock", &statement).await?;
-        let held = rows.first().and_then(|row| row.first()).and_then(Option::as_deref);
-        Ok(held == Some("1"))
+        let name = quote_literal(&self.name);
+        query_lock_condition(client, &format!("IS_USED_LOCK({name}) = CONNECTION_ID()")).await
     }
+}
+
+async fn query_lock_condition(client: &mut MysqlClient, condition: &str) -> Result<bool, MysqlError> {
+    let rows = client
+        .query("check the pipeline's lock", &format!("SELECT {condition}"))
+        .await?;
+    Ok(rows.first().and_then(|row| row.first()).and_then(Option::as_deref) == Some("1"))
 }
 
 /// The pipeline's lock together with the connection that holds it.
@@ -203,6 +224,15 @@ pub(crate) struct HeldLock {
 impl HeldLock {
     pub(crate) fn last_verified_at(&self) -> LockVerifiedAt {
         self.seen
+    }
+
+    /// Shows the stand-bys that this instance has a position, and may send events.
+    pub(crate) async fn announce_position(&mut self) -> Result<(), MysqlError> {
+        let sign = identity_lock_name_sql(WITHOUT_POSITION, "CONNECTION_ID()");
+        self.client
+            .query(TAKING, &format!("SELECT RELEASE_LOCK({sign})"))
+            .await?;
+        Ok(())
     }
 
     /// Waits until the next lock check is due. Cancel safe.

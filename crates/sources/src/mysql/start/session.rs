@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tailpost_base::config::{self, MysqlStart};
+use tailpost_base::config::{self, CheckpointConfig, MysqlStart};
 use tailpost_base::model::event::SelectedAs;
 use tailpost_base::model::position::{BinlogCoordinates, MysqlBase, MysqlPosition};
 use tailpost_base::model::report::error_text::error_chain;
@@ -11,7 +11,6 @@ use tailpost_base::model::row::NameCase;
 use tailpost_io::clients::mysql::MysqlClientError;
 use tailpost_io::clients::mysql::client::{BinlogDumpConnection, MysqlClient};
 use tailpost_io::clients::password::MYSQL_ACCESS_DENIED;
-use tailpost_io::stores::marks::StateFileKind;
 
 use super::binlog_mismatch;
 use super::ownership::BinlogOwnershipCheck;
@@ -87,10 +86,16 @@ pub(crate) async fn connect_and_lock(
     let held = PipelineLock::for_pipeline(identity)
         .acquire(client, identity, identity.has_checkpoint(log))
         .await;
-    // If this instance finds no checkpoint at its take-over, it must not skip to the end of the binlog.
-    let is_taken = matches!(held, Err(MysqlError::InUse { .. } | MysqlError::LockBusy { .. }));
-    if is_taken && config.start == MysqlStart::Latest {
-        identity.write_state_file_for_later_starts(StateFileKind::StoodBy, "another instance of this pipeline has run");
+    // A holder that may not share this instance's checkpoint could begin unseen. A take-over must not skip its events.
+    let may_begin_unseen = match held {
+        Err(MysqlError::InUse { .. }) => identity
+            .pipeline()
+            .is_some_and(|own| own.checkpoint == CheckpointConfig::File),
+        Err(MysqlError::LockBusy { .. }) => true,
+        _ => false,
+    };
+    if may_begin_unseen && config.start == MysqlStart::Latest {
+        identity.note_run_of_other_instance();
     }
     Ok(LockedServer { held: held?, endpoint })
 }

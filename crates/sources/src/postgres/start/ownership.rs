@@ -261,6 +261,13 @@ impl<'a> SlotOwnershipCheck<'a> {
             self.identity
                 .write_state_file_for_later_starts(StateFileKind::ForeignSlot, &self.config.slot);
         }
+        // A slot has no position while it is being created, and vanishes if its creator ends then.
+        if matches!(error, PostgresError::SlotActive { .. })
+            && let Some(slot) = self.control.query_slot(&self.config.slot).await?
+            && slot.confirmed.is_some()
+        {
+            self.identity.note_run_of_other_instance();
+        }
         Ok(error)
     }
 
