@@ -114,15 +114,19 @@ fn a_start_position_that_the_server_lacks_is_refused_with_the_reason(binlog: Bin
             ));
         }
     }
+    let advice = "`start` was written for another server";
     for (start, because) in starts {
         let mut relay = starting(&bed, &start, "events");
         let line = relay.fails();
         println!("{line}");
-        for text in because {
+        for text in because.into_iter().chain(["Remedy: ", advice]) {
             assert!(line.contains(text), "expected `{text}` in: {line}");
         }
+        relay.checked(1, &[advice]);
         assert!(relay.position().is_none(), "nothing was saved");
     }
+    // Every new server has this position.
+    starting(&bed, "{file: binlog.000001}", "events").checked(0, &[advice]);
 }
 
 fn a_start_position_inside_a_binlog_event_is_refused(binlog: Binlog) {

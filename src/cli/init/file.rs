@@ -186,7 +186,7 @@ impl PipelineFileDraft {
             config.set(
                 "galera_node",
                 text_node_with_dollars_escaped(node),
-                "the only node of the cluster that is read",
+                "the only node that is read; fits only this cluster",
             );
         }
         if let Some(condition) = &self.switch.backfill {
@@ -203,7 +203,7 @@ impl PipelineFileDraft {
             config.set(
                 "start",
                 YamlNode::Mapping(position),
-                "the end of this server's log when the file was written",
+                "fits only this server, whose log ended here; on another, write `start: latest`",
             );
         }
         let patterns = YamlNode::Texts(vec![self.source.pattern.replace('$', "$$")]);

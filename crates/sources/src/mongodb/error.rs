@@ -9,6 +9,7 @@ use tailpost_base::model::report::error_text::one_line_excerpt;
 use tailpost_io::clients::password::PasswordError;
 
 use crate::error::{ACCEPT_GAP, DatabaseError, Fault, GapKind, RecoveryAction, SourceError};
+use crate::ownership::START_OF_OTHER_SERVER;
 
 /// The server's error codes.
 pub(super) const TIME_LIMIT: i32 = 50;
@@ -92,7 +93,7 @@ pub(crate) enum MongodbError {
          if they need not be sent, start once with --accept-gap"
     )]
     Replaced(String),
-    #[error("cluster time {time} is {place} the oplog. Remedy: {remedy}")]
+    #[error("cluster time {time} is {place} the oplog. Remedy: {remedy}. If {START_OF_OTHER_SERVER}")]
     OutsideOplog {
         time: ClusterTime,
         place: &'static str,

@@ -176,7 +176,7 @@ async fn open_and_read_stream(
     let facts = &ServerFacts::query(server, config).await?;
     let plan = Box::pin(OplogStart { server, config, facts }.plan(identity, &beginning, options.recovery)).await?;
     if let Some(notice) = plan
-        .describe_missing_checkpoint()
+        .describe_missing_checkpoint(config.start)
         .filter(|_| !identity.is_temporary_reader())
     {
         tracing::warn!("{notice}");

@@ -92,7 +92,7 @@ async fn run_checks(
                 findings.push(Finding::bad("start", error_chain(&error)));
             }
             findings.extend(
-                plan.describe_missing_checkpoint()
+                plan.describe_missing_checkpoint(config.start)
                     .map(|text| Finding::warning("first start", text)),
             );
         }

@@ -12,7 +12,7 @@ use super::MongodbError;
 use super::change_stream::{LandmarkSearch, WHOLE_OPLOG};
 use super::collections::Collection;
 use super::server::{MongodbServer, Topology};
-use crate::ownership::{ApprovedStart, EarlierRun, judge_earlier_runs};
+use crate::ownership::{ApprovedStart, EarlierRun, START_OF_OTHER_SERVER, judge_earlier_runs};
 use crate::{PipelineIdentity, PositionOrMarks, RecoveryOverride, SourceError, checkpoint_to_source_position};
 
 /// Raise this with each change of a value's text that can change a key or an id.
@@ -38,7 +38,7 @@ pub(super) struct StartPlan {
 
 impl StartPlan {
     /// The oplog keeps no trace of its readers, so only the operator can know whether the pipeline has run before.
-    pub(super) fn describe_missing_checkpoint(&self) -> Option<String> {
+    pub(super) fn describe_missing_checkpoint(&self, start: MongodbStart) -> Option<String> {
         if let Some((_, place)) = &self.continued {
             return Some(format!(
                 "the pipeline has no checkpoint, but has run before: it continues from its last one in {place}, so events can \
@@ -49,9 +49,13 @@ impl StartPlan {
             Ok(time) if self.position.time > WHOLE_OPLOG => format!("from {time} on"),
             _ => "since the replica set was made".to_owned(),
         };
+        let advice = match start {
+            MongodbStart::At(_) => format!(". If {START_OF_OTHER_SERVER}"),
+            MongodbStart::Earliest | MongodbStart::Latest => String::new(),
+        };
         (self.is_first && self.gap.is_none()).then(|| format!(
             "this is a first start, because no checkpoint and no trace of an earlier run was found: the pipeline sends the \
-             oplog's events {since}. If it has run before, give it its earlier --state-dir and checkpoint"
+             oplog's events {since}. If it has run before, give it its earlier --state-dir and checkpoint{advice}"
         ))
     }
 }

@@ -12,6 +12,7 @@ use super::connection::endpoint::TriedServer;
 use super::connection::managed;
 use super::rows::{PlanError, RowError, TableMapError};
 use crate::error::{ACCEPT_GAP, BOTH_FLAGS, DatabaseError, Fault, GapKind, REUSED_IDS, RecoveryAction};
+use crate::ownership::START_OF_OTHER_SERVER;
 use crate::{DatabaseHosting, SourceError};
 
 /// An error of the binlog source. Each message says what was found and what was expected, and gives the remedy if a
@@ -134,9 +135,12 @@ pub enum MysqlError {
          it has purged are lost"
     )]
     OtherKind { saved: &'static str, found: &'static str },
-    #[error("the start position is a {given}, but the server {found}")]
+    #[error("the start position is a {given}, but the server {found}. Remedy: if {START_OF_OTHER_SERVER}")]
     StartKind { given: &'static str, found: &'static str },
-    #[error("the start position is after the GTIDs {start}, but the server lacks {missing}: {reason}")]
+    #[error(
+        "the start position is after the GTIDs {start}, but the server lacks {missing}: {reason}. If \
+         {START_OF_OTHER_SERVER}"
+    )]
     StartMissing {
         start: String,
         missing: String,
@@ -144,14 +148,17 @@ pub enum MysqlError {
     },
     #[error(
         "the start position {place} is not the start of a binlog event (the server says {code}: {message}). Remedy: \
-         find a valid position with SHOW BINLOG EVENTS or mysqlbinlog"
+         find a valid position with SHOW BINLOG EVENTS or mysqlbinlog. If {START_OF_OTHER_SERVER}"
     )]
     StartInside {
         place: BinlogCoordinates,
         code: u16,
         message: String,
     },
-    #[error("the start position is {place}, which the server does not have; its binlog goes from {oldest} to {newest}")]
+    #[error(
+        "the start position is {place}, which the server does not have; its binlog goes from {oldest} to {newest}. \
+         Remedy: name a position in that range. If {START_OF_OTHER_SERVER}"
+    )]
     StartPlace {
         place: BinlogCoordinates,
         oldest: BinlogCoordinates,
@@ -280,7 +287,7 @@ pub enum MysqlError {
     Galera { node: String },
     #[error(
         "the server is {found}, expected the Galera node `{expected}` (galera_node): waiting until the DSN leads to \
-         that node"
+         that node. Remedy: if `galera_node` was written for another cluster, change or remove it"
     )]
     OtherNode { found: String, expected: String },
     #[error(

@@ -12,6 +12,10 @@ use super::{OwnerEvidence, OwnershipError, PipelineIdentity, ReaderRole};
 use crate::RecoveryOverride;
 use crate::error::{ACCEPT_GAP, BOTH_FLAGS};
 
+/// Advice for a position in `start`. Another server can have the same position by chance, so a first start gives it too.
+pub(crate) const START_OF_OTHER_SERVER: &str = "the setting `start` was written for another server, replace it: `start: \
+                                                latest` sends only new events, and `start: earliest` all that the log has";
+
 /// The marks that concern a pipeline. In both lists, the furthest position comes first.
 #[derive(Debug, Default)]
 pub(crate) struct EarlierRuns {

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 pub(super) use admission::{ApprovedStart, OwnerEvidence};
 pub(crate) use error::OwnershipError;
-pub(super) use first_start::{EarlierRun, EarlierRuns, judge_earlier_runs};
+pub(super) use first_start::{EarlierRun, EarlierRuns, START_OF_OTHER_SERVER, judge_earlier_runs};
 pub(super) use identity_locks::{IdentityLocks, LockHolder, SECOND_LOOK};
 pub use recovery_flag::GivenFlag;
 use recovery_flag::RecoveryFlagHistory;

@@ -19,7 +19,9 @@ use crate::mysql::error::MysqlError;
 use crate::mysql::history::log_reader::LogReader;
 use crate::mysql::monitor::lock::PipelineLock;
 use crate::mysql::sql::ddl::split_schema_and_table;
-use crate::ownership::{ApprovedStart, EarlierRun, EarlierRuns, IdentityLocks, PipelineIdentity, judge_earlier_runs};
+use crate::ownership::{
+    ApprovedStart, EarlierRun, EarlierRuns, IdentityLocks, PipelineIdentity, START_OF_OTHER_SERVER, judge_earlier_runs,
+};
 use crate::table_coverage::warn_former_outbox_is_not_published;
 
 /// A pipeline that wants to read one server's binlog.
@@ -198,11 +200,14 @@ pub(crate) async fn first_start_notice(
     let does = match start {
         _ if has_backfill => format!("sends the rows that `start.backfill` selects, and the events after {since}"),
         MysqlStart::Earliest => format!("sends all events that the binlog has, which begins at {since}"),
-        _ => format!("skips the binlog's events before {since}, and sends the later ones"),
+        MysqlStart::Latest => format!("skips the binlog's events before {since}, and sends the later ones"),
+        MysqlStart::Gtid(_) | MysqlStart::File { .. } => {
+            format!("skips the binlog's events before {since}, and sends the later ones. If {START_OF_OTHER_SERVER}")
+        }
     };
     format!(
-        "this is a first start, because no checkpoint and no trace of an earlier run was found: the pipeline {does}. If it \
-         has run before, give it its earlier --state-dir and checkpoint"
+        "this is a first start, because no checkpoint and no trace of an earlier run was found: the pipeline {does}. If the \
+         pipeline has run before, give it its earlier --state-dir and checkpoint"
     )
 }
 

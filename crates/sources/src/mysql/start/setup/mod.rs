@@ -17,7 +17,7 @@ use crate::mysql::error::MysqlError;
 /// The largest file offset at which a stream can start, because the protocol's field has 32 bits.
 const LARGEST_OFFSET: u64 = u32::MAX as u64;
 
-const NEVER_HAD: &str = "the server never had them";
+const NEVER_HAD: &str = "the server never had them. Remedy: check the DSN";
 const WERE_PURGED: &str = "these transactions come after the start position and were purged. Remedy: add their GTIDs to \
                            the start position to skip them";
 
