@@ -49,7 +49,8 @@ ARCHITECTURES ?=
 dist: ## build static binaries, packages, the image and SBOMs into target/dist; ARCHITECTURES=x86_64 builds only one
 	tools/dist.sh $(ARCHITECTURES)
 
-release: test-chart dist ## run dist, and add the Helm chart to its files and checksums
+release: dist ## run dist, and add the Helm chart to its files and checksums
+	tools/test-chart.sh
 	target/chart-tools/bin/helm package deploy/helm/tailpost --destination target/dist
 	cd target/dist && sha256sum tailpost-*.tgz >>SHA256SUMS
 
@@ -69,7 +70,7 @@ advisories: ## look for known vulnerabilities of the dependencies; needs the net
 	$(DENY) advisories
 
 # These targets share one build, so they need one setting. Data for incremental builds would make the first build longer.
-demo check test: export CARGO_INCREMENTAL ?= 0
+demo check test test-chart: export CARGO_INCREMENTAL ?= 0
 
 # `with` always stops the servers that it started, and starts no server whose address is given: see tools/servers.sh.
 test: ## run check, then test each guarantee and main path on real servers, then run the demo
@@ -88,8 +89,9 @@ servers-test:
 	@set -e; for db in postgres mysql mongodb; do $(MAKE) --no-print-directory demo DB=$$db; done
 	tools/compose-test.sh small "$(TARGET_FOLDER)/debug/tailpost"
 
-test-chart: ## lint and render the Helm chart, and validate the result
-	tools/test-chart.sh
+test-chart: ## validate the Helm chart and its alerts, and run the manual's commands in its pods; TAILPOST=PATH skips the build
+	$(if $(TAILPOST),,tools/setup.sh rust build && $(BUILD_TAILPOST))
+	tools/test-chart.sh $(TAILPOST_PATH)
 
 test-nats: ## run the tests with NATS on a current server; builds it with Go
 	export NATS_VERSION=2.14.10; tools/servers.sh bin nats && tools/servers.sh with pg mysql mariadb mongodb kafka registry -- \
@@ -151,15 +153,17 @@ test-libraries: ## test the layouts with the real Java libraries; downloads them
 	tools/servers.sh with pg mysql mariadb kafka -- $(TEST) --test main -- --test-threads 2 --include-ignored java_libraries::
 
 DB ?= postgres
-# The binary for the demo. By default, `demo` builds the binary of the tests, so that `check` and `test` do not compile it again.
+# The binary for `demo` and `test-chart`. By default, they build the binary of the tests, so that `check` and `test` do not compile it again.
 # `--examples` builds nothing more, but enables the features of the tests' dependencies.
 TAILPOST ?=
+BUILD_TAILPOST := $(LINTED) cargo build --workspace --bin tailpost --examples $(LOCKED)
+TAILPOST_PATH := $(or $(TAILPOST),"$(TARGET_FOLDER)/debug/tailpost")
 
 demo: ## run the demo on a private PostgreSQL; DB=mysql, mariadb or mongodb selects another database
 	@set -e; bin=$$(tools/setup.sh demo "$(DB)"); \
 	[ -z "$$bin" ] || export TAILPOST_{PG,MYSQL,MARIADB,MONGODB}_BIN="$$bin"; \
-	$(if $(TAILPOST),,$(LINTED) cargo build --workspace --bin tailpost --examples $(LOCKED);) \
-	$(or $(TAILPOST),"$(TARGET_FOLDER)/debug/tailpost") demo --db $(DB)
+	$(if $(TAILPOST),,$(BUILD_TAILPOST);) \
+	$(TAILPOST_PATH) demo --db $(DB)
 
 # Instruction counts, unlike times, can be compared from day to day. KEEP=keep saves the new counts as the baseline.
 KEEP ?=

@@ -1,21 +1,32 @@
 #!/usr/bin/env bash
-# Checks the Helm chart: lints it, renders it, and validates the result against the schemas of Kubernetes. No cluster is used.
-# Fetches helm from conda-forge and kubernetes-validate from PyPI.
+# Checks the Helm chart without a cluster: validates its objects against the schemas of Kubernetes, and evaluates its alerts.
+#
+#   tools/test-chart.sh [BINARY]    with this tailpost, also runs the manual's commands in the pods. That needs user namespaces
+#
+# Fetches its tools from conda-forge, PyPI and Debian.
 set -euo pipefail
+binary=${1:+$(realpath -e "$1")}
 cd "$(dirname "$(readlink -f "$0")")/.."
 programs=$PWD/target/chart-tools chart=deploy/helm/tailpost out=$(mktemp -d)
 trap 'rm -rf "$out"' EXIT
-if [ ! -x "$programs/bin/kubernetes-validate" ]; then
+if [ ! -x "$programs/promtool/usr/bin/promtool" ]; then
   tools/setup.sh conda
-  micromamba create --quiet --yes --prefix "$programs" --override-channels --channel conda-forge kubernetes-helm=4 python=3.12 pip
+  rm -rf "$programs"
+  micromamba create --quiet --yes --prefix "$programs" --override-channels --channel conda-forge \
+    kubernetes-helm=4 python=3.12 pip bubblewrap=0.11 python-confluent-kafka=2.14.0
   "$programs/bin/python" -m pip install --quiet --root-user-action ignore kubernetes-validate==1.37.0
+  tools/servers/unpack.sh "$programs/promtool" trixie usr/bin promtool
 fi
 PATH=$programs/bin:$PATH
+export PYTHONPATH=$PWD/tools/compose-test PYTHONDONTWRITEBYTECODE=1 PYTHONUNBUFFERED=1
 
 least=(--set image.repository=example/tailpost --set-file pipelines.orders=pipelines/orders-postgres.yaml)
 most=(--set image.repository=example/tailpost --set-file pipelines.orders=pipelines/nats-postgres.yaml
   --set 'standby=true,persistence.enabled=false,secretVariables={a},secretFiles={b,c},args={--ready-max-attempts,3}'
-  --set 'podMonitor.enabled=true,rules.enabled=true,dashboard.enabled=true,podLabels.team=shop')
+  --set 'podMonitor.enabled=true,rules.enabled=true,dashboard.enabled=true,podLabels.team=shop'
+  --set-json 'extraVolumes=[{"name":"more","emptyDir":{}}],extraVolumeMounts=[{"name":"more","mountPath":"/more"}]'
+  --set-json 'initContainers=[{"name":"proxy","image":"proxy","restartPolicy":"Always"}],extraContainers=[{"name":"logs","image":"logs"}]'
+  --set-json 'env=[{"name":"TAILPOST_STATE_DIR","value":"/var/lib/tailpost"},{"name":"A","value":"b"}]')
 helm() { command helm "$@" 2> >(grep -v 'found symbolic link' >&2); }
 helm lint --quiet --strict $chart "${least[@]}"
 helm lint --quiet --strict $chart "${most[@]}"
@@ -23,6 +34,10 @@ helm template shop $chart "${least[@]}" >"$out/least.yaml"
 helm template shop $chart "${most[@]}" >"$out/most.yaml"
 helm template shop $chart "${most[@]}" --set standby=false,group.name=shop >"$out/group.yaml"
 helm template shop $chart "${most[@]}" --set pipelines.more.spec.checkpoint.type=kafka,pipelines.more.spec.dead_letter.type=sqlite >"$out/sqlite.yaml"
+helm template shop $chart "${most[@]}" --set maintenance=true >"$out/maintenance.yaml"
+# `helm upgrade --reuse-values` does not add the defaults of newer values.
+helm template shop $chart "${least[@]}" --set rules.enabled=true \
+  --set={maintenance,extraVolumes,extraVolumeMounts,initContainers,extraContainers,rules.selector}=null >"$out/reused.yaml"
 
 # refuses TEXT ARGUMENT...: rendering must fail, with this text in its message.
 refuses() {
@@ -31,7 +46,7 @@ refuses() {
     exit 1
   fi
 }
-refuses 'keeps its checkpoint in a file' "${least[@]}" --set standby=true
+refuses 'first move its position' "${least[@]}" --set standby=true
 refuses 'keeps its checkpoint in a file' "${least[@]}" --set persistence.enabled=false
 refuses 'keeps its checkpoint in a file' "${least[@]}" --set group.name=shop
 refuses 'are both set' "${most[@]}" --set group.name=shop
@@ -54,10 +69,24 @@ assert least["ConfigMap", ""]["data"] == {"orders.yaml": open("pipelines/orders-
 assert [objects["StatefulSet", ""]["spec"]["replicas"] for objects in (least, most, group)] == [1, 2, 3]
 assert "--group shop" in " ".join(group["StatefulSet", ""]["spec"]["template"]["spec"]["containers"][0]["args"])
 assert "--http [::]:9095" in " ".join(least["StatefulSet", ""]["spec"]["template"]["spec"]["containers"][0]["args"])
-rules = yaml.safe_load(open("deploy/prometheus/tailpost.rules.yaml"))
-up = 'up{job="default/shop-tailpost"}'
-rules["groups"][0]["rules"][0]["expr"] = f"{up} == 0 or absent({up})"
-assert most["PrometheusRule", ""]["spec"] == rules
+[rules] = yaml.safe_load(open("deploy/prometheus/tailpost.rules.yaml"))["groups"]
+for rule, own in zip(rules["rules"], most["PrometheusRule", ""]["spec"]["groups"][0]["rules"], strict=True):
+    assert own | {"expr": rule["expr"]} == rule
+for objects in most, rendered("maintenance"):
+    pod = objects["StatefulSet", ""]["spec"]["template"]["spec"]
+    relay = pod["containers"][0]
+    assert [one["name"] for one in pod["initContainers"] + pod["containers"]] == ["proxy", "tailpost", "logs"]
+    assert pod["volumes"][-1]["name"] == relay["volumeMounts"][-1]["name"] == "more"
+    assert [one["name"] for one in relay["env"]] == ["TAILPOST_STATE_DIR", "A"]
+    assert ("livenessProbe" in relay) == ("readinessProbe" in relay) == (objects is most)
+assert rendered("reused")["StatefulSet", ""] == least["StatefulSet", ""]
+# Kubernetes refuses an upgrade that changes one of these fields.
+assert {key: value for key, value in least["StatefulSet", ""]["spec"].items() if key not in ("replicas", "template")} == yaml.safe_load("""
+    serviceName: shop-tailpost
+    podManagementPolicy: Parallel
+    selector: {matchLabels: {app.kubernetes.io/name: tailpost, app.kubernetes.io/instance: shop}}
+    volumeClaimTemplates: [{metadata: {name: state}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}]
+""")
 warned = [name for name in ("least", "most", "sqlite") if "# WARNING" in open(f"{sys.argv[1]}/{name}.yaml").read()]
 assert warned == ["sqlite"] and rendered("sqlite"), warned
 assert most["ConfigMap", "-dashboard"]["data"]["tailpost.json"] == open("deploy/grafana/tailpost.json").read()
@@ -65,3 +94,8 @@ labels = most["StatefulSet", ""]["spec"]["template"]["metadata"]["labels"]
 assert most["PodMonitor", ""]["spec"]["selector"]["matchLabels"].items() <= labels.items()
 print(f"test-chart: {len(least) + len(most) + len(group)} objects are valid")
 PYTHON
+
+# Only the small image is run, so the other one must have the same folders and command.
+diff <(grep -E '^(ENV|VOLUME|CMD|WORKDIR /var)' Dockerfile) <(grep -E '^(ENV|VOLUME|CMD|WORKDIR)' deploy/image/Dockerfile)
+PATH=$PATH:$programs/promtool/usr/bin python tools/test-chart/alerts.py "$out"
+[ -z "$binary" ] || tools/servers.sh with pg mysql kafka -- python tools/test-chart/manual.py "$binary"

@@ -21,6 +21,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 DEADLINE_SECONDS = 180
 NOBODY = 65534
+RESERVATIONS = []
 
 
 class Failure(Exception):
@@ -36,10 +37,20 @@ def output_of(command, input="", timeout=DEADLINE_SECONDS, **options):
 
 def wait_until(description, condition):
     deadline = time.monotonic() + DEADLINE_SECONDS
-    while not condition():
+    while not (result := condition()):
         if time.monotonic() > deadline:
             raise Failure(f"gave up after {DEADLINE_SECONDS} s of waiting until {description}")
         time.sleep(0.5)
+    return result
+
+
+def reserve_port():
+    """While the socket is bound, Linux does not hand out its port as a free one. A server can still listen on it."""
+    reservation = socket.socket()
+    reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    reservation.bind(("127.0.0.1", 0))
+    RESERVATIONS.append(reservation)
+    return reservation.getsockname()[1]
 
 
 def programs_of(server):
@@ -256,18 +267,10 @@ class Imitation:
         self.folder, self.binary = folder, binary
         self.scratch = Path(tempfile.mkdtemp(prefix="tailpost-compose-"))
         self.scratch.chmod(0o755)
-        self.specs, self.services, self.reservations = {}, {}, []
-        self.ports = defaultdict(self.reserve_port)  # (host, port) in the stack -> local port
+        self.specs, self.services = {}, {}
+        self.ports = defaultdict(reserve_port)  # (host, port) in the stack -> local port
         for name in "POSTGRES", "MYSQL", "MARIADB", "MONGODB", "KAFKA", "TAILPOST":
-            os.environ[f"{name}_PORT"] = str(self.reserve_port())
-
-    def reserve_port(self):
-        """While the socket is bound, Linux does not hand out its port as a free one. A server can still listen on it."""
-        reservation = socket.socket()
-        reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        reservation.bind(("127.0.0.1", 0))
-        self.reservations.append(reservation)
-        return reservation.getsockname()[1]
+            os.environ[f"{name}_PORT"] = str(reserve_port())
 
     def shell(self, line, docker="false"):
         return output_of(["bash", "-c", f"docker() {{ {docker}; }}; {line}"], cwd=self.folder)
