@@ -82,7 +82,7 @@ fn a_blackhole_event_keeps_its_id_in_each_kind_of_replay(db: Db) {
     counting_outbox(&bed, "PRIMARY KEY (id)) ENGINE = BLACKHOLE");
     write(&bed, &["a", "b"]);
     let mut relay = bed.relay(ANY_OUTBOX);
-    relay.checked(0, &["`id` restarts in each statement, so each id is derived"]);
+    relay.checked(0, &["`id` restarts, so each id comes from the position"]);
     relay.run_once();
     let first = ids(&bed, "events", 2);
     assert_ne!(first[0], first[1]);

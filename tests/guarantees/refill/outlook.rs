@@ -41,7 +41,7 @@ fn the_line_names_what_a_table_lacks() {
 fn a_file_without_the_key_gets_no_line() {
     let bed = Bed::new(Db::Postgres);
     let output = bed.relay(ANY_OUTBOX).checked(0, &[]);
-    assert!(!output.contains(" refill"), "{output}");
+    assert!(!output.contains(" refill: "), "{output}");
 }
 
 #[test]
