@@ -461,3 +461,13 @@ fn the_pipeline_waits_while_the_database_address_points_to_a_standby() {
         bed.values(round);
     }
 }
+
+#[test]
+#[ignore = "make test-all"]
+fn check_does_not_take_its_own_connection_for_a_standby() {
+    let bed = TestBed::new();
+    let mut relay = bed.relay(OUTBOX);
+    relay.run_once();
+    let output = relay.checked(0, &[]);
+    assert!(!output.contains("warn  failover"), "{output}");
+}

@@ -10,10 +10,11 @@ use crate::postgres::error::PostgresError;
 
 const SUBJECT: &str = "failover";
 
-/// Counts standbys: physical slots, plus replication connections without a slot.
+/// Counts standbys: physical slots, plus replication connections without a slot. A connection to a database is a logical
+/// reader, such as `check` itself.
 const STANDBYS: &str = "SELECT (SELECT count(*) FROM pg_replication_slots WHERE slot_type = 'physical') \
-     + (SELECT count(*) FROM pg_stat_replication r \
-     WHERE NOT EXISTS (SELECT 1 FROM pg_replication_slots s WHERE s.active_pid = r.pid))";
+     + (SELECT count(*) FROM pg_stat_replication r JOIN pg_stat_activity a USING (pid) \
+     WHERE a.datid IS NULL AND NOT EXISTS (SELECT 1 FROM pg_replication_slots s WHERE s.active_pid = r.pid))";
 
 /// Checks the failover settings of a primary. Warnings are given only if it has a standby.
 pub(super) async fn check_primary_failover_settings(
