@@ -426,7 +426,7 @@ impl BinlogAssembler {
                 self.held.count_skipped(SkipReason::StatementForm, 1);
             }
             (None, _) => {
-                // Managed services write heartbeats into the server's own schemas, whose tables cannot have triggers.
+                // Managed services write heartbeats into the server's own schemas, where the application has no triggers.
                 let is_housekeeping = target.is_some_and(|table| SYSTEM_SCHEMAS.contains(&table.schema.as_str()));
                 if !is_housekeeping && !mem::replace(&mut self.warned.statement_form, true) {
                     tracing::warn!(
