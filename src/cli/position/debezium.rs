@@ -20,22 +20,22 @@ use thiserror::Error;
 #[derive(Debug, Error)]
 pub(in crate::cli) enum OffsetError {
     #[error(
-        "stdin has no offset in a format of Debezium: expected the JSON value of the connector's record in the \
+        "the input has no offset in a format of Debezium: expected the JSON value of the connector's record in the \
          offsets topic, Kafka Connect's response to GET /connectors/NAME/offsets, or Debezium Server's offsets file"
     )]
     Json(#[source] serde_json::Error),
     #[error(
-        "stdin has no offset: expected the JSON value of the connector's record in the offsets topic, Kafka \
+        "the input has no offset: expected the JSON value of the connector's record in the offsets topic, Kafka \
          Connect's response to GET /connectors/NAME/offsets, or Debezium Server's offsets file"
     )]
     Nothing,
     #[error(
-        "stdin has {count} offsets, and not all of them name their server: expected one offset, for this pipeline's \
+        "the input has {count} offsets, and not all of them name their server: expected one offset, for this pipeline's \
          server"
     )]
     Several { count: usize },
     #[error(
-        "stdin has offsets for {found}, expected an offset for `{expected}`: the source's `id` must equal the \
+        "the input has offsets for {found}, expected an offset for `{expected}`: the source's `id` must equal the \
          connector's topic.prefix; or give only the correct offset and pass --as-this"
     )]
     Foreign { found: String, expected: String },
