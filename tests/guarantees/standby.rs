@@ -35,15 +35,17 @@ fn a_second_instance_waits_reports_the_active_one_and_takes_over_when_it_is_kill
     assert_eq!(bed.reader_of(&first), Some(reading));
 
     first.sigkill();
+    // Only PostgreSQL keeps a position for its readers, and the second instance has its own state folder.
+    if db != Db::Postgres {
+        second.wait_halted(&["has run before"]);
+        let file = first.checkpoint_file();
+        let imported = second.command(&["position", "import"], &["--from", file.to_str().unwrap()]);
+        assert_eq!(imported.code, 0, "{imported:?}");
+        second.start();
+    }
     second.wait_ready();
-    publish(&bed, &mut second, own(db, 2) + 1);
-    bed.reader(&["events"]).exactly(3 + own(db, 2) as usize);
-}
-
-/// How many of the first instance's events the second repeats. PostgreSQL keeps the position in the slot. MySQL and
-/// MariaDB keep none for their readers, and the second instance has its own state folder.
-fn own(db: Db, relayed: u64) -> u64 {
-    if db == Db::Postgres { 0 } else { relayed }
+    publish(&bed, &mut second, 1);
+    bed.reader(&["events"]).exactly(3);
 }
 
 over_each!(an_instance_restarted_right_after_a_kill_resumes_without_duplicates:
