@@ -222,7 +222,7 @@ fn check_fails_if_the_first_start_could_not_create_the_publication() {
     let mut relay = bed.outboxes("public.foreign_o");
     relay.checked(1, &["is not the owner of", "as an administrator"]);
     relay.start();
-    relay.wait_halted(&["must be owner"]);
+    relay.wait_halted(&["is not the owner", "Remedy"]);
 
     let bed = TestBed::new();
     bed.app().batch_execute("CREATE TABLE o (payload TEXT)").unwrap();

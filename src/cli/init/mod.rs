@@ -101,7 +101,7 @@ pub(super) struct InitArguments {
     /// Write the pipeline to this file instead of stdout. An existing file is replaced only if it is a draft.
     #[arg(long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// Also write the administrator's SQL to this file.
+    /// Write the whole set-up to this file, as SQL for this database and the next.
     #[arg(long, value_name = "FILE")]
     sql: Option<PathBuf>,
     /// Print the pipeline file, the SQL and the notes as one JSON document.

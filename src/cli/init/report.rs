@@ -16,6 +16,8 @@ use super::target::SinkType;
 /// The first line of the SQL. Only a file that begins with it is overwritten.
 const HEADING: &str = "-- From `tailpost init`. Run this as an administrator, in the application's database.\n";
 
+const ABOUT_THE_FILE: &str = "-- It is the whole set-up, and can run twice. On a new server, first create the pipeline's user and your tables.\n";
+
 const RUN_AGAIN: &str = "Run the SQL, and then this command again.";
 
 pub(super) fn print_notes_and_warnings(dialogue: &UserDialogue) {
@@ -44,12 +46,8 @@ fn format_sql_script(setup: &ServerSetup) -> String {
     format!("{HEADING}{statements}{}", format_offered_sql(setup))
 }
 
-/// The statements are comments, so that an administrator decides about each.
 fn format_offered_sql(setup: &ServerSetup) -> String {
-    let offered = setup.offered.iter();
-    let lines = offered
-        .map(|(reason, statement)| format!("-- Optional: {reason}\n-- {};\n", blank_out_control_chars(statement)));
-    lines.collect()
+    setup.offered.iter().map(ServerSetup::format_offer).collect()
 }
 
 pub(super) fn save_setup_sql(setup: &ServerSetup, path: Option<&Path>) -> Result<(), InitError> {
@@ -64,7 +62,7 @@ pub(super) fn save_setup_sql(setup: &ServerSetup, path: Option<&Path>) -> Result
                 "the file has other content. Remedy: give --sql another name",
             ));
         }
-        fs::write(path, format_sql_script(setup))
+        fs::write(path, [HEADING, ABOUT_THE_FILE, &setup.script].concat())
     };
     save().map_err(|source| InitError::Write {
         path: path.to_owned(),

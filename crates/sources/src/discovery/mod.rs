@@ -44,8 +44,10 @@ pub enum FirstStart {
 /// The work that an administrator must do before a pipeline can run.
 #[derive(Default)]
 pub struct ServerSetup {
-    /// SQL statements, without their last semicolon.
+    /// The SQL statements that this server lacks, without their last semicolon.
     pub statements: Vec<String>,
+    /// The whole set-up, for any server with the same user and tables. It can run twice, and needs no superuser.
+    pub script: String,
     pub other_steps: Vec<String>,
     /// SQL that the pipeline can do without, as the reason for it and the statement.
     pub offered: Vec<(&'static str, String)>,
@@ -53,6 +55,26 @@ pub struct ServerSetup {
     pub existing_slot: Option<String>,
     /// Whether the statements let the user read more of the outbox.
     pub grants_reading: bool,
+}
+
+impl ServerSetup {
+    /// An entry of `offered` as SQL comments, so that an administrator decides about it.
+    pub fn format_offer((reason, statement): &(&str, String)) -> String {
+        format!(
+            "-- Optional: {reason}\n-- {};\n",
+            statement.replace(char::is_control, " ")
+        )
+    }
+
+    /// Adds a statement to the script, and to this server's statements if it `is_missing`.
+    pub(crate) fn add(&mut self, statement: String, is_missing: bool) {
+        self.add_to_script(&statement);
+        self.statements.extend(is_missing.then_some(statement));
+    }
+
+    pub(crate) fn add_to_script(&mut self, statement: &str) {
+        self.script.extend(["\n", statement, ";\n"]);
+    }
 }
 
 impl DiscoveredSourceSettings {

@@ -1,5 +1,6 @@
 //! PostgreSQL 14 and later, by logical replication with pgoutput.
 
+mod admin_sql;
 mod assemble;
 #[cfg(feature = "bench")]
 pub mod bench;

@@ -7,4 +7,4 @@ CREATE TABLE IF NOT EXISTS OUTBOX_NAME (
   headers TEXT CHECK (JSON_VALID(headers) AND JSON_TYPE(headers) = 'OBJECT'),
   created_at TIMESTAMP(6) NOT NULL DEFAULT CURRENT_TIMESTAMP(6),
   INDEX (created_at)
-) ENGINE = InnoDB DEFAULT CHARSET = utf8mb4
+) ENGINE = InnoDB DEFAULT CHARSET = utf8mb4 COMMENT = 'From tailpost init, for payloads of MAX_BYTES bytes at most'

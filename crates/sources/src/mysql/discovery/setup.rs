@@ -1,4 +1,4 @@
-//! Finds the settings, privileges and tables that a MySQL or MariaDB server lacks for a pipeline.
+//! Plans the settings, privileges and tables that a pipeline needs on MySQL or MariaDB, and finds which of them are missing.
 
 use tailpost_io::clients::mysql::MysqlClientError;
 
@@ -6,7 +6,7 @@ use super::{MysqlDiscovery, quote_name};
 use crate::DatabaseHosting;
 use crate::SourceError;
 use crate::contract::DatabaseDiscovery;
-use crate::discovery::{NEW_OUTBOX, NewOutbox, OutboxPlan, ServerSetup};
+use crate::discovery::{FoundTable, NEW_OUTBOX, NewOutbox, OutboxPlan, ServerSetup};
 use crate::mysql::connection::managed::remedy_for_global_variable;
 use crate::mysql::connection::server::ServerVariables;
 use crate::mysql::error::MysqlError;
@@ -18,6 +18,10 @@ const DENIED: [u16; 4] = [1044, 1142, 1143, 1227];
 
 const WHY_PROCESS: &str = "PROCESS lets a refill tell which rows a purged binlog had. It also reveals the statements of all \
                            sessions, with their values.";
+
+const PRINT_WRONG_SETTINGS: &str = "SELECT 'set log_bin = ON, binlog_format = ROW and binlog_row_image = FULL, in your \
+    service''s console or the option file' AS `To do`\n  FROM DUAL WHERE NOT (@@global.log_bin AND @@global.binlog_format = \
+    'ROW' AND @@global.binlog_row_image LIKE 'FULL%')";
 
 impl MysqlDiscovery {
     pub(super) async fn plan_grant_to_read(&mut self, table: Option<&str>) -> Result<Option<ServerSetup>, MysqlError> {
@@ -34,7 +38,7 @@ impl MysqlDiscovery {
         let mut setup = self.plan_binlog_settings_and_grants().await?;
         match whole_database {
             Some(database) => self.plan_database_grant(&database, &mut setup).await?,
-            None => setup.statements.push(self.grant_statement("SELECT", &probed)),
+            None => setup.add(self.grant_statement("SELECT", &probed), true),
         }
         Ok(Some(setup))
     }
@@ -61,18 +65,38 @@ impl MysqlDiscovery {
         } else {
             quoted.replace('\\', r"\\").replace('_', r"\_").replace('%', r"\%")
         };
-        setup
-            .statements
-            .push(self.grant_statement("SELECT", &format!("{exact}.*")));
+        setup.add(self.grant_statement("SELECT", &format!("{exact}.*")), true);
         Ok(())
     }
 
     pub(super) async fn list_missing_setup(&mut self, outbox: &OutboxPlan) -> Result<ServerSetup, SourceError> {
         let mut setup = self.plan_binlog_settings_and_grants().await?;
-        if let OutboxPlan::New(new) = outbox {
-            self.plan_outbox_table_creation(new, &mut setup).await?;
+        match outbox {
+            OutboxPlan::New(new) => self.plan_outbox_table_creation(new, &mut setup).await?,
+            OutboxPlan::Table(table) => self.plan_existing_table(table, &mut setup).await?,
         }
         Ok(setup)
+    }
+
+    /// Only another server needs these statements, because `init` has read the table here.
+    async fn plan_existing_table(&mut self, table: &FoundTable, setup: &mut ServerSetup) -> Result<(), MysqlError> {
+        let name = format!("{}.{}", quote_name(&table.schema), quote_name(&table.name));
+        if table.name == NEW_OUTBOX {
+            let shown = self
+                .client
+                .query("read the table's definition", &format!("SHOW CREATE TABLE {name}"))
+                .await?;
+            if let Some(limit) = shown
+                .iter()
+                .flatten()
+                .flatten()
+                .find_map(|sql| size_limit_of_own_outbox(sql))
+            {
+                setup.add_to_script(&create_outbox_statement(&name, limit));
+            }
+        }
+        setup.add_to_script(&self.grant_statement("SELECT", &name));
+        Ok(())
     }
 
     async fn plan_outbox_table_creation(
@@ -84,24 +108,21 @@ impl MysqlDiscovery {
             "{}.{NEW_OUTBOX}",
             quote_name(self.database.as_deref().unwrap_or_default())
         );
-        if self.list_tables().await?.iter().any(|table| table.name == NEW_OUTBOX) {
+        let exists = self.list_tables().await?.iter().any(|table| table.name == NEW_OUTBOX);
+        if exists {
             setup.other_steps.push(format!(
                 "{name} exists already. To map its own columns, leave out --new-outbox"
             ));
-        } else {
-            let create = include_str!("outbox.sql")
-                .trim_end()
-                .replace("MAX_BYTES", &new.max_event_bytes.to_string());
-            setup.statements.push(create.replace("OUTBOX_NAME", &name));
         }
-        if !self.may_read_table(&name).await? {
-            setup.statements.push(self.grant_statement("SELECT", &name));
-        }
+        setup.add(
+            create_outbox_statement(&name, &new.max_event_bytes.to_string()),
+            !exists,
+        );
+        let may_read = self.may_read_table(&name).await?;
+        setup.add(self.grant_statement("SELECT", &name), !may_read);
         if let Some(role) = &new.app_role {
             let account: Vec<_> = role.splitn(2, '@').map(quote_name).collect();
-            setup
-                .statements
-                .push(format!("GRANT INSERT ON {name} TO {}", account.join("@")));
+            setup.add(format!("GRANT INSERT ON {name} TO {}", account.join("@")), true);
         }
         Ok(())
     }
@@ -121,16 +142,17 @@ impl MysqlDiscovery {
         if !self.may_run_statement("SHOW BINARY LOGS").await? {
             missing.push("REPLICATION CLIENT");
         }
+        setup.add_to_script(&self.grant_statement("REPLICATION SLAVE, REPLICATION CLIENT", "*.*"));
         if !missing.is_empty() {
             setup.statements.push(self.grant_statement(&missing.join(", "), "*.*"));
         }
+        let process = (WHY_PROCESS, self.grant_statement("PROCESS", "*.*"));
+        setup.script.extend(["\n", &ServerSetup::format_offer(&process)]);
         if !self
             .may_run_statement("SELECT 1 FROM information_schema.INNODB_TRX")
             .await?
         {
-            setup
-                .offered
-                .push((WHY_PROCESS, self.grant_statement("PROCESS", "*.*")));
+            setup.offered.push(process);
         }
         Ok(setup)
     }
@@ -154,6 +176,30 @@ impl MysqlDiscovery {
     }
 }
 
+fn create_outbox_statement(quoted_name: &str, max_event_bytes: &str) -> String {
+    let create = include_str!("outbox.sql").trim_end();
+    create
+        .replace("MAX_BYTES", max_event_bytes)
+        .replace("OUTBOX_NAME", quoted_name)
+}
+
+/// `None` unless the script of an earlier `init` has created the table.
+fn size_limit_of_own_outbox(definition: &str) -> Option<&str> {
+    let (_, rest) = definition.split_once("From tailpost init, for payloads of ")?;
+    rest.split(' ').next().filter(|limit| limit.parse::<u64>().is_ok())
+}
+
+/// Runs a SET GLOBAL only if the administrator may, because the client stops a script at the first error.
+fn if_permitted(change: &str) -> String {
+    format!(
+        "SET @change = IF(EXISTS (SELECT 1 FROM information_schema.USER_PRIVILEGES WHERE REPLACE(GRANTEE, CHAR(39 USING ascii), '') = CURRENT_USER()
+  AND PRIVILEGE_TYPE IN ('SUPER', 'SYSTEM_VARIABLES_ADMIN')), '{}', 'DO 0');
+PREPARE change_setting FROM @change;
+EXECUTE change_setting",
+        change.replace('\'', "''")
+    )
+}
+
 fn is_access_denied_error(error: &MysqlClientError) -> bool {
     matches!(error, MysqlClientError::Server { source, .. } if DENIED.contains(&source.code))
 }
@@ -172,6 +218,7 @@ fn plan_binlog_setting_changes(variables: &ServerVariables) -> ServerSetup {
         }
         let change = remedy_for_global_variable(variables.hosting(), name, value);
         if variables.hosting() == DatabaseHosting::SelfManaged {
+            setup.add_to_script(&if_permitted(&change));
             setup.statements.push(change);
             setup.other_steps.push(format!(
                 "also put {name} = {value} into the server's option file, and let the application reconnect"
@@ -182,6 +229,7 @@ fn plan_binlog_setting_changes(variables: &ServerVariables) -> ServerSetup {
     };
     require("binlog_format", "'ROW'", |format| format == "ROW");
     require("binlog_row_image", "'FULL'", is_full_row_image);
+    setup.add_to_script(PRINT_WRONG_SETTINGS);
     setup
 }
 

@@ -20,10 +20,11 @@ use tailpost_base::config;
 use tailpost_base::model::report::error_text::error_chain;
 use tailpost_base::model::report::finding::Finding;
 
+use self::admin_setup::check_can_create_publication;
 pub(super) use self::catalog::query_catalog_fingerprint;
 use self::coverage::CaptureGap;
 pub(super) use self::coverage::PublicationCoverage;
-use super::connection::control::{ControlConnection, quote_identifier};
+use super::connection::control::ControlConnection;
 use super::error::PostgresError;
 use crate::backfill::ExistingRowsDecision;
 use crate::select::ChangeSelector;
@@ -66,7 +67,12 @@ pub(super) async fn ensure_publication<'a>(
             });
         }
         // Another instance may create the publication first. Either way, it is checked below.
-        if control.create_publication_if_absent(name, &statement).await? {
+        let created = control.create_publication_if_absent(name, &statement).await;
+        if created.is_err() {
+            // Unlike the server's refusal, this error has a remedy.
+            check_can_create_publication(control, &coverage).await?;
+        }
+        if created? {
             tracing::info!(publication = name, statement, "publication created");
         }
         coverage = PublicationCoverage::read(control, config, selector).await?;
@@ -175,41 +181,4 @@ pub(super) async fn check_publication(
     }
     findings.extend(coverage.selected_table_findings().into_findings(is_first_start));
     Ok(findings)
-}
-
-/// Checks that a first start can create the publication.
-async fn check_can_create_publication(
-    control: &ControlConnection,
-    coverage: &PublicationCoverage<'_>,
-) -> Result<(), PostgresError> {
-    let create = coverage.create_publication_sql()?;
-    let mut foreign = coverage.tables_to_publish();
-    foreign.retain(|table| !table.owned);
-    let can_create = control.has_create_privilege_on_database().await?;
-    if can_create && foreign.is_empty() {
-        return Ok(());
-    }
-    let role = quote_identifier(coverage.config.dsn.config.get_user().unwrap_or_default());
-    let (what, statement) = if foreign.is_empty() {
-        let database = quote_identifier(&control.query_database_name().await?);
-
-        (
-            "has no CREATE privilege on this database".to_owned(),
-            format!("GRANT CREATE ON DATABASE {database} TO {role}"),
-        )
-    } else {
-        (
-            format!("is not the owner of {}", statements::quoted_table_names(&foreign)),
-            // Only its owner can leave the mark that reveals a lost slot.
-            format!(
-                "{create}; ALTER PUBLICATION {} OWNER TO {role}",
-                quote_identifier(&coverage.config.publication)
-            ),
-        )
-    };
-    Err(PostgresError::MayNotPublish {
-        publication: coverage.config.publication.clone(),
-        what,
-        statement,
-    })
 }

@@ -5,21 +5,28 @@ use super::coverage::PublicationCoverage;
 use crate::postgres::connection::control::quote_identifier;
 use crate::postgres::error::PostgresError;
 
+/// Without this option, the server refuses an UPDATE if a generated column is part of the primary key.
+pub(super) const PUBLISH_GENERATED_COLUMNS: &str = "publish_generated_columns = stored";
+
 impl PublicationCoverage<'_> {
     /// # Errors
     /// The publication would make the application's UPDATE or DELETE fail.
     pub(super) fn create_publication_sql(&self) -> Result<String, PostgresError> {
+        self.check_replica_identity(&self.tables_to_publish())?;
+        Ok(self.create_publication_sql_for_version(self.version))
+    }
+
+    pub(super) fn create_publication_sql_for_version(&self, version: u32) -> String {
         let create = format!("CREATE PUBLICATION {}", quote_identifier(&self.config.publication));
         let tables = self.tables_to_publish();
         if tables.is_empty() {
-            return Ok(create);
+            return create;
         }
-        self.check_replica_identity(&tables)?;
-        Ok(format!(
+        format!(
             "{create} FOR TABLE {} WITH ({})",
             table_list_sql(&tables),
-            self.publication_options_sql()
-        ))
+            self.publication_options_sql(version)
+        )
     }
 
     /// The SQL that adds one table to tailpost's own publication. For an empty publication, it sets the options first.
@@ -33,14 +40,14 @@ impl PublicationCoverage<'_> {
             format!(
                 "{} SET ({}); {add}",
                 self.alter_statement_prefix(),
-                self.publication_options_sql()
+                self.publication_options_sql(self.version)
             )
         } else {
             add
         }
     }
 
-    fn publication_options_sql(&self) -> String {
+    fn publication_options_sql(&self, version: u32) -> String {
         let publish = match (
             self.selector.selects_any_ordinary_table(),
             self.selector.needs_outbox_updates(),
@@ -50,14 +57,12 @@ impl PublicationCoverage<'_> {
             // Only INSERTs are outbox events. Publishing more would require the table to have a replica identity.
             (false, false) => "insert",
         };
-        // Publish generated columns: otherwise the server refuses an UPDATE if such a column is part of the primary
-        // key.
-        let generated = if self.version >= GENERATED_COLUMNS {
-            ", publish_generated_columns = stored"
+        let options = format!("publish = '{publish}', publish_via_partition_root = true");
+        if version >= GENERATED_COLUMNS {
+            format!("{options}, {PUBLISH_GENERATED_COLUMNS}")
         } else {
-            ""
-        };
-        format!("publish = '{publish}', publish_via_partition_root = true{generated}")
+            options
+        }
     }
 
     /// Instructions for the operator on how to bring the missing tables into the stream.
@@ -126,7 +131,7 @@ impl PublicationCoverage<'_> {
     pub(super) fn generated_columns_statement(&self) -> Option<String> {
         self.publication.as_ref().filter(|found| found.lacks_generated)?;
         Some(format!(
-            "{} SET (publish_generated_columns = stored)",
+            "{} SET ({PUBLISH_GENERATED_COLUMNS})",
             self.alter_statement_prefix()
         ))
     }
@@ -135,17 +140,17 @@ impl PublicationCoverage<'_> {
         format!("{} SET (publish = 'insert')", self.alter_statement_prefix())
     }
 
-    fn alter_statement_prefix(&self) -> String {
+    pub(super) fn alter_statement_prefix(&self) -> String {
         format!("ALTER PUBLICATION {}", quote_identifier(&self.config.publication))
     }
 }
 
+pub(super) fn quote_each(tables: &[&TableFacts]) -> Vec<String> {
+    tables.iter().map(|table| table.name.quoted()).collect()
+}
+
 pub(super) fn quoted_table_names(tables: &[&TableFacts]) -> String {
-    tables
-        .iter()
-        .map(|table| table.name.quoted())
-        .collect::<Vec<_>>()
-        .join(", ")
+    quote_each(tables).join(", ")
 }
 
 pub(super) fn replica_identity_full_statements(tables: &[&TableFacts]) -> String {

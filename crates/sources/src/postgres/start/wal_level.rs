@@ -5,7 +5,7 @@ use crate::postgres::connection::managed;
 use crate::postgres::error::PostgresError;
 
 /// From this version on, the first logical slot switches logical decoding on at `wal_level = replica`.
-const DECODES_ON_DEMAND: u32 = 190_000;
+pub(in crate::postgres) const DECODES_ON_DEMAND: u32 = 190_000;
 
 /// Checks `wal_level`, and returns the text that `tailpost check` prints for it.
 ///
