@@ -3,6 +3,7 @@
 use std::fs;
 
 use super::remove::second_pipeline;
+use crate::support::beds::managed_admin::ManagedAdmin;
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, eventually};
 
 #[test]
@@ -23,7 +24,7 @@ fn a_slot_left_by_a_deleted_pipeline_file_alerts_across_restarts_until_it_is_dro
     assert!(relay.wait_alert("abandoned_slot").contains(&statement));
     assert_eq!(relay.metric("tailpost_abandoned_slot", &[]), 1.0);
     assert!(relay.get("/").unwrap().body.contains("Abandoned slot"));
-    bed.admin().run(&statement);
+    ManagedAdmin::create(&bed).run(&statement);
     eventually(DEADLINE, "the warning ends", || {
         relay.status()["abandoned_slots"][0].is_null()
     });

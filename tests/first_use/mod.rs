@@ -5,6 +5,7 @@ mod guide;
 mod kafka_login;
 mod known_tables;
 mod newcomer;
+mod next_database;
 mod options;
 mod page;
 mod poller_records;

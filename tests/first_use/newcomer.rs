@@ -6,6 +6,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::page;
+use crate::support::beds::managed_admin::ManagedAdmin;
 use crate::support::cli::{Ended, tailpost_in};
 use crate::support::relay::Relay;
 use crate::support::{Bed, Db, EditText};
@@ -14,6 +15,8 @@ pub const PASSWORD: &str = "choose-one";
 
 /// The role has the name of the bed's database.
 pub struct Newcomer {
+    /// Comes first, so that it is dropped while the database exists.
+    pub admin: ManagedAdmin,
     pub bed: Bed,
     pub dsn: String,
     pub folder: TempDir,
@@ -25,18 +28,26 @@ impl Newcomer {
     /// `tables` are the application's statements.
     pub fn with_tables(db: Db, tables: &str) -> Self {
         let user = Self::without_role(db);
-        user.bed.admin().run(&match db {
-            Db::Postgres => format!("CREATE ROLE {} LOGIN PASSWORD '{PASSWORD}'", user.bed.name),
-            _ => format!("CREATE USER {} IDENTIFIED BY '{PASSWORD}'", user.bed.name),
-        });
+        user.create_role();
         user.bed.app().run(tables.trim());
         user
     }
 
+    pub fn create_role(&self) {
+        self.admin.run(&match self.bed.db() {
+            Db::Postgres => format!("CREATE ROLE {} LOGIN PASSWORD '{PASSWORD}'", self.bed.name),
+            _ => format!("CREATE USER {} IDENTIFIED BY '{PASSWORD}'", self.bed.name),
+        });
+    }
+
     pub fn without_role(db: Db) -> Self {
-        let bed = Bed::new(db);
+        Self::in_bed(Bed::new(db))
+    }
+
+    pub fn in_bed(bed: Bed) -> Self {
         bed.app().run("DROP TABLE IF EXISTS outbox");
         let mut user = Self {
+            admin: ManagedAdmin::create(&bed),
             bed,
             dsn: String::new(),
             folder: tempfile::tempdir().unwrap(),
@@ -87,9 +98,7 @@ impl Newcomer {
 
     /// Runs the SQL twice, which must do no harm.
     pub fn run_printed_sql(&self) {
-        self.bed
-            .admin()
-            .run(&format!("{}SELECT 1", self.read("setup.sql").repeat(2)));
+        self.admin.run(&format!("{}SELECT 1", self.read("setup.sql").repeat(2)));
     }
 
     /// Runs `init` and its SQL, twice if it says so. Returns a relay with the printed file.

@@ -25,10 +25,14 @@ pub(super) struct Shop {
 impl Shop {
     /// `marks` are the table's further columns.
     pub(super) fn new(db: Db, marks: &str) -> Self {
-        let table = format!(
-            "CREATE TABLE outbox (id serial PRIMARY KEY, kind varchar(9), aggregate_id int, payload text{marks})"
-        );
-        let user = Newcomer::with_tables(db, &table);
+        Self::of(Newcomer::with_tables(db, &Self::table(marks)))
+    }
+
+    pub(super) fn table(marks: &str) -> String {
+        format!("CREATE TABLE outbox (id serial PRIMARY KEY, kind varchar(9), aggregate_id int, payload text{marks})")
+    }
+
+    pub(super) fn of(user: Newcomer) -> Self {
         let topic = user.bed.events();
         user.bed.kafka.create_topic(&topic, 6, &[]);
         Self {

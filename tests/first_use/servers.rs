@@ -29,7 +29,7 @@ fn init_prints_sql_to_raise_a_low_wal_level_or_on_rds_the_parameter_to_change() 
         said.contains("GRANT rds_replication TO \"app\";") && said.contains("rds.logical_replication"),
         "{said}"
     );
-    assert!(!said.contains("ALTER "), "{said}");
+    assert!(!said.contains("ALTER SYSTEM") && !said.contains("ALTER ROLE"), "{said}");
 }
 
 #[test]

@@ -7,10 +7,9 @@ use mongodb::bson::{DateTime, doc};
 use super::guide::{YOUR_OUTBOX, read_single_record};
 use super::newcomer::Newcomer;
 use super::page::{assert_shows, run_in_shell, snippets, with_own_names};
-use super::poller_records::{Shop, plain};
 use crate::support::{Bed, Db, EditText};
 
-const README: &str = include_str!("../../README.md");
+pub(super) const README: &str = include_str!("../../README.md");
 
 /// A user who has followed your-outbox.md up to the first start, with the file `orders.yaml`.
 struct Operator {
@@ -24,7 +23,7 @@ impl Operator {
         let user = Newcomer::without_role(Db::Postgres);
         let [table, role, init, .., event, _, _, _, _, _, _] = snippets::<15>(&user.with_own_names(YOUR_OUTBOX));
         user.bed.app().run(&table);
-        user.bed.admin().run(&role);
+        user.admin.run(&role);
         user.bed.kafka.create_topic(&user.bed.events(), 3, &[]);
         let init = init.edit("pipeline.yaml", "orders.yaml");
         user.run_in_shell(&init);
@@ -43,24 +42,6 @@ impl Operator {
     fn snippets<const N: usize>(&self, page: &str) -> [String; N] {
         snippets(&self.user.with_own_names(page))
     }
-}
-
-#[test]
-fn the_readmes_commands_replace_a_poller() {
-    let shop = Shop::new(Db::Postgres, ", sent_at timestamptz");
-    let Shop { user, .. } = &shop;
-    let Bed::Postgres(bed) = &user.bed else { unreachable!() };
-    user.bed.admin().run(&user.bed.fill("DROP ROLE <name>"));
-    shop.write(1..=300);
-    shop.send(1..=300, plain);
-    user.bed.app().run("UPDATE outbox SET sent_at = now()");
-    let page = README.edit("psql -d shop", &format!("psql -d '{}'", bed.postgres.admin_url));
-    let [.., grant, learn, learnt, run, sent] = snippets::<8>(&user.with_own_names(&page));
-    assert_shows(&user.run_in_shell(&format!("{grant}\n{learn}")), &learnt);
-    shop.write(301..=420);
-    let export = grant.lines().find(|line| line.starts_with("export")).unwrap();
-    assert_shows(&user.run_in_shell(&format!("{export}\n{run}")), &sent);
-    assert_eq!(user.bed.reader(&["events"]).all().len(), 420);
 }
 
 #[test]

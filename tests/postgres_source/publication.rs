@@ -3,6 +3,7 @@
 use postgres::Client;
 use serde_json::Value;
 
+use crate::support::beds::managed_admin::ManagedAdmin;
 use crate::support::server::OwnServer;
 use crate::support::{DEADLINE, EditText, OUTBOX, TestBed, eventually, unique_name, variable};
 
@@ -10,9 +11,15 @@ use crate::support::{DEADLINE, EditText, OUTBOX, TestBed, eventually, unique_nam
 fn follow(bed: &TestBed, error: &str) {
     let (_, statements) = error.split_once("ALTER PUBLICATION").unwrap();
     let (statements, _) = statements.split_once(". Rows written before").unwrap();
+    alter_publication(bed, statements);
+}
+
+fn alter_publication(bed: &TestBed, rest: &str) {
+    // On a managed service, no publication belongs to a superuser.
     bed.admin()
-        .batch_execute(&format!("ALTER PUBLICATION{statements}"))
+        .batch_execute(&bed.fill("ALTER PUBLICATION <publication> OWNER TO app"))
         .unwrap();
+    ManagedAdmin::after_setup(bed).run(&format!("ALTER PUBLICATION{rest}"));
 }
 
 fn version_of(app: &mut Client) -> i32 {
@@ -251,9 +258,7 @@ fn operations_missing_from_a_publication_are_reported_with_the_sql_to_add_them()
     relay.wait_ready();
     let (_, statement) = warning.split_once("ALTER PUBLICATION").unwrap();
     let (statement, _) = statement.split_once("')").unwrap();
-    bed.admin()
-        .batch_execute(&format!("ALTER PUBLICATION{statement}')"))
-        .unwrap();
+    alter_publication(&bed, &format!("{statement}')"));
     app.batch_execute("INSERT INTO t VALUES (1); UPDATE t SET id = 2; DELETE FROM t; TRUNCATE t")
         .unwrap();
     relay.wait_published(4);

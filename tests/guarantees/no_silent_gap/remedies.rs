@@ -6,6 +6,7 @@ use super::{
     IN_KAFKA, as_admin, assert_arrived, assert_halts, at_latest, deliver, drop_slot, for_table, insert, make_table,
     run_once_with, write,
 };
+use crate::support::beds::managed_admin::ManagedAdmin;
 use crate::support::faults::remedy;
 use crate::support::kafka::positions::Positions;
 use crate::support::mysql::binlog;
@@ -32,10 +33,10 @@ fn restoring_a_lost_slot_from_the_replay_slot_loses_no_event() {
     drop_slot(&bed);
     let line = assert_halts(&mut relay, &["is gone"]);
     assert_comes_first(&line, "run SELECT");
-    as_admin(
-        &bed,
-        &format!("SELECT {})", remedy::between(&line, "run SELECT ", ").").unwrap()),
-    );
+    ManagedAdmin::create(&bed).run(&format!(
+        "SELECT {})",
+        remedy::between(&line, "run SELECT ", ").").unwrap()
+    ));
     relay.run_once();
     assert_eq!(bed.values(4), ["1", "2", "3", "4"]);
 }
@@ -128,7 +129,10 @@ fn loses_its_publication(pipeline: &str) {
     as_admin(&bed, "DROP PUBLICATION <publication>");
     insert(&bed, 3);
     let line = assert_halts(&mut relay, &["does not exist"]);
-    as_admin(&bed, &remedy::between(&line, "dropped, run ", ", note").unwrap());
+    let Bed::Postgres(on_postgres) = &bed else {
+        unreachable!()
+    };
+    ManagedAdmin::after_setup(on_postgres).run(&remedy::between(&line, "dropped, run ", ", note").unwrap());
     let noted = postgres
         .admin()
         .query_one("SELECT quote_literal(pg_current_wal_lsn())", &[]);

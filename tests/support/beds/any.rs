@@ -122,7 +122,7 @@ impl Bed {
         self.door.open().expect("the server lets the application in")
     }
 
-    /// A connection of the administrator, in the bed's database.
+    /// A connection of the superuser, in the bed's database. Run a set-up or a remedy as a `ManagedAdmin` instead.
     pub fn admin(&self) -> App {
         match self {
             Self::Postgres(bed) => App::Postgres(Box::new(bed.admin())),

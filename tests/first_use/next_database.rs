@@ -1,0 +1,194 @@
+//! The README's path and production.md without a superuser, and the same two files on the next database.
+
+use std::fs;
+
+use super::newcomer::Newcomer;
+use super::page::{assert_shows, snippets};
+use super::poller_records::{Shop, plain};
+use super::task_pages::README;
+use crate::support::mysql::Flavor;
+use crate::support::server::OwnServer;
+use crate::support::{Bed, Db, EditText, over_each};
+
+const PRODUCTION: &str = include_str!("../../docs/production.md");
+const COLUMNS: &str = ", sent_at timestamp NULL, created_at timestamp NOT NULL DEFAULT now()";
+const TABLE: &str = "CREATE TABLE outbox (topic text, payload json)";
+
+fn open_shop(bed: Bed) -> Shop {
+    let user = Newcomer::in_bed(bed);
+    user.bed.app().run(&Shop::table(COLUMNS));
+    Shop::of(user)
+}
+
+fn psql(user: &Newcomer) -> String {
+    format!("psql -v ON_ERROR_STOP=1 -d '{}'", user.admin.door.url)
+}
+
+/// Leaves `pipeline.yaml` and `setup.sql` in the user's folder.
+fn follow_the_readme(shop: &Shop) {
+    let Shop { user, .. } = shop;
+    shop.write(1..=300);
+    shop.send(1..=300, plain);
+    user.bed.app().run("UPDATE outbox SET sent_at = now()");
+    let page = user.with_own_names(&README.edit("psql -d shop", &psql(user)));
+    let [.., grant, learn, learnt, run, sent] = snippets::<8>(&page);
+    let export = grant.lines().find(|line| line.starts_with("export")).unwrap();
+    if user.bed.db() == Db::Postgres {
+        user.run_in_shell(&grant);
+        user.admin.give_attributes_as_the_service(&user.read("setup.sql"));
+    } else {
+        user.create_role();
+        user.admin.run(&user.bed.fill("GRANT SELECT ON outbox TO <name>"));
+        user.run_in_shell(&grant.edit("psql", ":"));
+        user.run_printed_sql();
+    }
+    assert_shows(&user.run_in_shell(&format!("{export}\n{learn}")), &learnt);
+    shop.write(301..=420);
+    assert_shows(&user.run_in_shell(&format!("{export}\n{run}")), &sent);
+    assert_eq!(user.bed.reader(&["events"]).all().len(), 420);
+}
+
+/// Copies the page's four keys into the user's file, and runs that file.
+fn go_to_production(user: &Newcomer, has_run: bool) {
+    let page = user.with_own_names(
+        &PRODUCTION
+            .edit("topic: orders", "topic: <name>")
+            .edit("public.", "<schema>."),
+    );
+    let [pipeline, grant, check, ..] = snippets::<5>(&page);
+    let keys = &pipeline[pipeline.find("  checkpoint:").unwrap()..];
+    let trial = user.read("pipeline.yaml");
+    fs::write(
+        user.path("orders.yaml"),
+        [trial.split_once("  dead_letter:").unwrap().0, keys].concat(),
+    )
+    .unwrap();
+    user.admin.run(&grant);
+    user.bed
+        .kafka
+        .create_topic(&user.bed.topic("dead"), 1, &[("max.message.bytes", "8388608")]);
+    let export = format!("export POSTGRES_DSN='{}'", user.dsn);
+    if has_run {
+        user.run_in_shell(&format!(
+            "{export}\ntailpost position import orders.yaml --from data/*-????????.json"
+        ));
+    }
+    user.run_in_shell(&format!("{export}\n{check}\ntailpost run orders.yaml"));
+}
+
+fn carry_the_files(trial: Bed, next: Bed) {
+    let (trial, next) = (open_shop(trial), open_shop(next));
+    follow_the_readme(&trial);
+    trial.write(421..=430);
+    go_to_production(&trial.user, true);
+    assert_eq!(trial.user.bed.reader(&["events"]).all().len(), 430);
+
+    for file in ["pipeline.yaml", "setup.sql"] {
+        // Each bed has its own role and topic. The pipeline keeps its name, and so the name of its publication.
+        let own_name = regex::Regex::new(&format!(r"\b{}\b", trial.user.bed.name)).unwrap();
+        let text = trial.user.read(file);
+        fs::write(next.user.path(file), &*own_name.replace_all(&text, &next.user.bed.name)).unwrap();
+    }
+    next.user.create_role();
+    next.user.run_printed_sql();
+    next.write(1..=5);
+    go_to_production(&next.user, false);
+    next.write(6..=10);
+    next.user.run_in_shell(&format!(
+        "export POSTGRES_DSN='{}'\ntailpost run orders.yaml",
+        next.user.dsn
+    ));
+    assert_eq!(next.user.bed.reader(&["events"]).all().len(), 10);
+}
+
+#[test]
+fn the_readmes_files_from_postgres_18_set_up_an_older_server() {
+    let server = OwnServer::start("pg18", &[]);
+    carry_the_files(Bed::on(Db::Postgres, &server), Bed::new(Db::Postgres));
+}
+
+over_each!(the_readmes_files_set_up_a_new_server: postgres, #[ignore] mysql, #[ignore] mariadb);
+fn the_readmes_files_set_up_a_new_server(db: Db) {
+    let server = if db == Db::Postgres {
+        OwnServer::start("pg18", &[])
+    } else {
+        OwnServer::of(db, "")
+    };
+    carry_the_files(Bed::new(db), Bed::on(db, &server));
+}
+
+over_each!(a_second_init_writes_the_same_script: postgres, mysql, #[ignore] mariadb);
+fn a_second_init_writes_the_same_script(db: Db) {
+    for (tables, options) in [(TABLE, &["--table", "outbox"][..]), ("SELECT 1", &["--new-outbox"])] {
+        let user = Newcomer::with_tables(db, tables);
+        user.init(options);
+        let first = user.read("setup.sql");
+        user.run_printed_sql();
+        assert!(user.init(&[]).stderr.contains("needs no SQL"));
+        let without_quotes = |sql: &str| sql.edit_if_present("`", "");
+        assert_eq!(without_quotes(&user.read("setup.sql")), without_quotes(&first));
+    }
+}
+
+#[test]
+fn the_script_publishes_a_recreated_table_and_leaves_the_role_no_further_right() {
+    let user = Newcomer::with_tables(Db::Postgres, TABLE);
+    user.set_up(&[]);
+    let ask = |query| user.bed.admin().text(&user.bed.fill(query));
+    // The pipeline warns of each change of its publication.
+    let revision = ask("SELECT xmin::text FROM pg_publication");
+    user.bed.app().run(&format!("DROP TABLE outbox; {TABLE}"));
+    let said = user.run_in_shell(&format!("{} -f setup.sql", psql(&user)));
+    assert!(said.contains("replay --from rows"), "{said}");
+    assert_eq!(ask("SELECT tablename::text FROM pg_publication_tables"), "outbox");
+    assert_eq!(ask("SELECT xmin::text FROM pg_publication"), revision);
+    assert_eq!(
+        ask("SELECT has_database_privilege('<name>', '<name>', 'CREATE')::text"),
+        "false"
+    );
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn a_script_from_a_laptop_names_the_console_step_on_rds_and_locks_no_administrator_out() {
+    let server = OwnServer::start("pg15", &[("OPTS", "-c wal_level=replica")]);
+    let user = Newcomer::in_bed(Bed::on(Db::Postgres, &server));
+    user.create_role();
+    user.bed.app().run(TABLE);
+    user.init(&[]);
+    let mut root = user.bed.admin();
+    root.run(
+        &user
+            .bed
+            .fill("CREATE ROLE rds_replication; CREATE ROLE rds_iam ROLE <name>"),
+    );
+    let said = user.run_in_shell(&format!("{} -f setup.sql", psql(&user)));
+    assert!(said.contains("To do: ") && said.contains("console"), "{said}");
+    let is_member = "SELECT (pg_has_role('rds_iam', 'MEMBER'), pg_has_role(pubowner, 'rds_replication', 'MEMBER'))::text FROM pg_publication";
+    assert_eq!(user.admin.door.open().unwrap().text(is_member), "(f,t)");
+
+    user.run_in_shell(&format!(
+        "psql -d '{}' -f setup.sql",
+        server.addresses().in_database(&user.bed.name).admin_url
+    ));
+    assert_eq!(
+        root.text("SELECT setting FROM pg_file_settings WHERE sourcefile LIKE '%auto.conf'"),
+        "logical"
+    );
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn the_script_changes_the_binlog_format_only_for_an_administrator_who_may() {
+    for (db, flavor) in [(Db::Mysql, Flavor::Mysql), (Db::Mariadb, Flavor::Mariadb)] {
+        let server = OwnServer::mysql(flavor, "--binlog-format=MIXED");
+        let user = Newcomer::in_bed(Bed::on(db, &server));
+        user.create_role();
+        user.init(&["--new-outbox"]);
+        user.run_printed_sql();
+        let mut root = user.bed.admin();
+        assert_eq!(root.text("SELECT @@global.binlog_format"), "MIXED");
+        root.run(user.read("setup.sql").trim());
+        assert_eq!(root.text("SELECT @@global.binlog_format"), "ROW");
+    }
+}
