@@ -206,10 +206,17 @@ with prepared(Cluster, "mysql") as (cluster, shop):
     follow(cluster, "Run on Kubernetes")
     expect_delivery(cluster, shop)
     group_status = runbook(cluster, shop)
+    cluster.start()
+    expect_delivery(cluster, shop)
     add_standby(cluster, shop)
     cluster.run(f"deploy --set standby=false,group.name={shop.name},group.replicas=1")
     expect_delivery(cluster, shop)
     cluster.run(group_status)
+
+# The runbook accepts a gap, after which `remove` needs a further flag. So this is another release.
+with prepared(Cluster, "mysql") as (cluster, shop):
+    follow(cluster, "Run on Kubernetes")
+    expect_delivery(cluster, shop)
     remove(cluster, shop)
 
 with prepared(Image, "mysql") as (image, shop):
