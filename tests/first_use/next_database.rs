@@ -85,9 +85,13 @@ fn carry_the_files(trial: Bed, next: Bed) {
 
     for file in ["pipeline.yaml", "setup.sql"] {
         // Each bed has its own role and topic. The pipeline keeps its name, and so the name of its publication.
-        let own_name = regex::Regex::new(&format!(r"\b{}\b", trial.user.bed.name)).unwrap();
+        let own_name = regex::Regex::new(&format!(r"\b{}([^\w-])", trial.user.bed.name)).unwrap();
         let text = trial.user.read(file);
-        fs::write(next.user.path(file), &*own_name.replace_all(&text, &next.user.bed.name)).unwrap();
+        fs::write(
+            next.user.path(file),
+            &*own_name.replace_all(&text, format!("{}$1", next.user.bed.name)),
+        )
+        .unwrap();
     }
     next.user.create_role();
     next.user.run_printed_sql();

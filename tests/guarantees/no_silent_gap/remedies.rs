@@ -129,10 +129,7 @@ fn loses_its_publication(pipeline: &str) {
     as_admin(&bed, "DROP PUBLICATION <publication>");
     insert(&bed, 3);
     let line = assert_halts(&mut relay, &["does not exist"]);
-    let Bed::Postgres(on_postgres) = &bed else {
-        unreachable!()
-    };
-    ManagedAdmin::after_setup(on_postgres).run(&remedy::between(&line, "dropped, run ", ", note").unwrap());
+    ManagedAdmin::after_setup(postgres).run(&remedy::between(&line, "dropped, run ", ", note").unwrap());
     let noted = postgres
         .admin()
         .query_one("SELECT quote_literal(pg_current_wal_lsn())", &[]);
