@@ -117,7 +117,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Pipeline {{ $labels.pipeline }} is stalled"
-          description: "The position has not moved for {{ $value | humanizeDuration }} although events are pending or in flight."
+          description: "The pipeline has made no progress for {{ $value | humanizeDuration }}. /readyz shows the cause."
       - alert: TailpostLag
         expr: tailpost_source_lag_bytes >= 1073741824
         for: 5m

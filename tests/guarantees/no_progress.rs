@@ -1,26 +1,236 @@
-//! A source or a backfill that fails again and again at the same place does not look healthy between its attempts.
+//! A pipeline that stands still shows that everywhere, whatever the cause. A harmless state raises no alert.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
 
 use crate::support::beds::kept_rows;
 use crate::support::cli::tailpost;
 use crate::support::faults::proxy::Proxy;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
+use crate::support::target::{Answer, Target};
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, eventually, over_each};
 
 const LARGE: usize = 600_000;
+const QUICK_RESTARTS: &str = "  restart: {base_delay: 20ms, max_delay: 20ms}\n";
+const IMPATIENT: &str = "  delivery: {progress_timeout: 5s}\n";
 
-/// A relay whose connections to the database cannot carry a large event.
-fn relay_behind_narrow_proxy(bed: &Bed, pipeline: &str) -> (Relay, Proxy) {
+/// Leads the pipeline's connections to the bed's database through a proxy.
+fn behind_proxy(bed: &Bed, pipeline: &str) -> (String, Proxy) {
     let dsn = bed.fill("<dsn>");
     let address = dsn.split(['@', '/']).nth(3).unwrap();
     let proxy = Proxy::start(address);
-    proxy.limit(LARGE / 2);
     let mut by_proxy = dsn.edit(address, &proxy.address());
     if bed.db() == Db::Mongodb {
         by_proxy += "&directConnection=true";
     }
-    let pipeline = bed.fill(pipeline).edit(&dsn, &by_proxy) + "  restart: {base_delay: 20ms, max_delay: 20ms}\n";
-    (bed.relay(&pipeline), proxy)
+    (bed.fill(pipeline).edit(&dsn, &by_proxy), proxy)
+}
+
+/// Whether each way to watch a pipeline shows a standstill: `/readyz`, `status`, the page, `alert check` and two metrics.
+fn alarms(relay: &Relay) -> [bool; 6] {
+    let http = relay.http();
+    [
+        relay.get("/readyz").unwrap().code == 503,
+        tailpost(["status", "--http", &http]).code == 1,
+        relay.get("/").unwrap().body.contains("</i>stuck"),
+        tailpost(["alert", "check", "--stalled", "5s", "--http", &http])
+            .stdout
+            .contains(": stalled: "),
+        relay.metric("tailpost_stalled_seconds", &[]) >= 5.0,
+        relay.metric("tailpost_ready", &[]) < 1.0,
+    ]
+}
+
+fn wait_for_alarms(relay: &Relay, expected: bool) {
+    eventually(DEADLINE * 2, &format!("all alarms are {expected}"), || {
+        (relay.metric("tailpost_stalled_seconds", &[]) >= 5.0) == expected && alarms(relay) == [expected; 6]
+    });
+}
+
+/// A bed on its own server, whose log is silent, and a pipeline from its table `outbox` to the target.
+fn bed_and_pipeline(db: Db, server: &OwnServer, target: &Target, start: &str) -> (Bed, String) {
+    let bed = Bed::on(db, server);
+    let mut pipeline = target.pipeline(", ordering: source") + IMPATIENT;
+    match db {
+        Db::Postgres => {
+            bed.app().run(
+                "CREATE TABLE outbox (seq serial PRIMARY KEY, id text, aggregate_type text, aggregate_id text, \
+                 event_type text, topic text, payload text)",
+            );
+            pipeline = pipeline.edit("<outbox>", "tables: [public.outbox]");
+        }
+        Db::Mysql | Db::Mariadb => bed.admin().run(
+            "DROP TABLE outbox; CREATE TABLE outbox (seq serial PRIMARY KEY, id text, aggregate_type text, \
+             aggregate_id text, event_type text, topic text, payload longtext)",
+        ),
+        Db::Mongodb => {}
+    }
+    let pipeline = kept_rows::with_start(&bed, &pipeline, start);
+    (bed, pipeline)
+}
+
+fn insert(bed: &Bed, payload: &str) {
+    bed.app().insert_all(&[Event::of(payload)]).unwrap();
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Phase {
+    Stream,
+    Backfill,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Cause {
+    /// Only the connection that carries the event goes mute. The server answers on all others.
+    MuteSource,
+    MuteTarget,
+    MuteStore,
+    EndlessRestarts,
+}
+
+fn a_standstill_shows_everywhere_until_it_ends(db: Db, phase: Phase, cause: Cause) {
+    let server = OwnServer::of(db, "");
+    let target = Target::new(|_, _| Answer::Hold);
+    let start = if phase == Phase::Backfill {
+        "{backfill: true}"
+    } else {
+        ""
+    };
+    let (bed, pipeline) = bed_and_pipeline(db, &server, &target, start);
+    let (pipeline, source) = behind_proxy(&bed, &pipeline);
+    let store_bed = Bed::new(Db::Postgres);
+    store_bed.admin().run("GRANT CREATE ON SCHEMA public TO PUBLIC");
+    let (checkpoint, store) = behind_proxy(&store_bed, "  checkpoint: {type: postgres, config: {dsn: '<dsn>'}}\n");
+    let mut relay = bed.relay(&format!("{pipeline}{checkpoint}  restart: {{max_delay: 2s}}\n"));
+    match cause {
+        Cause::MuteSource => source.clog(LARGE / 2),
+        Cause::EndlessRestarts => source.limit(LARGE / 2),
+        Cause::MuteTarget | Cause::MuteStore => {}
+    }
+    if phase == Phase::Stream {
+        relay.start_ready();
+    }
+    insert(&bed, &"1".repeat(LARGE));
+    if phase == Phase::Backfill {
+        relay.start();
+    }
+    if cause == Cause::MuteStore {
+        relay.expect_error("the checkpoint cannot be saved");
+        target.wait(1);
+        store.clog(0);
+    }
+    if cause != Cause::MuteTarget {
+        target.let_go();
+    }
+    wait_for_alarms(&relay, true);
+
+    source.heal();
+    store.heal();
+    target.let_go();
+    assert!(target.wait(1)[0].text().len() >= LARGE);
+    wait_for_alarms(&relay, false);
+}
+
+/// The attribute of a row applies to PostgreSQL. The other databases are never part of `make test`.
+macro_rules! standstills {
+    ($($(#[$tier:meta])? $name:ident: $phase:ident, $cause:ident;)+) => {$(
+        over_each!($name: $(#[$tier])? postgres, #[ignore] mysql, #[ignore] mariadb, #[ignore] mongodb);
+        fn $name(db: Db) {
+            a_standstill_shows_everywhere_until_it_ends(db, Phase::$phase, Cause::$cause);
+        }
+    )+};
+}
+
+standstills! {
+    #[ignore] a_mute_source_stalls_a_stream: Stream, MuteSource;
+    #[ignore] a_mute_target_stalls_a_stream: Stream, MuteTarget;
+    a_mute_store_stalls_a_stream: Stream, MuteStore;
+    #[ignore] endless_restarts_stall_a_stream: Stream, EndlessRestarts;
+    #[ignore] a_mute_source_stalls_a_backfill: Backfill, MuteSource;
+    a_mute_target_stalls_a_backfill: Backfill, MuteTarget;
+    #[ignore] a_mute_store_stalls_a_backfill: Backfill, MuteStore;
+    #[ignore] endless_restarts_stall_a_backfill: Backfill, EndlessRestarts;
+}
+
+/// Watches for longer than a source may be silent, and runs `meanwhile` every second.
+fn assert_never_stalled(relays: &[(&str, &Relay)], mut meanwhile: impl FnMut()) {
+    let end = Instant::now() + Duration::from_secs(40);
+    while Instant::now() < end {
+        for (case, relay) in relays {
+            let status = &relay.status()["pipelines"][0];
+            assert!(status["stalled_seconds"].as_f64().unwrap() < 5.0, "{case}: {status:#}");
+        }
+        meanwhile();
+        sleep(Duration::from_secs(1));
+    }
+}
+
+over_each!(an_idle_outbox_never_stalls: #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb, #[ignore] mongodb);
+fn an_idle_outbox_never_stalls(db: Db) {
+    let server = OwnServer::of(db, "");
+    let beds = [(); 5].map(|()| Bed::on(db, &server));
+    let store_bed = Bed::new(Db::Postgres);
+    let store = if db == Db::Mongodb { &store_bed } else { &beds[0] };
+    let mut in_table = beds[0].relay(&format!("{ANY_OUTBOX}  checkpoint: {}\n", store.state_table()));
+    let mut stand_by = in_table.twin();
+    let mut exactly_once = beds[1].relay(&kept_rows::exactly_once(ANY_OUTBOX));
+    let (mut dev, mut paused) = (beds[2].relay(ANY_OUTBOX), beds[3].relay(ANY_OUTBOX));
+    in_table.start_ready();
+    stand_by.start();
+    stand_by.wait_not_ready("standing by");
+    exactly_once.start_ready();
+    dev.start_with(&["--dev"]);
+    dev.wait_ready();
+    paused.start_ready();
+    assert_eq!(tailpost(["pause", "--http", &paused.http()]).code, 0);
+    let relays = [
+        ("a checkpoint in a table", &in_table),
+        ("a stand-by", &stand_by),
+        ("exactly once", &exactly_once),
+        ("--dev", &dev),
+        ("a pause", &paused),
+    ];
+    assert_never_stalled(&relays, || {});
+    let mut neighbour = beds[4].app();
+    assert_never_stalled(&relays, || neighbour.emit(&Event::of("1")));
+    assert_eq!(alarms(&in_table), [false; 6]);
+}
+
+over_each!(a_long_step_never_stalls: #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb, #[ignore] mongodb);
+fn a_long_step_never_stalls(db: Db) {
+    let server = OwnServer::of(db, "");
+    let slow_filter = match db {
+        Db::Postgres => "pg_sleep(50) IS NOT NULL",
+        Db::Mysql | Db::Mariadb => "sleep(50) = 0",
+        Db::Mongodb => {
+            r#"{"$$expr": {"$$function": {"body": "function() { const end = Date.now() + 50000; while (Date.now() < end); return true; }", "args": [], "lang": "js"}}}"#
+        }
+    };
+    let slow_target = Target::new(|_, _| {
+        sleep(Duration::from_millis(500));
+        Answer::Status(200)
+    });
+    let (bed, pipeline) = bed_and_pipeline(db, &server, &slow_target, "");
+    let mut sending = bed.relay(&pipeline);
+    sending.start_ready();
+    let transaction = Vec::from_iter((0..500).map(|_| Event::of("1")));
+    bed.app().insert_all(&transaction).unwrap();
+
+    let start = format!("{{backfill: {{where: '{slow_filter}'}}}}");
+    let (bed, pipeline) = bed_and_pipeline(db, &server, &slow_target, &start);
+    insert(&bed, "1");
+    let mut querying = bed.relay(&pipeline);
+    querying.start_ready();
+    assert_never_stalled(&[("a slow target", &sending), ("a long query", &querying)], || {});
+    assert_eq!((querying.published(), alarms(&querying)), (0, [false; 6]));
+}
+
+/// A relay whose connections to the database cannot carry a large event.
+fn relay_behind_narrow_proxy(bed: &Bed, pipeline: &str) -> (Relay, Proxy) {
+    let (pipeline, proxy) = behind_proxy(bed, pipeline);
+    proxy.limit(LARGE / 2);
+    (bed.relay(&(pipeline + QUICK_RESTARTS)), proxy)
 }
 
 fn assert_down_until_healed(bed: &Bed, relay: &mut Relay, proxy: &Proxy) {

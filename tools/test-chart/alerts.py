@@ -9,8 +9,9 @@ from containers import render
 from imitation import ROOT, output_of
 
 RELEASES = [("sales", "shop"), ("stock", "shop"), ("sales", "billing")]
-HEALTHY = {"up{": "1+0x60", 'tailpost_up{pipeline="orders",': "1+0x60"}
+HEALTHY = {"up{": "1+0x60", 'tailpost_up{pipeline="orders",': "1+0x60", 'tailpost_stalled_seconds{pipeline="orders",': "1+0x60"}
 FAULTS = {
+    "TailpostStalled": {'tailpost_stalled_seconds{pipeline="orders",': "0+60x60"},
     "TailpostDown": {'tailpost_state{pipeline="orders",state="waiting",': "1+0x60"},
     "TailpostFailed": {'tailpost_state{pipeline="orders",state="failed",': "1+0x60"},
     "TailpostSkipped": {'tailpost_events_skipped_by_policy_total{pipeline="orders",sink="k",': "0+1x60"},

@@ -6,7 +6,7 @@ use tailpost_base::config::OutboxFields;
 use tailpost_base::model::batch::LogBatch;
 use tailpost_base::model::position::{HighestKeys, Horizon, Position};
 use tailpost_base::model::skip::SkipReason;
-use tailpost_base::status::PipelineStatus;
+use tailpost_base::status::{PipelineStatus, SourceEvidence};
 use tokio::sync::mpsc;
 
 use super::checkpoint_echo::CheckpointEchoFilter;
@@ -131,6 +131,13 @@ impl BatchSender {
         }
         if let (Ok(room), Some(batch)) = (room, batch.take()) {
             self.hand_over(room, batch);
+        }
+    }
+
+    /// Tells the status why no batch comes. This does nothing for a diverted stream, which proves nothing about the backfill.
+    pub(crate) fn record_evidence(&self, evidence: SourceEvidence) {
+        if let Some(status) = &self.status {
+            status.record_source_evidence(evidence);
         }
     }
 

@@ -67,7 +67,7 @@ struct AlertCheckArguments {
     /// Alert when the oldest event that was read but not published is this old [default: 15m]
     #[arg(long, value_name = "AGE", env = "TAILPOST_ALERT_OLDEST_UNPUBLISHED", value_parser = parse_duration_limit, hide_short_help = true)]
     oldest_unpublished: Option<AlertLimit<Duration>>,
-    /// Alert when events have waited this long without progress, or the source has not streamed for this long
+    /// Alert when a pipeline has made no progress, or has not streamed, for this long
     /// [default: 10m]
     #[arg(long, value_name = "TIME", env = "TAILPOST_ALERT_STALLED", value_parser = parse_duration_limit, hide_short_help = true)]
     stalled: Option<AlertLimit<Duration>>,

@@ -1,8 +1,9 @@
-//! Tracks the pipeline's progress through the database's log, to compute lag, pending work and stalls.
+//! Tracks the pipeline's progress through the database's log, to compute the lag and to gather the evidence of progress.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use super::stall::{ProgressEvidence, SourceEvidence};
 use crate::model::batch::LogBatch;
 use crate::model::position::{DisplayPosition, LogCoordinates, Position};
 
@@ -12,16 +13,16 @@ pub(crate) struct LogProgress {
     /// The end position of each log file, oldest first. A continuous log has a single entry. Empty if not known yet.
     files: Vec<LogCoordinates>,
     /// The position up to which the source has handed over batches.
-    pub(crate) read: Option<DisplayPosition>,
-    is_in_backfill: bool,
+    pub(crate) read: Option<Position>,
     /// The position up to which the relay has taken batches. Everything after it is pending.
     taken: Option<DisplayPosition>,
-    pub(crate) acked: Option<DisplayPosition>,
+    pub(crate) acked: Option<Position>,
     /// Batches that the source has handed over and the relay has not taken, oldest first. Bounded by the channel
     /// between them.
     waiting: VecDeque<QueuedBatch>,
-    /// The time of the last progress, or the time at which new work arrived while the pipeline was idle.
-    moved: Option<Instant>,
+    pub(super) evidence: ProgressEvidence,
+    /// When this status's own sink last settled its oldest record.
+    pub(super) settled_at: Option<Instant>,
 }
 
 /// A batch on its way from the source to the relay.
@@ -37,37 +38,37 @@ impl LogProgress {
     pub(crate) fn begin_session(&mut self, from: Option<&Position>) {
         self.waiting.clear();
         if let Some(from) = from {
-            let place = from.to_display_position();
-            self.is_in_backfill = from.backfill_position().is_some();
-            self.read = Some(place.clone());
-            self.taken = Some(place.clone());
-            self.acked = Some(place);
+            self.taken = Some(from.to_display_position());
+            self.acked = Some(from.clone());
         }
+        self.read.clone_from(&self.acked);
     }
 
-    pub(crate) fn set_log_files(&mut self, files: Vec<LogCoordinates>, now: Instant) {
-        if !self.has_pending_work() {
-            self.moved = Some(now);
-        }
+    pub(crate) fn set_log_files(&mut self, files: Vec<LogCoordinates>) {
         self.files = files;
+    }
+
+    pub(super) fn record_stream_start(&mut self, now: Instant) {
+        self.evidence.advanced_at.get_or_insert(now);
+        self.evidence.streams = self.evidence.streams.saturating_add(1);
     }
 
     /// Returns whether the source has got further.
     pub(crate) fn record_batch_read(&mut self, batch: &LogBatch, now: Instant) -> bool {
-        if !self.has_pending_work() {
-            self.moved = Some(now);
+        let before = self.read.replace(batch.end.clone());
+        if self.waits_for_sinks() {
+            self.evidence.unacked_since.get_or_insert(now);
         }
-        let before = self.read.replace(batch.end.to_display_position());
-        self.is_in_backfill = batch.end.backfill_position().is_some();
         self.waiting.push_back(QueuedBatch {
             events: batch.events.len() as u64,
             oldest_us: batch.events.first().map(|event| event.commit_time_us),
         });
-        !batch.events.is_empty() || before != self.read
+        !batch.events.is_empty() || before.is_none_or(|before| before.log_coordinates() != batch.end.log_coordinates())
     }
 
     pub(crate) fn has_read_everything(&self) -> bool {
-        !self.is_in_backfill && self.read.as_ref().and_then(|read| self.bytes_to_log_end(read)) == Some(0)
+        let in_log = self.read.as_ref().filter(|read| read.backfill_position().is_none());
+        in_log.and_then(|read| self.bytes_to_log_end(read.log_coordinates())) == Some(0)
     }
 
     pub(crate) fn record_batch_dequeued(&mut self, end: &Position) {
@@ -76,31 +77,47 @@ impl LogProgress {
     }
 
     pub(crate) fn record_acked(&mut self, position: &Position, now: Instant) {
-        self.acked = Some(position.to_display_position());
-        self.moved = Some(now);
-    }
-
-    /// Whether any part of the log, or any batch, is not acknowledged yet.
-    pub(crate) fn has_pending_work(&self) -> bool {
-        self.acked != self.read || self.lag_bytes().is_some_and(|bytes| bytes > 0)
-    }
-
-    /// How long the pipeline has made no progress although work is pending.
-    pub(crate) fn stall_duration(&self, now: Instant) -> Duration {
-        match self.moved {
-            Some(moved) if self.has_pending_work() => now.saturating_duration_since(moved),
-            _ => Duration::ZERO,
+        let before = self.acked.replace(position.clone());
+        if before.is_none_or(|before| !before.is_at_same_place(position)) {
+            self.record_advance(now);
         }
+    }
+
+    /// A source proves nothing while its batches wait for the sinks.
+    pub(super) fn record_source_evidence(&mut self, evidence: SourceEvidence, now: Instant) {
+        match evidence {
+            _ if self.waits_for_sinks() => {}
+            SourceEvidence::Idle => self.record_advance(now),
+            SourceEvidence::Working => self.evidence.worked_at = Some(now),
+        }
+    }
+
+    fn record_advance(&mut self, now: Instant) {
+        self.evidence.advanced_at = self.evidence.advanced_at.and(Some(now));
+        self.evidence.streams = 0;
+        if !self.waits_for_sinks() {
+            self.evidence.unacked_since = None;
+        }
+    }
+
+    pub(super) fn waits_for_sinks(&self) -> bool {
+        let is_acked = |read: &Position| self.acked.as_ref().is_some_and(|acked| acked.is_at_same_place(read));
+        !self.read.as_ref().is_none_or(is_acked)
+    }
+
+    pub(super) fn lacks_source_evidence_for(&self, time: Duration) -> bool {
+        let last = self.evidence.advanced_at.max(self.evidence.worked_at);
+        !self.waits_for_sinks() && last.is_some_and(|last| last.elapsed() >= time)
     }
 
     /// Bytes from the acknowledged position to the end of the log.
     pub(crate) fn lag_bytes(&self) -> Option<u64> {
-        self.bytes_to_log_end(self.acked.as_ref()?)
+        self.bytes_to_log_end(self.acked.as_ref()?.log_coordinates())
     }
 
     /// Bytes from the last batch that the relay took to the end of the log.
     pub(crate) fn pending_bytes(&self) -> Option<u64> {
-        self.bytes_to_log_end(self.taken.as_ref()?)
+        self.bytes_to_log_end(self.taken.as_ref()?.log_coordinates())
     }
 
     /// Number of events that the source has read and the relay has not taken. Unread events in the log cannot be
@@ -114,8 +131,7 @@ impl LogProgress {
         self.waiting.iter().find_map(|batch| batch.oldest_us)
     }
 
-    fn bytes_to_log_end(&self, place: &DisplayPosition) -> Option<u64> {
-        let place = place.log_coordinates();
+    fn bytes_to_log_end(&self, place: LogCoordinates) -> Option<u64> {
         self.files.first()?;
         let bytes = self.files.iter().filter(|file| file.file >= place.file).map(|end| {
             let done = if end.file == place.file { place.offset } else { 0 };
@@ -128,7 +144,7 @@ impl LogProgress {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::position::{Lsn, PostgresPosition};
+    use crate::model::position::{BackfillPosition, Lsn, PostgresPosition};
     use crate::model::skip::SkipCounts;
 
     fn position(base: u64) -> Position {
@@ -162,7 +178,7 @@ mod tests {
         let (mut reach, now) = (LogProgress::default(), Instant::now());
         assert_eq!((reach.lag_bytes(), reach.pending_bytes()), (None, None));
         reach.begin_session(Some(&position(100)));
-        reach.set_log_files(end(1000), now);
+        reach.set_log_files(end(1000));
         assert_eq!((reach.lag_bytes(), reach.pending_bytes()), (Some(900), Some(900)));
         reach.record_batch_read(&batch(600), now);
         reach.record_batch_read(&batch(700), now);
@@ -173,31 +189,46 @@ mod tests {
         assert_eq!(reach.lag_bytes(), Some(400));
         // The binlog files in between count with their full size.
         let places = [(3, 500), (4, 700), (5, 20)].map(|(file, offset)| LogCoordinates { file, offset });
-        reach.set_log_files(places.to_vec(), now);
+        reach.set_log_files(places.to_vec());
         assert_eq!(reach.lag_bytes(), Some(1220));
     }
 
     #[test]
-    fn stall_time_grows_only_while_work_is_pending() {
-        let (mut reach, begun) = (LogProgress::default(), Instant::now());
-        let at = |seconds| begun + Duration::from_secs(seconds);
-        reach.begin_session(Some(&position(100)));
-        reach.set_log_files(end(100), at(0));
-        assert_eq!(reach.stall_duration(at(3600)), Duration::ZERO);
-        reach.set_log_files(end(200), at(3600));
-        assert_eq!(
-            reach.stall_duration(at(3605)),
-            Duration::from_secs(5),
-            "the quiet hour before does not count"
-        );
-        reach.record_batch_read(&batch(200), at(3606));
-        reach.record_acked(&position(200), at(3606));
-        assert_eq!(reach.stall_duration(at(3700)), Duration::ZERO, "all is done");
-        // A batch can arrive before the end of the log is queried.
-        reach.record_batch_read(&batch(300), at(4000));
-        assert_eq!(reach.stall_duration(at(4010)), Duration::from_secs(10));
-        reach.record_batch_read(&batch(400), at(4011));
-        reach.record_acked(&position(300), at(4012));
-        assert_eq!(reach.stall_duration(at(4020)), Duration::from_secs(8));
+    fn neither_a_new_session_nor_reading_without_an_acknowledgement_is_progress() {
+        let row = |rows| {
+            Position::Backfill(Box::new(BackfillPosition {
+                rows,
+                ..BackfillPosition::before_first_row(position(100))
+            }))
+        };
+        for (from, to) in [(position(100), position(200)), (row(1), row(2))] {
+            let (mut log, begun) = (LogProgress::default(), Instant::now());
+            let at = |seconds| begun + Duration::from_secs(seconds);
+            let facts = |log: &LogProgress| {
+                (
+                    log.evidence.advanced_at,
+                    log.evidence.unacked_since,
+                    log.evidence.streams,
+                )
+            };
+            for second in 0..3 {
+                log.begin_session(Some(&from));
+                log.record_stream_start(at(second));
+                log.record_acked(&from, at(second));
+                log.record_batch_read(
+                    &LogBatch {
+                        end: to.clone(),
+                        ..batch(0)
+                    },
+                    at(second),
+                );
+                log.record_source_evidence(SourceEvidence::Idle, at(second));
+            }
+            assert_eq!(facts(&log), (Some(begun), Some(begun), 3));
+            log.record_acked(&to, at(5));
+            assert_eq!(facts(&log), (Some(at(5)), None, 0));
+            log.record_source_evidence(SourceEvidence::Idle, at(9));
+            assert_eq!(facts(&log), (Some(at(9)), None, 0));
+        }
     }
 }

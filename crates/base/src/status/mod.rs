@@ -15,6 +15,7 @@ mod rate;
 mod refusals;
 mod snapshot;
 mod source_view;
+mod stall;
 mod state;
 mod stored_counts;
 mod target_loss;
@@ -34,6 +35,7 @@ use trace::tracer::Tracer;
 
 pub use self::access::RequiredAccess;
 pub use self::snapshot::{SinkSnapshot, StatusSnapshot};
+pub use self::stall::SourceEvidence;
 pub use self::stored_counts::{DeadLetterCounts, KeptRows, OutboxSize};
 pub use self::target_loss::{AcknowledgedWrites, ReplicaDoubt, TargetLoss, TargetLossState, TargetLossStore};
 pub use self::totals::Totals;
@@ -63,6 +65,7 @@ pub struct PipelineStatus {
     pub required: bool,
     /// Number of sinks that must acknowledge an event; `None` unless the commit policy is a quorum.
     quorum: Option<usize>,
+    stall_limit: Duration,
     further: Vec<Arc<PipelineStatus>>,
     outline: events::PipelineOutline,
     pub tenant: Option<String>,
@@ -201,6 +204,8 @@ pub struct StatusConfig {
     pub further_sinks: Vec<(String, bool)>,
     /// The number of sinks that must acknowledge a record. `None` if the required sinks must.
     pub quorum: Option<usize>,
+    /// The pipeline is not ready after this time without progress.
+    pub stall_limit: Duration,
     /// Shared by all sinks. `None` if there is no webhook for dead letters.
     pub notices: Option<DeadLetterNotices>,
 }
@@ -218,6 +223,7 @@ impl PipelineStatus {
         Arc::new(Self {
             required: config.quorum.is_none(),
             quorum: config.quorum,
+            stall_limit: config.stall_limit,
             further: further.collect(),
             outline: config.outline,
             tenant: config.tenant,
@@ -251,6 +257,7 @@ impl PipelineStatus {
             sink: sink.to_owned(),
             required: true,
             quorum: None,
+            stall_limit: Duration::MAX,
             further: Vec::new(),
             outline: events::PipelineOutline::default(),
             tenant: None,
@@ -413,6 +420,7 @@ impl PipelineStatus {
     /// Notes that the source has started streaming.
     pub fn record_stream_start(&self) {
         self.streams.fetch_add(1, Ordering::Relaxed);
+        self.lock_log_progress().record_stream_start(Instant::now());
         self.record_access_success(RequiredAccess::Source);
         self.sink_statuses()
             .for_each(|status| status.lock_fields().overlap.set_end_to_now_if_unbounded());
@@ -498,6 +506,9 @@ impl PipelineStatus {
     }
 
     pub fn enter_state(&self, state: State) {
+        if state.is_stopped_or_failed() || matches!(state, State::StandBy { .. }) {
+            self.lock_log_progress().evidence = stall::ProgressEvidence::default();
+        }
         let mut inner = self.lock_fields();
         if let State::Waiting { reason } | State::StandBy { reason } | State::Failed { reason } = &state {
             inner.set_last_error(reason);
@@ -529,7 +540,15 @@ impl PipelineStatus {
         self.replay_slot_made_us.load(Ordering::Relaxed)
     }
 
+    pub fn record_save_attempt(&self) {
+        self.lock_log_progress()
+            .evidence
+            .unsaved_since
+            .get_or_insert_with(Instant::now);
+    }
+
     pub fn record_checkpoint_saved(&self, position: &Position) {
+        self.lock_log_progress().evidence.unsaved_since = None;
         self.record_access_success(RequiredAccess::Checkpoint);
         self.lock_fields().saved = Some((position.clone(), Instant::now()));
     }
@@ -643,6 +662,20 @@ impl PipelineStatus {
     /// Notes that the relay has taken the batch that ends at `end`.
     pub fn record_batch_dequeued(&self, end: &Position) {
         self.lock_log_progress().record_batch_dequeued(end);
+    }
+
+    pub fn record_oldest_record_settled(&self) {
+        self.lock_log_progress().settled_at = Some(Instant::now());
+    }
+
+    /// Ignores the evidence while the source itself names an obstacle: a query that polls or waits looks like work.
+    pub fn record_source_evidence(&self, evidence: SourceEvidence) {
+        let inner = self.lock_fields();
+        if inner.source_trouble.is_none() && inner.start_obstacle.is_none() {
+            drop(inner);
+            self.lock_log_progress()
+                .record_source_evidence(evidence, Instant::now());
+        }
     }
 
     pub fn record_acked(&self, position: &Position) {

@@ -11,8 +11,9 @@ use crate::model::histogram::Histogram;
 use crate::model::position::{DisplayPosition, Position};
 use crate::model::sequence_fault::SequenceFault;
 use crate::status::source_view::RetainedLog;
+use crate::status::stall::{Circumstances, Stall, judge_progress};
 use crate::status::state;
-use crate::status::state::{NotReady, PartProblems, RestartWait, SinkRetry, State};
+use crate::status::state::{NotReady, PartProblems, PipelinePart, RestartWait, SinkRetry, State};
 
 /// A consistent copy of a pipeline's whole status.
 #[derive(Debug, Clone)]
@@ -68,7 +69,7 @@ pub struct StatusSnapshot {
     pub pending_events: u64,
     /// Age of the oldest event that was read and is not settled, 0 when there is none.
     pub oldest_unpublished_seconds: f64,
-    /// How long the pipeline has made no progress although work is pending.
+    /// How long the pipeline has lacked evidence of progress.
     pub stalled: Duration,
     pub delivery: Histogram,
     pub end_to_end: Histogram,
@@ -205,6 +206,29 @@ impl PipelineStatus {
         self.values_of_required_or_quorum_sinks(amount).into_iter().sum()
     }
 
+    fn find_stall(&self) -> Option<Stall> {
+        // A sink without records in flight sorts first, and one that has never settled a record sorts last.
+        let busy_sinks = self.values_of_required_or_quorum_sinks(|status| {
+            let is_busy = status.in_flight_records.load(Ordering::Relaxed) > 0;
+            is_busy.then(|| Reverse(status.lock_log_progress().settled_at))
+        });
+        let is_paused = *self.paused.borrow();
+        let log = self.lock_log_progress();
+        let present = Circumstances {
+            waits_for_sinks: log.waits_for_sinks(),
+            settled_at: busy_sinks.into_iter().flatten().max().and_then(|Reverse(at)| at),
+            may_rest: is_paused && log.lag_bytes().unwrap_or(0) == 0,
+        };
+        judge_progress(&log.evidence, present, Instant::now())
+    }
+
+    /// `None` for a short stall, and for retries that the operator tolerates.
+    fn stall_as_not_ready(&self, stall: Stall, sinks: &[SinkSnapshot]) -> Option<NotReady> {
+        let is_tolerated =
+            stall.part == PipelinePart::Sink && self.describe_blocking_sink_problems(sinks, None).is_some();
+        (stall.duration >= self.stall_limit && !is_tolerated).then(|| stall.to_not_ready())
+    }
+
     /// Describes the sink problems that keep the pipeline's position from advancing.
     fn describe_blocking_sink_problems(&self, sinks: &[SinkSnapshot], max_attempts: Option<u32>) -> Option<String> {
         let told = |sink: &SinkSnapshot| {
@@ -244,10 +268,11 @@ impl PipelineStatus {
         let in_flight_records = self.sum_in_flight(|status| status.in_flight_records.load(Ordering::Relaxed));
         let log = self.lock_log_progress();
         let pending_us = log.oldest_pending_time_us().unwrap_or(i64::MAX);
-        let (read, acked) = (log.read.clone(), log.acked.clone());
+        let [read, acked] = [&log.read, &log.acked].map(|at| at.as_ref().map(Position::to_display_position));
         let (lag_bytes, pending_bytes) = (log.lag_bytes(), log.pending_bytes());
-        let (pending_events, mut stalled) = (log.pending_events(), log.stall_duration(Instant::now()));
+        let pending_events = log.pending_events();
         drop(log);
+        let stall = self.find_stall();
         let inner = self.lock_fields();
         // Hold the locks of all sinks while reading their totals, so that every received event is either counted or in
         // flight.
@@ -266,7 +291,6 @@ impl PipelineStatus {
         let trouble_of_sinks = self.describe_blocking_sink_problems(&sinks, max_attempts);
         let (state, since) = inner.displayed_state();
         if state.is_stopped_or_failed() {
-            stalled = Duration::ZERO;
             all_sinks.denied.clear();
         }
         let troubles = PartProblems {
@@ -281,7 +305,11 @@ impl PipelineStatus {
         };
         let is_paused = state == State::Paused;
         let (working, _) = inner.working_state();
-        let not_ready = state::not_ready_reasons(&working, is_paused, inner.retry.as_ref(), &troubles);
+        let mut not_ready = state::not_ready_reasons(&working, is_paused, inner.retry.as_ref(), &troubles);
+        // A part's own reason says more than the stall that follows from it.
+        if not_ready.is_empty() {
+            not_ready.extend(stall.and_then(|stall| self.stall_as_not_ready(stall, &sinks)));
+        }
         let is_waiting = matches!(inner.state, State::Waiting { .. } | State::Failed { .. });
         StatusSnapshot {
             ready: state::check_readiness(&working, &not_ready),
@@ -319,7 +347,7 @@ impl PipelineStatus {
             pending_bytes,
             pending_events,
             oldest_unpublished_seconds: age_seconds(in_flight_us.min(pending_us)),
-            stalled,
+            stalled: stall.map_or(Duration::ZERO, |stall| stall.duration),
             delivery: inner.delivery.clone(),
             end_to_end: inner.end_to_end.clone(),
             retry_delays: all_sinks.retry_delays,

@@ -1,11 +1,11 @@
 //! The interface through which a source updates its pipeline's status.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use super::{PipelineStatus, RequiredAccess, ResendOverlap, State};
+use super::{PipelineStatus, RequiredAccess, ResendOverlap, SourceEvidence, State};
 use crate::model::position::{DisplayPosition, LogCoordinates};
 
 /// How much log the database server retains, as last observed.
@@ -85,6 +85,15 @@ impl SourceStatus {
         self.0.stream_start_count()
     }
 
+    pub fn record_evidence(&self, evidence: SourceEvidence) {
+        self.0.record_source_evidence(evidence);
+    }
+
+    /// Whether the pipeline has waited this long for evidence from the source.
+    pub fn lacks_evidence_for(&self, time: Duration) -> bool {
+        self.0.lock_log_progress().lacks_source_evidence_for(time)
+    }
+
     /// Notes that this instance holds the source's lock and is waiting for the position to start from.
     pub fn set_starting(&self) {
         self.0.enter_state(State::Starting);
@@ -160,7 +169,7 @@ impl SourceStatus {
     ///
     /// [`Position::log_coordinates`]: crate::model::position::Position::log_place
     pub fn set_log_files(&self, files: Vec<LogCoordinates>) {
-        self.0.lock_log_progress().set_log_files(files, Instant::now());
+        self.0.lock_log_progress().set_log_files(files);
         if self.0.lock_log_progress().has_read_everything() {
             self.0.lock_fields().failed_streams = None;
         }
@@ -174,6 +183,9 @@ impl SourceStatus {
     /// Records whether the server is decoding a large transaction, which delays all later events.
     pub fn set_decoding_large_transaction(&self, is_decoding: bool) {
         self.0.lock_fields().decoding_large_transaction = is_decoding;
+        if is_decoding {
+            self.record_evidence(SourceEvidence::Working);
+        }
     }
 
     /// Counts a gap in the log that an operator has accepted.

@@ -129,6 +129,7 @@ pub fn new_pipeline_status(pipeline: &Pipeline) -> Arc<PipelineStatus> {
             CommitPolicy::Required => None,
             CommitPolicy::Quorum(size) => Some(size),
         },
+        stall_limit: pipeline.delivery.progress_timeout + pipeline.delivery.transaction_interval,
         notices: create_notices_for_webhook(pipeline),
     })
 }

@@ -53,6 +53,7 @@ pub(super) async fn save_acked_positions<S: CheckpointStore>(
             let Some(position) = position.filter(|position| confirmed.borrow().as_ref() != Some(position)) else {
                 break;
             };
+            status.record_save_attempt();
             failpoint::hit("before_save");
             match sync_audit_log_and_save(&mut store, &audit, &position).await {
                 Ok(()) => {

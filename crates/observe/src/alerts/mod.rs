@@ -22,7 +22,7 @@ pub struct AlertThresholds {
     /// Limit on the events that were read and are still waiting.
     pub pending_events: AlertLimit<u64>,
     pub oldest_unpublished: AlertLimit<Duration>,
-    /// Limit on the time without progress while work is pending, or without a stream from the source.
+    /// Limit on the time without evidence of progress, or without a stream from the source.
     pub stalled: AlertLimit<Duration>,
     /// Limit on the unacknowledged part of the database's log, in bytes.
     pub lag: AlertLimit<u64>,
@@ -299,9 +299,7 @@ fn raise_limit_alerts(p: &PipelineReport, t: &AlertThresholds, mut alert: impl F
         let (age, limit) = (format_age(stalled.as_secs()), format_duration(limit));
         let because = p.not_ready_because.as_deref();
         let because = because.map(|because| format!(": {because}")).unwrap_or_default();
-        let text = format!(
-            "the position has not moved for {age} although events are pending or in flight, limit {limit}{because}"
-        );
+        let text = format!("no progress for {age}, limit {limit}{because}");
         alert(AlertKind::Stalled, text);
     }
     if let Some(bytes) = p.lag_bytes

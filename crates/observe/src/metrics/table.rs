@@ -238,7 +238,7 @@ pub(crate) const METRICS: &[Metric] = &[
         name: "stalled_seconds",
         unit: "seconds",
         labels: &[],
-        help: "Time without an acknowledgement while events wait, or 0",
+        help: "Time without evidence of progress, or 0",
         reading: MetricReading::Gauge(|s| Some(s.stalled.as_secs_f64())),
     },
     Metric {

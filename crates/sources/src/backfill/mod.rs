@@ -12,6 +12,7 @@ pub(crate) mod cursor_cipher;
 pub(crate) mod inserted;
 pub(crate) mod lock_watch;
 pub(crate) mod log_redirect;
+pub(crate) mod long_query;
 pub(crate) mod plan;
 pub(crate) mod preflight;
 pub(crate) mod refill;
@@ -81,12 +82,14 @@ impl Backfill {
             };
         };
         let stop = diverted.log.stop.clone();
+        let (session, status) = (Arc::clone(&diverted.session), diverted.log.source_status.clone());
         let reading = Box::pin(send_rows_then_log_position(
             rows,
             &self.plan,
             &mut diverted,
             self.stall_timeout,
         ));
+        let reading = Box::pin(long_query::await_while_asking_server(rows, &session, &status, reading));
         let result = stop.run_until_cancelled(reading).await;
         if result.is_none() {
             // As at any stop, the stream keeps the lock until the last checkpoint is saved.

@@ -10,6 +10,7 @@ use tailpost_base::model::event::{Change, ChangeEvent, SelectedAs};
 use tailpost_base::model::position::{
     BackfillPosition, BackfilledRow, EventPosition, Position, RowIdentity, TableCursor,
 };
+use tailpost_base::status::{SourceEvidence, SourceStatus};
 use tokio::time::{Instant, timeout};
 
 use super::inserted::InsertedRows;
@@ -89,7 +90,8 @@ async fn send_snapshot(
     let BackfillChannels {
         log, stream, position, ..
     } = diverted;
-    let Some(inserted) = collect_inserts_from_log(&mut *snapshot, stream, &position.log).await? else {
+    let Some(inserted) = collect_inserts_from_log(&mut *snapshot, stream, &position.log, &log.source_status).await?
+    else {
         return Ok(false);
     };
     let sender = RowSender::new(replay, &mut log.batches, position, inserted, stall_timeout);
@@ -106,6 +108,7 @@ async fn collect_inserts_from_log(
     snapshot: &mut dyn Snapshot,
     stream: &mut RedirectedLogStream,
     start: &Position,
+    status: &SourceStatus,
 ) -> Result<Option<InsertedRows>, SourceError> {
     let (identify, mut inserted, mut reached) = (snapshot.insert_identifier(), InsertedRows::new()?, start.clone());
     let mut note = |batch: LogBatch| {
@@ -130,6 +133,7 @@ async fn collect_inserts_from_log(
             return Ok(None);
         };
         reached = note(batch)?;
+        status.record_evidence(SourceEvidence::Working);
     }
     Ok(Some(inserted))
 }
@@ -198,6 +202,7 @@ impl<'a> RowSender<'a> {
 
     /// Hands over the rows so far. Call this before each wait for the server.
     pub(crate) async fn flush(&mut self) -> Result<(), TableError> {
+        self.batches.record_evidence(SourceEvidence::Working);
         if !self.waiting.is_empty() {
             self.unsent = Some(self.build_batch());
             self.send_unless_stalled().await?;

@@ -21,7 +21,7 @@ keys! {
         drain_timeout: Duration = duration(Duration::ZERO..=DAY).with_default("30s"),
         /// How long the connection to the database stays open while the sink is stuck.
         stall_timeout: Duration = duration(SECOND..=DAY).with_default("1m"),
-        /// tailpost reconnects if the log advances but nothing arrives for this long.
+        /// After this time without progress, the pipeline is not ready, and a silent stream reconnects.
         progress_timeout: Duration = duration(5 * SECOND..=DAY).with_default("1m"),
         /// How long a Kafka transaction of `exactly_once` collects records under load (up to 1 s with a backlog). It
         /// must be at most half of `transaction.timeout.ms`.

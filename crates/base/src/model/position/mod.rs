@@ -224,6 +224,19 @@ impl Position {
         }
     }
 
+    /// Whether both positions are equally far. The facts that they carry, such as horizons, may differ.
+    pub(crate) fn is_at_same_place(&self, other: &Self) -> bool {
+        self.log_coordinates() == other.log_coordinates()
+            && match (self, other) {
+                (Self::Postgres(one), Self::Postgres(other)) => one.partial == other.partial,
+                (Self::Mysql(one), Self::Mysql(other)) => one.partial == other.partial,
+                (Self::Mongodb(one), Self::Mongodb(other)) => one.token == other.token,
+                (Self::Backfill(one), Self::Backfill(other)) => one.rows == other.rows,
+                (Self::InRow(one), Self::InRow(other)) => (&one.row, one.parts) == (&other.row, other.parts),
+                _ => false,
+            }
+    }
+
     /// The position just after `event`. The event must belong to a batch that ends at `self`.
     ///
     /// # Panics

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use tailpost_base::model::acks::Seq;
 use tailpost_base::model::batch::LogBatch;
 use tailpost_base::status::PipelineStatus;
 
@@ -15,6 +16,7 @@ pub(super) struct StatusUpdater {
     counted: u64,
     /// With several sinks, the fan-out shows the pipeline's position instead.
     is_only_sink: bool,
+    watermark: Seq,
 }
 
 impl StatusUpdater {
@@ -24,6 +26,7 @@ impl StatusUpdater {
             status: Arc::clone(status),
             counted: settings.counted,
             is_only_sink: settings.is_only_sink,
+            watermark: Seq(0),
         }
     }
 
@@ -35,11 +38,15 @@ impl StatusUpdater {
         self.status.record_batch_dequeued(&batch.end);
     }
 
-    fn write_progress_to_status(&self, reached: &ReachedPoint<'_>) {
+    fn write_progress_to_status(&mut self, reached: &ReachedPoint<'_>) {
         let ReachedPoint { progress, window, .. } = reached;
         self.status.record_finished_events(progress);
         if let (true, Some(position)) = (self.is_only_sink, &progress.position) {
             self.status.record_acked(position);
+        }
+        if self.watermark != window.first_unfinished_seq() {
+            self.watermark = window.first_unfinished_seq();
+            self.status.record_oldest_record_settled();
         }
         let records = window.event_count() as u64 + reached.unwritten;
         let oldest_us = window.oldest_commit_time_us().or(reached.waiting_us);

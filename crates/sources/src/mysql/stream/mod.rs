@@ -392,6 +392,9 @@ impl BinlogStream {
                 tracing::info!("replication resumed");
             }
         }
+        if let Some(evidence) = self.progress.evidence(self.heard) {
+            log.batches.record_evidence(evidence);
+        }
         Ok(())
     }
 

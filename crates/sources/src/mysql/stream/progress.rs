@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use tailpost_base::model::position::LogCoordinates;
+use tailpost_base::status::SourceEvidence;
 use tokio::time::Instant;
 
 /// The time between two progress checks counts for at most this long, because the process may have been paused.
@@ -90,6 +91,17 @@ impl BinlogStallDetector {
             self.unread += awake;
         }
         (self.unread >= self.patience).then_some(self.unread)
+    }
+
+    /// The evidence of the last call of [`Self::detect_stall`]. `heard` is the time of the server's last bytes.
+    ///
+    /// The server sends heartbeats if it has no event. The reported end need not equal the read position then.
+    pub(crate) fn evidence(&self, heard: Instant) -> Option<SourceEvidence> {
+        if self.since == self.looked {
+            return Some(SourceEvidence::Working);
+        }
+        let has_heartbeat = heard > self.since && self.looked.saturating_duration_since(heard) < LONGEST;
+        (has_heartbeat && self.end.is_some() && self.unread.is_zero()).then_some(SourceEvidence::Idle)
     }
 
     /// Restarts the timeout, because tailpost itself delayed the reading.

@@ -22,6 +22,7 @@ use starter::ReplicationStarter;
 use tailpost_base::model::batch::LogBatch;
 use tailpost_base::model::position::{EventPosition, Lsn};
 use tailpost_base::model::time::timer::sleep_until_or_forever;
+use tailpost_base::status::SourceEvidence;
 use tokio::sync::watch;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep};
 
@@ -217,7 +218,7 @@ impl WalStream {
                     self.assembler.store_outbox_oids_in_position(&observed.outbox_ids);
                     // Only a new poll has a new log end. The monitor also signals when it merely allows a confirmation.
                     if mem::replace(&mut self.observed_at, observed.at) != observed.at {
-                        self.progressed |= self.progress.observe_log_end(observed.log_end, self.assembler.fully_processed_lsn());
+                        self.observe_log_end(observed.log_end, log);
                     }
                 }
                 _ = self.status_timer.tick() => self.run_periodic_checks(&observed, log, options).await?,
@@ -407,6 +408,14 @@ impl WalStream {
         }
     }
 
+    fn observe_log_end(&mut self, end: Lsn, log: &LogChannel) {
+        let has_caught_up = self.progress.observe_log_end(end, self.assembler.fully_processed_lsn());
+        self.progressed |= has_caught_up;
+        if has_caught_up && !self.assembler.has_batch() {
+            log.batches.record_evidence(SourceEvidence::Idle);
+        }
+    }
+
     fn report_stream_started_or_resumed(&mut self, log: &LogChannel) {
         if !self.is_announced && self.assembler.is_same_log_verified() {
             self.is_announced = true;
@@ -419,6 +428,7 @@ impl WalStream {
         if mem::take(&mut self.troubled) && log.source_status.set_stall_reason(None) {
             tracing::info!("replication resumed");
         }
+        log.batches.record_evidence(SourceEvidence::Working);
     }
 
     /// Whether the bytes being read belong to a frame that is longer than a keep-alive.

@@ -1,6 +1,7 @@
 //! Takes the snapshot of a backfill, and finds out what it must send.
 
 use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -28,6 +29,7 @@ pub(crate) struct SqlSnapshot {
     tables: Vec<TableToBackfill>,
     end: LogEnd,
     max_row_bytes: u64,
+    status: SourceStatus,
 }
 
 async fn wait_for_open_transactions(
@@ -75,6 +77,9 @@ impl SqlSnapshot {
         plan: &BackfillPlan,
         diverted: &BackfillChannels,
     ) -> Result<Self, SourceError> {
+        diverted
+            .session
+            .store(connection.query_session_id().await?, Ordering::Relaxed);
         let position = &diverted.position;
         let scope = position.scope.as_deref();
         let cursor = position.after.as_ref();
@@ -119,6 +124,9 @@ impl SqlSnapshot {
         let is_visible = position.refill.is_some() && matches!(position.log.log_identity(), LogHistory::Files(_));
         let since = (is_first && !is_visible).then_some(&position.log);
         connection.begin_snapshot(&stored, since).await?;
+        diverted
+            .session
+            .store(connection.query_session_id().await?, Ordering::Relaxed);
         let end = connection.query_log_end().await?;
         for planned in tables.iter_mut().filter(|planned| planned.knows_read_rows) {
             planned.want_rows_from_first_doubtful(&mut connection).await?;
@@ -129,6 +137,7 @@ impl SqlSnapshot {
             tables,
             end,
             max_row_bytes: plan.source.max_message_bytes(),
+            status: diverted.log.source_status.clone(),
         })
     }
 }
@@ -188,7 +197,7 @@ impl Snapshot for SqlSnapshot {
 
     async fn read_table(&mut self, table: usize, sender: &mut RowSender<'_>) -> Result<u64, SourceError> {
         let planned = &self.tables[table];
-        let mut pages = KeyPageReader::new(planned);
+        let mut pages = KeyPageReader::new(planned, &self.status);
         let mut chunks = ChunkReader::new(planned, self.max_row_bytes);
         while let Some(page) = pages.fetch_next_page(&mut self.connection).await? {
             let mut keys = VecDeque::new();
