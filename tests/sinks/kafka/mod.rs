@@ -2,6 +2,7 @@
 
 mod check;
 mod faults;
+mod lost_brokers;
 mod policy;
 mod replicas;
 mod request_limit;

@@ -1,10 +1,5 @@
-//! Fetches metadata, and recovers a client that has forgotten all its brokers.
-//!
-//! librdkafka drops each broker that a metadata response does not list. Just after all brokers restart, a response can
-//! list none. The client then stops sending for good, without an error (librdkafka issue 5301, still in 2.16). So
-//! after unanswered requests, this module adds the configured brokers again.
+//! Fetches metadata, and remembers the brokers in it.
 
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
@@ -12,15 +7,16 @@ use rdkafka::client::{Client, ClientContext};
 use rdkafka::error::KafkaResult;
 use rdkafka::metadata::{Metadata, MetadataBroker};
 
+use super::known_brokers::KnownBrokers;
+use super::native::calls::offer_configured_brokers;
 use super::provider::KafkaProvider;
 use super::wanted_security::WantedSecurity;
 use crate::clients::kafka::brokers::BootstrapBrokers;
 
-/// A client's configured brokers, and how many of its metadata requests in a row have failed.
+/// A client's configured brokers, and the facts of its last metadata.
 #[derive(Debug)]
 pub struct BootstrapState {
     brokers: BootstrapBrokers,
-    failures: AtomicU32,
     broker_ids: Mutex<Vec<i32>>,
     service: Mutex<KafkaProvider>,
 }
@@ -29,7 +25,6 @@ impl BootstrapState {
     pub fn new(kafka: &tailpost_base::config::KafkaConfig) -> Self {
         Self {
             brokers: BootstrapBrokers::from_config(kafka),
-            failures: AtomicU32::new(0),
             broker_ids: Mutex::default(),
             service: Mutex::new(KafkaProvider::from_addresses(&kafka.brokers)),
         }
@@ -74,34 +69,11 @@ impl BootstrapState {
             *self.broker_ids.lock().unwrap_or_else(PoisonError::into_inner) =
                 metadata.brokers().iter().map(MetadataBroker::id).collect();
             WantedSecurity::forget(&self.brokers);
-            self.reset_failure_count();
-            return answer;
+            KnownBrokers::find_or_start(&self.brokers).remember_advertised(metadata);
+        } else {
+            // The cluster may have moved, and librdkafka takes long to give up brokers that are only silent.
+            offer_configured_brokers(client, &self.brokers);
         }
-        self.count_failure_to_reach_broker(client);
         answer
-    }
-
-    /// Notes that the client has not reached a broker.
-    pub(crate) fn count_failure_to_reach_broker<C: ClientContext>(&self, client: &Client<C>) {
-        let failures = self.failures.fetch_add(1, Ordering::Relaxed).saturating_add(1);
-        // Add the brokers less and less often: the client keeps a copy of each addition, and an outage can last for
-        // days.
-        if failures.is_power_of_two() {
-            self.restore_bootstrap_brokers(client);
-        }
-    }
-
-    /// Notes that the client has reached a broker.
-    pub(crate) fn reset_failure_count(&self) {
-        self.failures.store(0, Ordering::Relaxed);
-    }
-
-    fn restore_bootstrap_brokers<C: ClientContext>(&self, client: &Client<C>) {
-        let added = super::native::calls::add_brokers(client, &self.brokers);
-        tracing::debug!(
-            brokers = &*self.brokers,
-            added,
-            "metadata requests failed, so the configured brokers were added to the Kafka client again"
-        );
     }
 }

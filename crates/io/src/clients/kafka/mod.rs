@@ -7,6 +7,7 @@ pub mod checkpoint_topic;
 pub mod connection;
 pub mod consumer;
 pub mod group;
+mod known_brokers;
 pub mod login;
 pub mod metadata;
 pub mod native;

@@ -23,10 +23,9 @@ use super::file_comparer::{FileComparerChannels, GroupFileComparer, MemberConsum
 use super::monitor::{GroupMonitor, MemberState};
 use super::{GroupCluster, GroupName};
 use crate::clients::kafka::admin::KafkaAdmin;
-use crate::clients::kafka::bootstrap_state::BootstrapState;
+use crate::clients::kafka::brokers::BootstrapBrokers;
 use crate::clients::kafka::connection::{ConnectionProblem, client_config};
 use crate::clients::kafka::login::TokenRenewingClient;
-use crate::clients::kafka::metadata::REQUEST;
 use crate::clients::kafka::remedies::explain_client_error;
 
 /// Kafka gives the pipelines of a silent machine to the others after this time. The databases free a silent client's
@@ -67,7 +66,7 @@ impl MemberTasks {
         let (member, stop) = (link.view.borrow().member.clone(), CancellationToken::new());
         let context = GroupConsumerContext {
             group: place.name.clone(),
-            asking: BootstrapState::new(&place.kafka),
+            brokers: BootstrapBrokers::from_config(&place.kafka),
             share: Mutex::default(),
             told: link.told,
             running: link.running,
@@ -134,7 +133,7 @@ fn poll_until_stopped(
     mut wanted: watch::Receiver<PipelineNames>,
     stop: &CancellationToken,
 ) {
-    let (context, mut outside_since) = (consumer.context(), Instant::now());
+    let context = consumer.context();
     while !stop.is_cancelled() {
         if wanted.has_changed().unwrap_or(false) {
             let topic_of = |name: &String| context.group.control_topic(name);
@@ -147,14 +146,6 @@ fn poll_until_stopped(
         }
         // The context has already seen any error that this call returns.
         let _ = consumer.poll(POLL);
-        // A client can forget all its brokers in an outage, and would then never join again.
-        if context.state.borrow().is_member {
-            context.asking.reset_failure_count();
-            outside_since = Instant::now();
-        } else if outside_since.elapsed() >= REQUEST {
-            context.asking.count_failure_to_reach_broker(consumer.client());
-            outside_since = Instant::now();
-        }
         // The share also changes with time.
         context.update_and_publish_assignment(|_| {});
     }
@@ -178,7 +169,7 @@ fn leave_and_drop_consumer(mut consumer: Arc<MemberConsumer>) {
 
 pub(super) struct GroupConsumerContext {
     group: GroupName,
-    asking: BootstrapState,
+    brokers: BootstrapBrokers,
     share: Mutex<MachineAssignment>,
     told: watch::Sender<ProposedPipelines>,
     running: watch::Receiver<PipelineNames>,
@@ -224,9 +215,7 @@ impl ClientContext for GroupConsumerContext {
 
     fn error(&self, error: KafkaError, reason: &str) {
         tracing::debug!(%error, reason, "the group's Kafka client reports an error");
-        if let Some(ConnectionProblem::Refused(text)) =
-            ConnectionProblem::from_error(&error, reason, self.asking.brokers())
-        {
+        if let Some(ConnectionProblem::Refused(text)) = ConnectionProblem::from_error(&error, reason, &self.brokers) {
             return self.record_broker_rejection(text);
         }
         let id = self.group.consumer_group_id();

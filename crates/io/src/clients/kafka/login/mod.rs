@@ -13,7 +13,8 @@ use tokio::runtime::Builder;
 use tokio::time::sleep;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::native::token::{HasNativeClient, KafkaToken, RegisteredClient, TokenRecipients};
+use super::known_brokers::KnownBrokers;
+use super::native::token::{HasNativeClient, KafkaToken, LivingClients, RegisteredClient};
 use crate::clients::aws;
 use crate::clients::backoff::Backoff;
 use crate::clients::certificate_renewal::CertificateFileStamps;
@@ -31,12 +32,13 @@ const LATE_REFUSAL: Duration = Duration::from_secs(30);
 #[derive(Default)]
 struct TokenRenewers(Vec<Weak<TokenRenewer>>);
 
-/// A Kafka client that gets tokens for as long as it lives, if its sink has `auth`.
+/// A Kafka client that gets tokens for as long as it lives, if its sink has `auth`. It also gets forgotten brokers back.
 pub struct TokenRenewingClient<T> {
     client: RegisteredClient<T>,
     /// librdkafka reads these files only once.
     pub certificates: CertificateFileStamps,
     _feed: Option<Arc<TokenRenewer>>,
+    _brokers: Arc<KnownBrokers>,
 }
 
 impl<T: HasNativeClient> TokenRenewingClient<T> {
@@ -46,20 +48,20 @@ impl<T: HasNativeClient> TokenRenewingClient<T> {
                 .memory
                 .with_shared_cache(|feeds| TokenRenewer::find_or_start(feeds, &kafka.brokers, login))
         });
-        let client = match feed.as_deref().map(TokenRenewer::lock_state) {
-            Some(state) => {
-                let client = state.clients.add(client);
-                if let Some(token) = state.token_or_permanent_error() {
-                    client.set_token_or_failure(token);
-                }
-                client
+        let mut client = RegisteredClient::new(client);
+        if let Some(state) = feed.as_deref().map(TokenRenewer::lock_state) {
+            state.clients.add(&mut client);
+            if let Some(token) = state.token_or_permanent_error() {
+                client.set_token_or_failure(token);
             }
-            None => TokenRecipients::default().add(client),
-        };
+        }
+        let brokers = KnownBrokers::find_or_start(&BootstrapBrokers::from_config(kafka));
+        brokers.clients.add(&mut client);
         Self {
             client,
             certificates: CertificateFileStamps::from_kafka_config(kafka),
             _feed: feed,
+            _brokers: brokers,
         }
     }
 }
@@ -118,7 +120,7 @@ struct TokenRenewer {
 
 #[derive(Default)]
 struct TokenRenewerState {
-    clients: TokenRecipients,
+    clients: LivingClients,
     token: Option<KafkaToken>,
     /// The failure of the last attempt to fetch a token.
     failure: Option<DeliveryError>,

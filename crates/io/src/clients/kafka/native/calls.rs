@@ -1,6 +1,6 @@
 //! Single calls that the `rdkafka` crate lacks, or makes slow.
 
-use std::ffi::{CStr, CString};
+use std::ffi::{CStr, CString, c_char, c_int};
 use std::ptr::NonNull;
 use std::time::Duration;
 
@@ -97,6 +97,29 @@ pub(crate) fn add_brokers<C: ClientContext>(client: &Client<C>, brokers: &str) -
     let brokers = CString::new(brokers).unwrap_or_default();
     // SAFETY: the handle is valid while `client` is borrowed, any thread may use it, and librdkafka copies the text.
     unsafe { bindings::rd_kafka_brokers_add(client.native_ptr(), brokers.as_ptr()) }
+}
+
+unsafe extern "C" {
+    /// Unlike `rd_kafka_brokers_add`, this does not keep the addresses for the client's whole life. It is declared in
+    /// `rdkafka_broker.h`, outside the public interface, so Cargo.toml pins librdkafka's version.
+    fn rd_kafka_brokers_add0(client: *mut bindings::rd_kafka_t, brokers: *const c_char, are_configured: u8) -> c_int;
+}
+
+/// Lets a client try these addresses until it has metadata, or all of them have failed.
+///
+/// # Safety
+/// The client must be alive.
+pub(super) unsafe fn offer_brokers(client: *mut bindings::rd_kafka_t, configured: &str, advertised: &str) {
+    for (brokers, are_configured) in [(configured, true), (advertised, false)] {
+        let brokers = CString::new(brokers).unwrap_or_default();
+        // SAFETY: any thread may call this for a living client, and librdkafka copies the text.
+        unsafe { rd_kafka_brokers_add0(client, brokers.as_ptr(), are_configured.into()) };
+    }
+}
+
+pub(crate) fn offer_configured_brokers<C: ClientContext>(client: &Client<C>, configured: &str) {
+    // SAFETY: the handle is valid while `client` is borrowed.
+    unsafe { offer_brokers(client.native_ptr(), configured, "") }
 }
 
 /// The partition that librdkafka's partitioner with this hash chooses for a key; `None` if there are no partitions.

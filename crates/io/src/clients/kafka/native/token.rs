@@ -1,4 +1,4 @@
-//! Hands a token, or the reason why there is none, to a librdkafka client.
+//! Hands tokens and the addresses of brokers to librdkafka clients that other threads own.
 
 use std::ffi::{CStr, CString, c_char};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,11 +12,13 @@ use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
 use rdkafka::producer::{BaseProducer, Producer, ProducerContext, ThreadedProducer};
 use rdkafka::types::RDKafkaRespErr;
 
+use super::calls::offer_brokers;
+
 /// The address of a librdkafka client, which the holder must stop using before the client is destroyed.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct NativeClient(*mut bindings::rd_kafka_t);
+pub(crate) struct NativeClient(*mut bindings::rd_kafka_t);
 
-// SAFETY: librdkafka locks a client's token itself, so any thread may set it.
+// SAFETY: librdkafka locks a client's token and brokers itself, so any thread may set them.
 unsafe impl Send for NativeClient {}
 // SAFETY: as for `Send`.
 unsafe impl Sync for NativeClient {}
@@ -33,6 +35,18 @@ fn to_c_string(text: &str) -> CString {
 }
 
 impl NativeClient {
+    /// # Safety
+    /// The client must be alive.
+    unsafe fn has_learnt_brokers(self) -> bool {
+        let mut count = 0;
+        // SAFETY: the client is alive, and the caller of this function of librdkafka owns the returned array.
+        unsafe {
+            let ids = bindings::rd_kafka_brokers_learned_ids(self.0, &raw mut count);
+            bindings::rd_kafka_mem_free(self.0, ids.cast());
+        }
+        count > 0
+    }
+
     /// # Safety
     /// The client must be alive.
     unsafe fn set_token_or_failure(self, token: Result<&KafkaToken, &str>) {
@@ -112,29 +126,42 @@ impl<C: ClientContext> HasNativeClient for AdminClient<C> {
     }
 }
 
-/// The living clients of one login.
+/// The living clients of one login, or of one cluster.
 #[derive(Clone, Default)]
-pub(crate) struct TokenRecipients(Arc<Mutex<Vec<NativeClient>>>);
+pub(crate) struct LivingClients(Arc<Mutex<Vec<NativeClient>>>);
 
-/// A client that is in a [`TokenRecipients`] until it is destroyed.
+/// A client that is in lists of [`LivingClients`] until it is destroyed.
 pub(crate) struct RegisteredClient<T> {
     client: T,
     native: NativeClient,
-    list: TokenRecipients,
+    lists: Vec<LivingClients>,
 }
 
-impl TokenRecipients {
+impl LivingClients {
     fn lock(&self) -> MutexGuard<'_, Vec<NativeClient>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn add<T: HasNativeClient>(&self, client: T) -> RegisteredClient<T> {
-        let native = NativeClient(client.native_client_ptr());
-        self.lock().push(native);
-        RegisteredClient {
-            client,
-            native,
-            list: self.clone(),
+    pub(crate) fn add<T>(&self, client: &mut RegisteredClient<T>) {
+        self.lock().push(client.native);
+        client.lists.push(self.clone());
+    }
+
+    pub(crate) fn list_without_brokers(&self) -> Vec<NativeClient> {
+        let clients = self.lock();
+        // SAFETY: the lock keeps the clients alive.
+        let is_lost = |client: &NativeClient| unsafe { !client.has_learnt_brokers() };
+        clients.iter().copied().filter(is_lost).collect()
+    }
+
+    pub(crate) fn offer_brokers_if_still_lost(&self, lost: &[NativeClient], configured: &str, advertised: &str) {
+        for client in self.lock().iter().filter(|client| lost.contains(client)) {
+            // SAFETY: the lock keeps the clients alive.
+            unsafe {
+                if !client.has_learnt_brokers() {
+                    offer_brokers(client.0, configured, advertised);
+                }
+            }
         }
     }
 
@@ -148,6 +175,17 @@ impl TokenRecipients {
 }
 
 impl<T> RegisteredClient<T> {
+    pub(crate) fn new(client: T) -> Self
+    where
+        T: HasNativeClient,
+    {
+        Self {
+            native: NativeClient(client.native_client_ptr()),
+            client,
+            lists: Vec::new(),
+        }
+    }
+
     pub(crate) fn client(&self) -> &T {
         &self.client
     }
@@ -160,6 +198,8 @@ impl<T> RegisteredClient<T> {
 
 impl<T> Drop for RegisteredClient<T> {
     fn drop(&mut self) {
-        self.list.lock().retain(|client| *client != self.native);
+        for list in &self.lists {
+            list.lock().retain(|client| *client != self.native);
+        }
     }
 }
