@@ -1,9 +1,10 @@
 //! The clients find the cluster again after all its brokers were away.
 
+use crate::support::cli::tailpost;
 use crate::support::faults::proxy::Proxy;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::{ANY_OUTBOX, Bed, Db, EditText, Event};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, eventually};
 
 const AWAY: &str = "no Kafka broker answers";
 
@@ -77,5 +78,34 @@ fn the_clients_follow_a_cluster_that_moves_behind_the_configured_address() {
     moved.forward_to(&cluster.broker.brokers());
     cluster.broker.restart_with(&advertise(&moved));
     cluster.configured.heal();
+    cluster.assert_recovers();
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn exactly_once_logs_an_outage_once() {
+    let mut cluster = ProxiedCluster::start(true);
+    cluster.begin_outage();
+    let http = cluster.relay.http();
+    eventually(DEADLINE, "an outage that outlasts several probes", || {
+        tailpost([
+            "alert",
+            "check",
+            "--stalled",
+            "20s",
+            "--oldest-unpublished",
+            "20s",
+            "--http",
+            &http,
+        ])
+        .code
+            != 0
+    });
+    let log = cluster.relay.log();
+    let warnings = log
+        .lines()
+        .filter(|line| line.contains("waiting for Kafka") && line.contains(AWAY));
+    assert_eq!(warnings.count(), 1, "{log}");
+    cluster.advertised.heal();
     cluster.assert_recovers();
 }

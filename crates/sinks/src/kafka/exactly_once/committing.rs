@@ -227,7 +227,7 @@ impl KafkaTransactionState {
                         return;
                     }
                     // If no broker answers at all, the status keeps showing that problem.
-                    if !context.activity.unreachable.load(Ordering::Relaxed) {
+                    if context.wait_reason() != Some(SinkWaitReason::NoAnswer) {
                         is_reported = true;
                         context
                             .set_wait_reason(Some(SinkWaitReason::SlowCall(call.still_waiting_text(&id, error.code))));
