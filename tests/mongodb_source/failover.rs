@@ -132,3 +132,20 @@ fn a_write_without_a_majority_is_reported_as_silence_and_never_sent_after_its_ro
     relay.wait_ready();
     assert_eq!(bed.values(3), ["1", "2", "3"]);
 }
+
+#[test]
+#[ignore = "make test-all"]
+fn the_stream_leaves_a_former_primary_that_falls_behind() {
+    let _alone = heavy();
+    let (members, bed) = replica_set();
+    let mut relay = bed.relay(PIPELINE);
+    relay.start_ready();
+    let former = primary_of(&bed, &members);
+    direct(&bed, former, "").administer(doc! {"replSetStepDown": 600, "secondaryCatchUpPeriodSecs": 25});
+    write(&bed, 1..=1);
+    hold_replication(&bed, former, true);
+    write(&bed, 2..=2);
+    relay.wait_published(2);
+    assert_eq!(bed.values(2), ["1", "2"]);
+    hold_replication(&bed, former, false);
+}

@@ -72,6 +72,8 @@ pub(crate) enum MongodbError {
     NoReplicaSet,
     #[error("the change stream has ended, because its database was dropped or the server closed it")]
     StreamEnded,
+    #[error("the replica set has held an election, and the change stream must follow the primary")]
+    NewElection,
     #[error("nothing could be handed over to the sink for {0} s, so tailpost closed the change stream")]
     Stalled(u64),
     #[error("cannot take the lock in the checkpoint's store")]
@@ -173,7 +175,7 @@ impl DatabaseError for MongodbError {
     #[deny(clippy::wildcard_enum_match_arm)]
     fn fault(&self) -> Fault {
         match self {
-            Self::Password(_) | Self::Unavailable { .. } | Self::StreamEnded | Self::LockTaken => {
+            Self::Password(_) | Self::Unavailable { .. } | Self::StreamEnded | Self::NewElection | Self::LockTaken => {
                 Fault::RETRY.of_setup()
             }
             Self::Stalled(_) => Fault::new(RecoveryAction::RetryWhenThereIsRoom).of_setup(),

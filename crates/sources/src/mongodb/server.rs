@@ -3,6 +3,7 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use bson::oid::ObjectId;
 use bson::{Bson, Document, Timestamp, doc};
 use futures_util::FutureExt;
 use mongodb::Client;
@@ -44,6 +45,8 @@ pub(crate) struct Topology {
     pub(super) members: Vec<String>,
     /// Every write so far is before this time.
     pub(crate) end: ClusterTime,
+    /// The election that the primary has won; `None` for a router.
+    pub(super) election: Option<ObjectId>,
 }
 
 impl Topology {
@@ -227,6 +230,7 @@ impl MongodbServer {
         Ok(Topology {
             members,
             end: to_cluster_time(last).next(),
+            election: hello.get_object_id("electionId").ok(),
         })
     }
 }

@@ -362,6 +362,7 @@ mod tests {
                 topology: Topology {
                     members: vec![member.to_owned()],
                     end: ClusterTime::new(10, 1),
+                    election: None,
                 },
                 collections: vec![Collection {
                     database: "d".to_owned(),

@@ -145,6 +145,10 @@ impl OplogConnection<'_> {
         let (mut looks, mut used) = (0_u64, OplogUse::default());
         loop {
             let topology = self.server.query_topology().await?;
+            // A cursor survives a step-down, and the former primary may then fall behind.
+            if topology.election != self.topology.election {
+                return Err(MongodbError::NewElection);
+            }
             if let Ok(oplog) = self.server.query_oplog(&topology).await? {
                 let needed = match saved.borrow().as_ref().map(Position::log_position) {
                     Some(LogPosition::Mongodb(saved)) => saved.resume_time(),
