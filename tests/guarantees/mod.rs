@@ -9,6 +9,7 @@ mod exactly_once;
 mod failpoints;
 pub(crate) mod group;
 mod group_files;
+mod lost_answer;
 mod memory;
 mod no_progress;
 mod no_silent_gap;

@@ -147,3 +147,19 @@ fn the_alert_on_the_oplog_counts_the_bytes_of_a_burst() {
     bed.kafka.create_topic(&bed.events(), 1, &[]);
     relay.checked(0, &["storage.oplogMinRetentionHours"]);
 }
+
+#[test]
+#[ignore = "make test-all"]
+fn the_stream_waits_for_a_reply_on_which_the_server_still_works() {
+    let server = OwnServer::mongodb(&[]);
+    let bed = MongodbBed::on(&server);
+    let mut relay = bed.relay(&format!("{PIPELINE}  delivery: {{progress_timeout: 5s}}\n"));
+    relay.start_ready();
+    let slow =
+        doc! {"failCommands": ["getMore"], "appName": "tailpost", "blockConnection": true, "blockTimeMS": 45_000};
+    fail_commands(&bed, doc! {"times": 1}, slow);
+    relay.wait_log("the change stream has not moved");
+    write(&bed, 1..=1);
+    relay.wait_published(1);
+    assert_eq!(relay.count_log("started again"), 0, "{}", relay.log());
+}

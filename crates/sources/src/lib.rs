@@ -17,6 +17,7 @@ mod error;
 mod float_text;
 mod horizons;
 pub mod layouts;
+mod lost_answer;
 mod mongodb;
 pub mod mysql;
 mod ownership;

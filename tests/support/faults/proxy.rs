@@ -24,6 +24,7 @@ struct State {
     mode: Mode,
     links: Vec<Arc<Link>>,
     ended: bool,
+    muting_text: Option<&'static str>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -67,6 +68,7 @@ impl Proxy {
                 mode: Mode::Open,
                 links: Vec::new(),
                 ended: false,
+                muting_text: None,
             }),
             changed: Condvar::new(),
             latency,
@@ -108,6 +110,15 @@ impl Proxy {
         for link in &self.shared.state().links {
             link.end_far();
         }
+    }
+
+    /// The next connection that carries this text stays open, but loses the text and all later bytes in that direction.
+    pub fn mute_once_at(&self, text: &'static str) {
+        self.shared.state().muting_text = Some(text);
+    }
+
+    pub fn has_met_muting_text(&self) -> bool {
+        self.shared.state().muting_text.is_none()
     }
 
     /// Delays each chunk that is read, of at most 64 KiB, by `delay`.
@@ -267,6 +278,11 @@ fn carry(from: TcpStream, mut to: TcpStream, link: &Link, shared: &Shared) {
         });
         let mut carried = 0;
         while let Ok(count @ 1..) = from.read(&mut buffer) {
+            let is_in_chunk = |text: &mut &str| String::from_utf8_lossy(&buffer[..count]).contains(*text);
+            if shared.state().muting_text.take_if(is_in_chunk).is_some() {
+                let _ = std::io::copy(&mut from, &mut std::io::sink());
+                break;
+            }
             carried += count;
             let Some((_, delay)) = shared.way(carried) else { break };
             thread::sleep(delay);

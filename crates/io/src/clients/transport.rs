@@ -3,6 +3,8 @@
 use std::io;
 use std::path::Path;
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -19,6 +21,20 @@ pub enum Transport {
     Tcp(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
     Unix(UnixStream, PreciseTimer),
+}
+
+/// Shows whether bytes arrive on a connection, while a request has borrowed that connection.
+#[derive(Debug, Clone, Default)]
+pub struct ReadActivity(Arc<AtomicBool>);
+
+impl ReadActivity {
+    pub(crate) fn note_read(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    pub fn has_read_since_last_call(&self) -> bool {
+        self.0.swap(false, Ordering::Relaxed)
+    }
 }
 
 /// The pause that lets data accumulate in a TCP socket. It is short, so that the socket buffers do not fill up.

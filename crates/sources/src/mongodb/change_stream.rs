@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use bson::{Document, RawDocument, RawDocumentBuf, doc};
-use futures_util::StreamExt;
-use mongodb::raw_batch_cursor::{RawBatch, RawBatchCursor};
+use mongodb::raw_batch_cursor::RawBatch;
 use tailpost_base::config::NamePattern;
 use tailpost_base::model::position::{ClusterTime, OplogLandmark};
 use tokio::time::{sleep, timeout};
@@ -12,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use super::MongodbError;
 use super::collections::{documents_of, has_wildcard, only_database};
 use super::error::{EVENT_TOO_LARGE, HISTORY_LOST, TIME_LIMIT};
-use super::server::{MongodbServer, REPLY_DOCUMENTS, Replies, Topology, to_cluster_time, to_timestamp};
+use super::server::{MongodbServer, REPLY_DOCUMENTS, Replies, Topology, WatchedCursor, to_cluster_time, to_timestamp};
 
 const ACTION: &str = "read the change stream";
 const UUID: &str = "collectionUUID";
@@ -27,7 +26,7 @@ const LONG_SEARCH: Duration = Duration::from_secs(30);
 /// An oplog that has dropped nothing yet accepts every time.
 pub(super) const WHOLE_OPLOG: ClusterTime = ClusterTime::new(1, 0);
 
-pub(super) struct ChangeStream(RawBatchCursor);
+pub(super) struct ChangeStream(pub(super) WatchedCursor);
 
 /// One reply of a change stream.
 pub(super) struct StreamReply(RawBatch);
@@ -44,10 +43,11 @@ pub(super) enum LandmarkSearch {
 impl ChangeStream {
     /// Cancel safe.
     pub(super) async fn next_reply(&mut self) -> Result<StreamReply, MongodbError> {
-        let reply = self.0.next().await.ok_or(MongodbError::StreamEnded)?;
-        reply
+        self.0
+            .next_reply()
+            .await?
             .map(StreamReply)
-            .map_err(|error| MongodbError::from_driver(ACTION, error))
+            .ok_or(MongodbError::StreamEnded)
     }
 }
 

@@ -3,15 +3,14 @@
 use std::collections::BTreeSet;
 
 use bson::{Bson, Document, RawDocumentBuf, doc};
-use futures_util::StreamExt;
-use mongodb::raw_batch_cursor::{RawBatch, RawBatchCursor};
+use mongodb::raw_batch_cursor::RawBatch;
 use tailpost_base::config::{MongodbSourceConfig, NamePattern};
 use tailpost_base::model::position::ClusterTime;
 use tailpost_base::status::OutboxSize;
 
 use super::MongodbError;
 use super::error::READ;
-use super::server::{MongodbServer, REPLY_DOCUMENTS, Replies, read_number, to_timestamp};
+use super::server::{MongodbServer, REPLY_DOCUMENTS, Replies, WatchedCursor, read_number, to_timestamp};
 use crate::table_coverage::TableCoverageResult;
 
 /// No change stream has the changes of these databases.
@@ -60,12 +59,11 @@ pub(crate) enum ReadTime {
 }
 
 /// The replies of a query.
-pub(crate) struct DocumentCursor(RawBatchCursor);
+pub(crate) struct DocumentCursor(WatchedCursor);
 
 impl DocumentCursor {
     pub(crate) async fn next_reply(&mut self) -> Result<Option<RawBatch>, MongodbError> {
-        let reply = self.0.next().await.transpose();
-        reply.map_err(|error| MongodbError::from_driver(READ, error))
+        self.0.next_reply().await
     }
 
     pub(super) async fn collect(self) -> Result<Vec<RawDocumentBuf>, MongodbError> {

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use bson::oid::ObjectId;
 use bson::{Bson, Document, Timestamp, doc};
-use futures_util::FutureExt;
+use futures_util::{FutureExt, StreamExt};
 use mongodb::Client;
 use mongodb::options::{ClientOptions, CursorType, Tls};
-use mongodb::raw_batch_cursor::RawBatchCursor;
+use mongodb::raw_batch_cursor::{RawBatch, RawBatchCursor};
 use secrecy::ExposeSecret;
 use tailpost_base::config::MongodbDsn;
 use tailpost_base::model::position::ClusterTime;
@@ -18,9 +18,12 @@ use tokio::time::{sleep, timeout};
 
 use super::MongodbError;
 use super::error::NO_PRIMARY;
+use crate::lost_answer::wait_until_answer_is_lost;
 
 /// How long a connection, an election or a short command may take.
 const PATIENCE: Duration = Duration::from_secs(10);
+/// How long a finished reply may take to arrive. The driver does not show the arrival of its parts.
+const TRANSFER: Duration = Duration::from_secs(60);
 /// The most documents in one reply. The server also ends a reply at 16 MiB.
 pub(super) const REPLY_DOCUMENTS: u32 = 2048;
 
@@ -36,6 +39,59 @@ pub(super) enum Replies {
         most: u32,
         wait: Duration,
     },
+}
+
+/// A cursor that fails if its connection is mute. The driver has no time limit for a socket.
+pub(super) struct WatchedCursor {
+    replies: RawBatchCursor,
+    watch: CursorWatch,
+}
+
+struct CursorWatch {
+    server: MongodbServer,
+    action: &'static str,
+    /// Marks the cursor's requests in the server's list of operations.
+    comment: String,
+    patience: Duration,
+}
+
+impl WatchedCursor {
+    /// Cancel safe.
+    pub(super) async fn next_reply(&mut self) -> Result<Option<RawBatch>, MongodbError> {
+        self.watch
+            .wait_unless_mute(self.replies.next().map(Option::transpose))
+            .await
+    }
+
+    pub(super) fn set_transfer_time_limit(&mut self, limit: Duration) {
+        self.watch.patience = limit;
+    }
+}
+
+impl CursorWatch {
+    async fn wait_unless_mute<T>(
+        &self,
+        reply: impl Future<Output = mongodb::error::Result<T>>,
+    ) -> Result<T, MongodbError> {
+        tokio::select! {
+            biased; // an answer counts, even if it comes late
+            reply = reply => reply.map_err(|error| MongodbError::from_driver(self.action, error)),
+            () = wait_until_answer_is_lost(self.patience, || self.is_under_way()) => Err(MongodbError::Unavailable {
+                action: self.action,
+                reason: format!("the server was silent for {} s", self.patience.as_secs()),
+            }),
+        }
+    }
+
+    /// A user needs no right to list its own operations.
+    async fn is_under_way(&self) -> Result<bool, MongodbError> {
+        let command = doc! {"aggregate": 1, "cursor": {}, "pipeline": [
+            {"$currentOp": {"localOps": true}},
+            {"$match": {"command.comment": &self.comment}},
+        ]};
+        let answer = self.server.run_command(self.action, "admin", command).await?;
+        Ok(!answer.get_document("cursor")?.get_array("firstBatch")?.is_empty())
+    }
 }
 
 /// The primary's answer to `hello`.
@@ -180,11 +236,20 @@ impl MongodbServer {
         &self,
         action: &'static str,
         database: &str,
-        command: Document,
+        mut command: Document,
         replies: Replies,
-    ) -> Result<RawBatchCursor, MongodbError> {
+    ) -> Result<WatchedCursor, MongodbError> {
+        let watch = CursorWatch {
+            server: self.clone(),
+            action,
+            comment: format!("tailpost {}", ObjectId::new()),
+            patience: TRANSFER,
+        };
+        command.insert("comment", &watch.comment);
         let database = self.0.database(database);
-        let opening = database.run_cursor_command(command);
+        let opening = database
+            .run_cursor_command(command)
+            .comment(Bson::String(watch.comment.clone()));
         let opening = match replies {
             Replies::Documents => opening.batch_size(REPLY_DOCUMENTS),
             Replies::Events { most, wait } => opening
@@ -193,8 +258,8 @@ impl MongodbServer {
                 .max_time(wait),
         };
         // Without the trait object, the compiler gives up on the depth of the driver's future.
-        let opened = opening.batch().boxed().await;
-        opened.map_err(|error| MongodbError::from_driver(action, error))
+        let replies = watch.wait_unless_mute(opening.batch().boxed()).await?;
+        Ok(WatchedCursor { replies, watch })
     }
 
     /// Fails when the server no longer answers. Run this beside a request that has no time limit.

@@ -51,15 +51,16 @@ impl OplogConnection<'_> {
     /// Returns when the position has reached `until`.
     pub(super) async fn read(
         &self,
-        stream: ChangeStream,
+        mut stream: ChangeStream,
         mut assembler: StreamAssembler,
         batches: &mut BatchSender,
         until: Option<ClusterTime>,
     ) -> Result<(), MongodbError> {
+        let silence = self.options.progress_timeout.max(LEAST_SILENCE);
+        stream.0.set_transfer_time_limit(silence);
         let (mut replies, reading) = read_ahead(stream);
         let mut unproven_start = assembler.unreached_start;
         let (mut last, mut moved) = (None, Instant::now());
-        let silence = self.options.progress_timeout.max(LEAST_SILENCE);
         loop {
             if moved.elapsed() >= silence {
                 self.report_silence(silence);

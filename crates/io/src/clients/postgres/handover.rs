@@ -15,7 +15,7 @@ use tokio_postgres::tls::NoTlsStream;
 use tokio_postgres::{Client, Config, Connection, NoTls};
 
 use super::backend::BackendConnection;
-use crate::clients::transport::Transport;
+use crate::clients::transport::{ReadActivity, Transport};
 
 /// AuthenticationOk and ReadyForQuery.
 const WELCOME: &[u8] = b"R\0\0\0\x08\0\0\0\0Z\0\0\0\x05I";
@@ -24,12 +24,14 @@ type ConnectionTask = Connection<AuthenticatedSocket, NoTlsStream>;
 
 pub fn into_tokio_postgres(
     backend: BackendConnection,
+    activity: ReadActivity,
 ) -> BoxFuture<'static, Result<(Client, ConnectionTask), tokio_postgres::Error>> {
     Box::pin(async move {
         let socket = AuthenticatedSocket {
             unread: [WELCOME, &backend.buffer].concat().into(),
             transport: backend.transport,
             is_welcomed: false,
+            activity,
         };
         // The socket already handles TLS. The dummy user name keeps the library from asking the operating system for one.
         let mut config = Config::new();
@@ -44,12 +46,14 @@ pub struct AuthenticatedSocket {
     unread: Bytes,
     /// Whether the library has started to read, which means that it has finished writing its start-up message.
     is_welcomed: bool,
+    activity: ReadActivity,
 }
 
 impl AsyncRead for AuthenticatedSocket {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if self.unread.is_empty() {
-            return Pin::new(&mut self.transport).poll_read(cx, buf);
+            let read = Pin::new(&mut self.transport).poll_read(cx, buf);
+            return read.map_ok(|()| self.activity.note_read());
         }
         self.is_welcomed = true;
         let length = self.unread.len().min(buf.remaining());

@@ -18,6 +18,7 @@ use crate::clients::postgres::endpoint::PostgresEndpoint;
 use crate::clients::postgres::handover::into_tokio_postgres;
 use crate::clients::postgres::login::{self, ConnectionKind};
 use crate::clients::tls;
+use crate::clients::transport::ReadActivity;
 
 const GRANT: &str =
     "grant the user CREATE on the table's schema, or create the table and grant SELECT, INSERT, UPDATE and DELETE";
@@ -44,9 +45,10 @@ type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
 
 impl PostgresStoreBackend {
     pub(super) async fn connect(dsn: &PostgresDsn, table: &StateTable, pipeline: &str) -> Result<Self, DeliveryError> {
-        let (client, connection) = into_tokio_postgres(Box::pin(connect_to_primary(dsn)).await?)
-            .await
-            .map_err(to_delivery_error)?;
+        let (client, connection) =
+            into_tokio_postgres(Box::pin(connect_to_primary(dsn)).await?, ReadActivity::default())
+                .await
+                .map_err(to_delivery_error)?;
         let connection = AbortOnDropHandle::new(tokio::spawn(connection));
         let is_utf8 = client
             .query_typed("SELECT current_setting('server_encoding') = 'UTF8'", &[])

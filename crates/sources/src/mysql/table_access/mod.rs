@@ -3,6 +3,7 @@
 mod catalog;
 mod delete;
 mod lock_watch;
+mod long_query;
 mod swap_watch;
 
 use std::sync::Arc;
@@ -79,8 +80,7 @@ impl MysqlTableConnection {
 
     async fn list_prepared_transactions(&mut self) -> Result<Vec<QueryRow>, MysqlError> {
         let mut ids = Vec::new();
-        self.client
-            .for_each_row(READ, "XA RECOVER", &mut |cells| ids.push(cells))
+        self.read_rows_unless_mute("XA RECOVER", &mut |cells| ids.push(cells))
             .await?;
         Ok(ids)
     }
@@ -163,7 +163,7 @@ impl SqlConnection for MysqlTableConnection {
         statement: &str,
         take: &mut (dyn FnMut(QueryRow) + Send),
     ) -> Result<(), SourceError> {
-        Ok(self.client.for_each_row(READ, statement, take).await?)
+        Ok(self.read_rows_unless_mute(statement, take).await?)
     }
 
     async fn query_log_end(&mut self) -> Result<LogEnd, SourceError> {

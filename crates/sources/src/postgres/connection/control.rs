@@ -12,6 +12,7 @@ use tailpost_io::clients::postgres::PostgresClientError;
 use tailpost_io::clients::postgres::endpoint::PostgresEndpoint;
 use tailpost_io::clients::postgres::handover::into_tokio_postgres;
 use tailpost_io::clients::postgres::login::{self, ConnectionKind, SettingScope, disable_timeouts_sql};
+use tailpost_io::clients::transport::ReadActivity;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_postgres::config::TargetSessionAttrs;
@@ -19,6 +20,7 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Row, SimpleQueryMessage};
 
+use crate::lost_answer::{MUTE_AFTER, wait_until_answer_is_lost};
 use crate::postgres::error::PostgresError;
 
 /// The first version that can synchronise slots to standbys, as `server_version_num`.
@@ -38,6 +40,9 @@ pub(crate) struct ControlConnection {
     /// `server_version_num`, such as 170012.
     version: u32,
     is_pooled: bool,
+    activity: ReadActivity,
+    /// The arguments for a second connection to the same server.
+    server: Box<(PostgresDsn, PostgresEndpoint, Arc<ClientConfig>)>,
 }
 
 /// A replication slot's row in `pg_replication_slots`.
@@ -91,10 +96,10 @@ pub(crate) enum WalsenderState {
     HeldBack(String),
 }
 
-async fn wait_for_rows(
+async fn wait_with_time_limit<T>(
     action: &'static str,
-    query: impl Future<Output = Result<Vec<Row>, tokio_postgres::Error>>,
-) -> Result<Vec<Row>, PostgresError> {
+    query: impl Future<Output = Result<T, tokio_postgres::Error>>,
+) -> Result<T, PostgresError> {
     match timeout(QUERY_TIMEOUT, query).await {
         Ok(result) => result.map_err(|error| PostgresError::from_control_error(action, error)),
         Err(_) => Err(PostgresError::Silent { silence: QUERY_TIMEOUT }),
@@ -111,7 +116,8 @@ impl ControlConnection {
     ) -> Result<Self, PostgresError> {
         let backend = login::connect(dsn, endpoint, tls, ConnectionKind::Ordinary).await?;
         let is_pooled = backend.is_pooled;
-        let (client, connection) = into_tokio_postgres(backend)
+        let activity = ReadActivity::default();
+        let (client, connection) = into_tokio_postgres(backend, activity.clone())
             .await
             .map_err(|error| PostgresError::from_control_error("set up the SQL connection to PostgreSQL", error))?;
         let mut control = Self {
@@ -119,6 +125,8 @@ impl ControlConnection {
             driver: tokio::spawn(connection),
             version: 0,
             is_pooled,
+            activity,
+            server: Box::new((dsn.clone(), endpoint.clone(), Arc::clone(tls))),
         };
         // A pooler may lend the session to other clients between our statements, so no setting is left in it.
         if !is_pooled {
@@ -133,12 +141,11 @@ impl ControlConnection {
         // PostgreSQL overestimates the cost of recursive catalog queries, so JIT compilation would take longer than the
         // query.
         let statements = format!("SET jit = off; {}", disable_timeouts_sql(SettingScope::Session));
-        let claimed = timeout(
-            QUERY_TIMEOUT,
-            self.execute("disable the role's timeouts for this connection", &statements),
+        wait_with_time_limit(
+            "disable the role's timeouts for this connection",
+            self.client.batch_execute(&statements),
         )
-        .await;
-        claimed.map_err(|_| PostgresError::Silent { silence: QUERY_TIMEOUT })?
+        .await
     }
 
     /// Whether a pooler stands between us and the server.
@@ -157,7 +164,7 @@ impl ControlConnection {
         sql: &str,
         parameters: &[&(dyn ToSql + Sync)],
     ) -> Result<Vec<Row>, PostgresError> {
-        wait_for_rows(action, self.client.query(sql, parameters)).await
+        wait_with_time_limit(action, self.client.query(sql, parameters)).await
     }
 
     /// Like [`Self::query_rows`], but in one round trip instead of three, because the caller names the types. Use it for
@@ -168,12 +175,42 @@ impl ControlConnection {
         sql: &str,
         parameters: &[(&(dyn ToSql + Sync), Type)],
     ) -> Result<Vec<Row>, PostgresError> {
-        wait_for_rows(action, self.client.query_typed(sql, parameters)).await
+        wait_with_time_limit(action, self.client.query_typed(sql, parameters)).await
+    }
+
+    /// Finds the statements by their text, because a pooler hides the server's process.
+    async fn is_under_way(&self, statements: &str) -> Result<bool, PostgresError> {
+        const ACTION: &str = "ask whether the server still runs a statement";
+        if self.activity.has_read_since_last_call() {
+            return Ok(true);
+        }
+        let sql = "SELECT FROM pg_stat_activity WHERE usename = session_user AND pid <> pg_backend_pid() \
+                   AND wait_event_type IS DISTINCT FROM 'Client' AND starts_with($1, query)";
+        let (dsn, endpoint, tls) = &*self.server;
+        let second = Self::connect(dsn, endpoint, tls).await?;
+        Ok(!second
+            .query_typed_rows(ACTION, sql, &[(&statements, Type::TEXT)])
+            .await?
+            .is_empty())
+    }
+
+    /// Waits for the `answer` to these statements. Closes the connection if it is mute.
+    async fn wait_unless_mute<T>(&self, statements: &str, answer: impl Future<Output = T>) -> Result<T, PostgresError> {
+        tokio::select! {
+            biased; // an answer counts, even if it comes late
+            answer = answer => Ok(answer),
+            () = wait_until_answer_is_lost(MUTE_AFTER, || self.is_under_way(statements)) => {
+                self.driver.abort();
+                Err(PostgresError::Silent { silence: MUTE_AFTER })
+            }
+        }
     }
 
     /// Runs statements without a client-side timeout.
     pub(crate) async fn execute(&self, action: &'static str, statements: &str) -> Result<(), PostgresError> {
-        let result = self.client.batch_execute(statements).await;
+        let result = self
+            .wait_unless_mute(statements, self.client.batch_execute(statements))
+            .await?;
         result.map_err(|error| PostgresError::from_control_error(action, error))
     }
 
@@ -200,8 +237,8 @@ impl ControlConnection {
             }
             Ok(affected)
         };
-        reading
-            .await
+        self.wait_unless_mute(statements, reading)
+            .await?
             .map_err(|error| PostgresError::from_control_error(action, error))
     }
 
@@ -339,7 +376,10 @@ impl ControlConnection {
         // Otherwise the commit would hang while a synchronous standby is away. The statements are one transaction.
         let comment = format!("COMMENT ON PUBLICATION {} IS '{CREATION_LINE}'", quote_identifier(name));
         let statements = format!("{statement}; {comment}; SET LOCAL synchronous_commit = local");
-        match self.client.batch_execute(&statements).await {
+        match self
+            .wait_unless_mute(&statements, self.client.batch_execute(&statements))
+            .await?
+        {
             Ok(()) => Ok(true),
             // The server reports a unique violation if our statement waited for a concurrent CREATE PUBLICATION.
             Err(error)
@@ -374,9 +414,8 @@ impl ControlConnection {
         );
         // No timeout applies here, because the server waits until all currently open transactions end.
         let answers = self
-            .client
-            .simple_query(&statements)
-            .await
+            .wait_unless_mute(&statements, self.client.simple_query(&statements))
+            .await?
             .map_err(|error| match error.code() {
                 Some(code) if *code == SqlState::DUPLICATE_OBJECT => {
                     PostgresError::SlotCreatedMeanwhile { slot: name.to_owned() }

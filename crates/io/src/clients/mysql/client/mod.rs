@@ -25,7 +25,7 @@ use super::packet::{
     parse_text_row, payload_len, read_length_encoded_int,
 };
 use crate::clients::password::{self, MYSQL_ACCESS_DENIED, PasswordError};
-use crate::clients::transport::Transport;
+use crate::clients::transport::{ReadActivity, Transport};
 
 const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for an SQL statement that reads no table of the application.
@@ -47,6 +47,8 @@ pub struct MysqlClient {
     sequence: u8,
     version: String,
     connection_id: u32,
+    activity: ReadActivity,
+    is_given_up: bool,
 }
 
 /// The socket of a connection that has requested the binlog. The caller now reads its packets directly.
@@ -113,6 +115,8 @@ impl MysqlClient {
             sequence: 0,
             version: String::new(),
             connection_id: 0,
+            activity: ReadActivity::default(),
+            is_given_up: false,
         };
         client.log_in(dsn, host, tls).await
     }
@@ -120,6 +124,16 @@ impl MysqlClient {
     /// The version that the server reports, such as `8.4.3` or `10.11.6-MariaDB-log`.
     pub fn version(&self) -> &str {
         &self.version
+    }
+
+    pub fn read_activity(&self) -> ReadActivity {
+        self.activity.clone()
+    }
+
+    /// Makes all further statements fail, because they could get the late answer to this one.
+    pub fn give_up_after(&mut self, silence: Duration) -> MysqlClientError {
+        self.is_given_up = true;
+        MysqlClientError::Silent { silence }
     }
 
     pub fn is_tls(&self) -> bool {
@@ -170,7 +184,7 @@ impl MysqlClient {
     ) -> Result<(Vec<String>, Vec<MysqlTextRow>), MysqlClientError> {
         timeout(QUERY_TIMEOUT, self.query_without_timeout(action, statement))
             .await
-            .unwrap_or(Err(MysqlClientError::Silent { silence: QUERY_TIMEOUT }))
+            .unwrap_or_else(|_| Err(self.give_up_after(QUERY_TIMEOUT)))
     }
 
     async fn query_without_timeout(
@@ -270,7 +284,7 @@ impl MysqlClient {
         };
         timeout(QUERY_TIMEOUT, answered)
             .await
-            .unwrap_or(Err(MysqlClientError::Silent { silence: QUERY_TIMEOUT }))
+            .unwrap_or_else(|_| Err(self.give_up_after(QUERY_TIMEOUT)))
     }
 
     /// Waits until the idle connection ends and returns the cause. Between statements, a server sends only its reason
@@ -297,6 +311,9 @@ impl MysqlClient {
     }
 
     async fn send_command(&mut self, payload: &[u8]) -> Result<(), MysqlClientError> {
+        if self.is_given_up {
+            return Err(MysqlClientError::Closed);
+        }
         self.sequence = 0;
         self.send_payload(payload).await
     }
@@ -328,7 +345,7 @@ impl MysqlClient {
             }
             match self.transport.read_buf(&mut self.buffer).await {
                 Ok(0) => return Err(MysqlClientError::Closed),
-                Ok(_) => {}
+                Ok(_) => self.activity.note_read(),
                 Err(source) => return Err(MysqlClientError::Io { action, source }),
             }
         }

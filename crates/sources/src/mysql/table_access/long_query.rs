@@ -1,0 +1,63 @@
+//! Runs a query for as long as the server works on it.
+
+use tailpost_io::clients::transport::ReadActivity;
+
+use super::{MysqlTableConnection, READ};
+use crate::lost_answer::{MUTE_AFTER, wait_until_answer_is_lost};
+use crate::mysql::connection::endpoint::MysqlEndpoint;
+use crate::mysql::connection::server::MysqlServerInfo;
+use crate::mysql::error::MysqlError;
+use crate::sql::QueryRow;
+
+/// The states in which MySQL and MariaDB wait for the client.
+const SENDING: [&str; 2] = ["Sending to client", "Writing to net"];
+
+impl MysqlTableConnection {
+    pub(super) async fn read_rows_unless_mute(
+        &mut self,
+        statement: &str,
+        take: &mut (dyn FnMut(QueryRow) + Send),
+    ) -> Result<(), MysqlError> {
+        let activity = self.client.read_activity();
+        let look = || may_be_under_way(&self.endpoint, &self.facts, &activity, statement);
+        tokio::select! {
+            biased; // an answer counts, even if it comes late
+            read = self.client.for_each_row(READ, statement, take) => Ok(read?),
+            () = wait_until_answer_is_lost(MUTE_AFTER, look) => Err(self.client.give_up_after(MUTE_AFTER).into()),
+        }
+    }
+}
+
+/// Finds the statement by its text, because a proxy hides the connection's id. A proxy may also lead to another server.
+async fn may_be_under_way(
+    endpoint: &MysqlEndpoint,
+    server: &MysqlServerInfo,
+    activity: &ReadActivity,
+    statement: &str,
+) -> Result<bool, MysqlError> {
+    if activity.has_read_since_last_call() {
+        return Ok(true);
+    }
+    let mut second = endpoint.connect().await?;
+    let is_other_server = MysqlServerInfo::query(&mut second).await?.identity != server.identity;
+    let sessions = second.query_as_maps(READ, "SHOW PROCESSLIST").await?;
+    second.close().await;
+    let mut running = sessions
+        .iter()
+        .filter(|session| {
+            session
+                .get("state")
+                .is_none_or(|state| !SENDING.contains(&state.as_str()))
+        })
+        .filter_map(|session| session.get("info"));
+    Ok(is_other_server || running.any(|shown| is_shown_as(statement, shown)))
+}
+
+/// The process list shows only a statement's beginning, and can garble the characters outside ASCII.
+fn is_shown_as(statement: &str, shown: &str) -> bool {
+    let pairs = statement.trim_start().chars().zip(shown.trim_start().chars());
+    !shown.is_empty()
+        && pairs
+            .take_while(|(own, _)| own.is_ascii())
+            .all(|(own, other)| own == other)
+}

@@ -1,0 +1,96 @@
+//! One connection goes mute while all others work, and the pipeline replaces it. A slow query keeps its connection.
+
+use crate::support::beds::kept_rows;
+use crate::support::faults::proxy::Proxy;
+use crate::support::relay::Relay;
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, eventually, over_each};
+
+const PAYLOAD: &str = "7070707070707";
+
+/// Leads the only DSN in `settings` through a proxy that can read its traffic.
+fn through_proxy(db: Db, settings: &str) -> (String, Proxy) {
+    let dsn = settings.split('\'').find(|part| part.contains("://")).unwrap();
+    let address = dsn.split(['@', '/']).nth(3).unwrap();
+    let proxy = Proxy::start(address);
+    let options = match db {
+        Db::Postgres => "?sslmode=disable",
+        Db::Mysql | Db::Mariadb => "?ssl-mode=DISABLED",
+        Db::Mongodb => "&directConnection=true",
+    };
+    (
+        settings.edit(dsn, &(dsn.edit(address, &proxy.address()) + options)),
+        proxy,
+    )
+}
+
+fn bed_with_row(db: Db) -> Bed {
+    let bed = kept_rows::bed(db);
+    bed.app()
+        .run(&format!("INSERT INTO events (id, payload) VALUES ('a', '{PAYLOAD}')"));
+    bed
+}
+
+fn assert_arrives(bed: &Bed, relay: &mut Relay) {
+    eventually(DEADLINE, "the metrics", || relay.metrics().is_some());
+    eventually(2 * DEADLINE, "the event is published", || relay.published() > 0);
+    assert_eq!(bed.values(1), [PAYLOAD]);
+    relay.wait_ready();
+}
+
+over_each!(a_mute_stream_is_opened_again: #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb, #[ignore] mongodb);
+fn a_mute_stream_is_opened_again(db: Db) {
+    let bed = Bed::new(db);
+    let (pipeline, proxy) = through_proxy(db, &bed.fill(ANY_OUTBOX));
+    let mut relay = bed.relay(&(pipeline + "  delivery: {progress_timeout: 5s}\n"));
+    relay.start_ready();
+    proxy.mute_once_at(PAYLOAD);
+    bed.app().emit(&Event::of(PAYLOAD));
+    assert_arrives(&bed, &mut relay);
+    assert!(proxy.has_met_muting_text());
+}
+
+over_each!(a_backfill_replaces_a_mute_connection: #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb, #[ignore] mongodb);
+fn a_backfill_replaces_a_mute_connection(db: Db) {
+    const START: &str = "{backfill: true}";
+    let (pipeline, bed) = if db == Db::Mongodb {
+        let bed = Bed::new(db);
+        bed.app().emit(&Event::of(PAYLOAD));
+        (kept_rows::with_start(&bed, ANY_OUTBOX, START), bed)
+    } else {
+        let bed = bed_with_row(db);
+        (kept_rows::pipeline(&bed, START, ""), bed)
+    };
+    let (pipeline, proxy) = through_proxy(db, &bed.fill(&pipeline));
+    proxy.mute_once_at(PAYLOAD);
+    let mut relay = bed.relay(&pipeline);
+    relay.start();
+    assert_arrives(&bed, &mut relay);
+    relay.wait_log("the server was silent for");
+}
+
+over_each!(a_backfill_waits_for_a_slow_query: #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
+fn a_backfill_waits_for_a_slow_query(db: Db) {
+    let bed = bed_with_row(db);
+    let end = jiff::Timestamp::now().as_second() + 45;
+    let slow = match db {
+        Db::Postgres => format!("pg_sleep_until(to_timestamp({end})) IS NOT NULL"),
+        _ => format!("SLEEP(GREATEST(0, {end} - UNIX_TIMESTAMP(SYSDATE()))) = 0"),
+    };
+    let mut relay = kept_rows::relay(&bed, &format!("{{backfill: {{where: '{slow}'}}}}"), "");
+    relay.start();
+    assert_arrives(&bed, &mut relay);
+    assert_eq!(relay.count_log("started again"), 0, "{}", relay.log());
+}
+
+over_each!(the_checkpoints_store_replaces_a_mute_connection: #[ignore] postgres, #[ignore] mariadb);
+fn the_checkpoints_store_replaces_a_mute_connection(db: Db) {
+    let bed = Bed::new(db);
+    let (store, proxy) = through_proxy(db, &bed.state_table());
+    let mut relay = bed.relay(&format!("{ANY_OUTBOX}  checkpoint: {store}\n"));
+    relay.start_ready();
+    // Any request has the empty text.
+    proxy.mute_once_at("");
+    bed.app().emit(&Event::of(PAYLOAD));
+    eventually(DEADLINE, "a request to the store", || proxy.has_met_muting_text());
+    bed.wait_done_to_the_end(&relay);
+}
