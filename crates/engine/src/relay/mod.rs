@@ -83,6 +83,13 @@ pub(crate) enum RelayEnd {
     Suspended { seconds: u64 },
 }
 
+impl RelayEnd {
+    /// Whether a new session would end in the same way.
+    pub(crate) fn is_halt(&self) -> bool {
+        matches!(self, Self::Halted(_)) || matches!(self, Self::SinkFailed(error) if !error.is_transient())
+    }
+}
+
 /// The parts that a relay is built from.
 #[derive(Debug)]
 pub(crate) struct RelayParts<S> {

@@ -1,6 +1,6 @@
 //! Ends the stream after the event that an operator gives up while the pipeline is stopped.
 //!
-//! The event becomes the last one of its batch, because a pipeline with several sinks saves only the ends of batches.
+//! The event becomes the last one of its batch, so that every sink ends directly after it.
 
 use std::sync::Arc;
 

@@ -181,10 +181,12 @@ impl Relays {
                 Some(ended) = self.required.join_next() => {
                     let (sink_index, ended) = ended?;
                     // A drained relay only means that the source has ended. Any other end of a required sink stops all
-                    // sinks.
+                    // sinks. They drain after a halt, because no further session follows.
                     if !matches!(ended.end, RelayEnd::Drained) {
                         stop.cancel();
-                        self.abort_optional.cancel();
+                        if !ended.end.is_halt() {
+                            self.abort_optional.cancel();
+                        }
                     }
                     required.push((sink_index, ended));
                 }
@@ -192,9 +194,11 @@ impl Relays {
                     optional.push(ended?);
                     let given_up = optional.iter().filter(|end| end.error.is_some()).count();
                     let is_suspended = |end: &OptionalSinkEnd| matches!(end.error, Some(OptionalSinkError::Suspended { .. }));
-                    if given_up > spare || optional.last().is_some_and(is_suspended) {
+                    if optional.last().is_some_and(is_suspended) {
                         stop.cancel();
                         self.abort_optional.cancel();
+                    } else if given_up > spare {
+                        stop.cancel();
                     }
                 }
                 Some(ended) = self.fan_out.join_next() => ended?,
@@ -205,7 +209,8 @@ impl Relays {
                 () = sleep_until_or_forever(patience), if patience.is_some() => {
                     // Keep waiting while a batch still lacks its quorum. On a stop, each relay applies the drain
                     // timeout itself.
-                    if !self.combiner.as_ref().is_some_and(|combiner| combiner.has_pending_batches()) {
+                    let is_pending = self.combiner.as_ref().is_some_and(|combiner| combiner.has_pending_batches());
+                    if !(required.is_empty() && is_pending) {
                         self.abort_optional.cancel();
                     }
                     patience = None;

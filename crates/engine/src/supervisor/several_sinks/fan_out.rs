@@ -144,8 +144,9 @@ impl FanOut {
                 self.wait_for_quorum_capacity(size).await;
             }
             let mut number = 0;
+            let events = batch.events.iter().map(|event| event.position.clone()).collect();
             self.combiner
-                .update_and_publish_progress(|progress| number = progress.register_batch(batch.end.clone()));
+                .update_and_publish_progress(|progress| number = progress.register_batch(batch.end.clone(), events));
             for (sink_index, sink) in self.senders.iter().enumerate() {
                 let batch = batch.clone();
                 if sink.is_waited_for {
@@ -213,5 +214,9 @@ async fn forward_acked_positions(
         if let Some(position) = position {
             combiner.update_and_publish_progress(|progress| progress.mark_acked_up_to(sink_index, &position));
         }
+    }
+    let last = positions.borrow().clone();
+    if let Some(last) = last {
+        combiner.update_and_publish_progress(|progress| progress.mark_ended_at(sink_index, &last));
     }
 }

@@ -133,7 +133,7 @@ impl<P: PartsFactory> OptionalSink<P> {
         let last = acked.borrow().clone();
         self.combiner.update_and_publish_progress(|progress| {
             if let Some(last) = last {
-                progress.mark_acked_up_to(self.sink_index, &last);
+                progress.mark_ended_at(self.sink_index, &last);
             }
             progress.mark_in_flight_batches_lost(self.sink_index, waiting);
         });

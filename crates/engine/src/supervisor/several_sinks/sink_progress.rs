@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use tailpost_base::config::CommitPolicy;
-use tailpost_base::model::position::Position;
+use tailpost_base::model::position::{EventPosition, Position};
 
 /// The index of a sink in its pipeline. The leading sink has index 0.
 pub(crate) type SinkIndex = usize;
@@ -25,6 +25,9 @@ pub(in crate::supervisor) struct SinkProgress {
 #[derive(Debug)]
 struct PendingBatch {
     end: Position,
+    events: Vec<EventPosition>,
+    /// For each sink that ended inside the batch, its bit and the index of its last settled event.
+    ended_inside: Vec<(u64, usize)>,
     /// One bit for each sink that has acknowledged the whole batch.
     had: u64,
     /// One bit for each sink that has lost the batch and will never acknowledge it.
@@ -48,8 +51,14 @@ impl SinkProgress {
     }
 
     /// Registers a new batch that ends at `end`, and returns the batch's number.
-    pub(in crate::supervisor) fn register_batch(&mut self, end: Position) -> u64 {
-        self.batches.push_back(PendingBatch { end, had: 0, lost: 0 });
+    pub(in crate::supervisor) fn register_batch(&mut self, end: Position, events: Vec<EventPosition>) -> u64 {
+        self.batches.push_back(PendingBatch {
+            end,
+            events,
+            ended_inside: Vec::new(),
+            had: 0,
+            lost: 0,
+        });
         self.first + self.batches.len() as u64 - 1
     }
 
@@ -71,6 +80,24 @@ impl SinkProgress {
         self.next[sink_index] = from + passed as u64 + 1;
     }
 
+    /// Like [`Self::mark_acked_up_to`], for the last position of a relay. A halt leaves that position inside a batch.
+    /// Finding it there is too slow for every report.
+    pub(in crate::supervisor) fn mark_ended_at(&mut self, sink_index: SinkIndex, position: &Position) {
+        self.mark_acked_up_to(sink_index, position);
+        let bit = 1 << sink_index;
+        let batches = self.batches.iter().enumerate();
+        let mut open = batches.filter(|(_, batch)| (batch.had | batch.lost) & bit == 0);
+        let found = open.find_map(|(index, batch)| {
+            let is_last = |event| batch.end.after_event(event) == *position;
+            Some((index, batch.events.iter().position(is_last)?))
+        });
+        let Some((index, last)) = found else { return };
+        for batch in self.batches.iter_mut().take(index) {
+            batch.had |= bit & !batch.lost;
+        }
+        self.batches[index].ended_inside.push((bit, last));
+    }
+
     /// Notes that a sink has lost the batch with this number.
     pub(in crate::supervisor) fn mark_batch_lost(&mut self, sink_index: SinkIndex, number: u64) {
         let at = number.checked_sub(self.first).and_then(|at| usize::try_from(at).ok());
@@ -89,7 +116,7 @@ impl SinkProgress {
         }
     }
 
-    /// Removes the oldest batches that satisfy the commit policy, and returns the end position of the last one removed.
+    /// Removes the oldest batches that satisfy the commit policy, and returns the position that is reached.
     pub(in crate::supervisor) fn advance_position(&mut self) -> Option<Position> {
         let mut reached = None;
         while self
@@ -100,7 +127,17 @@ impl SinkProgress {
             self.first += 1;
             reached = self.batches.pop_front().map(|batch| batch.end);
         }
-        reached
+        self.position_inside_oldest_batch().or(reached)
+    }
+
+    fn position_inside_oldest_batch(&self) -> Option<Position> {
+        let batch = self.batches.front()?;
+        let is_met = |event: &usize| {
+            let past = batch.ended_inside.iter().filter(|(_, last)| last >= event);
+            self.meets_commit_policy(past.fold(batch.had, |bits, (bit, _)| bits | bit))
+        };
+        let last = batch.ended_inside.iter().map(|(_, last)| *last).filter(is_met).max()?;
+        Some(batch.end.after_event(&batch.events[last]))
     }
 
     /// Whether no batch is pending.
@@ -126,7 +163,7 @@ impl SinkProgress {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use tailpost_base::model::position::{Lsn, PostgresPosition};
+    use tailpost_base::model::position::{Lsn, PostgresEventPosition, PostgresPosition};
 
     use super::*;
 
@@ -147,7 +184,7 @@ mod tests {
     fn the_position_follows_the_slowest_required_sink() {
         let mut progress = SinkProgress::new(CommitPolicy::Required, &[true, true, false]);
         for end in 1..=3 {
-            progress.register_batch(position(end));
+            progress.register_batch(position(end), Vec::new());
         }
         progress.mark_acked_up_to(0, &position(3));
         progress.mark_acked_up_to(2, &position(3));
@@ -161,7 +198,7 @@ mod tests {
     #[test]
     fn the_position_advances_even_if_an_optional_sink_loses_a_batch() {
         let mut progress = SinkProgress::new(CommitPolicy::Required, &[true, false]);
-        let number = progress.register_batch(position(1));
+        let number = progress.register_batch(position(1), Vec::new());
         progress.mark_batch_lost(1, number);
         assert!(!progress.is_quorum_lost());
         progress.mark_acked_up_to(0, &position(1));
@@ -171,8 +208,8 @@ mod tests {
     #[test]
     fn the_position_does_not_pass_a_batch_without_a_quorum_even_if_a_later_batch_has_one() {
         let mut progress = SinkProgress::new(CommitPolicy::Quorum(2), &[true, true, true]);
-        let first = progress.register_batch(position(1));
-        progress.register_batch(position(2));
+        let first = progress.register_batch(position(1), Vec::new());
+        progress.register_batch(position(2), Vec::new());
         progress.mark_batch_lost(0, first);
         // Two sinks have the second batch, but only one of them has the first.
         progress.mark_acked_up_to(0, &position(2));
@@ -187,7 +224,7 @@ mod tests {
     fn the_quorum_is_lost_when_too_many_sinks_lose_the_same_batch() {
         let mut progress = SinkProgress::new(CommitPolicy::Quorum(2), &[true, true, true]);
         for end in 1..=3 {
-            progress.register_batch(position(end));
+            progress.register_batch(position(end), Vec::new());
         }
         progress.mark_acked_up_to(0, &position(1));
         progress.mark_in_flight_batches_lost(0, 1);
@@ -204,11 +241,35 @@ mod tests {
     #[test]
     fn a_partly_acknowledged_batch_does_not_advance_the_position() {
         let mut progress = SinkProgress::new(CommitPolicy::Required, &[true]);
-        progress.register_batch(position(5));
+        progress.register_batch(position(5), Vec::new());
         progress.mark_acked_up_to(0, &position(3));
         assert_eq!(progress.advance_position(), None);
         progress.mark_acked_up_to(0, &position(5));
         assert_eq!(progress.advance_position(), Some(position(5)));
+    }
+
+    #[test]
+    fn sinks_that_end_inside_a_batch_advance_the_position_as_far_as_the_commit_policy_is_met() {
+        let event = |base| {
+            EventPosition::Postgres(PostgresEventPosition {
+                base: Lsn(base),
+                partial: None,
+                last_event_end: Lsn::ZERO,
+                xid: None,
+                stamp: 0,
+            })
+        };
+        let after = |base| position(9).after_event(&event(base));
+        for (policy, reached) in [(CommitPolicy::Required, 3), (CommitPolicy::Quorum(2), 4)] {
+            let mut progress = SinkProgress::new(policy, &[true; 3]);
+            progress.register_batch(position(2), vec![event(1)]);
+            progress.register_batch(position(9), (3..=5).map(event).collect());
+            progress.mark_ended_at(0, &after(4));
+            assert_eq!(progress.advance_position(), None);
+            progress.mark_ended_at(1, &after(3));
+            progress.mark_ended_at(2, &position(9));
+            assert_eq!(progress.advance_position(), Some(after(reached)));
+        }
     }
 
     proptest! {
@@ -227,7 +288,7 @@ mod tests {
             let loses = |sink_index: usize, batch: usize| lost[batch][sink_index] && (quorum.is_some() || !required[sink_index]);
             let mut progress = SinkProgress::new(policy, &required);
             for batch in 0..lost.len() {
-                let number = progress.register_batch(position(batch as u64 + 1));
+                let number = progress.register_batch(position(batch as u64 + 1), Vec::new());
                 (0..3).filter(|sink_index| loses(*sink_index, batch)).for_each(|sink_index| progress.mark_batch_lost(sink_index, number));
             }
             let mut told = [0_usize; 3];
