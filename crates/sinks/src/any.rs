@@ -228,6 +228,10 @@ impl Sink for AnySink {
         with_target!(&mut self.target, sink => sink.try_cancel_record(seq))
     }
 
+    fn try_stop_before(&mut self, seq: Seq) -> bool {
+        with_target!(&mut self.target, sink => sink.try_stop_before(seq))
+    }
+
     fn as_exactly_once(&mut self) -> Option<&mut dyn ExactlyOnce> {
         with_target!(&mut self.target, sink => sink.as_exactly_once())
     }

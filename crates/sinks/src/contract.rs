@@ -58,6 +58,12 @@ pub trait Sink: Send + 'static {
         false
     }
 
+    /// Makes no further attempt for `seq` and later records, and goes on delivering the earlier ones. Returns false if
+    /// the sink cannot do that.
+    fn try_stop_before(&mut self, _seq: Seq) -> bool {
+        false
+    }
+
     /// The second contract; `None` if the sink delivers at least once.
     fn as_exactly_once(&mut self) -> Option<&mut dyn ExactlyOnce> {
         None

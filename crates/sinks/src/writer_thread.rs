@@ -71,7 +71,7 @@ impl<T: Send + 'static> WriterThreadHandle<T> {
     }
 
     pub(super) fn enqueue_record(&self, seq: Seq, record: T) {
-        // Sending fails only if the thread has ended after a failed write, which it has already reported.
+        // Sending fails only if the thread has panicked, which it has already reported.
         let _ = self.queue.send((seq, record));
     }
 
@@ -110,8 +110,15 @@ impl WriterThread {
                 seqs.push(seq);
                 records.push(record);
             }
-            if !self.write_with_retries(&mut medium, &seqs, &records) {
-                return;
+            match self.write_with_retries(&mut medium, &seqs, &records) {
+                Ok(true) => {}
+                Ok(false) => return,
+                // The relay waits for a report on each record, so the records that still come must fail too.
+                Err(error) => {
+                    return given
+                        .iter()
+                        .for_each(|(seq, _)| self.acks.report_failed(seq, error.clone()));
+                }
             }
             seqs.clear();
             records.clear();
@@ -128,8 +135,13 @@ impl WriterThread {
         }
     }
 
-    /// Writes and acknowledges the records, and retries while the target is unavailable. Returns false if the thread must end.
-    fn write_with_retries<T>(&self, medium: &mut impl BlockingWriter<T>, mut seqs: &[Seq], mut records: &[T]) -> bool {
+    /// Writes and acknowledges the records, and retries while the target is unavailable. Returns false after a stop.
+    fn write_with_retries<T>(
+        &self,
+        medium: &mut impl BlockingWriter<T>,
+        mut seqs: &[Seq],
+        mut records: &[T],
+    ) -> Result<bool, DeliveryError> {
         let mut backoff = Backoff::with_doubling_delay(RETRY, LONGEST_RETRY);
         let mut failed = false;
         let mut most = MOST;
@@ -147,7 +159,7 @@ impl WriterThread {
                         self.status.record_access_success(RequiredAccess::DeadLetters);
                         self.status.set_sink_problem(None);
                     }
-                    return true;
+                    return Ok(true);
                 }
                 Err(error) if self.should_retry_write(&error) => {
                     // Begin again with one record, because a store may never have room for all of them at once.
@@ -158,12 +170,12 @@ impl WriterThread {
                     thread::park_timeout(backoff.next_delay());
                 }
                 Err(error) => {
-                    self.acks.report_sink_broken(error);
-                    return false;
+                    seqs.iter().for_each(|seq| self.acks.report_failed(*seq, error.clone()));
+                    return Err(error);
                 }
             }
         }
-        false
+        Ok(false)
     }
 }
 

@@ -212,14 +212,37 @@ fn without_a_dead_letter_store_the_pipeline_halts_at_a_refused_event(db: Db) {
     relay.start();
     relay.wait_published(2);
     let requests = target.requests();
-    let bodies = bodies(&requests);
-    // Earlier events are repeated if their position was not saved. No later event was sent before the refused one was
-    // accepted.
-    assert!(
-        bodies.starts_with(&["1", "2"]) && bodies.ends_with(&["2", "3"]),
-        "{bodies:?}"
-    );
-    assert_eq!(bodies.iter().filter(|body| **body == "3").count(), 1, "{bodies:?}");
+    assert_eq!(bodies(&requests), ["1", "2", "2", "3"]);
+}
+
+#[test]
+fn a_halt_delivers_the_earlier_events_of_its_transaction_once() {
+    let second_sink = "}}, {type: file, config: {id: copy, path: copy.ndjson";
+    for (status, more_sinks) in [(400, ""), (404, ""), (400, second_sink)] {
+        let bed = Bed::new(Db::Postgres);
+        let target = Target::new(move |request, _| Answer::Status(if request.text() == "4" { status } else { 200 }));
+        // The two keys take turns, so the target refuses the fourth event while earlier ones still wait.
+        let mut relay = relay(
+            &bed,
+            &target,
+            &format!("concurrency: 1, halt_on: [404]{more_sinks}"),
+            "",
+        );
+        let events = [("a", "1"), ("a", "2"), ("a", "3"), ("b", "4"), ("b", "5")];
+        let mut app = bed.app();
+        app.begin();
+        for (key, payload) in events {
+            app.emit(&event(key, payload));
+        }
+        app.commit();
+        relay.wait_halted(&["answers 40"]);
+        relay.start_with(&["--once"]);
+        assert_eq!(relay.wait_exit(DEADLINE), 1);
+        let requests = target.requests();
+        let mut bodies = bodies(&requests);
+        bodies.sort_unstable();
+        assert_eq!(bodies, ["1", "2", "3", "4", "4"], "{status} {more_sinks}");
+    }
 }
 
 #[test]

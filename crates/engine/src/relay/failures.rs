@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tailpost_base::model::acks::DeliveryFailure;
 use tailpost_base::model::delivery::DeliveryErrorKind;
+use tailpost_sinks::SinkError;
 use tokio::time::Instant;
 
 /// How long to wait for the remaining failure reports of a batch. The broker identifies the refused record in only one
@@ -25,6 +26,10 @@ impl CollectedFailures {
     /// Whether the sink has reported a failure. After the first failure the relay sends nothing more.
     pub(super) fn has_any_failure(&self) -> bool {
         self.decide_at.is_some()
+    }
+
+    pub(super) fn has_permanent_failure(&self) -> bool {
+        self.worst.as_ref().is_some_and(is_permanent)
     }
 
     pub(super) fn decision_deadline(&self) -> Option<Instant> {
@@ -50,4 +55,8 @@ impl CollectedFailures {
         let waits = self.deliveries < unacked && Instant::now() < self.decide_at?;
         self.worst.take_if(|_| !waits)
     }
+}
+
+pub(super) fn is_permanent(failure: &DeliveryFailure) -> bool {
+    !SinkError::from(failure.error.clone()).is_transient()
 }

@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
+use super::halt::UNSENT;
 use super::news::RelayUpdate;
 use super::transaction::SinkTransaction;
 use super::window::GATHER;
@@ -136,10 +137,12 @@ impl<S: Sink> Relay<S> {
         self.intake.has_more_batches() && continues
     }
 
-    /// Whether everything that was sent is settled, and nothing more will be sent.
+    /// Whether everything that was sent before any halt is settled, and nothing more will be sent.
     fn is_drained(&self, around: &RelayChannels<'_>, paused: bool) -> bool {
         let is_committed = self.transaction.as_ref().is_none_or(SinkTransaction::is_empty);
-        let is_settled = self.window.is_empty() && is_committed && self.gates.has_released_all_progress();
+        let is_at_halt = !self.is_before_halt(self.window.first_seq_after_resume_point());
+        let is_settled =
+            (self.window.is_empty() || is_at_halt) && is_committed && self.gates.has_released_all_progress();
         // A paused pipeline may stop with unsent events: the next start reads them again.
         let stops_in_pause = paused && around.stop.is_cancelled();
         let has_no_more = !self.intake.has_batch() && (around.source_ended || self.policy.halted.is_some());
@@ -207,6 +210,7 @@ impl<S: Sink> Relay<S> {
     fn begin_batch(&mut self, batch: LogBatch) {
         self.notify_listeners(&RelayUpdate::Taken(&batch));
         self.search.begin_batch(&batch.end);
+        self.sent.begin_batch(self.window.next_seq(), &batch.end);
         self.intake.begin_batch(batch);
     }
 
@@ -228,6 +232,9 @@ impl<S: Sink> Relay<S> {
                         SinkError::Delivery(error) => error.text,
                         error => error_chain(&error),
                     }));
+            }
+            error if !error.is_transient() && self.transaction.is_none() && self.window.event_count() > 0 => {
+                self.halt_at(UNSENT, RelayEnd::SinkFailed(error));
             }
             error => return Some(RelayEnd::SinkFailed(error)),
         }
@@ -255,8 +262,9 @@ impl<S: Sink> Relay<S> {
         if let Err(error) = self.sink.close(Instant::now()).await {
             tracing::debug!(error = %error_chain(&error), "the sink closed with an error");
         }
-        let end = match (self.policy.halted.take(), end) {
-            (Some(halt), RelayEnd::Drained) => RelayEnd::Halted(halt),
+        let end = match (self.policy.halted.take().map(|halt| halt.end), end) {
+            // A sink's later errors only follow from its first one.
+            (Some(halt), RelayEnd::Drained) | (Some(halt @ RelayEnd::SinkFailed(_)), RelayEnd::SinkFailed(_)) => halt,
             (_, end) => end,
         };
         RelayOutcome {

@@ -24,7 +24,7 @@ use tailpost_sinks::Sink;
 use tokio::time::Instant;
 
 use super::Relay;
-use super::halt::HaltError;
+use super::halt::{HaltError, PendingHalt};
 use super::news::{RelayUpdate, SkippedEvent};
 use super::sending::UnsentRecord;
 
@@ -53,8 +53,7 @@ pub(super) struct RelayErrorPolicies {
     /// Builds dead letters; `None` if the pipeline does not use them.
     pub(super) dead_letters: Option<DeadLetterBuilder>,
     only_prints_dead_letters: bool,
-    /// The error of the event that has halted the relay.
-    pub(super) halted: Option<HaltError>,
+    pub(super) halted: Option<PendingHalt>,
     /// Refused records whose dead letters are not stored yet. The sink holds their ordering keys until then.
     pub(super) replaced: Vec<Seq>,
     /// The sequence number that the next record has if it directly follows a rejected one.
@@ -312,13 +311,6 @@ impl<S: Sink> Relay<S> {
                 None => HaltError::Schemas { error },
             },
         );
-    }
-
-    /// Stops taking events. The relay still waits for the records in flight, and saves the position before the failed
-    /// event.
-    fn halt(&mut self, halt: HaltError) {
-        self.end_batch_before_current_event();
-        self.policy.halted = Some(halt);
     }
 
     /// The relay must take no further batch afterwards.

@@ -35,10 +35,14 @@ impl<S: Sink> Relay<S> {
             self.sink.release_refused_record(seq);
         }
         for refused in self.window.take_refused_records() {
-            if let Some(halt) = self.apply_policy_to_refused_record(refused) {
-                // The sink may have acknowledged earlier records since the watermark moved.
-                self.advance_and_publish_acked_position(acked);
-                return Some(RelayEnd::Halted(halt));
+            let seq = refused.seq;
+            // The next start reads the events after a halt again, and would repeat their dead letters.
+            if self.is_before_halt(seq)
+                && let Some(halt) = self.apply_policy_to_refused_record(refused)
+            {
+                // Any sink that refuses a record holds back its ordering key, so the wait is safe in either case.
+                self.sink.try_stop_before(seq);
+                self.halt_at(seq, RelayEnd::Halted(halt));
             }
         }
         if self.window.event_count() == 0 {
@@ -46,10 +50,14 @@ impl<S: Sink> Relay<S> {
         }
         self.sent.forget_before(self.window.first_unfinished_seq());
         self.report_oldest_waiting_event();
-        let failures = self.window.take_failures();
+        let mut failures = self.window.take_failures();
+        failures.retain(|failure| !self.try_halt_at_failed_record(failure));
         if !failures.is_empty() {
             self.notify_listeners(&RelayUpdate::Failed(&failures));
             self.failures.add(failures);
+        }
+        if self.add_resume_point_at_watermark_if_halting() {
+            self.advance_and_publish_acked_position(acked);
         }
         if !self.failures.has_any_failure() {
             return self.answer_dead_letter_requests();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use reqwest::Url;
 use tailpost_base::model::acks::Seq;
-use tailpost_base::model::position::EventPosition;
+use tailpost_base::model::position::{EventPosition, Position};
 use tailpost_base::status::WaitingEvent;
 
 /// Event ids are truncated to this many bytes.
@@ -21,6 +21,8 @@ pub(super) struct SentEvents {
     ids: VecDeque<u8>,
     /// The newest settled event. A boundary directly after it may still be reached.
     last_settled: Option<SentEvent>,
+    /// The first sequence number and the end of each batch that these events came from.
+    batches: VecDeque<(Seq, Position)>,
 }
 
 #[derive(Debug)]
@@ -33,6 +35,14 @@ pub(super) struct SentEvent {
 }
 
 impl SentEvents {
+    pub(super) fn begin_batch(&mut self, next: Seq, end: &Position) {
+        // A batch without records is not needed.
+        if self.batches.back().is_some_and(|(first, _)| *first == next) {
+            self.batches.pop_back();
+        }
+        self.batches.push_back((next, end.clone()));
+    }
+
     pub(super) fn push(&mut self, seq: Seq, at: EventPosition, target: &Arc<str>, id: &[u8]) {
         let id = id.get(..LONGEST_ID).unwrap_or(id);
         self.ids.extend(id);
@@ -60,6 +70,15 @@ impl SentEvents {
             self.last_settled = Some(last);
         }
         self.ids.drain(..id_bytes);
+        while self.batches.get(1).is_some_and(|(first, _)| *first < seq) {
+            self.batches.pop_front();
+        }
+    }
+
+    /// The position from which the source resumes after the event of [`Self::position`].
+    pub(super) fn position_after(&self, seq: Seq) -> Option<Position> {
+        let (_, end) = self.batches.iter().rfind(|(first, _)| *first <= seq)?;
+        Some(end.after_event(self.position(seq)?))
     }
 
     /// The position of the event that was sent as `seq`, if it is in flight or is the newest settled event.

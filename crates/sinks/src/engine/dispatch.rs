@@ -40,6 +40,8 @@ pub(super) enum DispatchCommand {
     Released(Seq),
     /// An operator gave this record up.
     Withdrawn(Seq),
+    /// The pipeline halts at this record.
+    StopBefore(Seq),
 }
 
 /// A refused request, and its events that are not settled yet.
@@ -67,6 +69,8 @@ pub(super) struct Dispatcher<C> {
     refused: Vec<RefusedJob>,
     /// Records that an operator gave up. Each is refused only when its turn comes, to keep the order of its key.
     withdrawn: BTreeSet<Seq>,
+    /// The record at which the pipeline halts. Only earlier records get further attempts.
+    halts_at: Option<Seq>,
     retried: RetriedJobs,
     pause: TargetPause,
     dropped: DroppedDuplicates,
@@ -92,6 +96,7 @@ impl<C: TargetClient> Dispatcher<C> {
             number: 0,
             refused: Vec::new(),
             withdrawn: BTreeSet::new(),
+            halts_at: None,
             retried: RetriedJobs::default(),
             pause: TargetPause::default(),
             dropped: DroppedDuplicates::default(),
@@ -100,7 +105,7 @@ impl<C: TargetClient> Dispatcher<C> {
         }
     }
 
-    /// Runs until the sink is dropped or the target denies access.
+    /// Runs until the sink is dropped or the target denies the first login.
     pub(super) async fn run(mut self, mut given: mpsc::UnboundedReceiver<DispatchCommand>) {
         match timeout(self.retry.attempt_timeout, Box::pin(self.target.connect())).await {
             Ok(Err(error))
@@ -147,7 +152,7 @@ impl<C: TargetClient> Dispatcher<C> {
             Some(ended) = self.under_way.join_next() => match ended {
                 Ok((job, verdicts, took)) => {
                     self.adapt_concurrency(&verdicts, took);
-                    self.settle_or_retry_job(job, verdicts)?;
+                    self.settle_or_retry_job(job, verdicts);
                 }
                 Err(error) => {
                     let (kind, text) = (DeliveryErrorKind::Unavailable, format!("the task of a delivery attempt failed: {error}"));
@@ -167,6 +172,7 @@ impl<C: TargetClient> Dispatcher<C> {
                 return self.queues.push(item);
             }
             DispatchCommand::Withdrawn(seq) => return self.cancel_record(seq),
+            DispatchCommand::StopBefore(seq) => return self.stop_before(seq),
             DispatchCommand::Released(seq) => seq,
         };
         let Some(index) = self.refused.iter().position(|refused| refused.open.contains(&seq)) else {
@@ -177,6 +183,38 @@ impl<C: TargetClient> Dispatcher<C> {
         if open.is_empty() {
             self.queues.finish_job(self.refused.swap_remove(index).job);
         }
+    }
+
+    fn stop_before(&mut self, seq: Seq) {
+        self.halts_at = Some(self.halts_at.map_or(seq, |known| known.min(seq)));
+    }
+
+    /// Reports an error that ends the pipeline. The job's ordering queues stay blocked.
+    fn halt_at_job(&mut self, job: &DeliveryJob, error: DeliveryError) {
+        let first = job.items.iter().map(|item| item.seq).min().unwrap_or_default();
+        self.stop_before(first);
+        self.acks.report_failed(first, error);
+    }
+
+    /// The part of the job that comes before the halt, if there is a halt. The next start sends the other records.
+    fn keep_records_before_halt(&mut self, mut job: DeliveryJob) -> Option<DeliveryJob> {
+        let Some(halts_at) = self.halts_at else {
+            return Some(job);
+        };
+        let labels = Vec::from_iter(job.items.iter().map(|item| item.seq < halts_at));
+        if !labels.contains(&true) {
+            self.clear_retry_status(&mut job);
+        }
+        let trouble = job.trouble.take();
+        let mut kept = None;
+        for (is_earlier, part) in self.queues.split_job_by_record_label(job, labels, |_| true) {
+            if is_earlier {
+                kept = Some(part);
+            } else {
+                self.queues.finish_job(part);
+            }
+        }
+        kept.map(|part| DeliveryJob { trouble, ..part })
     }
 
     fn cancel_record(&mut self, seq: Seq) {
@@ -206,7 +244,10 @@ impl<C: TargetClient> Dispatcher<C> {
             let job = first
                 .or_else(|| due.map(|entry| entry.remove()))
                 .or_else(|| self.take_next_batch());
-            let Some(mut job) = job else { return };
+            let Some(job) = job else { return };
+            let Some(mut job) = self.keep_records_before_halt(job) else {
+                continue;
+            };
             if self.is_job_cancelled(&job) {
                 self.fail_cancelled_job(job);
                 continue;
@@ -295,7 +336,7 @@ impl<C: TargetClient> Dispatcher<C> {
         }
     }
 
-    fn settle_or_retry_job(&mut self, mut job: DeliveryJob, verdicts: AttemptVerdicts) -> Result<(), DispatchEnd> {
+    fn settle_or_retry_job(&mut self, mut job: DeliveryJob, verdicts: AttemptVerdicts) {
         let has_followers = self.per_key != RecordsPerKey::Unlimited && job.has_duplicate_keys();
         match verdicts {
             AttemptVerdicts::All(verdict) => {
@@ -308,24 +349,20 @@ impl<C: TargetClient> Dispatcher<C> {
                     let verdicts = vec![verdict.clone(); job.items.len()];
                     requeue_later_records_of_key(&mut self.queues, &mut job, verdicts);
                 }
-                self.settle_or_retry_whole_job(job, verdict)
+                self.settle_or_retry_whole_job(job, verdict);
             }
             AttemptVerdicts::Each(mut verdicts) => {
                 assert_eq!(verdicts.len(), job.items.len(), "a verdict for each record");
                 if has_followers {
                     verdicts = requeue_later_records_of_key(&mut self.queues, &mut job, verdicts);
                 }
-                self.settle_or_retry_each_record(job, verdicts)
+                self.settle_or_retry_each_record(job, verdicts);
             }
         }
     }
 
     /// Settles a job whose records have verdicts of their own.
-    fn settle_or_retry_each_record(
-        &mut self,
-        mut job: DeliveryJob,
-        verdicts: Vec<DeliveryVerdict>,
-    ) -> Result<(), DispatchEnd> {
+    fn settle_or_retry_each_record(&mut self, mut job: DeliveryJob, verdicts: Vec<DeliveryVerdict>) {
         if let Some(first) = verdicts.first()
             && (first.allows_retry_as_batch() || verdicts.len() == 1)
             && verdicts.iter().all(|verdict| verdict == first)
@@ -341,13 +378,12 @@ impl<C: TargetClient> Dispatcher<C> {
             self.queues
                 .split_job_by_record_label(job, verdicts, DeliveryVerdict::allows_retry_as_batch)
         {
-            self.settle_or_retry_whole_job(part, verdict)?;
+            self.settle_or_retry_whole_job(part, verdict);
         }
         self.clear_retry_status(&mut whole);
-        Ok(())
     }
 
-    fn settle_or_retry_whole_job(&mut self, mut job: DeliveryJob, verdict: DeliveryVerdict) -> Result<(), DispatchEnd> {
+    fn settle_or_retry_whole_job(&mut self, mut job: DeliveryJob, verdict: DeliveryVerdict) {
         if !verdict.is_delivered() {
             self.status
                 .update_totals(|totals| totals.failed += job.items.len() as u64);
@@ -366,8 +402,7 @@ impl<C: TargetClient> Dispatcher<C> {
             verdict => verdict,
         };
         if let DeliveryVerdict::Later { why, said, after, how } = verdict {
-            self.retry_or_give_up(job, why, said, after, how);
-            return Ok(());
+            return self.retry_or_give_up(job, why, said, after, how);
         }
         self.clear_retry_status(&mut job);
         match verdict {
@@ -390,16 +425,9 @@ impl<C: TargetClient> Dispatcher<C> {
             DeliveryVerdict::Refused { .. } if job.items.len() > 1 => self.queues.requeue_in_smaller_batches(job),
             DeliveryVerdict::Refused { why, said, fault } => self.report_job_refused(job, why, said, fault),
             DeliveryVerdict::Suspect | DeliveryVerdict::Postponed { .. } => self.queues.requeue_in_smaller_batches(job),
-            DeliveryVerdict::Fatal { why } => {
-                self.acks.report_sink_broken(DeliveryError::fatal(why));
-                return Err(DispatchEnd);
-            }
-            DeliveryVerdict::Forbidden { why, .. } => {
-                self.acks.report_sink_broken(DeliveryError::refused(why));
-                return Err(DispatchEnd);
-            }
+            DeliveryVerdict::Fatal { why } => self.halt_at_job(&job, DeliveryError::fatal(why)),
+            DeliveryVerdict::Forbidden { why, .. } => self.halt_at_job(&job, DeliveryError::refused(why)),
         }
-        Ok(())
     }
 
     /// Removes the job from the retries that the status shows.

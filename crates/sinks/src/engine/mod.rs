@@ -3,7 +3,7 @@
 //!
 //! A failed record is retried, and later records with the same ordering key wait for it. A record is
 //! [refused](Acks::refused) if the target rejects it, or if its attempts or its time run out; the other records
-//! continue. The sink ends if the target denies an access that has never worked.
+//! continue. If the target denies an access that has never worked, the record fails, and only earlier ones continue.
 
 mod busy_key;
 mod concurrency;
@@ -129,6 +129,10 @@ impl Sink for EngineSink {
     fn try_cancel_record(&mut self, seq: Seq) -> bool {
         let _ = self.given.send(DispatchCommand::Withdrawn(seq));
         true
+    }
+
+    fn try_stop_before(&mut self, seq: Seq) -> bool {
+        self.given.send(DispatchCommand::StopBefore(seq)).is_ok()
     }
 
     /// Aborts all running attempts. The target may still process a request that it has already received.

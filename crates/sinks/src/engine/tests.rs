@@ -165,3 +165,13 @@ async fn a_topic_known_to_be_missing_gets_one_attempt_unless_max_attempts_is_con
         assert_eq!(Vec::from_iter(refused.iter().map(|(.., attempts)| *attempts)), expected);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn after_a_fatal_answer_only_earlier_records_are_sent() {
+    let client = Scripted::new(|name| match name {
+        "c1" => DeliveryVerdict::Fatal { why: "gone".to_owned() },
+        _ => DeliveryVerdict::Accepted,
+    });
+    let (accepted, _) = outcome(client, &["a1", "a2", "a3", "b1", "c1", "b2", "c2", "a4"]).await;
+    assert_eq!(accepted, ["a1", "b1", "a2", "a3"]);
+}

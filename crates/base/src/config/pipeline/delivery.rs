@@ -17,7 +17,7 @@ keys! {
         max_in_flight_events: usize = integer(1..=10_000_000).with_default(20_000),
         /// The most bytes that wait for an acknowledgement; a larger event is sent alone.
         max_in_flight_bytes: u64 = byte_size(64 << 10..=1 << 40).with_default("8MiB"),
-        /// How long a shutdown waits for acknowledgements.
+        /// How long a shutdown or a halt waits for acknowledgements.
         drain_timeout: Duration = duration(Duration::ZERO..=DAY).with_default("30s"),
         /// How long the connection to the database stays open while the sink is stuck.
         stall_timeout: Duration = duration(SECOND..=DAY).with_default("1m"),

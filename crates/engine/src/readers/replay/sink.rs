@@ -104,6 +104,10 @@ impl Sink for ReplaySink {
         }
     }
 
+    fn try_stop_before(&mut self, seq: Seq) -> bool {
+        self.target.as_mut().is_some_and(|sink| sink.try_stop_before(seq))
+    }
+
     async fn close(self, deadline: Instant) -> Result<(), SinkError> {
         match self.target {
             Some(sink) => sink.close(deadline).await,

@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 mod audit;
 mod dead_letters;
+mod halts;
 mod pauses;
 mod refusals;
 mod search;
@@ -53,6 +54,8 @@ struct Script {
     committing: Vec<(Seq, Position)>,
     /// Number of sent records when the sink was last told to stop holding them back.
     released: Option<usize>,
+    can_stop: bool,
+    stopped_before: Option<Seq>,
     ready: VecDeque<Result<(), SinkError>>,
 }
 
@@ -109,6 +112,12 @@ impl Sink for ScriptedSink {
     fn as_exactly_once(&mut self) -> Option<&mut dyn ExactlyOnce> {
         let commits = self.0.lock().unwrap().commits;
         commits.then_some(self)
+    }
+
+    fn try_stop_before(&mut self, seq: Seq) -> bool {
+        let mut script = self.0.lock().unwrap();
+        script.stopped_before = Some(seq);
+        script.can_stop
     }
 
     fn flush(&mut self) {

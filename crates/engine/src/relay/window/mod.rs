@@ -205,6 +205,17 @@ impl InFlightWindow {
         }
     }
 
+    /// Marks a position directly after the last settled record. It takes the skip counts of the rest of its batch,
+    /// because a session that resumes there may not see those events again.
+    pub(crate) fn add_resume_point_at_watermark(&mut self, position: Position) {
+        let skipped = self.boundaries.front_mut().map(|next| mem::take(&mut next.skipped));
+        self.boundaries.push_front(Boundary {
+            upto: self.low,
+            position,
+            skipped: skipped.unwrap_or_default(),
+        });
+    }
+
     /// Moves the watermark past the settled records.
     pub fn advance_watermark(&mut self, progress: &mut WatermarkProgress) {
         // Clear the wake-up flag before reading the bits, so that an acknowledgement in between wakes the relay again.
