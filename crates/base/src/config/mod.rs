@@ -69,10 +69,10 @@ pub use syntax::template::{Template, TemplatePart};
 use crate::model::client_cache::ClientCache;
 
 /// Maximum number of violations reported for one file. Nobody would read more.
-const MAX_VIOLATIONS: usize = 500;
+const MAX_VIOLATIONS: usize = 200;
 /// Limit on the total bytes parsed to find the line and column of violations. Each lookup parses the file again, so a
-/// huge file gets fewer lookups: 16 for a file of 1 MiB.
-const MAX_PLACING_BYTES: usize = 16 * 1024 * 1024;
+/// huge file gets fewer lookups: 2 for a file of 1 MiB.
+const MAX_PLACING_BYTES: usize = 2 * document::MAX_BYTES;
 
 /// A pipeline file that was loaded without errors.
 #[derive(Debug, Clone)]

@@ -290,3 +290,9 @@ fn a_misspelt_type_does_not_hide_other_config_errors() {
         }
     }
 }
+
+#[test]
+fn a_huge_file_is_parsed_only_a_few_times_to_locate_its_violations() {
+    let located = |bytes| crate::config::max_violations_to_locate(&" ".repeat(bytes));
+    assert_eq!([10_000, 250_000, 1 << 20].map(located), [MAX_VIOLATIONS, 8, 2]);
+}
