@@ -6,6 +6,7 @@ use std::io;
 
 use serde::Deserialize;
 use serde_json::{Map, Value};
+use tailpost_base::config::check_yaml_bracket_depth;
 use thiserror::Error;
 
 use super::expressions;
@@ -186,6 +187,7 @@ fn insert_json_options(settings: &mut ConnectorOptions, options: Map<String, Val
 }
 
 fn parse_strimzi_manifest(text: &str) -> Result<ConnectorInput, InputError> {
+    check_yaml_bracket_depth(text).map_err(InputError::Yaml)?;
     let mut connectors = Vec::new();
     for document in serde_yaml::Deserializer::from_str(text) {
         let document = Value::deserialize(document).map_err(InputError::Yaml)?;
@@ -315,6 +317,18 @@ mod tests {
         assert!(two.is_some_and(|error| error.starts_with("the input has 2 resources")));
         let expanded = wrong(r#"{"a": {"info": {}}, "b": {"info": {}}}"#);
         assert!(expanded.is_some_and(|error| error.contains("(a, b)") && error.contains("/connectors/NAME")));
+    }
+
+    #[test]
+    fn deeply_nested_yaml_is_refused_before_it_is_parsed() {
+        let text = format!("kind: KafkaConnector\nspec: {}", "[".repeat(2000));
+        for result in [
+            format!("{:?}", parse_connector(&text)),
+            format!("{:?}", super::super::worker::ConnectWorker::parse(&text)),
+            format!("{:?}", crate::describe_differences("{}", &text)),
+        ] {
+            assert!(result.contains("1,000 levels"), "{result}");
+        }
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use serde_yaml::Value;
+use tailpost_base::config::check_yaml_bracket_depth;
 
 use super::conversion_state::{ConversionState, is_variable_name};
 use super::input::{InputError, parse_properties};
@@ -35,6 +36,7 @@ pub(super) struct ConnectWorker {
 impl ConnectWorker {
     pub(super) fn parse(text: &str) -> Result<Self, InputError> {
         let text = text.trim_start_matches('\u{feff}');
+        check_yaml_bracket_depth(text).map_err(InputError::Yaml)?;
         let containers = list_containers(text);
         let mut workers = Vec::from_iter(containers.iter().filter_map(|container| {
             let image = container.recognise_image(containers.len() == 1)?;

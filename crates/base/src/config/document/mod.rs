@@ -56,7 +56,9 @@ pub(super) fn parse(text: &str) -> Result<DocumentNode, UnreadableDocument> {
     if text.len() > MAX_BYTES {
         return Err(too_large_error("1 MiB of text"));
     }
-    check_bracket_depth(text)?;
+    if check_yaml_bracket_depth(text).is_err() {
+        return Err(too_large_error("64 levels of nesting"));
+    }
     let reading = YamlParseBudget::default();
     let mut documents = Deserializer::from_str(text);
     let first = documents.next().map(|document| {
@@ -157,7 +159,10 @@ fn line_and_column(text: &str, location: &Location) -> LineAndColumn {
 /// Rejects deeply nested brackets before parsing, because the YAML scanner takes quadratic time on them before our
 /// depth limit applies. Brackets in strings and comments also count, which is harmless: only a long run of unclosed
 /// brackets reaches the limit.
-fn check_bracket_depth(text: &str) -> Result<(), UnreadableDocument> {
+///
+/// # Errors
+/// The text must not be given to the YAML library.
+pub fn check_yaml_bracket_depth(text: &str) -> Result<(), serde_yaml::Error> {
     let mut depth: usize = 0;
     for byte in text.bytes() {
         match byte {
@@ -166,7 +171,9 @@ fn check_bracket_depth(text: &str) -> Result<(), UnreadableDocument> {
             _ => {}
         }
         if depth > 1000 {
-            return Err(too_large_error("64 levels of nesting"));
+            return Err(serde::de::Error::custom(
+                "brackets are nested more than 1,000 levels deep",
+            ));
         }
     }
     Ok(())
