@@ -14,6 +14,8 @@ use crate::cli::shared::output::escape_control_chars;
 
 /// Maximum number of characters in a table cell. Longer texts are cut.
 const WIDEST: usize = 60;
+/// Maximum number of bytes of a value in the text of `dlq show`.
+const LONGEST_VALUE: usize = 8 * 1024;
 /// Bytes in a line of a hex dump.
 const DUMP: usize = 16;
 
@@ -136,12 +138,19 @@ pub(super) fn format_details(listed: &ListedDeadLetter) -> String {
             let _ = writeln!(out, "value ({} bytes)", value.len());
             match as_printable_text(value) {
                 Some(text) => {
+                    let text = (0..=LONGEST_VALUE)
+                        .rev()
+                        .find_map(|end| text.get(..end))
+                        .unwrap_or_default();
                     out.push_str(text);
                     if !text.ends_with('\n') && !text.is_empty() {
                         out.push('\n');
                     }
                 }
-                None => write_hex_dump(&mut out, value),
+                None => write_hex_dump(&mut out, value.get(..LONGEST_VALUE).unwrap_or(value)),
+            }
+            if value.len() > LONGEST_VALUE {
+                out.push_str("… the value is cut here; --json prints all of it\n");
             }
         }
     }
@@ -296,7 +305,7 @@ mod tests {
 
     use super::*;
 
-    fn listed(value: &'static [u8]) -> ListedDeadLetter {
+    fn listed(value: &[u8]) -> ListedDeadLetter {
         ListedDeadLetter {
             id: DeadLetterId::Record {
                 partition: 0,
@@ -319,7 +328,7 @@ mod tests {
                 parked_at: "2026-11-28T05:17:01.124Z".to_owned(),
                 record_timestamp_ms: 5,
                 key: Some(Bytes::from_static(b"\xff")),
-                value: Some(Bytes::from_static(value)),
+                value: Some(Bytes::copy_from_slice(value)),
                 headers: thin_vec::thin_vec![Header {
                     name: Arc::from("a"),
                     value: Some(Bytes::from_static(b"\xfe")),
@@ -368,6 +377,16 @@ mod tests {
         let dump = "00000000  30 31 32 33 34 35 36 37 38 39 61 62 63 64 65 66  0123456789abcdef\n\
                     00000010  ff 21                                            .!\n";
         assert!(text.ends_with(dump), "{text}");
+    }
+
+    #[test]
+    fn a_long_value_is_cut_in_the_text_and_whole_in_json() {
+        for value in ["€".repeat(100_000), "\0".repeat(100_000)] {
+            let listed = listed(value.as_bytes());
+            let text = format_details(&listed);
+            assert!(text.len() < 50_000 && text.ends_with("--json prints all of it\n"));
+            assert_eq!(all_json_fields(&listed)["value"], json!(value));
+        }
     }
 
     #[test]

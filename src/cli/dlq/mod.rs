@@ -44,7 +44,7 @@ enum DlqCommand {
     /// List dead letters, one per line, in the order in which they were stored.
     #[command(after_help = "Example:\n  tailpost dlq list pipelines/orders.yaml --since 2h --replayed no")]
     List(ListArguments),
-    /// Show one dead letter in full, with its headers and its value.
+    /// Show one dead letter, with its headers and up to 8 KiB of its value.
     #[command(
         after_help = "Example:\n  tailpost dlq show pipelines/orders.yaml 17\n\nIn a Kafka topic, the ID of a dead letter is \
              partition:offset."
@@ -131,7 +131,7 @@ struct DlqShowArguments {
     /// The ID of the dead letter, as `tailpost dlq list` shows it.
     #[arg(value_name = "ID")]
     id: DeadLetterId,
-    /// Print one JSON object instead of text.
+    /// Print one JSON object with the whole value, instead of text.
     #[arg(long)]
     json: bool,
 }
