@@ -366,6 +366,31 @@ fn dead_letters_in_a_topic_are_replayed_in_order_and_only_once() {
 }
 
 #[test]
+fn a_refused_dead_letter_in_a_group_fails_alone_and_the_others_are_marked() {
+    let mut dead_lettered = DeadLettered::in_topic();
+    let mut events = Vec::from_iter((6..30).map(|number| refused(&number.to_string(), "placed", "a")));
+    let noise = String::from_iter((0..LIMIT).map(|_| rand::random::<u64>().to_string()));
+    events.insert(15, taken(&format!("huge {noise}"), "placed", "a"));
+    let bed = &dead_lettered.bed;
+    bed.app().emit_all(&events).unwrap();
+    dead_lettered.relay.wait_settled(30);
+    bed.kafka.alter_topic(&bed.events(), &[("max.message.bytes", "10000")]);
+    let ids = dead_lettered.ids(&[]);
+    let said = dead_lettered.run("replay", &["--all"]).stdout;
+    assert!(said.ends_with("27 published, 2 failed, 0 left out\n"), "{said}");
+    assert_eq!(
+        Vec::from_iter(said.lines().filter_map(|line| Some(line.split_once('\t')?.0))),
+        ids
+    );
+    let names = [1, 2, 4].into_iter().chain(6..30).map(|number| format!("bad-{number}"));
+    assert_eq!(dead_lettered.replayed_names(), Vec::from_iter(names));
+    assert_eq!(
+        dead_lettered.ids(&["--replayed", "no"]),
+        [2, 19].map(|index| ids[index].clone())
+    );
+}
+
+#[test]
 fn dlq_replay_does_not_fence_a_running_exactly_once_pipeline() {
     let checkpoint = "  checkpoint: {type: kafka, config: {topic: '<name>.positions', replication_factor: 1}}\n";
     let pipeline = PIPELINE.edit("id: k1", "id: k1, exactly_once: true") + checkpoint;

@@ -1,7 +1,7 @@
 //! `tailpost dlq replay`: sends dead letters again.
 //!
-//! Dead letters are sent one at a time, and each is marked before the next is sent. So an interrupted replay leaves at
-//! most one dead letter sent but not marked.
+//! Dead letters are sent in groups, and each group is marked before the next is sent. So an interrupted replay leaves
+//! at most one group sent but not marked. Only Kafka keeps the order within a group, so other targets get groups of one.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -40,7 +40,7 @@ use super::error::DlqError;
 use super::filter::{DlqFilterArguments, YesNo};
 use super::letter_store::OpenedDeadLetters;
 use super::rebuild::{RebuildOptions, RebuildOutcome, rebuild_record};
-use super::sender::{ReplayDelivery, ReplaySender};
+use super::sender::{LARGEST_GROUP, ReplayDelivery, ReplaySender};
 use crate::cli;
 use crate::cli::shared::output;
 use crate::cli::shared::progress::ProgressBar;
@@ -130,6 +130,8 @@ fn parse_timeout(text: &str) -> Result<Duration, ParseValueError> {
 
 /// How long the current dead letter may take after a signal.
 const STOP_PATIENCE: Duration = Duration::from_secs(5);
+/// A group is sent once it has this many bytes, so that it fits into the time limit of one dead letter.
+const GROUP_BYTES: usize = 1024 * 1024;
 /// A dry run must end even if the target is away.
 const COMPACTION_CHECK_PATIENCE: Duration = Duration::from_secs(10);
 
@@ -184,8 +186,15 @@ pub(super) async fn run(
             stop.cancelled().await;
             tokio::time::sleep(STOP_PATIENCE).await;
         };
+        let replay = async {
+            replayer.replay_dead_letter(*id, letter).await?;
+            if replayer.is_group_full() || letters.last().is_some_and(|last| last.id == *id) {
+                replayer.send_group().await?;
+            }
+            Ok(())
+        };
         result = tokio::select! {
-            result = replayer.replay_dead_letter(*id, letter) => result,
+            result = Box::pin(replay) => result,
             () = out_of_patience => Err(DlqError::Stopped),
         };
         if let Err(error) = &result {
@@ -232,12 +241,23 @@ struct SinkForReplay {
     compaction_check: AbortOnDropHandle<()>,
 }
 
+/// A dead letter whose record is ready to be sent.
+struct PreparedLetter<'a> {
+    sink: usize,
+    id: DeadLetterId,
+    letter: &'a StoredDeadLetter,
+    record: Record,
+    now: SystemTime,
+}
+
 /// The state of one run of `tailpost dlq replay`.
 struct DeadLetterReplayer<'a, 'p> {
     stored: &'a mut OpenedDeadLetters<'p>,
     arguments: &'a DlqReplayArguments,
     /// The leading sink comes first.
     sinks: Vec<SinkForReplay>,
+    /// The dead letters that are sent next, all to one sink.
+    group: Vec<PreparedLetter<'a>>,
     dispatches: Option<DispatchLog>,
     pace: Option<Interval>,
     /// Whether JSON, records or dispatch records go to standard output. If so, progress lines must not go there.
@@ -279,6 +299,7 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
             stored,
             arguments,
             sinks: sinks.collect(),
+            group: Vec::new(),
             dispatches: if arguments.dry_run {
                 None
             } else {
@@ -296,12 +317,16 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
         })
     }
 
-    /// Sends one dead letter, marks it, counts it and says how it ended.
-    async fn replay_dead_letter(&mut self, id: DeadLetterId, letter: &StoredDeadLetter) -> Result<(), DlqError> {
+    /// Adds a dead letter to the group. If it cannot join, the group is sent first, so that the output stays in order.
+    async fn replay_dead_letter(&mut self, id: DeadLetterId, letter: &'a StoredDeadLetter) -> Result<(), DlqError> {
         let arguments = self.arguments;
         // A dead letter that names no sink belongs to the leading sink.
         let is_its_sink = |sink: &SinkForReplay| letter.sink.is_empty() || sink.pipeline.sink.id() == letter.sink;
-        let Some(sink) = self.sinks.iter().position(is_its_sink) else {
+        let sink = self.sinks.iter().position(is_its_sink);
+        if self.group.first().map(|first| first.sink) != sink {
+            self.send_group().await?;
+        }
+        let Some(sink) = sink else {
             let why = format!(
                 "the dead letter's sink is not in the pipeline file. Remedy: replay with a copy of the file in which a \
                  sink has the id `{}`",
@@ -325,9 +350,12 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
         if let Ok(RebuildOutcome::Record(record)) = &remade {
             let SinkForReplay { topics, guard, .. } = &mut self.sinks[sink];
             if guard.as_ref().is_some_and(|guard| guard.must_hold_back(record)) {
+                self.send_group().await?;
                 return self.count_and_print_failure(id, MAY_ERASE_NEWER_RECORD);
             }
             topics.add(&record.topic);
+        } else {
+            self.send_group().await?;
         }
         match remade.map_err(|why| DlqError::Schema { id, why })? {
             RebuildOutcome::LeftOut(why) => self.leave_out_dead_letter(id, why),
@@ -342,6 +370,7 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
                     id,
                     SystemTime::now(),
                     Some(&why),
+                    None,
                 )
                 .await?;
                 self.count_and_print_failure(id, &why)
@@ -350,17 +379,14 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
                 self.counts.published += 1;
                 self.print_progress(format!("{id}\twould go to {}\n", record.topic))
             }
-            RebuildOutcome::Record(record) => self.send_record(sink, id, letter, *record).await,
+            RebuildOutcome::Record(record) => {
+                self.add_to_group(sink, id, letter, *record).await;
+                Ok(())
+            }
         }
     }
 
-    async fn send_record(
-        &mut self,
-        sink: usize,
-        id: DeadLetterId,
-        letter: &StoredDeadLetter,
-        mut record: Record,
-    ) -> Result<(), DlqError> {
+    async fn add_to_group(&mut self, sink: usize, id: DeadLetterId, letter: &'a StoredDeadLetter, mut record: Record) {
         if let Some(pace) = &mut self.pace {
             pace.tick().await;
         }
@@ -372,11 +398,69 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
             about.ordering = OrderingKey::Key(key);
         }
         add_replay_headers(&mut record, letter, &self.arguments.set_header, now);
+        self.group.push(PreparedLetter {
+            sink,
+            id,
+            letter,
+            record,
+            now,
+        });
+    }
+
+    /// Groups grow with the published dead letters, so a store that takes no marks is noticed after the first one.
+    fn is_group_full(&self) -> bool {
+        let is_for_kafka = |first: &PreparedLetter<'_>| self.sinks[first.sink].pipeline.sink.as_kafka().is_some();
+        self.pace.is_some()
+            || !self.group.first().is_some_and(is_for_kafka)
+            || self.group.len() >= self.counts.published.min(LARGEST_GROUP)
+            || self.group.iter().map(|next| next.record.byte_len()).sum::<usize>() >= GROUP_BYTES
+    }
+
+    /// Sends the group's records, and then the markers of those that have arrived.
+    async fn send_group(&mut self) -> Result<(), DlqError> {
+        let group = std::mem::take(&mut self.group);
+        let Some(first) = group.first() else { return Ok(()) };
+        let sender = &mut self.sinks[first.sink].sender;
+        let records = Vec::from_iter(group.iter().map(|prepared| &prepared.record));
+        let deliveries = sender.deliver_group(&records).await;
+        let mut markers = Vec::new();
+        for (prepared, delivery) in group.iter().zip(&deliveries) {
+            if let Some(ReplayDelivery::Acked) = delivery {
+                markers.extend(marker_for_topic(self.stored, prepared.id, prepared.now, PUBLISHED));
+            }
+        }
+        let mut marks = sender.deliver_group(&Vec::from_iter(&markers)).await.into_iter();
+        let mut result = Ok(());
+        for (prepared, delivery) in group.into_iter().zip(deliveries) {
+            let has_arrived = matches!(delivery, Some(ReplayDelivery::Acked));
+            let mark = if has_arrived { marks.next().flatten() } else { None };
+            // No record is sent after an error, but those that have arrived still count.
+            if has_arrived || result.is_ok() {
+                result = result.and(Box::pin(self.finish_dead_letter(prepared, delivery, mark)).await);
+            }
+        }
+        result
+    }
+
+    /// Sends and marks a dead letter, unless its group has brought these outcomes. Then counts it and says how it ended.
+    async fn finish_dead_letter(
+        &mut self,
+        prepared: PreparedLetter<'_>,
+        delivery: Option<ReplayDelivery>,
+        mark: Option<ReplayDelivery>,
+    ) -> Result<(), DlqError> {
+        let PreparedLetter {
+            sink,
+            id,
+            letter,
+            record,
+            now,
+        } = prepared;
         let sender = &mut self.sinks[sink].sender;
         let patience = sender.delivery_timeout();
         let repeats = sender.dropped_duplicate_count();
         let why = match sender
-            .deliver(&record)
+            .deliver(&record, delivery)
             .await
             .map_err(|source| DlqError::Sink { id, source })?
         {
@@ -387,7 +471,7 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
             ReplayDelivery::Refused(error) => Some(error.text),
             ReplayDelivery::NoAnswer => return Err(DlqError::NoAnswer { id, patience }),
         };
-        let marked = store_replay_outcome(self.stored, sender, id, now, why.as_deref()).await;
+        let marked = store_replay_outcome(self.stored, sender, id, now, why.as_deref(), mark).await;
         if let Some(dispatches) = &mut self.dispatches
             && let Err(error) = dispatches.write(&letter.sink, replay_audit_entry(letter, &record, why.clone()))
         {
@@ -541,6 +625,20 @@ fn replay_audit_entry(letter: &StoredDeadLetter, record: &Record, why: Option<St
     }
 }
 
+/// `None` unless the dead letters are in a topic.
+fn marker_for_topic(
+    stored: &OpenedDeadLetters<'_>,
+    id: DeadLetterId,
+    now: SystemTime,
+    outcome: &str,
+) -> Option<Record> {
+    let (OpenedDeadLetterStore::Topic { name, .. }, DeadLetterId::Record { partition, offset }) = (&stored.store, id)
+    else {
+        return None;
+    };
+    Some(replay_marker_record(name, partition, offset, now, outcome))
+}
+
 /// Notes in the store how a replay ended. `why` is `None` if the target has the record.
 async fn store_replay_outcome(
     stored: &mut OpenedDeadLetters<'_>,
@@ -548,25 +646,22 @@ async fn store_replay_outcome(
     id: DeadLetterId,
     now: SystemTime,
     why: Option<&str>,
+    in_group: Option<ReplayDelivery>,
 ) -> Result<(), DlqError> {
     let patience = sender.delivery_timeout();
     let outcome = match why {
         None => PUBLISHED.to_owned(),
         Some(why) => format!("failed: {why}"),
     };
-    let (OpenedDeadLetterStore::Topic { name, .. }, DeadLetterId::Record { partition, offset }) = (&stored.store, id)
-    else {
+    let Some(marker) = marker_for_topic(stored, id, now, &outcome) else {
         return Ok(stored.store.record_replay_outcome(id, now, &outcome).await?);
     };
     let unmarked = |why: String| DlqError::Mark {
         id,
-        topic: name.clone(),
+        topic: marker.topic.to_string(),
         why,
     };
-    match sender
-        .deliver(&replay_marker_record(name, partition, offset, now, &outcome))
-        .await
-    {
+    match sender.deliver(&marker, in_group).await {
         Ok(ReplayDelivery::Acked) => Ok(()),
         Ok(ReplayDelivery::Refused(error)) => Err(unmarked(error.text)),
         Ok(ReplayDelivery::NoAnswer) => Err(unmarked(format!(

@@ -301,7 +301,7 @@ impl InFlightWindow {
     }
 
     /// Whether this record's outcome is final, even if earlier records are still pending.
-    pub(crate) fn is_record_finished(&self, seq: Seq) -> bool {
+    pub fn is_record_finished(&self, seq: Seq) -> bool {
         let is_acked = || {
             let (word, bit) = self.shared.bitmap_word_and_mask(seq);
             seq.0 < self.unacked || word.load(Ordering::Acquire) & bit != 0
