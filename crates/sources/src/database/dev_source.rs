@@ -8,14 +8,11 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tailpost_base::config::{BackfillConfig, Pipeline};
 use tailpost_base::model::position::Position;
-use tailpost_base::model::report::diagnosis::Diagnosis;
-use tailpost_base::model::report::error_text::error_chain;
 use tailpost_base::status::SourceStatus;
 use tokio::time::{Instant, sleep_until};
 
 use super::{DevSlot, OwnershipEvidence, SlotOrigin, SourceFactory};
 use crate::backfill::BackfillPurpose;
-use crate::ownership::without_recovery_flags;
 use crate::{LogChannel, PipelineIdentity, RecoveryAction, SourceError, SourceOptions, TableCoverageReport};
 
 /// Each stream writes to the log, so a fault that shows only in a stream is tried less often.
@@ -59,10 +56,11 @@ impl DevSource {
             let result = self.run_through_resets(options, log).await;
             result.map_err(|error| match error.fault() {
                 fault if fault.action != RecoveryAction::Halt => error,
-                fault if fault.is_setup => SourceError::Awaited(describe_without_flags(&error)),
-                fault if fault.ways_out.is_empty() => error,
+                fault if fault.is_setup => SourceError::Awaited(error.describe_without_flags().to_string()),
+                _ if error.ways_out().preferred_flag().is_none() => error,
+                // `--dev` takes no flag that passes a gap.
                 _ => SourceError::Explained {
-                    text: describe_without_flags(&error),
+                    text: error.describe_without_flags().to_string(),
                     may_be_overtaken: false,
                 },
             })
@@ -131,7 +129,7 @@ impl DevSource {
             backfill.filter(|_| self.has_other_log && error.recovery_action() == RecoveryAction::Halt)
         {
             tracing::warn!(
-                error = describe_without_flags(error),
+                error = error.describe_without_flags().to_string(),
                 "the new server's first rows cannot be sent"
             );
             log.batches.last = Some(backfill.log.clone());
@@ -187,12 +185,4 @@ impl DevSource {
             .await?;
         found.reader.map_or(Ok(()), |sign| Err(SourceError::RealPipeline(sign)))
     }
-}
-
-/// `--dev` takes no flag that passes a gap.
-fn describe_without_flags(error: &SourceError) -> String {
-    if error.fault().ways_out.is_empty() {
-        return error_chain(error);
-    }
-    without_recovery_flags(Diagnosis::from_message(error_chain(error))).to_string()
 }

@@ -2,24 +2,31 @@
 
 mod fault;
 mod table;
+mod ways_out;
 
 use std::any::Any;
 use std::error::Error;
 
-pub(crate) use fault::{ACCEPT_GAP, BOTH_FLAGS, FROM_SLOT, GapKind, WaysOut};
+pub(crate) use fault::GapKind;
 pub use fault::{Fault, RecoveryAction};
 pub(crate) use table::TableError;
 use tailpost_base::model::position::RecoveryFlag;
+use tailpost_base::model::report::diagnosis::Diagnosis;
+use tailpost_base::model::report::error_text::error_chain;
+pub(crate) use ways_out::{WayKind, WaysOut};
 
 use crate::OwnershipError;
 
 /// Ends the remedy for a log that may have been restored.
 pub(crate) const REUSED_IDS: &str =
-    "A restored counter repeats ids, so first give a sink that drops repeats a new `id_prefix`";
+    "a restored counter repeats ids, so first give a sink that drops repeats a new `id_prefix`";
 
 /// The error type of one source.
 pub trait DatabaseError: Error + Any + Send + Sync {
     fn fault(&self) -> Fault;
+
+    /// The whole remedy of an error that a flag can pass; empty for any other error.
+    fn ways_out(&self) -> WaysOut;
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -74,11 +81,7 @@ impl SourceError {
             Self::Database(error) => error.fault(),
             Self::Table(error) => error.fault(),
             Self::Ownership(error) => error.fault(),
-            Self::TakenOver(cause) => Fault::RETRY
-                .of_setup()
-                .maybe_overtaken()
-                .offering(cause.fault().ways_out),
-            Self::LockLost => Fault::RETRY.of_setup().maybe_overtaken(),
+            Self::TakenOver(_) | Self::LockLost => Fault::RETRY.of_setup().maybe_overtaken(),
             Self::Ended | Self::Awaited(_) => Fault::RETRY.of_setup(),
             Self::FlagUsed { .. } | Self::RealPipeline(_) => Fault::HALT,
             &Self::Explained { may_be_overtaken, .. } => Fault {
@@ -86,6 +89,26 @@ impl SourceError {
                 ..Fault::HALT
             },
         }
+    }
+
+    pub(crate) fn ways_out(&self) -> WaysOut {
+        match self {
+            Self::Database(error) => error.ways_out(),
+            Self::Table(error) => error.ways_out(),
+            Self::Ownership(error) => error.ways_out(),
+            Self::TakenOver(cause) => cause.ways_out(),
+            _ => WaysOut::default(),
+        }
+    }
+
+    /// The error's text without the ways that give events up.
+    pub(crate) fn describe_without_flags(&self) -> Diagnosis {
+        let mut text = Diagnosis::from_message(error_chain(self));
+        let ways = self.ways_out();
+        if ways.preferred_flag().is_some() {
+            text.remedy = ways.describe(&[WayKind::Resume, WayKind::Advice]);
+        }
+        text
     }
 
     pub fn recovery_action(&self) -> RecoveryAction {

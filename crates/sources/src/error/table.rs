@@ -5,7 +5,7 @@ use std::time::Duration;
 use tailpost_base::model::delivery::DeliveryError;
 use tailpost_io::clients::schema_registry::RegistryError;
 
-use super::{ACCEPT_GAP, BOTH_FLAGS, FROM_SLOT, Fault, RecoveryAction, SourceError};
+use super::{Fault, RecoveryAction, SourceError, WaysOut};
 
 #[derive(Debug, thiserror::Error)]
 pub enum TableError {
@@ -43,13 +43,13 @@ pub enum TableError {
     NullInOrder { table: String, columns: String, rows: u64 },
     #[error(
         "the backfill of `{table}` began in the order of {before}, and would continue in the order of {now}. Remedy: \
-         set `start.backfill.order_by` to the first order, or start once with --from-slot to begin the backfill anew"
+         {}",
+        self.ways_out()
     )]
     OtherOrder { table: String, before: String, now: String },
     #[error(
-        "`where` or `tables` of `start.backfill` has changed in the middle of the backfill. Remedy: restore that key, \
-         or start once with --from-slot to begin the backfill anew. --accept-gap applies the change only to the \
-         remaining rows"
+        "`where` or `tables` of `start.backfill` has changed in the middle of the backfill. Remedy: {}",
+        self.ways_out()
     )]
     OtherChoice,
     #[error(
@@ -58,28 +58,30 @@ pub enum TableError {
     NoTable { pattern: String },
     #[error(
         "the checkpoint is in a backfill, but the pipeline file has no `start.backfill` and no `existing_rows: \
-         publish`. Remedy: restore that key, or start once with --accept-gap to leave out the remaining rows"
+         publish`. Remedy: {}",
+        self.ways_out()
     )]
     Abandoned,
     #[error(
         "the rows that were read differ by {rows} from those that the same snapshot counted, so some may be missing. \
-         Remedy: make sure that `start.backfill.where` always chooses the same rows, and start once with --from-slot to \
-         begin the backfill anew. --accept-gap goes on without those rows"
+         Remedy: {}",
+        self.ways_out()
     )]
     Unread { rows: u64 },
     #[error(
-        "the DSN's user cannot see table `{table}`, so its rows cannot be read. Remedy: run GRANT SELECT ON {table} \
-         to the DSN's user. A backfill goes on without those rows if you start once with --accept-gap"
+        "the DSN's user cannot see table `{table}`, so its rows cannot be read. Remedy: {}",
+        self.ways_out()
     )]
     Hidden { table: String },
     #[error(
-        "table `{table}` was renamed or dropped before all its rows were read. Remedy: give it that name again. A \
-         backfill goes on without its remaining rows if you start once with --accept-gap"
+        "table `{table}` was renamed or dropped before all its rows were read. Remedy: {}",
+        self.ways_out()
     )]
     Gone { table: String },
     #[error(
         "the backfill's place in its table is encrypted with the key of the first `hash` rule, and that key has \
-         changed. Remedy: restore the key, or start once with --from-slot to begin the backfill anew"
+         changed. Remedy: {}",
+        self.ways_out()
     )]
     Sealed,
     #[error(
@@ -158,15 +160,17 @@ impl TableError {
     #[deny(clippy::wildcard_enum_match_arm)]
     pub(crate) fn fault(&self) -> Fault {
         let fault = match self {
-            Self::Rewritten { .. } | Self::GaveWay | Self::OtherLog | Self::RefillOutdated => Fault::RETRY.of_setup(),
-            Self::Interrupted(cause) => Fault::RETRY.of_setup().offering(cause.fault().ways_out),
+            Self::Rewritten { .. } | Self::GaveWay | Self::OtherLog | Self::RefillOutdated | Self::Interrupted(_) => {
+                Fault::RETRY.of_setup()
+            }
             Self::Stalled { .. } => Fault::new(RecoveryAction::RetryWhenThereIsRoom).of_setup(),
-            Self::OtherOrder { .. } => Fault::HALT.offering(FROM_SLOT),
-            Self::OtherChoice => Fault::HALT.offering(BOTH_FLAGS),
-            Self::Sealed => Fault::HALT.of_setup().offering(FROM_SLOT),
-            Self::Unread { .. } => Fault::HALT.of_setup().offering(BOTH_FLAGS),
-            Self::Abandoned | Self::Hidden { .. } | Self::Gone { .. } => Fault::HALT.of_setup().offering(ACCEPT_GAP),
-            Self::NoKey { .. }
+            Self::OtherOrder { .. } | Self::OtherChoice => Fault::HALT,
+            Self::Sealed
+            | Self::Unread { .. }
+            | Self::Abandoned
+            | Self::Hidden { .. }
+            | Self::Gone { .. }
+            | Self::NoKey { .. }
             | Self::Unfit { .. }
             | Self::NoColumn { .. }
             | Self::DerivedIds { .. }
@@ -193,6 +197,39 @@ impl TableError {
         Fault {
             has_whole_remedy: true,
             ..fault
+        }
+    }
+
+    pub(crate) fn ways_out(&self) -> WaysOut {
+        let ways = WaysOut::default();
+        match self {
+            Self::Interrupted(cause) => cause.ways_out(),
+            Self::OtherOrder { .. } => ways
+                .with_advice("set `start.backfill.order_by` to the first order")
+                .with_from_slot("or start once with --from-slot to begin the backfill anew"),
+            Self::OtherChoice => ways
+                .with_advice("restore that key")
+                .with_from_slot("or start once with --from-slot to begin the backfill anew")
+                .with_accept_gap("--accept-gap applies the change only to the remaining rows"),
+            Self::Abandoned => ways
+                .with_advice("restore that key")
+                .with_accept_gap("or start once with --accept-gap to leave out the remaining rows"),
+            Self::Unread { .. } => ways
+                .with_from_slot(
+                    "make sure that `start.backfill.where` always chooses the same rows, and start once with \
+                     --from-slot to begin the backfill anew",
+                )
+                .with_accept_gap("--accept-gap goes on without those rows"),
+            Self::Hidden { table } => ways
+                .with_advice(format!("run GRANT SELECT ON {table} to the DSN's user"))
+                .with_accept_gap("a backfill goes on without those rows if you start once with --accept-gap"),
+            Self::Gone { .. } => ways
+                .with_advice("give it that name again")
+                .with_accept_gap("a backfill goes on without its remaining rows if you start once with --accept-gap"),
+            Self::Sealed => ways
+                .with_advice("restore the key")
+                .with_from_slot("or start once with --from-slot to begin the backfill anew"),
+            _ => ways,
         }
     }
 }

@@ -8,7 +8,7 @@ use tailpost_base::model::position::ClusterTime;
 use tailpost_base::model::report::error_text::one_line_excerpt;
 use tailpost_io::clients::password::PasswordError;
 
-use crate::error::{ACCEPT_GAP, DatabaseError, Fault, GapKind, RecoveryAction, SourceError};
+use crate::error::{DatabaseError, Fault, GapKind, RecoveryAction, SourceError, WaysOut};
 use crate::ownership::START_OF_OTHER_SERVER;
 
 /// The server's error codes.
@@ -81,18 +81,19 @@ pub(crate) enum MongodbError {
     #[error("another instance of this pipeline has the lock in the checkpoint's store")]
     LockTaken,
     #[error(
-        "the oplog no longer has cluster time {0}, so the events after the checkpoint may be gone. Remedy: start once with \
-         --accept-gap, which continues at the oldest entry of the oplog. To keep a longer oplog, {KEEP_OPLOG}"
+        "the oplog no longer has cluster time {0}, so the events after the checkpoint may be gone. Remedy: {ways}",
+        ways = self.ways_out()
     )]
     RolledOver(ClusterTime),
     #[error(
-        "the server is another replica set than the checkpoint's, or was restored: {sign}. Remedy: correct the DSN. Or start \
-         once with --accept-gap, which sends this server's events from the time of the last published event on"
+        "the server is another replica set than the checkpoint's, or was restored: {sign}. Remedy: {}",
+        self.ways_out()
     )]
     OtherHistory { sign: &'static str },
     #[error(
-        "another collection was renamed to the outbox `{0}`, and its documents are no events of the change stream. Remedy: \
-         if they need not be sent, start once with --accept-gap"
+        "another collection was renamed to the outbox `{0}`, and its documents are no events of the change stream. \
+         Remedy: {ways}",
+        ways = self.ways_out()
     )]
     Replaced(String),
     #[error("cluster time {time} is {place} the oplog. Remedy: {remedy}. If {START_OF_OTHER_SERVER}")]
@@ -187,12 +188,27 @@ impl DatabaseError for MongodbError {
                 Fault::retry_if(is_temporary).of_setup().denied_if(!is_temporary)
             }
             Self::Denied { .. } => Fault::HALT.of_setup().denied_if(true),
-            Self::RolledOver(_) => Fault::gap(GapKind::LostLog).offering(ACCEPT_GAP).maybe_overtaken(),
-            Self::OtherHistory { .. } | Self::Replaced(_) => Fault::gap(GapKind::OtherLog).offering(ACCEPT_GAP),
+            Self::RolledOver(_) => Fault::gap(GapKind::LostLog).maybe_overtaken(),
+            Self::OtherHistory { .. } | Self::Replaced(_) => Fault::gap(GapKind::OtherLog),
             Self::TooLarge(_) => Fault::HALT,
             Self::Dsn(_) | Self::Answer(_) | Self::NoReplicaSet | Self::OutsideOplog { .. } | Self::Filter(_) => {
                 Fault::HALT.of_setup()
             }
+        }
+    }
+
+    fn ways_out(&self) -> WaysOut {
+        let ways = WaysOut::default();
+        match self {
+            Self::RolledOver(_) => ways
+                .with_accept_gap("start once with --accept-gap, which continues at the oldest entry of the oplog")
+                .with_advice(format!("to keep a longer oplog, {KEEP_OPLOG}")),
+            Self::OtherHistory { .. } => ways.with_advice("correct the DSN").with_accept_gap(
+                "or start once with --accept-gap, which sends this server's events from the time of the last \
+                 published event on",
+            ),
+            Self::Replaced(_) => ways.with_accept_gap("if they need not be sent, start once with --accept-gap"),
+            _ => ways,
         }
     }
 }

@@ -11,7 +11,7 @@ use super::binlog::xid::XidError;
 use super::connection::endpoint::TriedServer;
 use super::connection::managed;
 use super::rows::{PlanError, RowError, TableMapError};
-use crate::error::{ACCEPT_GAP, BOTH_FLAGS, DatabaseError, Fault, GapKind, REUSED_IDS, RecoveryAction};
+use crate::error::{DatabaseError, Fault, GapKind, REUSED_IDS, RecoveryAction, WaysOut};
 use crate::ownership::START_OF_OTHER_SERVER;
 use crate::{DatabaseHosting, SourceError};
 
@@ -102,10 +102,8 @@ pub enum MysqlError {
     DuplicateServerId { server_id: u32 },
     #[error(
         "the server has purged binlog files that tailpost still needs: {detail}. The saved position is {saved}; the \
-         oldest position on the server is {oldest}. Remedy: with GTIDs, point the DSN at a replica that still has \
-         these transactions. Otherwise start once with --accept-gap to continue from the oldest position; the events \
-         in between are lost. For the future, {}",
-        managed::remedy_for_short_retention(*hosting)
+         oldest position on the server is {oldest}. Remedy: {}",
+        self.ways_out()
     )]
     Purged {
         hosting: DatabaseHosting,
@@ -115,24 +113,22 @@ pub enum MysqlError {
     },
     #[error(
         "the position {saved} includes transactions that the server does not have ({missing}): the server lost them, \
-         was restored from a backup, or is a different server. Remedy: point the DSN at the right server, or start \
-         once with --accept-gap to continue with the transactions that this server has; the events in files that it \
-         has purged are lost. {REUSED_IDS}"
+         was restored from a backup, or is a different server. Remedy: {}",
+        self.ways_out()
     )]
     Ahead { saved: Box<MysqlPosition>, missing: String },
     #[error(
         "the DSN leads to a different server: found {found}, but the checkpoint refers to binlog files of {saved}, \
-         which this server does not have. Remedy: point the DSN at the right server, or start once with --accept-gap \
-         to continue from this server's oldest binlog file; the events in files that it has purged are lost"
+         which this server does not have. Remedy: {}",
+        self.ways_out()
     )]
     OtherServer {
         found: ServerIdentity,
         saved: ServerIdentity,
     },
     #[error(
-        "the checkpoint uses {saved}, but the server {found}. Remedy: undo the change of the server or its settings, \
-         or start once with --accept-gap to continue from the server's oldest binlog file; the events in files that \
-         it has purged are lost"
+        "the checkpoint uses {saved}, but the server {found}. Remedy: {}",
+        self.ways_out()
     )]
     OtherKind { saved: &'static str, found: &'static str },
     #[error("the start position is a {given}, but the server {found}. Remedy: if {START_OF_OTHER_SERVER}")]
@@ -166,9 +162,8 @@ pub enum MysqlError {
     },
     #[error(
         "the position {place} is beyond 4 GiB in its binlog file, and the replication protocol cannot start there. \
-         Remedy: set `start` to the beginning of that file and start once with --from-slot, which sends the file's \
-         events again. Or run FLUSH BINARY LOGS on the server, then start once with --accept-gap to continue from the \
-         next file; the events in the rest of this file are lost. For the future, turn GTIDs on (gtid_mode)"
+         Remedy: {}",
+        self.ways_out()
     )]
     BeyondProtocol { place: BinlogCoordinates },
 
@@ -199,9 +194,8 @@ pub enum MysqlError {
     },
     #[error(
         "`{verb}` on table `{table}` was written to the binlog as a statement, at {place}, so tailpost cannot read \
-         its rows. A session or the server has binlog_format = STATEMENT or MIXED. Remedy: set binlog_format to ROW, \
-         and send the changes of transaction {transaction} in that table by hand. Then start once with --accept-gap, \
-         which skips all such statements that are in the binlog at that time"
+         its rows. A session or the server has binlog_format = STATEMENT or MIXED. Remedy: {}",
+        self.ways_out()
     )]
     StatementForm {
         verb: String,
@@ -211,9 +205,8 @@ pub enum MysqlError {
     },
     #[error(
         "a row of `{table}` at {place} came without its column `{column}`: a connection of the application, or the \
-         server, has a binlog_row_image other than FULL. Remedy: set binlog_row_image to FULL, and send the row's \
-         event by hand. Then start once with --accept-gap, which skips all such rows that are in the binlog at that \
-         time"
+         server, has a binlog_row_image other than FULL. Remedy: {}",
+        self.ways_out()
     )]
     RowIncomplete {
         table: String,
@@ -223,9 +216,8 @@ pub enum MysqlError {
     #[error(
         "an update of `{table}` in transaction {transaction}, at {place}, changed a part of the JSON document \
          `{column}`, and the binlog has only that part: a connection of the application, or the server, has \
-         PARTIAL_JSON in binlog_row_value_options. Remedy: unset that option, and send the current values of the \
-         affected rows by hand. Then start once with --accept-gap, which skips all such updates that are in the \
-         binlog at that time"
+         PARTIAL_JSON in binlog_row_value_options. Remedy: {}",
+        self.ways_out()
     )]
     PartialUpdate {
         table: String,
@@ -236,10 +228,8 @@ pub enum MysqlError {
     #[error(
         "key column `{column}` of `{table}` at {place} is not in the database any more as it was when the row was \
          written, or the DSN's user may not see the column. The binlog does not say whether its {bytes} bytes are a \
-         UUID, INET4, INET6 or BINARY value, so the format of the record's key could change. Remedy: GRANT SELECT on \
-         the table, if that privilege is missing. Otherwise restore the column's old name and type until tailpost \
-         has read up to the ALTER TABLE. Or start once with --accept-gap, which publishes such keys as bytes \
-         (`\\x…`) for all rows that are in the binlog at that time"
+         UUID, INET4, INET6 or BINARY value, so the format of the record's key could change. Remedy: {}",
+        self.ways_out()
     )]
     KeyForm {
         table: String,
@@ -272,10 +262,10 @@ pub enum MysqlError {
     )]
     TooMuchDdl { limit: usize },
     #[error(
-        "the server's binlog is not the one that the position {saved} was saved in: {evidence}. The binlog was reset, \
-         or the server was rebuilt, restored or replaced, so the events after that position in the old binlog are \
-         missing. Remedy: point the DSN at the right server, or start once with --accept-gap to publish all events \
-         that this server's binlog has; the events in files that it has purged are lost. {REUSED_IDS}"
+        "the server's binlog is not the one that the position {saved} was saved in: {evidence}. The binlog was \
+         reset, or the server was rebuilt, restored or replaced, so the events after that position in the old binlog \
+         are missing. Remedy: {}",
+        self.ways_out()
     )]
     OtherLog {
         saved: Box<MysqlPosition>,
@@ -292,9 +282,8 @@ pub enum MysqlError {
     OtherNode { found: String, expected: String },
     #[error(
         "transaction {transaction} rolled back rows at {place}, but {events} of its events are published already, \
-         because the transaction is too large to buffer. Remedy: check which events were published, then start once \
-         with --accept-gap to continue after the transaction. Do not write to non-transactional tables in such large \
-         transactions"
+         because the transaction is too large to buffer. Remedy: {}",
+        self.ways_out()
     )]
     RolledBack {
         transaction: String,
@@ -302,21 +291,21 @@ pub enum MysqlError {
         events: u64,
     },
     #[error(
-        "XA transaction {xid} and the other prepared XA transactions together hold more than {limit} bytes of events, \
-         which is the most that tailpost buffers. Remedy: send this transaction's events by hand, then start once \
-         with --accept-gap to skip its rows. For the future, use smaller XA transactions"
+        "XA transaction {xid} and the other prepared XA transactions together hold more than {limit} bytes of \
+         events, which is the most that tailpost buffers. Remedy: {}",
+        self.ways_out()
     )]
     XaTooLarge { xid: String, limit: usize },
     #[error(
         "the server wrote an incident event into its binlog at {place}: `{message}`; changes may be missing from the \
-         binlog. Remedy: check which changes were lost, then start once with --accept-gap"
+         binlog. Remedy: {}",
+        self.ways_out()
     )]
     Incident { place: BinlogCoordinates, message: String },
     #[error(
         "transaction {transaction} has rows at {place} that the server split into fragments (PARTIAL_ROW_DATA), \
-         which tailpost cannot read. Remedy: raise binlog_row_event_fragment_threshold above the size of the largest \
-         row. If the rows belong to this pipeline, send them by hand. Then start once with --accept-gap, which skips \
-         all such rows that are in the binlog at that time"
+         which tailpost cannot read. Remedy: {}",
+        self.ways_out()
     )]
     Fragments {
         place: BinlogCoordinates,
@@ -371,9 +360,9 @@ impl DatabaseError for MysqlError {
             Self::LockLost { .. } => Fault::RETRY.maybe_overtaken(),
             Self::InUse { .. } => Fault::new(RecoveryAction::StandBy).maybe_overtaken(),
             Self::LockBusy { .. } => Fault::new(RecoveryAction::WaitForReader).maybe_overtaken(),
-            Self::Purged { .. } => Fault::gap(GapKind::LostLog).offering(ACCEPT_GAP),
+            Self::Purged { .. } => Fault::gap(GapKind::LostLog),
             Self::Ahead { .. } | Self::OtherServer { .. } | Self::OtherKind { .. } | Self::OtherLog { .. } => {
-                Fault::gap(GapKind::OtherLog).offering(ACCEPT_GAP)
+                Fault::gap(GapKind::OtherLog)
             }
             Self::StatementForm { .. }
             | Self::RowIncomplete { .. }
@@ -382,8 +371,8 @@ impl DatabaseError for MysqlError {
             | Self::RolledBack { .. }
             | Self::XaTooLarge { .. }
             | Self::Incident { .. }
-            | Self::Fragments { .. } => Fault::HALT.offering(ACCEPT_GAP),
-            Self::BeyondProtocol { .. } => Fault::HALT.offering(BOTH_FLAGS),
+            | Self::Fragments { .. }
+            | Self::BeyondProtocol { .. } => Fault::HALT,
             Self::Ownership(error) => error.fault(),
             Self::MayNotReplicate { .. } | Self::ColumnsHidden { .. } => Fault::HALT.of_setup().denied_if(true),
             Self::Answer { .. }
@@ -407,6 +396,111 @@ impl DatabaseError for MysqlError {
             | Self::Row { .. }
             | Self::KeyRetyped { .. }
             | Self::TooMuchDdl { .. } => Fault::HALT,
+        }
+    }
+
+    fn ways_out(&self) -> WaysOut {
+        let ways = WaysOut::default();
+        match self {
+            Self::Ownership(error) => error.ways_out(),
+            Self::Purged { hosting, .. } => ways
+                .with_advice("with GTIDs, point the DSN at a replica that still has these transactions")
+                .with_accept_gap(
+                    "otherwise start once with --accept-gap to continue from the oldest position; the events in \
+                     between are lost",
+                )
+                .with_advice(format!(
+                    "for the future, {}",
+                    managed::remedy_for_short_retention(*hosting)
+                )),
+            Self::Ahead { .. } => ways
+                .with_advice("point the DSN at the right server")
+                .with_accept_gap(
+                    "or start once with --accept-gap to continue with the transactions that this server has; the \
+                     events in files that it has purged are lost",
+                )
+                .with_advice(REUSED_IDS),
+            Self::OtherServer { .. } => ways.with_advice("point the DSN at the right server").with_accept_gap(
+                "or start once with --accept-gap to continue from this server's oldest binlog file; the events \
+                 in files that it has purged are lost",
+            ),
+            Self::OtherKind { .. } => ways
+                .with_advice("undo the change of the server or its settings")
+                .with_accept_gap(
+                    "or start once with --accept-gap to continue from the server's oldest binlog file; the events in \
+                     files that it has purged are lost",
+                ),
+            Self::BeyondProtocol { .. } => ways
+                .with_from_slot(
+                    "set `start` to the beginning of that file and start once with --from-slot, which sends the \
+                     file's events again",
+                )
+                .with_accept_gap(
+                    "or run FLUSH BINARY LOGS on the server, then start once with --accept-gap to continue from the \
+                     next file; the events in the rest of this file are lost",
+                )
+                .with_advice("for the future, turn GTIDs on (gtid_mode)"),
+            Self::StatementForm { transaction, .. } => ways
+                .with_advice(format!(
+                    "set binlog_format to ROW, and send the changes of transaction {transaction} in that table by \
+                     hand"
+                ))
+                .with_accept_gap(
+                    "then start once with --accept-gap, which skips all such statements that are in the binlog at \
+                     that time",
+                ),
+            Self::RowIncomplete { .. } => ways
+                .with_advice("set binlog_row_image to FULL, and send the row's event by hand")
+                .with_accept_gap(
+                    "then start once with --accept-gap, which skips all such rows that are in the binlog at that \
+                     time",
+                ),
+            Self::PartialUpdate { .. } => ways
+                .with_advice("unset that option, and send the current values of the affected rows by hand")
+                .with_accept_gap(
+                    "then start once with --accept-gap, which skips all such updates that are in the binlog at that \
+                     time",
+                ),
+            Self::KeyForm { .. } => ways
+                .with_advice(
+                    "GRANT SELECT on the table, if that privilege is missing. Otherwise restore the column's old \
+                     name and type until tailpost has read up to the ALTER TABLE",
+                )
+                .with_accept_gap(
+                    "or start once with --accept-gap, which publishes such keys as bytes (`\\x…`) for all rows that \
+                     are in the binlog at that time",
+                ),
+            Self::OtherLog { .. } => ways
+                .with_advice("point the DSN at the right server")
+                .with_accept_gap(
+                    "or start once with --accept-gap to publish all events that this server's binlog has; the events \
+                     in files that it has purged are lost",
+                )
+                .with_advice(REUSED_IDS),
+            Self::RolledBack { .. } => ways
+                .with_accept_gap(
+                    "check which events were published, then start once with --accept-gap to continue after the \
+                     transaction",
+                )
+                .with_advice("do not write to non-transactional tables in such large transactions"),
+            Self::XaTooLarge { .. } => ways
+                .with_accept_gap(
+                    "send this transaction's events by hand, then start once with --accept-gap to skip its rows",
+                )
+                .with_advice("for the future, use smaller XA transactions"),
+            Self::Incident { .. } => {
+                ways.with_accept_gap("check which changes were lost, then start once with --accept-gap")
+            }
+            Self::Fragments { .. } => ways
+                .with_advice(
+                    "raise binlog_row_event_fragment_threshold above the size of the largest row. If the rows belong \
+                     to this pipeline, send them by hand",
+                )
+                .with_accept_gap(
+                    "then start once with --accept-gap, which skips all such rows that are in the binlog at that \
+                     time",
+                ),
+            _ => ways,
         }
     }
 }

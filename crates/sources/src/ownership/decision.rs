@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tailpost_base::model::position::{CreatedSlots, PipelineFileFacts, ReaderHistory, ReaderIdentity, RetentionWindow};
+use tailpost_base::model::position::{
+    CreatedSlots, PipelineFileFacts, ReaderHistory, ReaderIdentity, RecoveryFlag, RetentionWindow,
+};
 
 use super::recovery_flag::RecoveryFlagHistory;
 use super::{ApprovedStart, OwnerEvidence, OwnershipError, StartContext};
 use crate::RecoveryOverride;
-use crate::error::{ACCEPT_GAP, FROM_SLOT};
 
 const OTHER_DESTINATION: &str = "the pipeline has sent its events to other topics, sinks or server addresses so far, and \
                                  those get no event while this file runs. If this file is a second pipeline, stop it, and \
@@ -193,9 +194,9 @@ fn check_earlier_run_is_same_pipeline(
             place,
             saved: saved.selected.clone(),
             own: own.selected.clone(),
-            ways_out: match earlier {
-                OwnerEvidence::Checkpoint(_) => ACCEPT_GAP,
-                OwnerEvidence::Mark(_) => FROM_SLOT,
+            flag: match earlier {
+                OwnerEvidence::Checkpoint(_) => RecoveryFlag::AcceptGap,
+                OwnerEvidence::Mark(_) => RecoveryFlag::FromSlot,
             },
             to_confirm: match earlier {
                 OwnerEvidence::Checkpoint(_) => to_confirm.to_owned(),

@@ -10,7 +10,7 @@ use tailpost_io::stores::marks::{EarlierRunMark, MarkOrigin, StateFileKind};
 
 use super::{OwnerEvidence, OwnershipError, PipelineIdentity, ReaderRole};
 use crate::RecoveryOverride;
-use crate::error::{ACCEPT_GAP, BOTH_FLAGS};
+use crate::error::{WayKind, WaysOut};
 
 /// Advice for a position in `start`. Another server can have the same position by chance, so a first start gives it too.
 pub(crate) const START_OF_OTHER_SERVER: &str = "the setting `start` was written for another server, replace it: `start: \
@@ -149,38 +149,45 @@ impl PipelineIdentity {
     pub(crate) fn checkpoint_gone_error(&self, mark: &EarlierRunMark) -> Box<OwnershipError> {
         Box::new(OwnershipError::CheckpointGone {
             place: mark.place.to_string(),
-            ways_out: if mark.checkpoint.is_some() {
-                ACCEPT_GAP
-            } else {
-                BOTH_FLAGS
-            },
             to_continue: match mark.checkpoint {
-                Some(_) => format!(
-                    "restore the checkpoint, or {}, which may send the latest events again",
-                    self.position_import_remedy(mark)
+                Some(_) => WaysOut::default().with(
+                    WayKind::Resume,
+                    format!(
+                        "restore the checkpoint, or {}, which may send the latest events again",
+                        self.position_import_remedy(mark)
+                    ),
                 ),
-                None => "restore the checkpoint. If another instance has it in a file, move it to a shared store with \
-                         `tailpost position import --from NAME.json` there, and restart this instance. Or set `start` to a \
-                         position up to which all events were delivered and start once with --from-slot"
-                    .to_owned(),
+                None => WaysOut::default()
+                    .with(
+                        WayKind::Resume,
+                        "restore the checkpoint. If another instance has it in a file, move it to a shared store \
+                         with `tailpost position import --from NAME.json` there, and restart this instance",
+                    )
+                    .with_from_slot(
+                        "or set `start` to a position up to which all events were delivered and start once with \
+                         --from-slot",
+                    ),
             },
         })
     }
 
     /// The error for a mark of a pipeline that this one may have been.
     pub(crate) fn renamed_pipeline_error(&self, mark: &EarlierRunMark) -> Box<OwnershipError> {
+        const IF_SAME: &str = "if this is that pipeline with a changed file";
         let slot = mark.read_by.as_ref().and_then(|read_by| read_by.file.slot.as_ref());
         Box::new(OwnershipError::Renamed {
             other: mark.pipeline.clone(),
             place: mark.place.to_string(),
-            ways_out: if slot.is_some() { BOTH_FLAGS } else { ACCEPT_GAP },
             to_continue: match slot {
-                Some(slot) => format!(
-                    "name the earlier `publication`, whose default is the slot's name, set `slot` to `{}` and start \
-                     once with --from-slot",
+                Some(slot) => WaysOut::default().with_from_slot(format!(
+                    "{IF_SAME}, name the earlier `publication`, whose default is the slot's name, set `slot` to `{}` \
+                     and start once with --from-slot",
                     slot.name
+                )),
+                None => WaysOut::default().with(
+                    WayKind::Resume,
+                    format!("{IF_SAME}, {}", self.position_import_remedy(mark)),
                 ),
-                None => self.position_import_remedy(mark),
             },
         })
     }

@@ -33,7 +33,6 @@ use tailpost_base::model::report::shell::pipeline_arguments;
 use tailpost_base::model::scope::Scope;
 use tailpost_io::stores::marks::{EarlierRunSearch, FoundMarks, StateFileKind};
 use tokio::time::timeout;
-pub(crate) use ways_out::without_recovery_flags;
 
 use super::cleanup::DeleteUnpublishedTrigger;
 use super::{LogChannel, RecoveryOverride, SourceError};

@@ -112,13 +112,10 @@ pub(crate) fn mark_of(edits: &[Edit]) -> EarlierRunMark {
     }
 }
 
-/// The name of the error's variant. Also checks that the error offers the flags that its text names.
+/// The name of the error's variant. Also checks that its text has its ways out.
 pub(crate) fn halt_name(error: impl Into<SourceError>) -> String {
     let error: SourceError = error.into();
-    for flag in crate::error::BOTH_FLAGS {
-        let is_named = error.to_string().contains(&flag.to_string());
-        assert_eq!(error.fault().ways_out.contains(flag), is_named, "{error}");
-    }
+    assert!(error.to_string().ends_with(&error.ways_out().to_string()), "{error}");
     let shown = format!("{error:?}");
     shown.split(' ').next().unwrap().rsplit('(').next().unwrap().to_owned()
 }

@@ -3,25 +3,24 @@
 use std::sync::PoisonError;
 
 use tailpost_base::model::position::{Position, RecoveryFlag};
-use tailpost_base::model::report::diagnosis::Diagnosis;
 use tailpost_base::model::report::error_text::error_chain;
 
 use super::recovery_flag::RecoveryFlagHistory;
 use super::{PipelineIdentity, StartContext};
-use crate::error::{BOTH_FLAGS, WaysOut};
+use crate::error::WaysOut;
 use crate::{RecoveryAction, SourceError};
 
 impl PipelineIdentity {
     /// Adds advice about the flags in the error's remedy. If this start has used up or ignored such a flag, the error names
     /// the value that will work.
     pub(crate) fn explain_ways_out(&self, error: SourceError) -> SourceError {
-        let offered = error.fault().ways_out;
+        let offered = &error.ways_out();
         let Some(context) = self.role.context() else {
             return point_to_check(error, offered);
         };
         let error = add_backfill_and_replay_hints(context, error, offered);
         match self.used_flag() {
-            Some((flag, number)) if offered.contains(&flag) => {
+            Some((flag, number)) if offered.offers(flag) => {
                 let reason = error_chain(&error);
                 SourceError::FlagUsed { reason, flag, number }
             }
@@ -59,26 +58,12 @@ impl PipelineIdentity {
     }
 }
 
-/// Leaves out each sentence of the remedy that names a flag which gives events up.
-pub(crate) fn without_recovery_flags(text: Diagnosis) -> Diagnosis {
-    let has_no_flag = |sentence: &&str| BOTH_FLAGS.iter().all(|flag| !sentence.contains(&flag.to_string()));
-    let sentences = text.remedy.iter().flat_map(|remedy| remedy.split(". "));
-    let rest = Vec::from_iter(sentences.filter(has_no_flag)).join(". ");
-    let mut letters = rest.chars();
-    Diagnosis {
-        remedy: letters
-            .next()
-            .map(|first| first.to_lowercase().chain(letters).collect()),
-        cause: text.cause,
-    }
-}
-
 /// A command beside the pipeline does not know which way out loses nothing.
-fn point_to_check(error: SourceError, offered: WaysOut) -> SourceError {
-    if offered.is_empty() || error.recovery_action() != RecoveryAction::Halt {
+fn point_to_check(error: SourceError, offered: &WaysOut) -> SourceError {
+    if offered.preferred_flag().is_none() || error.recovery_action() != RecoveryAction::Halt {
         return error;
     }
-    let mut text = without_recovery_flags(Diagnosis::from_message(error_chain(&error)));
+    let mut text = error.describe_without_flags();
     let check = "run `tailpost check` with the pipeline's file. It says how the pipeline goes on, and whether a refill can \
                  send the missing events";
     text.remedy = Some(match text.remedy {
@@ -92,17 +77,17 @@ fn point_to_check(error: SourceError, offered: WaysOut) -> SourceError {
 }
 
 /// Tells the operator how the `offered` flags of a halt affect the pipeline's rows.
-fn add_backfill_and_replay_hints(context: &StartContext, error: SourceError, offered: WaysOut) -> SourceError {
+fn add_backfill_and_replay_hints(context: &StartContext, error: SourceError, offered: &WaysOut) -> SourceError {
     if error.recovery_action() != RecoveryAction::Halt || error.fault().has_whole_remedy {
         return error;
     }
     let pipeline = &context.marks.pipeline;
     let mut hints = String::new();
-    if offered.contains(&RecoveryFlag::FromSlot) && pipeline.backfill.is_some() {
+    if offered.offers(RecoveryFlag::FromSlot) && pipeline.backfill.is_some() {
         hints +=
             ". --from-slot also repeats the backfill, unless you remove `start.backfill` and `existing_rows` first";
     }
-    if offered.contains(&RecoveryFlag::AcceptGap) && pipeline.source.selects_outbox_tables() {
+    if offered.offers(RecoveryFlag::AcceptGap) && pipeline.source.selects_outbox_tables() {
         let (rows, option) = match pipeline.cleanup {
             Some(_) => ("the clean-up keeps them", "--kept"),
             None => ("if the outbox still has them", "--from rows --since TIME"),

@@ -13,7 +13,7 @@ use super::pgoutput::DecodeError;
 use super::pgoutput::relation::UnknownRelation;
 use super::pgoutput::tuple::TupleError;
 use super::pgoutput::wire::WireError;
-use crate::error::{ACCEPT_GAP, DatabaseError, FROM_SLOT, Fault, GapKind, REUSED_IDS, RecoveryAction};
+use crate::error::{DatabaseError, Fault, GapKind, REUSED_IDS, RecoveryAction, WaysOut};
 use crate::{DatabaseHosting, OwnershipError};
 
 /// An error of the PostgreSQL source.
@@ -79,11 +79,8 @@ pub enum PostgresError {
     PublicationLost { publication: String, remedy: String },
     #[error(
         "publication `{publication}` did not exist yet at the position where slot `{slot}` must continue ({detail}): \
-         a publication must be created before its slot. Remedy: if the database has an older publication with these \
-         tables, name it in `publication`. Otherwise run SELECT pg_replication_slot_advance('{slot}', \
-         pg_current_wal_lsn()), or better with a position that you noted just after the publication's creation, and \
-         start once with --accept-gap. The events before that position are lost, unless an outbox table \
-         still has their rows: then give --refill instead"
+         a publication must be created before its slot. Remedy: {}",
+        self.ways_out()
     )]
     PublicationTooYoung {
         publication: String,
@@ -107,10 +104,9 @@ pub enum PostgresError {
         publication: String,
     },
     #[error(
-        "the log has a row of `{table}`, which was an outbox until it was renamed or detached, and the pipeline does not \
-         select this name. Remedy: add `{table}` to `outbox.tables`, and start again. To skip its rows, such as copies \
-         of delivered events, start once with --accept-gap. A replay of skipped rows needs a run with that name first, \
-         and the option --before-start"
+        "the log has a row of `{table}`, which was an outbox until it was renamed or detached, and the pipeline does \
+         not select this name. Remedy: {}",
+        self.ways_out()
     )]
     RowInFormerOutbox { table: String },
     #[error(
@@ -160,9 +156,8 @@ pub enum PostgresError {
     SlotMissing { slot: String },
     #[error(
         "replication slot `{slot}` is gone, so the log after the checkpoint at {saved} cannot be read: events may be \
-         missing. Remedy: if the DSN or `slot` was changed, change it back. If slot `{slot}_replay` exists, run \
-         SELECT pg_copy_logical_replication_slot('{slot}_replay', '{slot}'). Otherwise start once with --accept-gap \
-         to create a new slot and continue from now; the events since the checkpoint are lost"
+         missing. Remedy: {}",
+        self.ways_out()
     )]
     SlotLost { slot: String, saved: Box<PostgresPosition> },
     #[error("replication slot `{slot}` is {found}, expected {expected}. Remedy: {remedy}")]
@@ -173,17 +168,15 @@ pub enum PostgresError {
         remedy: &'static str,
     },
     #[error(
-        "replication slot `{slot}` was invalidated by the server ({reason}), expected a valid slot: the unread log is \
-         gone and events may be missing. Remedy: start once with --accept-gap to create a new slot and continue from \
-         now; the events since the checkpoint are lost. To prevent this in future, {}",
-        invalidation_remedy(reason)
+        "replication slot `{slot}` was invalidated by the server ({reason}), expected a valid slot: the unread log \
+         is gone and events may be missing. Remedy: {}",
+        self.ways_out()
     )]
     SlotInvalidated { slot: String, reason: String },
     #[error(
         "replication slot `{slot}` is at {confirmed}, ahead of the checkpoint at {saved}: the slot was recreated or \
-         advanced, and the events between these positions may be missing. Remedy: if the pipeline has run with \
-         another state folder or checkpoint, use that one. Otherwise start once with --accept-gap to continue from \
-         {confirmed}; the events in between are lost, unless this pipeline has sent them"
+         advanced, and the events between these positions may be missing. Remedy: {}",
+        self.ways_out()
     )]
     SlotAhead { slot: String, confirmed: Lsn, saved: Lsn },
     #[error("replication slot `{slot}` is active for pid {pid}: waiting until it is free")]
@@ -202,8 +195,8 @@ pub enum PostgresError {
     Ownership(#[from] Box<OwnershipError>),
     #[error(
         "replication slot `{slot}` is gone and the pipeline has no checkpoint, but {place} shows that pipeline \
-         `{pipeline}` has run before: events may be missing. Remedy: if the DSN or `slot` was changed, change it back. \
-         Otherwise start once with --accept-gap to create a new slot; the events since that run are lost"
+         `{pipeline}` has run before: events may be missing. Remedy: {}",
+        self.ways_out()
     )]
     SlotAndCheckpointLost {
         slot: String,
@@ -211,23 +204,21 @@ pub enum PostgresError {
         place: String,
     },
     #[error(
-        "the server's log is not the one that the position {saved} was saved in: {evidence}. The server was restored, \
-         rewound or replaced, so published events may be missing from its database. Remedy: point the DSN at the right \
-         server, or start once with --accept-gap to publish all events that this server's slot holds, some perhaps for \
-         the second time. {REUSED_IDS}"
+        "the server's log is not the one that the position {saved} was saved in: {evidence}. The server was \
+         restored, rewound or replaced, so published events may be missing from its database. Remedy: {}",
+        self.ways_out()
     )]
     OtherLog { saved: Lsn, evidence: String },
     #[error(
-        "the checkpoint is from a different server: this server has system identifier {found}, and the checkpoint has \
-         {saved}. Remedy: point the DSN at the right server, or give this pipeline another `metadata.name` if it is a \
-         second pipeline. If the pipeline has moved to this server for good, start once with --from-slot; the events that \
-         the old server still held, and those from before the new slot, are lost"
+        "the checkpoint is from a different server: this server has system identifier {found}, and the checkpoint \
+         has {saved}. Remedy: {}",
+        self.ways_out()
     )]
     OtherServer { found: u64, saved: u64 },
     #[error(
         "the server is on timeline {found}, but the checkpoint at {saved} is on timeline {timeline}, and {reason}. \
-         Remedy: point the DSN at the right server. Or check at which position the fail-over happened, then start \
-         once with --accept-gap to publish all events that this server's slot holds"
+         Remedy: {}",
+        self.ways_out()
     )]
     Timeline {
         found: u32,
@@ -237,16 +228,15 @@ pub enum PostgresError {
     },
     #[error(
         "the server is on timeline {found}, older than the checkpoint at {saved} on timeline {timeline}: this server \
-         is a former primary, and another server was promoted. Remedy: point the DSN at the promoted server. Start \
-         once with --from-slot only if this server should be the primary again; the events that the promoted server \
-         still holds are then lost"
+         is a former primary, and another server was promoted. Remedy: {}",
+        self.ways_out()
     )]
     OlderTimeline { found: u32, timeline: u32, saved: Lsn },
     #[error(
         "events up to {relayed} on timeline {timeline} were published, but the server was promoted to timeline \
          {found} at {switch_point}, before it had received them all: some published events are not in its database. \
-         Remedy: review these events, then start once with --accept-gap to continue from {resume}. To prevent this \
-         in future, set synchronized_standby_slots on the primary"
+         Remedy: {}",
+        self.ways_out()
     )]
     PastSwitchPoint {
         /// The end of the last transaction or message with relayed events, or the commit LSN of a partly relayed
@@ -260,10 +250,8 @@ pub enum PostgresError {
     },
     #[error(
         "replication slot `{slot}` {found} on the server that was promoted to timeline {timeline}: the slot was not \
-         synchronised to that server, so the log after {saved} cannot be read and events may be missing. Remedy: \
-         start once with --accept-gap to create a new slot and continue from now; the events since the checkpoint are \
-         lost. Before the next promotion, \
-         {how}"
+         synchronised to that server, so the log after {saved} cannot be read and events may be missing. Remedy: {}",
+        self.ways_out()
     )]
     SlotNotSynchronised {
         slot: String,
@@ -275,8 +263,8 @@ pub enum PostgresError {
     },
     #[error(
         "the checkpoint at {saved} is beyond the end of the server's log at {end}: the server lost log that tailpost \
-         had already read, or it is a different server. Remedy: point the DSN at the right server, or start once with \
-         --accept-gap to publish all events that this server's slot holds. {REUSED_IDS}"
+         had already read, or it is a different server. Remedy: {}",
+        self.ways_out()
     )]
     BeyondLog { saved: Lsn, end: Lsn },
     #[error(
@@ -419,6 +407,7 @@ impl DatabaseError for PostgresError {
             Self::ShuttingDown
             | Self::Silent { .. }
             | Self::NoProgress { .. }
+            | Self::OnStandby { .. }
             | Self::SlotNotOnStandby { .. }
             | Self::SlotOfPrimary { .. }
             | Self::SlotOfFormerPrimary { .. }
@@ -426,32 +415,28 @@ impl DatabaseError for PostgresError {
             // Reconnecting makes the server describe every table again. PostgreSQL 14 omits the description when a
             // table's rows start to arrive under another name, as after a change of publish_via_partition_root.
             Self::UnknownRelation { .. } => Fault::RETRY,
-            Self::OnStandby { source, .. } => Fault::RETRY.offering(source.fault().ways_out),
             Self::Stalled { .. } | Self::SlotEndangered { .. } => Fault::new(RecoveryAction::RetryWhenThereIsRoom),
             // Only another instance should use, create or advance this slot.
             Self::SlotActive { .. } => Fault::new(RecoveryAction::StandBy).maybe_overtaken(),
             Self::SlotBusy { .. } => Fault::new(RecoveryAction::WaitForReader).maybe_overtaken(),
             Self::SlotCreatedMeanwhile { .. } => Fault::RETRY.maybe_overtaken(),
-            Self::SlotAhead { .. } => Fault::gap(GapKind::LostLog).offering(ACCEPT_GAP).maybe_overtaken(),
+            Self::SlotAhead { .. } => Fault::gap(GapKind::LostLog).maybe_overtaken(),
             Self::SlotLost { .. } | Self::SlotInvalidated { .. } | Self::SlotNotSynchronised { .. } => {
-                Fault::gap(GapKind::LostLog).offering(ACCEPT_GAP)
+                Fault::gap(GapKind::LostLog)
             }
             Self::Timeline { .. }
+            | Self::OtherServer { .. }
             | Self::PastSwitchPoint { .. }
             | Self::BeyondLog { .. }
-            | Self::SlotAndCheckpointLost { .. } => Fault::gap(GapKind::OtherLog).offering(ACCEPT_GAP),
+            | Self::SlotAndCheckpointLost { .. } => Fault::gap(GapKind::OtherLog),
             Self::OtherLog { .. } => Fault {
                 shows_only_in_stream: true,
-                ..Fault::gap(GapKind::OtherLog).offering(ACCEPT_GAP)
+                ..Fault::gap(GapKind::OtherLog)
             },
-            Self::OtherServer { .. } => Fault::gap(GapKind::OtherLog).offering(FROM_SLOT),
-            Self::OlderTimeline { .. } => Fault::HALT.offering(FROM_SLOT),
-            Self::PublicationTooYoung { .. } => Fault::HALT.offering(ACCEPT_GAP),
             Self::RowInFormerOutbox { .. } => Fault {
                 has_whole_remedy: true,
-                ..Fault::HALT.offering(ACCEPT_GAP)
+                ..Fault::HALT
             },
-            Self::Ownership(error) => Fault::HALT.offering(error.fault().ways_out),
             Self::SharedSession { .. }
             | Self::Version { .. }
             | Self::WalLevel { .. }
@@ -466,6 +451,9 @@ impl DatabaseError for PostgresError {
             | Self::SlotMissing { .. }
             | Self::SlotKind { .. } => Fault::HALT.of_setup(),
             Self::NothingKept { .. }
+            | Self::Ownership(_)
+            | Self::OlderTimeline { .. }
+            | Self::PublicationTooYoung { .. }
             | Self::PublicationLost { .. }
             | Self::TooLargeToCopy { .. }
             | Self::StartTooEarly { .. }
@@ -473,6 +461,94 @@ impl DatabaseError for PostgresError {
             | Self::Wire(_)
             | Self::Decode { .. }
             | Self::Row { .. } => Fault::HALT,
+        }
+    }
+
+    fn ways_out(&self) -> WaysOut {
+        let ways = WaysOut::default();
+        match self {
+            Self::Ownership(error) => error.ways_out(),
+            Self::OnStandby { source, .. } => source.ways_out(),
+            Self::PublicationTooYoung { slot, .. } => ways
+                .with_advice("if the database has an older publication with these tables, name it in `publication`")
+                .with_accept_gap(format!(
+                    "otherwise run SELECT pg_replication_slot_advance('{slot}', pg_current_wal_lsn()), or better \
+                     with a position that you noted just after the publication's creation, and start once with \
+                     --accept-gap. The events before that position are lost, unless an outbox table still has their \
+                     rows: then give --refill instead"
+                )),
+            Self::RowInFormerOutbox { table } => ways
+                .with_advice(format!("add `{table}` to `outbox.tables`, and start again"))
+                .with_accept_gap(
+                    "to skip its rows, such as copies of delivered events, start once with --accept-gap. A replay of \
+                     skipped rows needs a run with that name first, and the option --before-start",
+                ),
+            Self::SlotLost { slot, .. } => ways
+                .with_advice(format!(
+                    "if the DSN or `slot` was changed, change it back. If slot `{slot}_replay` exists, run SELECT \
+                     pg_copy_logical_replication_slot('{slot}_replay', '{slot}')"
+                ))
+                .with_accept_gap(
+                    "otherwise start once with --accept-gap to create a new slot and continue from now; the events \
+                     since the checkpoint are lost",
+                ),
+            Self::SlotInvalidated { reason, .. } => ways
+                .with_accept_gap(
+                    "start once with --accept-gap to create a new slot and continue from now; the events since the \
+                     checkpoint are lost",
+                )
+                .with_advice(format!("to prevent this in future, {}", invalidation_remedy(reason))),
+            Self::SlotAhead { confirmed, .. } => ways
+                .with_advice("if the pipeline has run with another state folder or checkpoint, use that one")
+                .with_accept_gap(format!(
+                    "otherwise start once with --accept-gap to continue from {confirmed}; the events in between are \
+                     lost, unless this pipeline has sent them"
+                )),
+            Self::SlotAndCheckpointLost { .. } => ways
+                .with_advice("if the DSN or `slot` was changed, change it back")
+                .with_accept_gap(
+                    "otherwise start once with --accept-gap to create a new slot; the events since that run are lost",
+                ),
+            Self::OtherLog { .. } => ways
+                .with_advice("point the DSN at the right server")
+                .with_accept_gap(
+                    "or start once with --accept-gap to publish all events that this server's slot holds, some \
+                     perhaps for the second time",
+                )
+                .with_advice(REUSED_IDS),
+            Self::OtherServer { .. } => ways
+                .with_advice(
+                    "point the DSN at the right server, or give this pipeline another `metadata.name` if it is a \
+                     second pipeline",
+                )
+                .with_from_slot(
+                    "if the pipeline has moved to this server for good, start once with --from-slot; the events that \
+                     the old server still held, and those from before the new slot, are lost",
+                ),
+            Self::Timeline { .. } => ways.with_advice("point the DSN at the right server").with_accept_gap(
+                "or check at which position the fail-over happened, then start once with --accept-gap to publish \
+                 all events that this server's slot holds",
+            ),
+            Self::OlderTimeline { .. } => ways.with_advice("point the DSN at the promoted server").with_from_slot(
+                "start once with --from-slot only if this server should be the primary again; the events that \
+                 the promoted server still holds are then lost",
+            ),
+            Self::PastSwitchPoint { resume, .. } => ways
+                .with_accept_gap(format!(
+                    "review these events, then start once with --accept-gap to continue from {resume}"
+                ))
+                .with_advice("to prevent this in future, set synchronized_standby_slots on the primary"),
+            Self::SlotNotSynchronised { how, .. } => ways
+                .with_accept_gap(
+                    "start once with --accept-gap to create a new slot and continue from now; the events since the \
+                     checkpoint are lost",
+                )
+                .with_advice(format!("before the next promotion, {how}")),
+            Self::BeyondLog { .. } => ways
+                .with_advice("point the DSN at the right server")
+                .with_accept_gap("or start once with --accept-gap to publish all events that this server's slot holds")
+                .with_advice(REUSED_IDS),
+            _ => ways,
         }
     }
 }

@@ -17,8 +17,7 @@ use tailpost_base::model::position::{HighestKeys, Horizon, Position, RecoveryFla
 use tailpost_base::model::report::diagnosis::Diagnosis;
 use tailpost_base::model::report::error_text::error_chain;
 
-use crate::error::GapKind;
-use crate::ownership::without_recovery_flags;
+use crate::error::{GapKind, WayKind};
 use crate::{PipelineIdentity, RecoveryAction, Rows, SourceError, TableError};
 
 /// A halt names no more doubts than this.
@@ -152,14 +151,15 @@ pub(crate) async fn respond_to_halt(
     }))
 }
 
-/// Makes the refill the first remedy of the halt. A flag that gives the events up is named only for an outbox without them.
+/// Makes the refill the first remedy of the halt, unless the position can be brought back. A flag that gives the events up
+/// is named only for an outbox without them.
 fn offer_refill(
     identity: &PipelineIdentity,
     error: SourceError,
     survey: &RefillSurvey,
     doubts: &[String],
 ) -> SourceError {
-    let halt = without_recovery_flags(Diagnosis::from_message(error_chain(&error)));
+    let halt = Diagnosis::from_message(error_chain(&error));
     let mut cause = format!("{}. A refill would send {}", halt.cause, survey.describe_count());
     if !doubts.is_empty() {
         let named = &doubts[..doubts.len().min(MOST_NAMED_DOUBTS)];
@@ -172,9 +172,16 @@ fn offer_refill(
         "if this is the right server and its outbox keeps the rows, start once with {} to send them",
         identity.flag_for_next_start(RecoveryFlag::Refill)
     );
-    remedy.extend(halt.remedy.map(|rest| format!(". Other ways: {rest}")));
-    if let Some(flag) = error.fault().ways_out.first() {
-        let flag = identity.flag_for_next_start(*flag);
+    let ways = error.ways_out();
+    if let Some(better) = ways.describe(&[WayKind::Resume]) {
+        remedy = format!("{better}. Otherwise, {remedy}");
+    }
+    remedy.extend(
+        ways.describe(&[WayKind::Advice])
+            .map(|rest| format!(". Other ways: {rest}")),
+    );
+    if let Some(flag) = ways.preferred_flag() {
+        let flag = identity.flag_for_next_start(flag);
         remedy += &format!(". Only if no row has the missing events, start once with {flag} to go on without them");
     }
     let remedy = Some(remedy);
@@ -194,7 +201,7 @@ fn explain_obstacle(
     if !is_wanted && matches!(obstacle, SourceError::Table(TableError::NoRows { .. })) {
         return identity.explain_ways_out(error);
     }
-    let obstacle = without_recovery_flags(Diagnosis::from_message(error_chain(obstacle)));
+    let obstacle = obstacle.describe_without_flags();
     let may_be_overtaken = error.fault().may_be_overtaken;
     let halt = Diagnosis::from_message(error_chain(&identity.explain_ways_out(error)));
     let remedy = match obstacle.remedy {

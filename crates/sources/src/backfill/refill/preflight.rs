@@ -9,7 +9,6 @@ use tailpost_base::model::report::finding::Finding;
 use super::doubts::{RowsToRefill, doubts_about_pipeline};
 use super::survey::{PipelinePast, RefillOutlook};
 use super::{explain_obstacle, offer_refill};
-use crate::ownership::without_recovery_flags;
 use crate::{PipelineIdentity, PositionOrMarks, RecoveryAction, Rows, SourceError};
 
 const REFILL: &str = "refill";
@@ -77,9 +76,9 @@ pub(crate) async fn check_refill(
     let doubtful = |text: Diagnosis| Finding::warning(REFILL, text.to_string());
     let outlook = match past.look_ahead().await {
         Ok(outlook) => outlook,
-        Err(SourceError::Table(obstacle)) if obstacle.fault().action == RecoveryAction::Halt => {
-            let text = Diagnosis::from_message(format!("a gap cannot be filled: {}", error_chain(&obstacle)));
-            return vec![doubtful(without_recovery_flags(text))];
+        Err(obstacle @ SourceError::Table(_)) if obstacle.recovery_action() == RecoveryAction::Halt => {
+            let text = format!("a gap cannot be filled: {}", obstacle.describe_without_flags());
+            return vec![Finding::warning(REFILL, text)];
         }
         Err(error) => {
             let text = format!("cannot tell what a gap will bring: {}", error_chain(&error));
