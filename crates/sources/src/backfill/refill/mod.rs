@@ -7,10 +7,12 @@
 //! the checkpoint, which is a gap again.
 
 pub(crate) mod bounds;
+mod decision;
 pub(crate) mod doubts;
 pub(crate) mod preflight;
 pub(crate) mod survey;
 
+use decision::{GapFacts, RefillDecision};
 use survey::{PipelinePast, RefillSurvey};
 use tailpost_base::config::Pipeline;
 use tailpost_base::model::position::{HighestKeys, Horizon, Position, RecoveryFlag, RowsBeforeGap};
@@ -30,8 +32,9 @@ pub(crate) enum GapResponse {
 }
 
 /// Says whether a halt follows `--refill` or an earlier refill. That decides whether a refill may begin now.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum BeforeHalt {
+    #[default]
     Nothing,
     /// The start was given `--refill`.
     Flag,
@@ -106,17 +109,8 @@ pub(crate) async fn respond_to_halt(
             return GapResponse::Fail(explain_obstacle(identity, error, &obstacle, is_wanted));
         }
     };
-    let mut doubts = survey.doubts(past);
-    // A refill of all rows would take as long as the last one, and so they would never end.
-    if before == BeforeHalt::Refill && survey.outboxes.iter().any(|rows| rows.are_all) {
-        doubts.push(
-            "the log has expired during the last refill, and will do so again unless you first let the server keep it longer"
-                .to_owned(),
-        );
-    }
-    let is_second_try = before == BeforeHalt::CautiousRefill && gap_kind == Some(GapKind::LostLog);
-    let has_flag = before == BeforeHalt::Flag && identity.used_flag().is_none() || is_second_try;
-    if !(has_flag || pipeline.refill && doubts.is_empty()) {
+    let (decision, doubts) = gather_facts(identity, past, &survey, before).decide();
+    if decision == RefillDecision::WaitForOperator {
         return GapResponse::Fail(offer_refill(identity, error, &survey, &doubts));
     }
     tracing::warn!(
@@ -128,14 +122,13 @@ pub(crate) async fn respond_to_halt(
     for doubt in doubts {
         tracing::warn!("the operator has asked for this refill, although {doubt}");
     }
-    if is_second_try {
+    if decision == RefillDecision::SecondTry {
         tracing::warn!(
             "the server has dropped its oldest log during the last refill, so this one goes on at the end of the log. It \
              lacks the events whose rows are deleted. Remedy: if there are such, send them with `tailpost replay --from log`"
         );
     }
-    let has_known_order = survey.outboxes.iter().all(|rows| rows.traits.has_known_order);
-    let is_cautious = has_flag && survey.hides_deleted_rows && !is_second_try;
+    let is_cautious = decision == RefillDecision::Cautious;
     let reads_rest_of_log = survey.may_have_events_without_rows || is_cautious;
     let (horizon, keys) = survey.next;
     GapResponse::Refill(Box::new(DecidedRefill {
@@ -147,8 +140,26 @@ pub(crate) async fn respond_to_halt(
         } else {
             BeforeHalt::Refill
         },
-        checkpoint_for_second_look: past.saved.filter(|_| !has_flag && !has_known_order).cloned(),
+        checkpoint_for_second_look: past.saved.filter(|_| decision == RefillDecision::Provisional).cloned(),
     }))
+}
+
+fn gather_facts(
+    identity: &PipelineIdentity,
+    past: PipelinePast<'_>,
+    survey: &RefillSurvey,
+    before: BeforeHalt,
+) -> GapFacts {
+    GapFacts {
+        before,
+        is_same_log: past.gap_kind == Some(GapKind::LostLog),
+        is_flag_used: identity.used_flag().is_some(),
+        may_run_unattended: past.pipeline.refill,
+        doubts: survey.doubts(past),
+        sends_whole_outbox: survey.outboxes.iter().any(|rows| rows.are_all),
+        has_unordered_outbox: survey.outboxes.iter().any(|rows| !rows.traits.has_known_order),
+        hides_deleted_rows: survey.hides_deleted_rows,
+    }
 }
 
 /// Makes the refill the first remedy of the halt, unless the position can be brought back. A flag that gives the events up

@@ -8,7 +8,7 @@ use tailpost_base::model::report::finding::Finding;
 
 use super::doubts::{RowsToRefill, doubts_about_pipeline};
 use super::survey::{PipelinePast, RefillOutlook};
-use super::{explain_obstacle, offer_refill};
+use super::{BeforeHalt, RefillDecision, explain_obstacle, gather_facts, offer_refill};
 use crate::{PipelineIdentity, PositionOrMarks, RecoveryAction, Rows, SourceError};
 
 const REFILL: &str = "refill";
@@ -36,8 +36,8 @@ pub(crate) async fn check_halt(
         Ok(survey) => survey,
         Err(obstacle) => return vec![failure(explain_obstacle(identity, error, &obstacle, pipeline.refill))],
     };
-    let doubts = survey.doubts(past);
-    let halt = if pipeline.refill && doubts.is_empty() {
+    let (decision, doubts) = gather_facts(identity, past, &survey, BeforeHalt::Nothing).decide();
+    let halt = if decision != RefillDecision::WaitForOperator {
         let gap = Diagnosis::from_message(error_chain(&error)).cause;
         Finding::warning(subject, format!("{gap}. The next start refills this gap by itself"))
     } else {
