@@ -214,6 +214,40 @@ fn a_counter_that_is_added_in_the_gap_shows_the_order_only_of_later_rows(db: Db)
     relay.checked(0, &["refills this gap by itself", "in the order of seq"]);
 }
 
+#[test]
+fn an_added_counter_does_not_order_the_old_rows_that_a_rewrite_brings_into_the_gap() {
+    // The second statement erases the first one's transaction id from the catalog.
+    assert_old_rows_halt_after(&[
+        "ALTER TABLE events ALTER payload TYPE jsonb USING payload::jsonb",
+        "ALTER TABLE events ALTER payload SET NOT NULL",
+    ]);
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn an_added_counter_does_not_order_the_old_rows_that_an_update_brings_into_the_gap() {
+    assert_old_rows_halt_after(&["UPDATE events SET payload = payload WHERE seq = 1"]);
+    assert_old_rows_halt_after(&["UPDATE events SET payload = payload"]);
+}
+
+fn assert_old_rows_halt_after(statements: &[&str]) {
+    let (bed, _server) = own_bed(Db::Postgres);
+    bed.app().run("ALTER TABLE events DROP seq, ADD PRIMARY KEY (id)");
+    insert_old_rows(&bed);
+    bed.app()
+        .run("ALTER TABLE events ADD seq bigint GENERATED ALWAYS AS IDENTITY");
+    let mut relay = kept_rows::relay(&bed, "{backfill: true}", REFILL);
+    relay.run_once();
+    deliver_first_rows(&bed, &mut relay, 1);
+    relay.stop();
+    relay.checked(0, &["heals by itself"]);
+    for statement in statements {
+        bed.app().run(statement);
+    }
+    bed.drop_log();
+    assert_waits_for_operator(&bed, &mut relay, "can come in a wrong order", 101);
+}
+
 /// MySQL remembers only the second of a migration.
 fn wait_for_next_second(bed: &Bed) {
     let second = || bed.app().text("SELECT concat(floor(extract(second FROM now())), '')");
@@ -273,6 +307,10 @@ fn a_backfill_does_not_follow_a_counter_that_a_migration_has_added(db: Db) {
         Db::Postgres => "ALTER TABLE events ADD seq bigint GENERATED ALWAYS AS IDENTITY",
         _ => "ALTER TABLE events ADD seq BIGINT AUTO_INCREMENT UNIQUE",
     });
+    if db == Db::Postgres {
+        bed.app()
+            .run("ALTER TABLE events ALTER payload TYPE jsonb USING payload::jsonb");
+    }
     kept_rows::relay(&bed, "{backfill: true}", "").run_once();
     let mut reader = bed.committed_reader(&["events"]);
     let ids = Vec::from_iter(

@@ -10,7 +10,7 @@ use crate::backfill::plan::leaves_rows_out;
 use crate::replay::PublishHistory;
 
 /// A row is taken to be committed at most this long after its time.
-const COMMIT_DELAY_US: i64 = 60_000_000;
+pub(crate) const COMMIT_DELAY_US: i64 = 60_000_000;
 /// With a shorter `cleanup.after`, the clean-up can delete among the rows that follow the last horizon.
 pub(crate) const SHORTEST_SAFE_AGE: Duration = Duration::from_secs(600);
 

@@ -8,7 +8,7 @@ use super::order::RowOrder;
 use crate::SourceError;
 use crate::backfill::cursor_cipher::{self, CursorCipher};
 use crate::backfill::plan::{BackfillPlan, BackfillPurpose, named_order};
-use crate::sql::refill::migration::{has_counted_by_storage, has_rows_older_than_counter};
+use crate::sql::refill::migration::has_rows_older_than_counter;
 use crate::sql::refill::rows::doubtful_rows_condition;
 use crate::sql::{TableConnection, TableDescription, TableError, TimeColumn, join_with_and};
 
@@ -175,11 +175,12 @@ impl BackfillPlan {
             _ => RowOrder::from_columns(&table, named.collect::<Result<_, _>>()?)?,
         };
         let first = order.columns[0];
-        let is_refill = matches!(self.purpose, BackfillPurpose::Refill(..));
-        // A refill can halt at a suspicion. Anything else must take the order that is more probably right.
-        let is_counter_misleading = (is_refill || order_by.is_empty() && time.is_some())
-            && has_rows_older_than_counter(connection, &table, first, time.as_ref(), &wanted).await?
-            && (is_refill || has_counted_by_storage(connection, &table, first).await?);
+        let refill = match &self.purpose {
+            BackfillPurpose::Refill(_, before) => Some(before),
+            _ => None,
+        };
+        let is_counter_misleading = (refill.is_some() || order_by.is_empty() && time.is_some())
+            && has_rows_older_than_counter(connection, &table, first, time.as_ref(), &wanted, refill).await?;
         let has_known_order = !is_counter_misleading && (!order_by.is_empty() || table.is_counter(first));
         if let Some(time) = time.as_ref().filter(|_| is_counter_misleading && order_by.is_empty()) {
             order = RowOrder::from_columns(&table, vec![time.at, first])?;

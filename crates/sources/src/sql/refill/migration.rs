@@ -1,14 +1,16 @@
 //! Finds the rows whose counter or time comes from a migration, and so shows neither their order nor their age.
 //!
-//! ALTER TABLE numbers the old rows in the order of their storage, and gives them its own time.
+//! ALTER TABLE numbers the old rows in the order of their storage, and gives them its own time. A later migration can erase
+//! every sign of that. So a refill trusts a column that may be younger than its table only in the rows that were written
+//! after the table's last migration, whatever that migration did.
 
 use jiff::Timestamp;
-use tailpost_base::model::position::Horizon;
+use tailpost_base::model::position::{Horizon, RowsBeforeGap};
 
 use super::rows::before_bound_condition;
 use crate::SourceError;
-use crate::backfill::refill::bounds::RowBound;
-use crate::sql::{SqlDialect, TableConnection, TableDescription, TimeColumn, TimeRange};
+use crate::backfill::refill::bounds::{COMMIT_DELAY_US, RowBound};
+use crate::sql::{ColumnUse, SqlDialect, TableConnection, TableDescription, TimeColumn, TimeRange};
 
 const SECOND_US: i64 = 1_000_000;
 
@@ -39,20 +41,62 @@ fn altered_columns_sql(table: &TableDescription, value: &str, only: Option<usize
     )
 }
 
-/// Whether several of the `wanted` rows may have got their value in the column `at` from a migration.
+/// PostgreSQL's condition that the column `at` may be younger than its table. Partitions do not count, because ATTACH
+/// PARTITION alters all their columns.
+fn is_column_altered_sql(table: &TableDescription, at: usize) -> String {
+    let name = table.dialect.quote_literal(&table.quoted);
+    format!(
+        "{name}::regclass IN ({})",
+        altered_columns_sql(table, "attrelid", Some(at))
+    )
+}
+
+/// PostgreSQL's expression for the age of the table's last migration, in transactions. A negative age has wrapped around.
+fn migration_age_sql(table: &TableDescription) -> String {
+    let columns = altered_columns_sql(table, "age(altered.xmin) since", None);
+    format!(
+        "(SELECT coalesce(min(since), {}) FROM ({columns}) columns WHERE since >= 0)",
+        i32::MAX
+    )
+}
+
+/// PostgreSQL's condition for the rows that were not written after the table's last migration.
+fn before_migration_sql(table: &TableDescription) -> String {
+    format!("age(xmin) NOT BETWEEN 0 AND {} - 1", migration_age_sql(table))
+}
+
+/// An UPDATE gives an old row a new transaction id, so only its time shows that it is older than the gap.
+fn long_before_gap_sql(table: &TableDescription, time: Option<&TimeColumn>, before: &RowsBeforeGap) -> Option<String> {
+    let time = time.filter(|time| table.columns[time.at].usable_as == ColumnUse::Time)?;
+    let until = Timestamp::from_microsecond(before.time_us?.saturating_sub(COMMIT_DELAY_US)).ok()?;
+    Some(table.time_condition(time, TimeRange { since: None, until }))
+}
+
+/// Whether several rows to send may have got their value in the column `at` from a migration. A `refill` can halt at a
+/// suspicion. Anything else must take the order that is more probably right.
 pub(crate) async fn has_rows_older_than_counter(
     connection: &mut TableConnection,
     table: &TableDescription,
     at: usize,
     time: Option<&TimeColumn>,
     wanted: &str,
+    refill: Option<&RowsBeforeGap>,
 ) -> Result<bool, SourceError> {
     if !table.is_counter(at) || table.key.contains(&at) {
         return Ok(false);
     }
     let is_older = match (table.dialect, time) {
-        // The transaction that adds the column writes every row anew.
-        (SqlDialect::Postgres, _) => format!("xmin IN ({})", altered_columns_sql(table, "altered.xmin", Some(at))),
+        (SqlDialect::Postgres, _) => {
+            let is_old = match refill {
+                Some(before) => {
+                    let is_updated = long_before_gap_sql(table, time, before).unwrap_or("FALSE".to_owned());
+                    format!("{} OR {is_updated}", before_migration_sql(table))
+                }
+                // The transaction that adds the column, or rewrites the table, writes every row anew.
+                None => format!("xmin IN ({})", altered_columns_sql(table, "altered.xmin", None)),
+            };
+            format!("{} AND ({is_old})", is_column_altered_sql(table, at))
+        }
         (SqlDialect::Mysql, None) => "TRUE".to_owned(),
         (SqlDialect::Mysql, Some(time)) => {
             let built_us = query_last_build_us(connection, table).await?;
@@ -68,13 +112,19 @@ pub(crate) async fn has_rows_older_than_counter(
             before_bound_condition(table, Some(time), Some(end_of_second))
         }
     };
-    let older = format!("{wanted} AND {is_older}");
-    Ok(connection.count_rows_up_to(table, &older, 2).await? == 2)
+    let (counter, name) = (&table.columns[at].quoted, &table.quoted);
+    let older = match refill {
+        // A refill also sends all rows after the first wanted row.
+        Some(_) => format!("{counter} >= (SELECT min({counter}) FROM {name} WHERE {wanted}) AND {is_older}"),
+        None => format!("{wanted} AND {is_older}"),
+    };
+    Ok(connection.count_rows_up_to(table, &older, 2).await? == 2
+        && (refill.is_some() || has_counted_by_storage(connection, table, at).await?))
 }
 
 /// Whether a migration has probably given the counter its first values. On MySQL, those follow the primary key. With a random
 /// key, that tells it from an old counter in a table that was altered or restored.
-pub(crate) async fn has_counted_by_storage(
+async fn has_counted_by_storage(
     connection: &mut TableConnection,
     table: &TableDescription,
     at: usize,
@@ -116,10 +166,10 @@ pub(crate) async fn before_bound_despite_migration(
     // The catalog has the value of the rows that are older than the column, until a migration writes all rows anew.
     let old_value = altered_columns_sql(table, "(altered.attmissingval::text::text[])[1]", Some(column.at));
     let is_migrated = format!(
-        "({}::text IN ({old_value}) OR EXISTS ({}) AND xmin IN ({})) IS TRUE",
+        "({}::text IN ({old_value}) OR {} AND {}) IS TRUE",
         table.columns[column.at].quoted,
-        altered_columns_sql(table, "1", Some(column.at)),
-        altered_columns_sql(table, "altered.xmin", None)
+        is_column_altered_sql(table, column.at),
+        before_migration_sql(table)
     );
     Ok(format!(
         "({} OR {is_migrated} AND {})",
@@ -138,9 +188,9 @@ pub(crate) async fn is_altered_after(
         return Ok(query_last_build_us(connection, table).await? > horizon.time_us);
     }
     let Some(xid) = horizon.xid else { return Ok(false) };
-    let columns = altered_columns_sql(table, "age(altered.xmin) since", None);
     let statement = format!(
-        "SELECT count(*) FROM ({columns}) columns WHERE since BETWEEN 0 AND age('{}'::xid)",
+        "SELECT ({} <= age('{}'::xid))::int",
+        migration_age_sql(table),
         xid as u32
     );
     Ok(connection.query_number(table, &statement).await? > 0)
