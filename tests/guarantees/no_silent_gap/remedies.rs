@@ -176,3 +176,18 @@ fn a_damaged_checkpoint_in_kafka_can_be_repaired_by_importing_the_local_copy() {
     relay.run_once();
     assert_eq!(bed.values(2), ["1", "2"]);
 }
+
+#[test]
+fn a_stand_by_without_a_position_names_the_import_before_the_refill() {
+    let bed = Bed::new(Db::Mysql);
+    make_table(&bed);
+    let (mut first, mut second) = (bed.relay(&for_table()), bed.relay(&for_table()));
+    insert(&bed, 1);
+    first.run_once();
+    first.start_ready();
+    second.start();
+    second.wait_log("standing by");
+    first.stop();
+    let line = second.wait_halted(&["has run before", "--refill", "--accept-gap"]);
+    assert_comes_first(&line, "tailpost position import");
+}
