@@ -6,6 +6,7 @@ use super::newcomer::Newcomer;
 use super::page::{assert_shows, snippets};
 use super::poller_records::{Shop, plain};
 use super::task_pages::README;
+use crate::support::faults::remedy::between;
 use crate::support::mysql::Flavor;
 use crate::support::server::OwnServer;
 use crate::support::{Bed, Db, EditText, over_each};
@@ -155,19 +156,16 @@ fn the_script_publishes_a_recreated_table_and_leaves_the_role_no_further_right()
 #[test]
 #[ignore = "make test-all"]
 fn a_script_from_a_laptop_names_the_console_step_on_rds_and_locks_no_administrator_out() {
-    let server = OwnServer::start("pg15", &[("OPTS", "-c wal_level=replica")]);
+    let mut server = OwnServer::start("pg15", &[("OPTS", "-c wal_level=replica")]);
     let user = Newcomer::in_bed(Bed::on(Db::Postgres, &server));
     user.create_role();
     user.bed.app().run(TABLE);
     user.init(&[]);
     let mut root = user.bed.admin();
-    root.run(
-        &user
-            .bed
-            .fill("CREATE ROLE rds_replication; CREATE ROLE rds_iam ROLE <name>"),
-    );
+    root.run(&user.bed.fill("CREATE ROLE rds_replication; CREATE ROLE rds_iam"));
     let said = user.run_in_shell(&format!("{} -f setup.sql", psql(&user)));
     assert!(said.contains("To do: ") && said.contains("console"), "{said}");
+    root.run(&user.bed.fill("GRANT rds_iam TO <name>, app"));
     let is_member = "SELECT (pg_has_role('rds_iam', 'MEMBER'), pg_has_role(pubowner, 'rds_replication', 'MEMBER'))::text FROM pg_publication";
     assert_eq!(user.admin.door.open().unwrap().text(is_member), "(f,t)");
 
@@ -179,6 +177,13 @@ fn a_script_from_a_laptop_names_the_console_step_on_rds_and_locks_no_administrat
         root.text("SELECT setting FROM pg_file_settings WHERE sourcefile LIKE '%auto.conf'"),
         "logical"
     );
+
+    server.restart_with("");
+    let relay = user.set_up(&[]);
+    user.bed.app().run(&format!("DROP TABLE outbox; {TABLE}"));
+    user.admin
+        .run(&between(&relay.checked(1, &[]), "lists. Remedy: ", ". Rows written").unwrap());
+    relay.checked(0, &[]);
 }
 
 #[test]

@@ -5,6 +5,8 @@
 
 use super::connection::control::quote_literal;
 
+pub(super) const IS_ON_RDS: &str = "to_regrole('rds_iam') IS NOT NULL";
+
 /// Wraps PL/pgSQL into one statement.
 pub(super) fn do_block(body: &str) -> String {
     // A table's name may contain the tag.
@@ -17,8 +19,8 @@ pub(super) fn do_block(body: &str) -> String {
 
 /// Runs PL/pgSQL `steps` with the rights of `role`, and of the owners of the database, the tables and their schemas.
 ///
-/// The administrator stays a member of these roles, so later remedies can be plain SQL. If it may not join a role, only
-/// a step that needs this role fails.
+/// The administrator stays a member of these roles, so later remedies can be plain SQL. On RDS it leaves them again. If it
+/// may not join a role, only a step that needs this role fails.
 pub(super) fn with_rights_of_owners(role: &str, quoted_tables: &[String], steps: &[String]) -> String {
     let (role, steps) = (quote_literal(role), steps.join(";\n"));
     let tables = Vec::from_iter(quoted_tables.iter().map(|table| quote_literal(table))).join(", ");
@@ -32,16 +34,17 @@ pub(super) fn with_rights_of_owners(role: &str, quoted_tables: &[String], steps:
         )
     };
     do_block(&format!(
-        "DECLARE r regrole; owners oid[] := ARRAY(SELECT oid FROM pg_roles WHERE NOT pg_has_role(oid, 'USAGE')
+        "DECLARE r regrole; owners oid[] := ARRAY(SELECT oid FROM pg_roles WHERE NOT (pg_has_role(oid, 'USAGE') OR rolsuper OR rolname ~ '^pg_')
   AND (rolname = {role} OR oid IN (SELECT datdba FROM pg_database WHERE datname = current_database(){table_owners})));
 BEGIN
 -- An administrator who is no superuser becomes a member of the owners' roles.
-FOREACH r IN ARRAY owners LOOP BEGIN EXECUTE format('GRANT %s TO CURRENT_USER', r); EXCEPTION WHEN others THEN END; END LOOP;
+FOREACH r IN ARRAY owners LOOP BEGIN EXECUTE format('GRANT %s TO CURRENT_USER', r);
+EXCEPTION WHEN others THEN RAISE WARNING '%', SQLERRM; END; END LOOP;
 
 {steps};
 
--- On RDS, a member of a role with IAM could no longer log in with a password.
-FOR r IN SELECT o FROM unnest(owners) o WHERE pg_has_role(o, 'USAGE') AND pg_has_role(o, to_regrole('rds_iam'), 'MEMBER')
+-- On RDS, it could no longer log in with a password once one of these roles uses IAM.
+FOR r IN SELECT o FROM unnest(owners) o WHERE pg_has_role(o, 'USAGE') AND {IS_ON_RDS}
 LOOP EXECUTE format('REVOKE %s FROM CURRENT_USER', r); END LOOP;
 END"
     ))

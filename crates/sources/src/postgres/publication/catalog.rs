@@ -6,6 +6,7 @@ use tailpost_base::config::NamePattern;
 use tailpost_base::model::row::NameCase;
 
 use super::journal::AdoptionJournal;
+use crate::postgres::admin_sql::IS_ON_RDS;
 use crate::postgres::connection::control::{ControlConnection, column_value, first_cell};
 use crate::postgres::error::PostgresError;
 use crate::postgres::pgoutput::relation::RelationName;
@@ -40,6 +41,8 @@ pub(in crate::postgres) struct PublicationFacts {
     /// Whether the server refuses updates, because a replica identity has a stored generated column that is not published.
     /// A publication from before PostgreSQL 18 has this fault after the upgrade.
     pub(super) lacks_generated: bool,
+    /// There, the set-up leaves the administrator no right on the publication.
+    pub(super) is_on_rds: bool,
 }
 
 impl PublicationFacts {
@@ -67,7 +70,7 @@ impl PublicationFacts {
              pg_get_userbyid(pubowner) = current_user AND NOT puballtables AND NOT pg_is_in_recovery() \
              AND cardinality({schemas}) = 0 \
              AND (pubviaroot OR NOT EXISTS (SELECT FROM pg_publication_rel WHERE prpubid = p.oid)), \
-             coalesce(obj_description(p.oid, 'pg_publication'), ''), {lacks_generated} \
+             coalesce(obj_description(p.oid, 'pg_publication'), ''), {lacks_generated}, {IS_ON_RDS} \
              FROM pg_publication p WHERE pubname = $1"
         );
         let rows = control.query_rows(ACTION, &sql, &[&name]).await?;
@@ -83,6 +86,7 @@ impl PublicationFacts {
             schemas: column_value(row, 7, ACTION)?,
             is_ours: column_value(row, 8, ACTION)?,
             lacks_generated: column_value(row, 10, ACTION)?,
+            is_on_rds: column_value(row, 11, ACTION)?,
             journal: AdoptionJournal::from_comment(column_value(row, 9, ACTION)?),
         }))
     }

@@ -2,6 +2,7 @@
 
 use super::catalog::{GENERATED_COLUMNS, PublicationFacts, TableFacts};
 use super::coverage::PublicationCoverage;
+use crate::postgres::admin_sql::{in_one_line, with_rights_of_owners};
 use crate::postgres::connection::control::quote_identifier;
 use crate::postgres::error::PostgresError;
 
@@ -93,11 +94,13 @@ impl PublicationCoverage<'_> {
             ));
         }
         if !added.is_empty() {
-            steps.push(format!(
-                "{} ADD TABLE {}",
-                self.alter_statement_prefix(),
-                table_list_sql(&added)
-            ));
+            let add = format!("{} ADD TABLE {}", self.alter_statement_prefix(), table_list_sql(&added));
+            steps.push(if publication.is_on_rds && publication.is_ours {
+                let role = self.config.dsn.config.get_user().unwrap_or_default();
+                in_one_line(&with_rights_of_owners(role, &quote_each(&added), &[add]))
+            } else {
+                add
+            });
         }
         if asks_root {
             steps.push(format!(
