@@ -95,6 +95,11 @@ fn carry_the_files(trial: Bed, next: Bed) {
         .unwrap();
     }
     next.user.create_role();
+    if next.user.bed.db() == Db::Postgres {
+        let admin = next.user.admin.door.open().unwrap().text("SELECT current_user::text");
+        let harden = format!("REVOKE ALL ON DATABASE <name> FROM PUBLIC; GRANT CONNECT ON DATABASE <name> TO {admin}");
+        next.user.bed.app().run(&next.user.bed.fill(&harden));
+    }
     next.user.run_printed_sql();
     next.write(1..=5);
     go_to_production(&next.user, false);
@@ -144,7 +149,7 @@ fn the_script_publishes_a_recreated_table_and_leaves_the_role_no_further_right()
     let revision = ask("SELECT xmin::text FROM pg_publication");
     user.bed.app().run(&format!("DROP TABLE outbox; {TABLE}"));
     let said = user.run_in_shell(&format!("{} -f setup.sql", psql(&user)));
-    assert!(said.contains("replay --from rows"), "{said}");
+    assert!(said.contains("--from rows"), "{said}");
     assert_eq!(ask("SELECT tablename::text FROM pg_publication_tables"), "outbox");
     assert_eq!(ask("SELECT xmin::text FROM pg_publication"), revision);
     assert_eq!(

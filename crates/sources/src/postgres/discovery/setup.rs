@@ -28,6 +28,11 @@ impl PostgresDiscovery {
         let mut setup = ServerSetup::default();
         let mut plan = OwnerSteps::default();
         let role = self.query_name("SELECT session_user::text").await?;
+        plan.steps.push(format!(
+            "IF NOT has_database_privilege({0}, current_database(), 'CONNECT')
+THEN EXECUTE format('GRANT CONNECT ON DATABASE %I TO %I', current_database(), {0}); END IF",
+            quote_literal(&role)
+        ));
         self.plan_replication_grant(&role, &mut setup).await;
         match outbox {
             OutboxPlan::Table(table) => {

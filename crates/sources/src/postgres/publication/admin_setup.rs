@@ -72,7 +72,9 @@ async fn needs_administrator(
 }
 
 fn replay_advice(tables: &str) -> String {
-    format!("the publication lacked {tables}, so send its present rows with `tailpost replay --from rows`")
+    format!(
+        "the publication lacked {tables}, so send its present rows with `tailpost replay FILE --from rows --since TIME`"
+    )
 }
 
 /// Leaves to the pipeline all that its role may do, because the pipeline also sends the present rows of an added table.
