@@ -237,7 +237,7 @@ fn a_halt_delivers_the_earlier_events_of_its_transaction_once() {
         app.commit();
         relay.wait_halted(&["answers 40"]);
         relay.start_with(&["--once"]);
-        assert_eq!(relay.wait_exit(DEADLINE), 1);
+        relay.wait_halted(&["answers 40"]);
         let requests = target.requests();
         let mut bodies = bodies(&requests);
         bodies.sort_unstable();
