@@ -312,7 +312,10 @@ impl<'e> ConfigReader<'e> {
                 _ => entry.name,
             };
             let is_property = ["partitioner", "acks"].contains(&meant) || meant.contains('.');
-            let suggestion = closest_match(meant, mapping.known.iter().copied()).map(str::to_owned);
+            // The search is slow, and further violations are only counted.
+            let may_be_shown = self.violations.len() < super::MAX_VIOLATIONS;
+            let closest = may_be_shown.then(|| closest_match(meant, mapping.known.iter().copied()));
+            let suggestion = closest.flatten().map(str::to_owned);
             let suggestion = suggestion.or_else(|| {
                 (is_property && mapping.known.contains(&"client_conf"))
                     .then(|| format!("client_conf: {{{meant}: ...}}"))

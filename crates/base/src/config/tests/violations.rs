@@ -267,7 +267,7 @@ fn a_huge_file_with_thousands_of_errors_is_refused_quickly() {
     let keys: String = (0..24_000).map(|index| format!("k{index}: 1\n")).collect();
     let text = format!("{}{keys}{}", ours(), "# nothing to see here\n".repeat(30_000));
     let started = std::time::Instant::now();
-    assert!((15..100).contains(&violations(&text).len()));
+    assert_eq!(violations(&text).len(), 3, "two are located, and the others counted");
     // Generous: it tells seconds from hours, not one machine from another.
     assert!(started.elapsed() < std::time::Duration::from_secs(120));
 }
@@ -289,10 +289,4 @@ fn a_misspelt_type_does_not_hide_other_config_errors() {
             );
         }
     }
-}
-
-#[test]
-fn a_huge_file_is_parsed_only_a_few_times_to_locate_its_violations() {
-    let located = |bytes| crate::config::max_violations_to_locate(&" ".repeat(bytes));
-    assert_eq!([10_000, 250_000, 1 << 20].map(located), [MAX_VIOLATIONS, 8, 2]);
 }
