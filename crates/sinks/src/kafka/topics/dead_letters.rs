@@ -7,10 +7,12 @@ const WANTED_LIMIT: u64 = 8 << 20;
 /// The bytes that a dead letter's own headers may add to its event.
 const HEADER_ROOM: u64 = 16 << 10;
 
-/// The `max.message.bytes` for a new topic of dead letters; `None` if the brokers' default may be larger.
+/// The `max.message.bytes` for a new topic of dead letters; `None` if the brokers' default is known to be large enough.
 pub(crate) fn limit_for_new_dead_letter_topic(broker_settings: &KafkaSettings) -> Option<u64> {
-    let default: u64 = broker_settings.numeric_value("message.max.bytes")?;
-    (default < WANTED_LIMIT).then_some(WANTED_LIMIT)
+    let default = broker_settings.numeric_value::<u64>("message.max.bytes");
+    default
+        .is_none_or(|default| default < WANTED_LIMIT)
+        .then_some(WANTED_LIMIT)
 }
 
 /// The size limits that a large event meets, in bytes. An absent or unknown limit is `u64::MAX`.
@@ -78,8 +80,12 @@ mod tests {
     }
 
     #[test]
-    fn a_new_topic_never_gets_less_than_the_brokers_default() {
-        for (default, limit) in [("1048588", Some(WANTED_LIMIT)), ("20000000", None), ("", None)] {
+    fn a_new_topic_gets_the_wanted_limit_unless_the_known_default_is_larger() {
+        for (default, limit) in [
+            ("1048588", Some(WANTED_LIMIT)),
+            ("20000000", None),
+            ("", Some(WANTED_LIMIT)),
+        ] {
             let settings = KafkaSettings([("message.max.bytes".to_owned(), default.to_owned())].into());
             assert_eq!(limit_for_new_dead_letter_topic(&settings), limit);
         }
