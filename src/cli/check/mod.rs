@@ -164,7 +164,7 @@ async fn collect_findings(
     findings.extend(mismatch.map(|text| Finding::bad("processors", text)));
     let trial = Box::pin(SampleRowDryRun::run(pipeline, has_failed)).await;
     findings.extend(trial.findings);
-    database::check_rows(pipeline, saved, &mut findings).await;
+    database::check_rows(pipeline, beginning, &mut findings).await;
     database::insert_db_user_into_advice(&pipeline.source, &mut findings).await;
     findings.extend(delivered::check_delivered_row_store(pipeline).await);
     if is_first_start == Some(true) && !has_failed && pipeline.source.has_start_position() {

@@ -84,6 +84,8 @@ fn check_and_the_first_start_warn_of_rows_that_will_not_be_sent(db: Db) {
     relay.run_once();
     assert_eq!(relay.count_log(WARNING), 1);
     assert!(!relay.checked(0, &[]).contains(WARNING));
+    relay.rewrite(&bed.fill(&kept_rows::pipeline(&bed, "latest", kept_rows::IN_A_TOPIC.trim())));
+    assert!(!relay.checked(1, &["position import"]).contains(WARNING));
 }
 
 #[test]

@@ -15,8 +15,7 @@ pub use shown_position::position_display_fields;
 pub use source_factory::SourceFactory;
 use tailpost_base::config::dsn::DatabaseDsn;
 use tailpost_base::config::{Pipeline, SourceConfig};
-use tailpost_base::model::position::Position;
-use tailpost_base::model::report::finding::Finding;
+use tailpost_base::model::report::finding::{Finding, FindingLevel};
 use tailpost_base::status::PipelineStatus;
 
 use crate::cleanup::{self, CleanupContext};
@@ -32,7 +31,7 @@ use crate::postgres::discovery::PostgresDiscovery;
 pub use crate::postgres::{
     ReplaySlot, Slot, TemporaryPublication, create_temporary_publication, inherit_last_event_end_lsn,
 };
-use crate::{SourceError, backfill};
+use crate::{PositionOrMarks, SourceError, backfill};
 
 pub(crate) fn source_of(config: &SourceConfig) -> &dyn Source {
     match config {
@@ -80,14 +79,19 @@ pub fn open_row_sampler(config: &SourceConfig) -> BoxFuture<'_, Result<Box<dyn R
 }
 
 /// Adds the lines of `tailpost check` about the old rows, a refill and the clean-up to those about the database.
+/// `beginning` is `None` if the checkpoint could not be read.
 pub fn check_rows<'a>(
     pipeline: &'a Pipeline,
-    saved: Option<&'a Position>,
+    beginning: Option<&'a PositionOrMarks>,
     findings: &'a mut Vec<Finding>,
 ) -> BoxFuture<'a, ()> {
     Box::pin(async move {
         let rows = source_of(&pipeline.source);
-        findings.extend(backfill::check_new_tables(rows, pipeline, saved).await);
+        let saved = beginning.and_then(|beginning| beginning.from.as_ref());
+        let mut of_new_tables = backfill::check_new_tables(rows, pipeline, saved).await;
+        // Only the checkpoint shows which tables are new. Failures stay, so that one run names all missing rights.
+        of_new_tables.retain(|finding| beginning.is_some() || finding.verdict == FindingLevel::Bad);
+        findings.extend(of_new_tables);
         findings.extend(backfill::check_refill(rows, pipeline, saved, findings).await);
         if let Some(database) = rows.to_sql() {
             findings.extend(cleanup::check_cleanup(&*database, pipeline).await);
