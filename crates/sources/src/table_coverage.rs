@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tailpost_base::config::{ColumnProblem, NamePattern, Severity};
 use tailpost_base::model::report::finding::Finding;
+use tailpost_base::model::row::NameCase;
 use tailpost_base::status::SourceStatus;
 
 /// The result of one comparison of the selected tables with the server. Each text names the table and the remedy.
@@ -53,6 +54,27 @@ impl TableCoverageResult {
         });
         faults.chain(unmatched).chain(warnings).collect()
     }
+}
+
+/// Patterns for the outboxes' names in the DSN's database. Empty if the pipeline selects an outbox in that database.
+/// A table that matches one suggests that the pipeline file was written for another database of the server.
+pub(super) fn unselected_outbox_patterns(
+    outboxes: &[NamePattern],
+    database: Option<&str>,
+    case: NameCase,
+) -> Vec<NamePattern> {
+    let database = database.filter(|name| !outboxes.iter().any(|pattern| pattern.matches_schema(case, name)));
+    Vec::from_iter(outboxes.iter().filter_map(|pattern| {
+        let (_, table) = pattern.as_str().split_once('.')?;
+        NamePattern::parse_with_dots(&format!("{}.{table}", database?)).ok()
+    }))
+}
+
+pub(super) fn describe_unselected_outbox(table: &str) -> String {
+    format!(
+        "`{table}` is in the DSN's database, but its events are not sent: `outbox.tables` names only other databases. \
+         Remedy: correct the database's name in `outbox.tables` or in the DSN"
+    )
 }
 
 /// Whether a process that starts may be ready without a table for this pattern. A new pipeline is often deployed before the

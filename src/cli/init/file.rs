@@ -207,11 +207,14 @@ impl PipelineFileDraft {
             );
         }
         let patterns = YamlNode::Texts(vec![self.source.pattern.replace('$', "$$")]);
-        config.set(
-            "outbox",
-            YamlNode::Mapping(single_key_mapping(self.source.outbox_key, patterns)),
-            "",
-        );
+        let comment = if self.source.pattern_names_database {
+            "names the database: change it together with the DSN"
+        } else {
+            ""
+        };
+        let mut outbox = YamlMapping::default();
+        outbox.set(self.source.outbox_key, patterns, comment);
+        config.set("outbox", YamlNode::Mapping(outbox), "");
         config
     }
 }

@@ -1,6 +1,7 @@
 //! `tailpost check` passes only if the first event of an outbox table will arrive.
 
 mod columns;
+mod other_database;
 mod partitions;
 mod rights;
 mod rows;

@@ -73,3 +73,11 @@ fn check_fails_and_prints_the_grant_if_the_role_cannot_create_a_publication() {
     run_printed_sql(&bed, &relay.checked(1, &["GRANT CREATE ON DATABASE"]), "FAIL");
     relay.checked(0, &[]);
 }
+
+#[test]
+fn check_prints_no_grant_on_another_database_than_the_denied_one() {
+    let bed = Bed::new(Db::Mysql);
+    let user = NewUser::create(&bed);
+    let relay = user.relay(&pipeline("").edit("<schema>.o", "other.o"));
+    assert!(!relay.checked(1, &["selects no table of"]).contains("GRANT"));
+}

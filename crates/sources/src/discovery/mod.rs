@@ -26,6 +26,8 @@ pub struct DiscoveredSourceSettings {
     /// The key under `outbox` that lists `pattern`.
     pub outbox_key: &'static str,
     pub pattern: String,
+    /// Whether `pattern` chooses the database, whichever one the DSN names.
+    pub pattern_names_database: bool,
     pub galera_node: Option<String>,
     /// False for MySQL without GTIDs.
     pub allows_backfill: bool,
@@ -91,6 +93,7 @@ impl DiscoveredSourceSettings {
             start,
             outbox_key: "tables",
             pattern: parts.map(|name| name.replace(has_meaning, "?")).join("."),
+            pattern_names_database: true,
             galera_node: None,
             allows_backfill: true,
         }

@@ -6,6 +6,7 @@ use bson::{Bson, Document, RawDocumentBuf, doc};
 use mongodb::raw_batch_cursor::RawBatch;
 use tailpost_base::config::{MongodbSourceConfig, NamePattern};
 use tailpost_base::model::position::ClusterTime;
+use tailpost_base::model::row::NameCase;
 use tailpost_base::status::OutboxSize;
 
 use super::MongodbError;
@@ -146,6 +147,23 @@ impl MongodbServer {
         let mut collections = self.list_collections(patterns).await?;
         collections.retain(|collection| collection.uuid.is_some());
         Ok(collections)
+    }
+
+    /// A warning if the DSN's database has an outbox, while the pipeline reads only those of other databases.
+    pub(super) async fn check_for_unselected_outbox(&self, config: &MongodbSourceConfig) -> Option<String> {
+        let patterns = crate::table_coverage::unselected_outbox_patterns(
+            &config.outbox,
+            config.dsn.database.as_deref(),
+            NameCase::Sensitive,
+        );
+        if patterns.is_empty() {
+            return None;
+        }
+        // The DSN's database may serve only the login, so the user needs no right in it.
+        let found = Box::pin(self.list_outboxes(&patterns)).await.ok()?;
+        Some(crate::table_coverage::describe_unselected_outbox(
+            &found.first()?.full_name(),
+        ))
     }
 
     pub(crate) async fn aggregate(

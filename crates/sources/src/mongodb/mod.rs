@@ -205,10 +205,11 @@ async fn open_and_read_stream(
     );
     let start = position.resume_time();
     let stream = server.open_stream(&config.outbox, start, stages).await?;
-    report.report_coverage_changes(
-        &status,
-        collections::compare_with_selection(&config.outbox, &facts.collections),
-    );
+    let mut coverage = collections::compare_with_selection(&config.outbox, &facts.collections);
+    coverage
+        .warnings
+        .extend(server.check_for_unselected_outbox(config).await);
+    report.report_coverage_changes(&status, coverage);
     let is_diverted = log.begin_stream_or_divert_to_backfill(&Position::Mongodb(Box::new(position.clone())), recovery);
     tracing::info!(server = config.dsn.servers, %position, "streaming");
     if let Some(gap) = gap.filter(|_| !recovery.is_refill()) {

@@ -73,7 +73,10 @@ async fn run_checks(
              role `clusterMonitor`",
         ),
     });
-    let coverage = compare_with_selection(&config.outbox, &facts.collections);
+    let mut coverage = compare_with_selection(&config.outbox, &facts.collections);
+    coverage
+        .warnings
+        .extend(server.check_for_unselected_outbox(config).await);
     if let Some(first) = coverage.tables.first() {
         let more = Some(coverage.tables.len() - 1).filter(|more| *more > 0);
         let more = more.map(|more| format!(" and {more} more")).unwrap_or_default();

@@ -7,6 +7,7 @@ mod tables;
 use tailpost_base::config::{self, MysqlHost};
 use tailpost_base::model::report::error_text::error_chain;
 use tailpost_base::model::report::finding::Finding;
+use tailpost_base::model::row::NameCase;
 use tailpost_io::clients::mysql::MysqlClientError;
 use tailpost_io::clients::mysql::client::MysqlClient;
 
@@ -62,14 +63,17 @@ pub(crate) async fn check_mysql_setup(
 
 /// A missing privilege has ended the checks, so this remedy also has the privileges that later checks would ask for.
 fn remedy_listing_all_grants(config: &config::MysqlSourceConfig, code: u16) -> String {
+    let patterns = || config.outbox.iter().chain(&config.tables);
+    if code == DATABASE_DENIED
+        && let Some(database) = config.dsn.database.as_deref()
+        && !patterns().any(|pattern| pattern.matches_schema(NameCase::Insensitive, database))
+    {
+        return format!(
+            "correct the database's name in `tables` or in the DSN: the pipeline selects no table of `{database}`"
+        );
+    }
     let mut grants = vec!["GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* to the DSN's user".to_owned()];
-    grants.extend(
-        config
-            .outbox
-            .iter()
-            .chain(&config.tables)
-            .map(|pattern| build_grant_select_sql(pattern, &config.dsn)),
-    );
+    grants.extend(patterns().map(|pattern| build_grant_select_sql(pattern, &config.dsn)));
     grants.dedup();
     let first = match code {
         DATABASE_DENIED => "check the database's name in the DSN",

@@ -214,6 +214,7 @@ impl DatabaseDiscovery for PostgresDiscovery {
 
     async fn query_source_settings(&mut self, outbox: &OutboxPlan) -> Result<DiscoveredSourceSettings, SourceError> {
         let mut settings = DiscoveredSourceSettings::for_table(outbox, None, FirstStart::NewSlot);
+        settings.pattern_names_database = false;
         if let OutboxPlan::New(_) = outbox {
             (settings.outbox_key, settings.pattern) = ("prefixes", NEW_OUTBOX.to_owned());
         }

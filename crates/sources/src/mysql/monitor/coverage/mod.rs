@@ -24,7 +24,7 @@ use crate::mysql::connection::server::{ServerVariables, quote_literal, table_pat
 use crate::mysql::error::MysqlError;
 use crate::mysql::history::schema::{self, TablePresence};
 use crate::select::ChangeSelector;
-use crate::table_coverage::TableCoverageResult;
+use crate::table_coverage::{TableCoverageResult, describe_unselected_outbox, unselected_outbox_patterns};
 
 /// Interval between two checks of the selected tables. DDL in the binlog also triggers a check; the interval catches
 /// changes that the binlog does not show.
@@ -120,6 +120,15 @@ pub(crate) async fn check_selected_tables(
             comparison.add_column_problems(problems);
         }
     }
+    for pattern in unselected_outbox_patterns(&config.outbox, config.dsn.database.as_deref(), selector.name_case()) {
+        let listed = list_matching_tables(client, &selector, &[&pattern]).await?;
+        let unselected = listed.iter().find(|table| {
+            table.selection.is_none() && pattern.matches_with_case(selector.name_case(), &table.schema, &table.name)
+        });
+        comparison
+            .warnings
+            .extend(unselected.map(|table| describe_unselected_outbox(&table.full_name())));
+    }
     filters.add_binlog_setting_findings(&selector, variables, &mut comparison);
     Ok((comparison, tables))
 }
@@ -133,7 +142,8 @@ pub(crate) async fn list_tables_with_retries(
     const FEWEST_REPEATS: u32 = 2;
     const MOST_REPEATS: u32 = 20;
     const PAUSE: Duration = Duration::from_millis(50);
-    let mut tables = list_matching_tables(client, selector).await?;
+    let patterns = Vec::from_iter(selector.table_patterns());
+    let mut tables = list_matching_tables(client, selector, &patterns).await?;
     for repeats in 0..MOST_REPEATS {
         let mut may_appear = false;
         for pattern in selector.table_patterns() {
@@ -153,21 +163,22 @@ pub(crate) async fn list_tables_with_retries(
             break;
         }
         sleep(PAUSE).await;
-        tables = list_matching_tables(client, selector).await?;
+        tables = list_matching_tables(client, selector, &patterns).await?;
     }
     Ok(tables)
 }
 
-/// Lists the tables and views that match a configured pattern, ignoring case.
+/// Lists the tables and views that match one of the patterns, ignoring case.
 async fn list_matching_tables(
     client: &mut MysqlClient,
     selector: &ChangeSelector,
+    patterns: &[&NamePattern],
 ) -> Result<Vec<ListedTable>, MysqlError> {
     let statement = format!(
         "SELECT TABLE_SCHEMA, TABLE_NAME, IF(TABLE_TYPE IN ({TABLE_TYPES}), COALESCE(ENGINE, ''), NULL) \
          FROM information_schema.TABLES WHERE TABLE_SCHEMA NOT IN ({}) AND ({}) ORDER BY 1, 2",
         SYSTEM_SCHEMAS.map(quote_literal).join(", "),
-        table_patterns_to_sql_condition(selector.table_patterns())
+        table_patterns_to_sql_condition(patterns.iter().copied())
     );
     let tables = client
         .query("list the tables", &statement)
