@@ -81,14 +81,15 @@ groups:
         annotations:
           summary: A deleted pipeline file has left its slot behind
           description: "The slot makes PostgreSQL keep its log until the disk is full. tailpost status names the slot and the remedy."
+      # `increase` ignores the first value of a series, so the next two rules count a new series in full.
       - alert: TailpostDeadLetters
-        expr: (sum without (state, instance, pod) (tailpost_dead_letters_stored{state="open"}) > 0 or sum without (reason, instance, pod) (increase(tailpost_events_dead_lettered_total[15m]))) >= 1
+        expr: (sum without (state, instance, pod) (tailpost_dead_letters_stored{state="open"}) > 0 or sum without (reason, instance, pod) ((max_over_time(tailpost_events_dead_lettered_total[15m]) unless last_over_time(tailpost_events_dead_lettered_total[6h] offset 15m)) or increase(tailpost_events_dead_lettered_total[15m]))) >= 1
         labels: {severity: warning}
         annotations:
           summary: "Pipeline {{ $labels.pipeline }} has dead letters"
           description: "{{ $value | humanize }} dead letters are open, or were stored in the last 15 minutes."
       - alert: TailpostSkipped
-        expr: sum without (sink, instance, pod) (increase(tailpost_events_skipped_by_policy_total[15m])) >= 1
+        expr: sum without (sink, instance, pod) ((max_over_time(tailpost_events_skipped_by_policy_total[15m]) unless last_over_time(tailpost_events_skipped_by_policy_total[6h] offset 15m)) or increase(tailpost_events_skipped_by_policy_total[15m])) >= 1
         labels: {severity: warning}
         annotations:
           summary: "Pipeline {{ $labels.pipeline }} skips events that it cannot deliver"

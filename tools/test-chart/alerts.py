@@ -46,6 +46,12 @@ def case(faulty, metrics, labels):
 
 cases = [case(release, HEALTHY | metrics, f'alertname="{alert}",team="a"') for release in RELEASES for alert, metrics in FAULTS.items()]
 cases += [case(release, {}, 'alertname="TailpostUnreachable"') for release in RELEASES]
+for alert in "TailpostSkipped", "TailpostDeadLetters":
+    [counter] = [metric for metric in FAULTS[alert] if "_total" in metric]
+    # A new pod has counted an event before its first scrape.
+    cases.append(case(RELEASES[0], HEALTHY | {counter: "_x25 1+0x30"}, f'alertname="{alert}",team="a"'))
+    # An old count adds no alert after failed scrapes.
+    cases.append(case(RELEASES[0], HEALTHY | FAULTS["TailpostDown"] | {counter: "1+0x5 _x15 1+0x30"}, 'alertname="TailpostDown",team="a"'))
 folder = Path(sys.argv[1])
 (folder / "cases.yaml").write_text(yaml.safe_dump({"rule_files": ["rules.yaml"], "tests": cases}))
 for values in "podMonitor.enabled=true", "podMonitor.enabled=false":
