@@ -33,7 +33,10 @@ helm lint --quiet --strict $chart "${most[@]}"
 helm template shop $chart "${least[@]}" >"$out/least.yaml"
 helm template shop $chart "${most[@]}" >"$out/most.yaml"
 helm template shop $chart "${most[@]}" --set standby=false,group.name=shop >"$out/group.yaml"
-helm template shop $chart "${most[@]}" --set pipelines.more.spec.checkpoint.type=kafka,pipelines.more.spec.dead_letter.type=sqlite >"$out/sqlite.yaml"
+sqlite=("${most[@]}" --set 'pipelines.more.spec.checkpoint.type=kafka,pipelines.more.spec.dead_letter.type=sqlite')
+helm template shop $chart "${sqlite[@]}" >"$out/sqlite.yaml"
+helm template shop $chart "${sqlite[@]}" --set persistence.enabled=true >"$out/spread.yaml"
+helm template shop $chart "${sqlite[@]}" --set persistence.enabled=true,standby=false >"$out/single.yaml"
 helm template shop $chart "${most[@]}" --set maintenance=true >"$out/maintenance.yaml"
 # `helm upgrade --reuse-values` does not add the defaults of newer values.
 helm template shop $chart "${least[@]}" --set rules.enabled=true \
@@ -87,8 +90,8 @@ assert {key: value for key, value in least["StatefulSet", ""]["spec"].items() if
     selector: {matchLabels: {app.kubernetes.io/name: tailpost, app.kubernetes.io/instance: shop}}
     volumeClaimTemplates: [{metadata: {name: state}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}]
 """)
-warned = [name for name in ("least", "most", "sqlite") if "# WARNING" in open(f"{sys.argv[1]}/{name}.yaml").read()]
-assert warned == ["sqlite"] and rendered("sqlite"), warned
+warned = [name for name in ("least", "most", "sqlite", "spread", "single") if "# WARNING" in open(f"{sys.argv[1]}/{name}.yaml").read()]
+assert warned == ["sqlite", "spread"] and all(map(rendered, warned)), warned
 assert most["ConfigMap", "-dashboard"]["data"]["tailpost.json"] == open("deploy/grafana/tailpost.json").read()
 labels = most["StatefulSet", ""]["spec"]["template"]["metadata"]["labels"]
 assert most["PodMonitor", ""]["spec"]["selector"]["matchLabels"].items() <= labels.items()

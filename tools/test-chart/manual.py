@@ -16,6 +16,7 @@ from imitation import DEADLINE_SECONDS, ROOT, output_of, wait_until
 
 KAFKA = {"bootstrap.servers": os.environ["TAILPOST_TEST_KAFKA"]}
 ADMIN = AdminClient(KAFKA)
+PAGE = (ROOT / "docs/operate/kubernetes.md").read_text().replace("\\\n", "")
 TOPIC_LIMIT = 2000
 PIPELINE = """
 apiVersion: tailpost/v1
@@ -103,8 +104,7 @@ def prepared(platform_class, kind):
 
 
 def follow(cluster, heading):
-    page = (ROOT / "docs/operate/kubernetes.md").read_text().replace("\\\n", "")
-    for line in filter(None, re.search(f"(?s)# {heading}\n.*?```sh\n(.*?)```", page)[1].splitlines()):
+    for line in filter(None, re.search(f"(?s)# {heading}\n.*?```sh\n(.*?)```", PAGE)[1].splitlines()):
         cluster.run(line)
 
 
@@ -174,8 +174,13 @@ def pass_gap(cluster, shop):
 
 
 def add_standby(cluster, shop):
+    replay, checkpoint, dead_letter = re.findall("`(.*?)`", PAGE.partition("# Add a stand-by")[2])[:3]
+    cluster.run(replay)
+    shop.create_topic("dead")
+    stores = f"{checkpoint}\n  {dead_letter.replace('orders', shop.name)}"
     # The kubelet can bring the changed file to the old pod before that pod ends.
-    cluster.shell("echo '  checkpoint: {type: kafka}' | tee -a orders.yaml volumes/pipelines-*/orders.yaml")
+    for file in cluster.folder.glob("**/orders.yaml"):
+        file.write_text(re.sub("dead_letter: .*", stores, file.read_text()))
     wait_for_output(cluster, "tailpost status", "position import")
     shop.write()
     follow(cluster, "Add a stand-by")

@@ -31,12 +31,15 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end -}}
 {{- end -}}
 
-{{- /* One line for each pipeline whose dead letters would end with the pod. */ -}}
+{{- /* One line for each pipeline whose dead letters would end with the pod, or be spread over several pods. */ -}}
 {{- define "tailpost.warnings" -}}
 {{- range $name, $pipeline := .Values.pipelines -}}
 {{- $spec := (kindIs "string" $pipeline | ternary $pipeline (toYaml $pipeline) | fromYaml).spec | default dict -}}
-{{- if and (not $.Values.persistence.enabled) (eq (dig "type" "" ($spec.dead_letter | default dict)) "sqlite") }}
+{{- $isLocal := eq (dig "type" "" ($spec.dead_letter | default dict)) "sqlite" -}}
+{{- if and $isLocal (not $.Values.persistence.enabled) }}
 # WARNING: pipelines.{{ $name }} keeps its dead letters in SQLite, so those events are lost when the pod ends. Remedy: set `persistence.enabled: true`, or set spec.dead_letter to Kafka or to a shared store.
+{{- else if and $isLocal (or $.Values.standby $.Values.group.name) }}
+# WARNING: pipelines.{{ $name }} keeps its dead letters in SQLite, so `dlq` and `remove` see only those of one pod. Remedy: replay them in each pod, and then set spec.dead_letter to Kafka or to a shared store.
 {{- end -}}
 {{- end -}}
 {{- end -}}
