@@ -52,6 +52,7 @@ fn a_mistake_in_the_file_or_in_a_flag_is_answered_with_what_was_meant(db: Db) {
         file.contains("Unsure: The topic `shop.` seems to lack a part"),
         "{file}"
     );
+    assert_eq!(file.contains(".outbox]  # names the database"), db == Db::Mysql);
     for (right, wrong, answer) in [
         (".outbox]", ".outbx]", ".outbox`?)"),
         (
