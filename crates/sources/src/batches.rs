@@ -1,6 +1,7 @@
 //! The way of a source's batches to the relay.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tailpost_base::config::OutboxFields;
 use tailpost_base::model::batch::LogBatch;
@@ -71,6 +72,12 @@ impl BatchSender {
     pub fn with_shared_read_ahead(mut self, read_ahead: ReadAhead) -> Self {
         self.share = ReadAheadShare::from_read_ahead(read_ahead);
         self
+    }
+
+    /// How long the stream may wait for room. A backfill may leave its stream waiting while it prepares, and watches the
+    /// sink itself.
+    pub(super) fn patience(&self, stall_timeout: Duration) -> Duration {
+        if self.is_diverted { Duration::MAX } else { stall_timeout }
     }
 
     /// The size of a read and of a batch during a backlog, in bytes.

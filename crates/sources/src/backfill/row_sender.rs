@@ -36,7 +36,13 @@ pub(super) async fn send_remaining_rows(
     // The log's position is saved before anything else, as at every first start.
     let mut start = Some(empty_batch(position_from_backfill(position)));
     // The stream's batches must wait meanwhile: they have the first rows that the backfill must leave out.
-    log.batches.send_batch_if(&mut start, || !stream.has_ended()).await;
+    let sending = log.batches.send_batch_if(&mut start, || !stream.has_ended());
+    if timeout(stall_timeout, sending).await.is_err() {
+        stream
+            .await_while_discarding_batches(log.batches.send_batch(&mut start))
+            .await;
+        return Err(TableError::Stalled { stalled: stall_timeout }.into());
+    }
     if start.is_some() {
         return Ok(false);
     }

@@ -88,7 +88,7 @@ impl OplogConnection<'_> {
             if last.as_ref() != Some(&assembler.position) {
                 for batch in assembled.batches {
                     let unsent = &mut Some(batch);
-                    if timeout(self.options.stall_timeout, batches.send_batch(unsent))
+                    if timeout(batches.patience(self.options.stall_timeout), batches.send_batch(unsent))
                         .await
                         .is_err()
                     {

@@ -106,7 +106,7 @@ impl MysqlSource {
             selector: ChangeSelector::for_mysql(&self.config).with_name_case(facts.variables.name_case()),
             report: self.report.clone(),
             ddl_seen: Arc::default(),
-            stall_timeout: self.options.stall_timeout,
+            stall_timeout: log.batches.patience(self.options.stall_timeout),
             progress_timeout: self.options.progress_timeout,
             until: (self.options.once && !is_diverted).then_some(log_end),
             from: position.clone(),

@@ -92,13 +92,12 @@ pub(crate) fn pattern_matches_table(pattern: &NamePattern, stored: &TableDescrip
 
 impl BackfillPlan {
     /// Chooses among the selected tables, and leaves out what is before the cursor.
-    pub(crate) async fn plan_tables(
+    pub(crate) fn choose_tables(
         &self,
-        connection: &mut TableConnection,
         mut tables: Vec<TableDescription>,
         scope: Option<&BackfillScope>,
         cursor: Option<&TableCursor>,
-    ) -> Result<Vec<TableToBackfill>, SourceError> {
+    ) -> Result<Vec<TableDescription>, SourceError> {
         if let Some(replay) = self.replay_settings() {
             replay.note_missing_tables(|name| tables.iter().any(|table| table.matches_name_in_log(name)));
         }
@@ -120,6 +119,17 @@ impl BackfillPlan {
                 && cursor.is_none_or(|cursor| stored.name >= cursor.table)
                 && (self.replay_settings().is_none() || stored.selection == SelectedAs::Outbox)
         });
+        Ok(tables)
+    }
+
+    pub(crate) async fn plan_tables(
+        &self,
+        connection: &mut TableConnection,
+        tables: Vec<TableDescription>,
+        scope: Option<&BackfillScope>,
+        cursor: Option<&TableCursor>,
+    ) -> Result<Vec<TableToBackfill>, SourceError> {
+        let tables = self.choose_tables(tables, scope, cursor)?;
         let mut planned = Vec::new();
         for table in tables {
             planned.push(self.plan_table(connection, table, cursor).await?);
@@ -127,7 +137,7 @@ impl BackfillPlan {
         Ok(planned)
     }
 
-    async fn plan_table(
+    pub(super) async fn plan_table(
         &self,
         connection: &mut TableConnection,
         table: TableDescription,

@@ -1,12 +1,13 @@
 //! Takes the snapshot of a backfill, and finds out what it must send.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use tailpost_base::model::event::Change;
-use tailpost_base::model::position::{BackfillScope, LogHistory, RowIdentity};
+use tailpost_base::model::position::{BackfillPosition, BackfillScope, LogHistory, RowIdentity};
 use tailpost_base::model::row::NameCase;
 use tailpost_base::status::SourceStatus;
 use tokio::time::timeout;
@@ -16,6 +17,7 @@ use super::keys::KeyPageReader;
 use super::plan::TableToBackfill;
 use crate::backfill::BackfillPlan;
 use crate::backfill::log_redirect::BackfillChannels;
+use crate::backfill::long_query::ServerSessionId;
 use crate::backfill::row_sender::RowSender;
 use crate::sql::{TableConnection, TableDescription, TableError};
 use crate::{InsertIdentifier, LockWatch, LogEnd, Snapshot, SourceError};
@@ -23,12 +25,17 @@ use crate::{InsertIdentifier, LockWatch, LogEnd, Snapshot, SourceError};
 /// How long the wait for open transactions may take before a warning is logged.
 const COMMIT_PATIENCE: Duration = Duration::from_secs(5);
 
-/// An open snapshot, with the tables that remain to be read.
-pub(crate) struct SqlSnapshot {
+/// The tables that remain to be read. [`Snapshot::list_rows`] plans them, and begins the server's snapshot.
+pub(crate) struct SqlSnapshot<'a> {
     connection: TableConnection,
+    plan: &'a BackfillPlan,
+    start: BackfillPosition,
+    /// Whether no earlier snapshot has shown all transactions before the start.
+    is_first: bool,
+    chosen: Arc<[TableDescription]>,
     tables: Vec<TableToBackfill>,
     end: LogEnd,
-    max_row_bytes: u64,
+    session: ServerSessionId,
     status: SourceStatus,
 }
 
@@ -71,10 +78,10 @@ impl BackfillPlan {
     }
 }
 
-impl SqlSnapshot {
+impl<'a> SqlSnapshot<'a> {
     pub(crate) async fn take(
         mut connection: TableConnection,
-        plan: &BackfillPlan,
+        plan: &'a BackfillPlan,
         diverted: &BackfillChannels,
     ) -> Result<Self, SourceError> {
         diverted
@@ -109,52 +116,65 @@ impl SqlSnapshot {
             diverted.fail_unless_gap_accepted(gap)?;
         }
         let copied = connection.list_tables_awaiting_copy().await?;
-        let mut tables = plan.plan_tables(&mut connection, seen, scope, cursor).await?;
-        tables.retain(|planned| !copied.iter().any(|name| **name == *planned.table.name));
-        for planned in tables
-            .iter()
-            .filter(|_| position.total.is_none() && position.refill.is_none())
-        {
-            if let Some(doubt) = plan.check_order_ambiguity(&mut connection, planned).await? {
-                tracing::warn!("{doubt}");
-            }
-        }
-        let stored: Vec<_> = tables.iter().map(|planned| &planned.table).collect();
-        // A refill starts at a file offset only where a restored binlog ended, and all before that has long been visible.
-        let is_visible = position.refill.is_some() && matches!(position.log.log_identity(), LogHistory::Files(_));
-        let since = (is_first && !is_visible).then_some(&position.log);
-        connection.begin_snapshot(&stored, since).await?;
-        diverted
-            .session
-            .store(connection.query_session_id().await?, Ordering::Relaxed);
-        let end = connection.query_log_end().await?;
-        for planned in tables.iter_mut().filter(|planned| planned.knows_read_rows) {
-            planned.want_rows_from_first_doubtful(&mut connection).await?;
-            connection.release_table_locks(&planned.table).await?;
-        }
+        let mut chosen = plan.choose_tables(seen, scope, cursor)?;
+        chosen.retain(|table| !copied.iter().any(|name| **name == *table.name));
         Ok(Self {
+            end: connection.query_log_end().await?,
             connection,
-            tables,
-            end,
-            max_row_bytes: plan.source.max_message_bytes(),
+            plan,
+            start: position.clone(),
+            is_first,
+            chosen: chosen.into(),
+            tables: Vec::new(),
+            session: Arc::clone(&diverted.session),
             status: diverted.log.source_status.clone(),
         })
     }
 }
 
 #[async_trait]
-impl Snapshot for SqlSnapshot {
+impl Snapshot for SqlSnapshot<'_> {
     fn log_end(&self) -> &LogEnd {
         &self.end
     }
 
     fn table_count(&self) -> usize {
-        self.tables.len()
+        self.chosen.len()
     }
 
     fn insert_identifier(&self) -> InsertIdentifier {
-        let tables = Vec::from_iter(self.tables.iter().map(|planned| planned.table.clone()));
+        let tables = Arc::clone(&self.chosen);
         Box::new(move |change| identify_insert(&tables, change))
+    }
+
+    async fn list_rows(&mut self) -> Result<(), SourceError> {
+        let (connection, plan, start) = (&mut self.connection, self.plan, &self.start);
+        for table in self.chosen.iter() {
+            let planned = plan.plan_table(connection, table.clone(), start.after.as_ref()).await?;
+            if start.total.is_none()
+                && start.refill.is_none()
+                && let Some(doubt) = plan.check_order_ambiguity(connection, &planned).await?
+            {
+                tracing::warn!("{doubt}");
+            }
+            self.tables.push(planned);
+        }
+        // A refill starts at a file offset only where a restored binlog ended, and all before that has long been visible.
+        let is_visible = start.refill.is_some() && matches!(start.log.log_identity(), LogHistory::Files(_));
+        let since = (self.is_first && !is_visible).then_some(&start.log);
+        connection
+            .begin_snapshot(&Vec::from_iter(self.chosen.iter()), since)
+            .await?;
+        self.session
+            .store(connection.query_session_id().await?, Ordering::Relaxed);
+        self.end = connection.query_log_end().await?;
+        for planned in &mut self.tables {
+            if planned.knows_read_rows {
+                planned.want_rows_from_first_doubtful(connection).await?;
+                connection.release_table_locks(&planned.table).await?;
+            }
+        }
+        Ok(())
     }
 
     async fn watch_locks(&mut self) -> Result<Option<Box<dyn LockWatch>>, SourceError> {
@@ -198,7 +218,7 @@ impl Snapshot for SqlSnapshot {
     async fn read_table(&mut self, table: usize, sender: &mut RowSender<'_>) -> Result<u64, SourceError> {
         let planned = &self.tables[table];
         let mut pages = KeyPageReader::new(planned, &self.status);
-        let mut chunks = ChunkReader::new(planned, self.max_row_bytes);
+        let mut chunks = ChunkReader::new(planned, self.plan.source.max_message_bytes());
         while let Some(page) = pages.fetch_next_page(&mut self.connection).await? {
             let mut keys = VecDeque::new();
             for key in page {
