@@ -120,7 +120,9 @@ async fn check_table_for_cleanup(
     // The server checks the privileges for EXPLAIN as it does for the statement itself.
     let deleting = format!("EXPLAIN {}", table.delete_sql(&cleaned.old_rows_sql_filter(until)));
     let tried = async {
-        cleaned.select_rows(connection, &cleaned.prints, "FALSE").await?;
+        if !table.is_readable {
+            cleaned.select_rows(connection, &cleaned.prints, "FALSE").await?;
+        }
         connection.for_each_row(&deleting, &mut drop).await
     };
     findings.push(match tried.await {

@@ -73,13 +73,13 @@ impl TableToClean {
         if !cleanup.on_replica && connection.may_receive_replicated_rows(&tables).await? {
             return Err(TableError::Replica.into());
         }
+        let keys = if cleanup.cascade {
+            vec![None; tables.len()]
+        } else {
+            connection.find_cascading_foreign_keys(&tables).await?
+        };
         let mut cleaned = Vec::new();
-        for table in tables {
-            let key = if cleanup.cascade {
-                None
-            } else {
-                connection.find_cascading_foreign_key(&table).await?
-            };
+        for (table, key) in tables.into_iter().zip(keys) {
             cleaned.push(match key {
                 Some(key) => Err(TableError::Cascades {
                     table: table.name.to_string(),

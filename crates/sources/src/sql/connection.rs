@@ -99,8 +99,11 @@ pub(crate) trait SqlConnection: Send {
     /// Whether the server may get rows of these tables from another server.
     async fn may_receive_replicated_rows(&mut self, tables: &[TableDescription]) -> Result<bool, SourceError>;
 
-    /// A foreign key that passes a DELETE of the table's rows on, as `table.key`; `None` if the DSN's user sees none.
-    async fn find_cascading_foreign_key(&mut self, table: &TableDescription) -> Result<Option<String>, SourceError>;
+    /// For each table, a foreign key that passes a DELETE of its rows on, as `table.key`; `None` if the DSN's user sees none.
+    async fn find_cascading_foreign_keys(
+        &mut self,
+        tables: &[TableDescription],
+    ) -> Result<Vec<Option<String>>, SourceError>;
 
     /// Deletes the rows that meet the condition, in a transaction of its own.
     async fn delete_rows(&mut self, table: &TableDescription, condition: &str) -> Result<DeleteOutcome, SourceError>;

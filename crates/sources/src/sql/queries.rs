@@ -16,6 +16,15 @@ impl dyn SqlConnection {
         self.is_primary().then_some(()).ok_or(TableError::ReadOnly)
     }
 
+    /// Fails with the server's own error if the DSN's user may not read a column that the log has.
+    pub(crate) async fn require_right_to_read(&mut self, table: &TableDescription) -> Result<(), SourceError> {
+        if table.is_readable {
+            return Ok(());
+        }
+        let select = table.select_sql(&Vec::from_iter(0..table.columns.len()), &[]);
+        self.for_each_row(&format!("{select} LIMIT 0"), &mut drop).await
+    }
+
     /// Runs a query by a list of primary keys. [`SqlConnection::release_table_locks`] must follow.
     pub(crate) async fn for_each_row_preferring_index(
         &mut self,

@@ -187,16 +187,6 @@ impl TableDescription {
         format!("{} >= {}", self.columns[column].quoted, self.sql_literal(column, value))
     }
 
-    /// A query for the expression that fills the column if an INSERT leaves it out.
-    pub(crate) fn column_default_sql(&self, column: usize) -> String {
-        let names = [&self.table.schema, &self.table.name, &self.table.columns[column].name];
-        let [schema, table, column] = names.map(|name| self.dialect.quote_literal(name));
-        format!(
-            "SELECT column_default FROM information_schema.columns WHERE table_schema = {schema} AND table_name = {table} \
-             AND column_name = {column}"
-        )
-    }
-
     /// The condition for the rows with these values in the columns of a key.
     pub(crate) fn key_in_condition<'k>(
         &self,

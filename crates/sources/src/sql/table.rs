@@ -37,6 +37,8 @@ pub(crate) struct TableDescription {
     pub(crate) hides_rows: bool,
     /// Whether the table may have more columns than the DSN's user can read.
     pub(crate) hides_columns: bool,
+    /// Whether the DSN's user has the right to read the whole table. Otherwise only a query shows which part is forbidden.
+    pub(crate) is_readable: bool,
     /// Why the rows cannot be read in a consistent order; `None` if they can.
     pub(crate) obstacle: Option<String>,
 }
@@ -52,6 +54,8 @@ pub(crate) struct CatalogColumn {
     pub(crate) is_widened: bool,
     /// Whether MySQL's `ON UPDATE` sets the column.
     pub(crate) follows_updates: bool,
+    /// The expression that fills the column if an INSERT leaves it out.
+    pub(crate) default: Option<String>,
 }
 
 /// The comparisons that a column's type allows.

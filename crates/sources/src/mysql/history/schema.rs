@@ -7,6 +7,7 @@ use tailpost_io::clients::mysql::MysqlClientError;
 use tailpost_io::clients::mysql::client::MysqlClient;
 
 use crate::mysql::assemble::tables::TableLookupResult;
+use crate::mysql::connection::catalog::{CatalogQuery, open_tables};
 use crate::mysql::connection::endpoint::MysqlEndpoint;
 use crate::mysql::connection::server::{query_binlog_files, quote_literal};
 use crate::mysql::error::MysqlError;
@@ -15,6 +16,19 @@ use crate::mysql::sql::ddl::split_schema_and_table;
 
 /// The error codes `ER_BAD_DB_ERROR` and `ER_NO_SUCH_TABLE`.
 const NOT_THERE: [u16; 2] = [1049, 1146];
+
+const COLUMNS: CatalogQuery = CatalogQuery {
+    action: "read a table's columns from information_schema",
+    cells: "COLUMN_NAME, COLUMN_TYPE, CHARACTER_SET_NAME, COLUMN_KEY = 'PRI'",
+    view: "COLUMNS",
+    rest: "ORDER BY ORDINAL_POSITION",
+};
+const CHARSET_AND_TIME: CatalogQuery = CatalogQuery {
+    action: COLUMNS.action,
+    cells: "SUBSTRING_INDEX(TABLE_COLLATION, '_', 1), FLOOR(UNIX_TIMESTAMP(CREATE_TIME))",
+    view: "TABLES",
+    rest: "",
+};
 
 /// A connection for querying table definitions. Its methods take table names as `schema.table`.
 #[derive(Debug)]
@@ -87,46 +101,43 @@ impl SchemaConnection {
     }
 
     pub(crate) async fn query_table(&mut self, table: &str) -> Result<TablePresence, MysqlError> {
-        const ACTION: &str = "read a table's columns from information_schema";
-        let (schema, name) = split_schema_and_table(table);
-        let condition = format!(
-            "TABLE_SCHEMA = {} AND TABLE_NAME = {}",
-            quote_literal(schema),
-            quote_literal(name)
-        );
-        let statement = format!(
-            "SELECT COLUMN_NAME, COLUMN_TYPE, CHARACTER_SET_NAME, COLUMN_KEY = 'PRI' FROM information_schema.COLUMNS \
-             WHERE {condition} ORDER BY ORDINAL_POSITION"
-        );
-        let columns = self.0.query(ACTION, &statement).await?.into_iter().filter_map(|row| {
-            let mut cells = row.into_iter();
-            Some(DescribedColumn {
-                name: cells.next()??,
-                column_type: cells.next()??,
-                charset: cells.next()?,
-                key: cells.next()?? == "1",
-            })
-        });
-        let columns: Vec<_> = columns.collect();
-        if columns.is_empty() {
-            // A table that had no columns but can be opened now was only just created, so it counts as gone too.
-            return Ok(query_whether_table_is_gone_or_hidden(&mut self.0, table)
-                .await?
-                .unwrap_or(TablePresence::Gone));
+        let found = self.query_tables(&[split_schema_and_table(table)]).await?.pop();
+        Ok(found.unwrap_or(TablePresence::Gone))
+    }
+
+    /// Like [`Self::query_table`], for each pair of a schema and a table.
+    pub(crate) async fn query_tables(&mut self, names: &[(&str, &str)]) -> Result<Vec<TablePresence>, MysqlError> {
+        let columns = COLUMNS.run(&mut self.0, names).await?;
+        let details = CHARSET_AND_TIME.run(&mut self.0, names).await?;
+        let mut tables = Vec::new();
+        for ((columns, details), (schema, name)) in columns.into_iter().zip(details).zip(names) {
+            let columns = columns.into_iter().filter_map(|row| {
+                let mut cells = row.into_iter();
+                Some(DescribedColumn {
+                    name: cells.next()??,
+                    column_type: cells.next()??,
+                    charset: cells.next()?,
+                    key: cells.next()?? == "1",
+                })
+            });
+            let columns: Vec<_> = columns.collect();
+            if columns.is_empty() {
+                // A table that had no columns but can be opened now was only just created, so it counts as gone too.
+                let absent = query_whether_table_is_gone_or_hidden(&mut self.0, &format!("{schema}.{name}")).await?;
+                tables.push(absent.unwrap_or(TablePresence::Gone));
+                continue;
+            }
+            let mut cells = details.into_iter().flatten();
+            tables.push(TablePresence::There(PresentTable {
+                table: KeptTable {
+                    columns,
+                    charset: cells.next().flatten(),
+                    read_as: None,
+                },
+                changed_s: cells.next().flatten().and_then(|seconds| seconds.parse().ok()),
+            }));
         }
-        let statement = format!(
-            "SELECT SUBSTRING_INDEX(TABLE_COLLATION, '_', 1), FLOOR(UNIX_TIMESTAMP(CREATE_TIME)) FROM information_schema.TABLES \
-             WHERE {condition}"
-        );
-        let mut cells = self.0.query(ACTION, &statement).await?.into_iter().flatten();
-        Ok(TablePresence::There(PresentTable {
-            table: KeptTable {
-                columns,
-                charset: cells.next().flatten(),
-                read_as: None,
-            },
-            changed_s: cells.next().flatten().and_then(|seconds| seconds.parse().ok()),
-        }))
+        Ok(tables)
     }
 
     /// Returns the default charset of a table's schema.
@@ -144,15 +155,18 @@ impl SchemaConnection {
         names: &BTreeSet<String>,
     ) -> Result<CatalogSnapshot, MysqlError> {
         let from = self.query_log_end().await?;
+        let quoted = Vec::from_iter(names.iter().map(|name| quoted_table_name(name)));
+        let split = Vec::from_iter(names.iter().map(|name| split_schema_and_table(name)));
+        // An ALTER TABLE reaches the binlog and information_schema at different moments. Opening the table waits until
+        // both show it.
+        open_tables(&mut self.0, &quoted).await?;
+        let found = self.query_tables(&split).await?;
+        open_tables(&mut self.0, &quoted).await?;
         let mut tables = BTreeMap::new();
-        for name in names {
-            // An ALTER TABLE reaches the binlog and information_schema at different moments. Opening the table waits
-            // until both show it.
-            query_whether_table_is_gone_or_hidden(&mut self.0, name).await?;
-            if let TablePresence::There(present) = self.query_table(name).await? {
+        for (name, presence) in names.iter().zip(found) {
+            if let TablePresence::There(present) = presence {
                 tables.insert(name.clone(), present);
             }
-            query_whether_table_is_gone_or_hidden(&mut self.0, name).await?;
         }
         Ok(CatalogSnapshot {
             tables,

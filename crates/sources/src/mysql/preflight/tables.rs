@@ -172,7 +172,10 @@ async fn check_id_auto_increment_restart(
     table: &ListedTable,
     id: &EventIdField,
 ) -> Result<Option<Finding>, MysqlError> {
-    let Some(column) = id.name() else { return Ok(None) };
+    let may_restart = table.engine.as_deref() != Some("InnoDB");
+    let Some(column) = id.name().filter(|_| may_restart) else {
+        return Ok(None);
+    };
     let restart = auto_increment::query_auto_increment_restart(client, &table.full_name(), column).await?;
     Ok(restart.map(|restart| {
         let subject = format!("event ids of {}", table.full_name());

@@ -1,61 +1,95 @@
-//! Describes a selected table from the server's catalog.
+//! Describes the selected tables from the server's catalog.
 
 use std::sync::Arc;
 
 use tailpost_base::model::event::SelectedAs;
 use tailpost_base::model::position::{DatabaseKind, DescribedColumn};
 use tailpost_base::model::row::{Column, ColumnKind, Table};
-use tailpost_io::clients::mysql::MysqlClientError;
 
-use super::{MysqlTableConnection, READ};
-use crate::mysql::connection::server::quote_literal;
+use super::MysqlTableConnection;
+use crate::mysql::connection::catalog::{CatalogQuery, CatalogRows, open_tables};
 use crate::mysql::error::MysqlError;
-use crate::mysql::history::schema::quoted_table_name;
-use crate::mysql::monitor::coverage::ListedTable;
+use crate::mysql::history::schema::{SchemaConnection, TablePresence, quoted_table_name};
+use crate::mysql::monitor::coverage::{ListedTable, list_tables_with_retries};
 use crate::sql::{CatalogColumn, ColumnUse, SqlDialect, TableDescription};
 use crate::type_name::parse_declared_type;
 
+const FILLED_COLUMNS: CatalogQuery = CatalogQuery {
+    action: "read the columns that the server fills",
+    cells: "COLUMN_NAME, lower(EXTRA), COLUMN_DEFAULT",
+    view: "COLUMNS",
+    rest: "",
+};
+const PRIMARY_KEY: CatalogQuery = CatalogQuery {
+    action: "read a table's primary key",
+    cells: "COLUMN_NAME",
+    view: "STATISTICS",
+    rest: "AND INDEX_NAME = 'PRIMARY' ORDER BY SEQ_IN_INDEX",
+};
+/// The catalog lists only the columns on which the user has a right. `*` needs the right on all of them.
+const DENIED: [u16; 2] = [1142, 1143];
+
 impl MysqlTableConnection {
-    pub(super) async fn describe_table(
-        &mut self,
+    pub(super) async fn describe_tables(&mut self) -> Result<Vec<TableDescription>, MysqlError> {
+        let mut listed = list_tables_with_retries(&mut self.client, &self.selector).await?;
+        listed.retain(|table| table.selection.is_some() && !has_engine(table, "BLACKHOLE"));
+        let names = Vec::from_iter(listed.iter().map(ListedTable::schema_and_name));
+        let quoted = Vec::from_iter(listed.iter().map(|table| quoted_table_name(&table.full_name())));
+        let mut catalog = SchemaConnection::connect(&self.endpoint).await?;
+        let found = catalog.query_tables(&names).await?;
+        catalog.close().await;
+        let filled = FILLED_COLUMNS.run(&mut self.client, &names).await?;
+        let keys = PRIMARY_KEY.run(&mut self.client, &names).await?;
+        let refusals = open_tables(&mut self.client, &quoted).await?;
+        let mut tables = Vec::new();
+        for (at, table) in listed.iter().enumerate() {
+            match (&found[at], table.selection) {
+                (TablePresence::There(present), Some(selection)) => {
+                    let columns = &present.table.columns;
+                    tables.push(self.describe_table(table, selection, columns, &filled[at], &keys[at], refusals[at]));
+                }
+                (TablePresence::Hidden, _) => {
+                    return Err(MysqlError::ColumnsHidden {
+                        table: table.full_name(),
+                    });
+                }
+                _ => {}
+            }
+        }
+        Ok(tables)
+    }
+
+    fn describe_table(
+        &self,
         listed: &ListedTable,
         selection: SelectedAs,
         described: &[DescribedColumn],
-    ) -> Result<TableDescription, MysqlError> {
+        filled: &CatalogRows,
+        primary_key: &CatalogRows,
+        refusal: Option<u16>,
+    ) -> TableDescription {
         let (columns, mut stored): (Vec<Column>, Vec<CatalogColumn>) = described.iter().map(describe_column).unzip();
-        let of_table = format!(
-            "TABLE_SCHEMA = {} AND TABLE_NAME = {}",
-            quote_literal(&listed.schema),
-            quote_literal(&listed.name)
-        );
-        let statement = format!("SELECT COLUMN_NAME, lower(EXTRA) FROM information_schema.COLUMNS WHERE {of_table}");
-        for row in self
-            .client
-            .query("read the columns that the server fills", &statement)
-            .await?
-        {
-            let [Some(name), Some(extra)] = &row[..] else { continue };
+        for row in filled {
+            let [Some(name), Some(extra), default] = &row[..] else {
+                continue;
+            };
             let Some(at) = columns.iter().position(|column| column.name == *name) else {
                 continue;
             };
+            stored[at].default.clone_from(default);
             stored[at].follows_updates = extra.contains("on update");
             if extra.contains("auto_increment") && columns[at].kind == ColumnKind::Integer {
                 stored[at].usable_as = ColumnUse::Counter { is_in_blocks: false };
             }
         }
-        let statement = format!(
-            "SELECT COLUMN_NAME FROM information_schema.STATISTICS WHERE {of_table} AND INDEX_NAME = 'PRIMARY' \
-             ORDER BY SEQ_IN_INDEX"
-        );
-        let order = self.client.query("read a table's primary key", &statement).await?;
-        let order: Vec<String> = order.into_iter().flatten().flatten().collect();
+        let order: Vec<&String> = primary_key.iter().flatten().flatten().collect();
         let mut key: Vec<usize> = (0..columns.len()).filter(|at| columns[*at].key).collect();
-        key.sort_by_key(|at| order.iter().position(|name| *name == columns[*at].name));
+        key.sort_by_key(|at| order.iter().position(|name| **name == columns[*at].name));
         let obstacle = format!(
             "its storage engine has no snapshots. Remedy: run ALTER TABLE {} ENGINE = InnoDB",
             quoted_table_name(&listed.full_name())
         );
-        Ok(TableDescription {
+        TableDescription {
             dialect: SqlDialect::Mysql,
             name: listed.full_name().into(),
             quoted: quoted_table_name(&listed.full_name()),
@@ -74,19 +108,10 @@ impl MysqlTableConnection {
             key,
             key_index: (!order.is_empty()).then_some("PRIMARY"),
             hides_rows: false,
-            hides_columns: self.has_unreadable_columns(listed).await?,
+            hides_columns: refusal.is_some_and(|code| DENIED.contains(&code)),
+            is_readable: refusal.is_none(),
             published: None,
             obstacle: (!has_engine(listed, "InnoDB")).then_some(obstacle),
-        })
-    }
-
-    /// The catalog lists only the columns on which the user has a right. `*` needs the right on all of them.
-    async fn has_unreadable_columns(&mut self, listed: &ListedTable) -> Result<bool, MysqlError> {
-        const DENIED: [u16; 2] = [1142, 1143];
-        let statement = format!("SELECT * FROM {} LIMIT 0", quoted_table_name(&listed.full_name()));
-        match self.client.query(READ, &statement).await {
-            Err(MysqlClientError::Server { source, .. }) if DENIED.contains(&source.code) => Ok(true),
-            answer => Ok(answer.map(|_| false)?),
         }
     }
 }
@@ -149,6 +174,7 @@ fn describe_column(described: &DescribedColumn) -> (Column, CatalogColumn) {
         usable_as,
         is_widened: type_name == "float",
         follows_updates: false,
+        default: None,
     };
     (column, stored)
 }

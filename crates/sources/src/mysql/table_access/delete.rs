@@ -4,6 +4,7 @@ use tailpost_io::clients::mysql::MysqlClientError;
 
 use super::MysqlTableConnection;
 use super::lock_watch::ER_LOCK_WAIT_TIMEOUT;
+use crate::mysql::connection::catalog::name_list_sql;
 use crate::mysql::connection::server::{Flavor, parse_first_row_cell, quote_literal};
 use crate::mysql::error::MysqlError;
 use crate::sql::{DeleteOutcome, TableDescription};
@@ -16,21 +17,32 @@ const ROW_MUST_STAY: [u16; 3] = [1451, 1217, 1644];
 
 impl MysqlTableConnection {
     /// MariaDB shows a key's rule only to a user who may change its table, so a key without a rule counts too. It opens each
-    /// table that the query may concern, so only the outbox's own database is searched there.
-    pub(super) async fn search_foreign_keys(&mut self, table: &TableDescription) -> Result<Option<String>, MysqlError> {
+    /// table that the query may concern, so only the outboxes' own databases are searched there.
+    pub(super) async fn search_foreign_keys(
+        &mut self,
+        tables: &[TableDescription],
+    ) -> Result<Vec<Option<String>>, MysqlError> {
         const ACTION: &str = "list the foreign keys that refer to an outbox";
-        let schema = quote_literal(&table.table.schema);
-        let name = quote_literal(&table.table.name);
+        let mut keys = vec![None; tables.len()];
+        if tables.is_empty() {
+            return Ok(keys);
+        }
+        let schemas = name_list_sql(tables.iter().map(|stored| stored.table.schema.as_str()));
+        let names = name_list_sql(tables.iter().map(|stored| stored.table.name.as_str()));
         let searched = match self.facts.flavor {
             Flavor::Mysql => "TRUE".to_owned(),
-            Flavor::Mariadb => format!("TABLE_SCHEMA = {schema}"),
+            Flavor::Mariadb => format!("TABLE_SCHEMA IN ({schemas})"),
         };
         let statement = format!(
-            "SELECT DISTINCT TABLE_SCHEMA, TABLE_NAME, CONSTRAINT_NAME FROM information_schema.KEY_COLUMN_USAGE \
-             WHERE {searched} AND REFERENCED_TABLE_SCHEMA = {schema} AND REFERENCED_TABLE_NAME = {name}"
+            "SELECT TABLE_SCHEMA, TABLE_NAME, CONSTRAINT_NAME, CONCAT(REFERENCED_TABLE_SCHEMA, '.', REFERENCED_TABLE_NAME) \
+             FROM information_schema.KEY_COLUMN_USAGE \
+             WHERE {searched} AND REFERENCED_TABLE_SCHEMA IN ({schemas}) AND REFERENCED_TABLE_NAME IN ({names})"
         );
         for row in self.client.query(ACTION, &statement).await? {
-            let [Some(schema), Some(name), Some(key)] = &row[..] else {
+            let [Some(schema), Some(name), Some(key), Some(referred)] = &row[..] else {
+                continue;
+            };
+            let Some(at) = tables.iter().position(|table| table.matches_name_in_log(referred)) else {
                 continue;
             };
             let is_harmless = format!(
@@ -40,11 +52,11 @@ impl MysqlTableConnection {
                 quote_literal(name),
                 quote_literal(key)
             );
-            if self.client.query(ACTION, &is_harmless).await?.is_empty() {
-                return Ok(Some(format!("{name}.{key}")));
+            if keys[at].is_none() && self.client.query(ACTION, &is_harmless).await?.is_empty() {
+                keys[at] = Some(format!("{name}.{key}"));
             }
         }
-        Ok(None)
+        Ok(keys)
     }
 
     /// Locks the rows, and their entries in each unique index. An INSERT of the same value locks such an entry alone.

@@ -125,27 +125,7 @@ impl SqlConnection for MysqlTableConnection {
     }
 
     async fn describe_selected_tables(&mut self) -> Result<Vec<TableDescription>, SourceError> {
-        let mut catalog = SchemaConnection::connect(&self.endpoint).await?;
-        let mut tables = Vec::new();
-        for listed in coverage::list_tables_with_retries(&mut self.client, &self.selector).await? {
-            let Some(selection) = listed.selection.filter(|_| !has_engine(&listed, "BLACKHOLE")) else {
-                continue;
-            };
-            match catalog.query_table(&listed.full_name()).await? {
-                TablePresence::There(present) => {
-                    tables.push(self.describe_table(&listed, selection, &present.table.columns).await?);
-                }
-                TablePresence::Gone => {}
-                TablePresence::Hidden => {
-                    return Err(MysqlError::ColumnsHidden {
-                        table: listed.full_name(),
-                    }
-                    .into());
-                }
-            }
-        }
-        catalog.close().await;
-        Ok(tables)
+        Ok(self.describe_tables().await?)
     }
 
     async fn set_query_time_limit(&mut self, limit: Duration) -> Result<(), SourceError> {
@@ -276,8 +256,11 @@ impl SqlConnection for MysqlTableConnection {
         Ok(query_replication_role(&mut self.client).await? == ReplicationRole::Replica)
     }
 
-    async fn find_cascading_foreign_key(&mut self, table: &TableDescription) -> Result<Option<String>, SourceError> {
-        Ok(self.search_foreign_keys(table).await?)
+    async fn find_cascading_foreign_keys(
+        &mut self,
+        tables: &[TableDescription],
+    ) -> Result<Vec<Option<String>>, SourceError> {
+        Ok(self.search_foreign_keys(tables).await?)
     }
 
     async fn delete_rows(&mut self, table: &TableDescription, condition: &str) -> Result<DeleteOutcome, SourceError> {

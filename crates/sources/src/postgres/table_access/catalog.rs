@@ -1,15 +1,17 @@
 //! Describes the selected tables as the log would show them.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use tailpost_base::config;
 use tailpost_base::model::event::SelectedAs;
 use tailpost_base::model::row::{Column, ColumnKind, NameCase, Table};
+use tokio_postgres::Row;
 
-use crate::postgres::connection::control::{ControlConnection, column_value, first_cell, quote_identifier};
+use crate::postgres::connection::control::{ControlConnection, column_value, quote_identifier};
 use crate::postgres::error::PostgresError;
 use crate::postgres::pgoutput::types::{column_kind, declared_type};
-use crate::postgres::publication::adoption::copy;
+use crate::postgres::publication::adoption::copy::{LoggedColumns, query_columns};
 use crate::postgres::publication::catalog::{MatchedRelations, PublishedTable, PublishedTables, TableFacts};
 use crate::select::ChangeSelector;
 use crate::sql::{CatalogColumn, ColumnUse, SqlDialect, TableDescription};
@@ -19,17 +21,50 @@ const DATE: u32 = 1082;
 const TIMESTAMP: u32 = 1114;
 const TIMESTAMPTZ: u32 = 1184;
 
-/// Whether row-level security applies, and whether the sequence of the column `$2` gives its numbers out in blocks.
-const TRAITS: &str = "
-SELECT row_security_active($1::oid), EXISTS (
-    SELECT FROM pg_attribute a LEFT JOIN pg_attrdef f ON (f.adrelid, f.adnum) = (a.attrelid, a.attnum), pg_sequence s
-    WHERE a.attrelid = $1 AND a.attname = $2 AND (s.seqincrement <> 1 OR s.seqcache > 1) AND s.seqrelid IN (
-        SELECT refobjid FROM pg_depend WHERE classid = 'pg_attrdef'::regclass AND objid = f.oid UNION ALL
-        SELECT objid FROM pg_depend WHERE refclassid = 'pg_class'::regclass AND (refobjid, refobjsubid) = ($1, a.attnum)))";
+const ACTION: &str = "describe the selected tables";
 
-const PRIMARY_KEY: &str = "
-SELECT a.attname::text FROM pg_index i, unnest((i.indkey::int2[])[0:i.indnkeyatts - 1]) WITH ORDINALITY k(number, place), pg_attribute a
-WHERE i.indrelid = $1 AND i.indisprimary AND a.attrelid = i.indrelid AND a.attnum = k.number ORDER BY k.place";
+/// A default's row in `pg_depend` leads to the sequence of a serial column, and a column's row to that of an identity.
+const TRAITS: &str = "
+SELECT c.oid, row_security_active(c.oid) AS hides_rows,
+    (has_schema_privilege(c.relnamespace, 'USAGE') AND has_table_privilege(c.oid, 'SELECT')) IS TRUE AS is_granted,
+    ARRAY(SELECT a.attname::text
+          FROM pg_index i, unnest((i.indkey::int2[])[0:i.indnkeyatts - 1]) WITH ORDINALITY k(number, place), pg_attribute a
+          WHERE i.indrelid = c.oid AND i.indisprimary AND a.attrelid = c.oid AND a.attnum = k.number ORDER BY k.place) AS key,
+    coalesce(filled.names, '{}'), coalesce(filled.defaults, '{}'), coalesce(filled.counted_in_blocks, '{}')
+FROM pg_class c, LATERAL (
+    SELECT array_agg(a.attname::text) AS names, array_agg(pg_get_expr(f.adbin, f.adrelid)) AS defaults,
+        array_agg(a.attname::text) FILTER (WHERE EXISTS (
+            SELECT FROM pg_sequence s WHERE (s.seqincrement <> 1 OR s.seqcache > 1) AND s.seqrelid = ANY (ARRAY(
+                SELECT refobjid FROM pg_depend WHERE classid = 'pg_attrdef'::regclass AND objid = f.oid UNION ALL
+                SELECT objid FROM pg_depend WHERE refclassid = 'pg_class'::regclass AND (refobjid, refobjsubid) = (c.oid, a.attnum)
+        )))) AS counted_in_blocks
+    FROM pg_attribute a LEFT JOIN pg_attrdef f ON (f.adrelid, f.adnum) = (a.attrelid, a.attnum)
+    WHERE a.attrelid = c.oid AND (a.atthasdef OR a.attidentity <> '')) filled
+WHERE c.oid = ANY ($1)";
+
+/// A row of [`TRAITS`].
+struct TableTraits {
+    hides_rows: bool,
+    is_granted: bool,
+    key: Vec<String>,
+    defaults: HashMap<String, Option<String>>,
+    /// The columns whose sequence gives its numbers out in blocks.
+    counted_in_blocks: Vec<String>,
+}
+
+impl TableTraits {
+    fn from_row(row: &Row) -> Result<Self, PostgresError> {
+        let names: Vec<String> = column_value(row, 4, ACTION)?;
+        let defaults: Vec<Option<String>> = column_value(row, 5, ACTION)?;
+        Ok(Self {
+            hides_rows: column_value(row, 1, ACTION)?,
+            is_granted: column_value(row, 2, ACTION)?,
+            key: column_value(row, 3, ACTION)?,
+            defaults: names.into_iter().zip(defaults).collect(),
+            counted_in_blocks: column_value(row, 6, ACTION)?,
+        })
+    }
+}
 
 /// Lists the selected tables. A partitioned table stands for its partitions.
 pub(super) async fn list_selected_tables(
@@ -40,7 +75,7 @@ pub(super) async fn list_selected_tables(
     let selector = ChangeSelector::for_postgres(config);
     let matched = MatchedRelations::read(control, &selector).await?.tables;
     let published = PublishedTable::read(control, &config.publication).await?;
-    let mut tables = Vec::new();
+    let mut selected = HashMap::new();
     for facts in matched.iter().filter(|facts| facts.unlogged.is_none()) {
         let mut ancestors = facts.ancestors.iter();
         let is_child = ancestors.any(|parent| selector.table_role(&parent.schema, &parent.name).is_some());
@@ -55,7 +90,19 @@ pub(super) async fn list_selected_tables(
             parent: facts,
             children: children.collect(),
         };
-        tables.push(describe_table(control, database, &family, selection, &published).await?);
+        selected.insert(facts.oid, (family, selection));
+    }
+    let ids = Vec::from_iter(selected.keys().copied());
+    let mut columns = query_columns(control, &ids).await?;
+    let mut tables = Vec::new();
+    for row in control.query_rows(ACTION, TRAITS, &[&ids]).await? {
+        let id: u32 = column_value(&row, 0, ACTION)?;
+        if let Some((family, selection)) = selected.get(&id) {
+            let (columns, traits) = (columns.remove(&id).unwrap_or_default(), TableTraits::from_row(&row)?);
+            tables.push(describe_table(
+                database, family, *selection, &published, columns, &traits,
+            ));
+        }
     }
     Ok(tables)
 }
@@ -87,19 +134,16 @@ impl TableHierarchy<'_> {
     }
 }
 
-async fn describe_table(
-    control: &ControlConnection,
+fn describe_table(
     database: &str,
     family: &TableHierarchy<'_>,
     selection: SelectedAs,
     published: &PublishedTables,
-) -> Result<TableDescription, PostgresError> {
-    const ACTION: &str = "read a table's primary key";
-    let TableFacts { oid, name, .. } = family.parent;
+    LoggedColumns { mut columns, serial }: LoggedColumns,
+    traits: &TableTraits,
+) -> TableDescription {
+    let name = &family.parent.name;
     let own = published.get(name);
-    let (mut columns, serial) = copy::query_columns(control, *oid).await?;
-    let traits = control.query_rows(ACTION, TRAITS, &[oid, &serial]).await?;
-    let is_in_blocks = traits.first().map_or(Ok(false), |row| column_value(row, 1, ACTION))?;
     columns.retain(|column| !own.is_some_and(|own| own.omits_column(&column.name)));
     let mut table = Table {
         database: database.to_owned(),
@@ -119,8 +163,8 @@ async fn describe_table(
     };
     let mut obstacle = family.unreadable_reason(published);
     let mut key = Vec::new();
-    for row in control.query_rows(ACTION, PRIMARY_KEY, &[oid]).await? {
-        match table.column_index(column_value(&row, 0, ACTION)?) {
+    for column in &traits.key {
+        match table.column_index(column) {
             Some(at) => key.push(at),
             None => {
                 obstacle =
@@ -138,16 +182,19 @@ async fn describe_table(
         selected: quote_identifier(&column.name),
         is_widened: false,
         follows_updates: false,
+        default: traits.defaults.get(&column.name).cloned().flatten(),
         usable_as: match column.kind {
             ColumnKind::Json => ColumnUse::Nothing,
-            ColumnKind::Integer if serial.as_ref() == Some(&column.name) => ColumnUse::Counter { is_in_blocks },
+            ColumnKind::Integer if serial.as_ref() == Some(&column.name) => ColumnUse::Counter {
+                is_in_blocks: traits.counted_in_blocks.contains(&column.name),
+            },
             _ if found.type_id == DATE => ColumnUse::Date,
             _ if found.type_id == TIMESTAMP => ColumnUse::LocalTime,
             _ if found.type_id == TIMESTAMPTZ => ColumnUse::Time,
             _ => ColumnUse::Order,
         },
     });
-    Ok(TableDescription {
+    TableDescription {
         dialect: SqlDialect::Postgres,
         name: name.to_string().into(),
         quoted: name.quoted(),
@@ -159,8 +206,9 @@ async fn describe_table(
         key_index: None,
         // The catalog lists all columns, so a query for a forbidden one fails.
         hides_columns: false,
-        hides_rows: first_cell(&traits, ACTION)?,
+        hides_rows: traits.hides_rows,
+        is_readable: traits.is_granted && !traits.hides_rows,
         published: own.and_then(|own| own.row_filter.clone()),
         obstacle: obstacle.map(str::to_owned),
-    })
+    }
 }

@@ -20,7 +20,7 @@ use tokio::time::sleep;
 use tokio_postgres::error::SqlState;
 
 use super::connection::client::TEXT_SETTINGS;
-use super::connection::control::{ControlConnection, first_cell, parse_lsn};
+use super::connection::control::{ControlConnection, column_value, first_cell, parse_lsn};
 use super::connection::server_choice::{ConnectedServer, UsableServerSearch};
 use super::error::PostgresError;
 use super::publication::PublicationCoverage;
@@ -258,14 +258,20 @@ impl SqlConnection for PostgresTableConnection {
             .any(|name| tables.iter().any(|table| table.matches_name_in_log(name))))
     }
 
-    async fn find_cascading_foreign_key(&mut self, table: &TableDescription) -> Result<Option<String>, SourceError> {
+    async fn find_cascading_foreign_keys(
+        &mut self,
+        tables: &[TableDescription],
+    ) -> Result<Vec<Option<String>>, SourceError> {
         const ACTION: &str = "list the foreign keys that refer to an outbox";
-        let sql = "SELECT min(conrelid::regclass || '.' || conname) FROM pg_constraint WHERE confdeltype IN ('c', 'n', 'd') \
-                   AND (confrelid = $1::text::regclass OR confrelid IN (SELECT relid FROM pg_partition_tree($1::text::regclass)))";
-        Ok(first_cell(
-            &self.control.query_rows(ACTION, sql, &[&table.quoted]).await?,
-            ACTION,
-        )?)
+        let sql = "SELECT n.nspname || '.' || c.relname, min(conrelid::regclass || '.' || conname) FROM pg_constraint, \
+                   LATERAL (SELECT confrelid AS id UNION SELECT relid FROM pg_partition_ancestors(confrelid)) family \
+                   JOIN pg_class c ON c.oid = family.id JOIN pg_namespace n ON n.oid = c.relnamespace \
+                   WHERE confdeltype IN ('c', 'n', 'd') GROUP BY 1";
+        let mut keys = HashMap::<String, String>::new();
+        for row in self.control.query_rows(ACTION, sql, &[]).await? {
+            keys.insert(column_value(&row, 0, ACTION)?, column_value(&row, 1, ACTION)?);
+        }
+        Ok(tables.iter().map(|table| keys.get(&*table.name).cloned()).collect())
     }
 
     async fn delete_rows(&mut self, table: &TableDescription, condition: &str) -> Result<DeleteOutcome, SourceError> {

@@ -165,7 +165,7 @@ impl BackfillPlan {
             (None, None) => match &self.purpose {
                 BackfillPurpose::Refill(pipeline, before) => {
                     let time = time.ok();
-                    let doubtful = doubtful_rows_condition(connection, &table, time.as_ref(), before).await?;
+                    let doubtful = doubtful_rows_condition(&table, time.as_ref(), before);
                     let order_by = named_order(pipeline, |pattern| pattern_matches_table(pattern, &table));
                     (time, doubtful, order_by)
                 }

@@ -73,8 +73,7 @@ async fn check_table_for_backfill(
 ) -> Result<Vec<Finding>, SourceError> {
     let table = &planned.table;
     let remaining = planned.remaining_rows_sql_filter(&planned.after);
-    let select = table.select_sql(&Vec::from_iter(0..table.columns.len()), &[]);
-    connection.for_each_row(&format!("{select} LIMIT 0"), &mut drop).await?;
+    connection.require_right_to_read(table).await?;
     let rows = row_count_text(connection.count_rows_up_to(table, &remaining, MOST_COUNTED).await?);
     let order = format!(
         "`{}` is read in the order of {}",

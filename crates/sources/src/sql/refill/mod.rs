@@ -42,8 +42,7 @@ async fn list_outboxes(connection: &mut TableConnection) -> Result<Vec<TableDesc
     }
     for table in &tables {
         table.require_readable_in_order()?;
-        let select = table.select_sql(&Vec::from_iter(0..table.columns.len()), &[]);
-        match connection.for_each_row(&format!("{select} LIMIT 0"), &mut drop).await {
+        match connection.require_right_to_read(table).await {
             Err(error) if error.fault().is_table_denied => {
                 let table = table.name.to_string();
                 return Err(TableError::HiddenColumns { table }.into());
@@ -301,9 +300,7 @@ async fn find_doubts_about_table(
         },
         has_time: time.is_some(),
         has_server_time: match &time {
-            Some(time) if table.columns[time.at].usable_as == ColumnUse::Time => {
-                is_dated_by_server(connection, table, time).await?
-            }
+            Some(time) if table.columns[time.at].usable_as == ColumnUse::Time => is_dated_by_server(table, time),
             _ => false,
         },
         has_had_past_times: horizons.distrusts_times,

@@ -17,39 +17,38 @@ const FURTHEST_ZONE: SignedDuration = SignedDuration::from_hours(14);
 const CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(10);
 
 /// The SQL condition for the rows that may be missing; `None` if any row may be missing.
-pub(crate) async fn doubtful_rows_condition(
-    connection: &mut TableConnection,
+pub(crate) fn doubtful_rows_condition(
     table: &TableDescription,
     time: Option<&TimeColumn>,
     before: &RowsBeforeGap,
-) -> Result<Option<String>, SourceError> {
+) -> Option<String> {
     if let Some(xid) = before.xid {
         // A row has only the lower 32 bits of its transaction id.
-        return Ok(Some(format!("age(xmin) BETWEEN 0 AND age('{}'::xid)", xid as u32)));
+        return Some(format!("age(xmin) BETWEEN 0 AND age('{}'::xid)", xid as u32));
     }
     let by_key = higher_keys_condition(table, before.keys.of(|name| table.matches_name_in_log(name)));
     let since = before
         .time_us
         .and_then(|micros| Timestamp::from_microsecond(micros).ok());
     let Some((since, time)) = since.zip(time) else {
-        return Ok(by_key);
+        return by_key;
     };
     let column = &table.columns[time.at];
     let since = match column.usable_as {
         ColumnUse::Time => since,
         ColumnUse::LocalTime if by_key.is_none() => since.saturating_sub(FURTHEST_ZONE).unwrap_or_default(),
-        _ => return Ok(by_key),
+        _ => return by_key,
     };
-    if !is_dated_by_server(connection, table, time).await? {
-        return Ok(by_key);
+    if !is_dated_by_server(table, time) {
+        return by_key;
     }
     // The application can set the key or the time itself, so a row is in doubt unless both show that it was read.
-    Ok(Some(format!(
+    Some(format!(
         "{0} >= TIMESTAMP '{1}' OR {0} IS NULL OR {2}",
         column.quoted,
         since.strftime("%Y-%m-%d %H:%M:%S"),
         by_key.as_deref().unwrap_or("FALSE")
-    )))
+    ))
 }
 
 /// `None` unless a counter gives the table's keys.
@@ -84,18 +83,8 @@ pub(crate) fn before_bound_condition(
     format!("({by_time} OR {by_key}) IS NOT TRUE")
 }
 
-pub(crate) async fn is_dated_by_server(
-    connection: &mut TableConnection,
-    table: &TableDescription,
-    time: &TimeColumn,
-) -> Result<bool, SourceError> {
-    let mut default = None;
-    connection
-        .for_each_row(&table.column_default_sql(time.at), &mut |mut cells| {
-            default = cells.pop().flatten();
-        })
-        .await?;
-    Ok(default.is_some_and(|default| is_present_time(&String::from_utf8_lossy(&default))))
+pub(crate) fn is_dated_by_server(table: &TableDescription, time: &TimeColumn) -> bool {
+    table.columns[time.at].default.as_deref().is_some_and(is_present_time)
 }
 
 /// Whether a column's default is a time within the transaction that inserts the row.

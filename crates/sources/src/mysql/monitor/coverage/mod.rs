@@ -47,6 +47,10 @@ pub(crate) struct ListedTable {
 }
 
 impl ListedTable {
+    pub(crate) fn schema_and_name(&self) -> (&str, &str) {
+        (&self.schema, &self.name)
+    }
+
     pub(crate) fn full_name(&self) -> String {
         format!("{}.{}", self.schema, self.name)
     }
@@ -113,12 +117,17 @@ pub(crate) async fn check_selected_tables(
             .faults
             .extend(filters.describe_filter_excluding_table(&table.schema, &table.name));
         comparison.faults.extend(unreplicated_engine_message(table, variables));
-        if table.selection == Some(SelectedAs::Outbox) {
-            let problems =
-                outbox_columns::find_column_problems(client, &config.outbox_fields, selector.name_case(), table)
-                    .await?;
-            comparison.add_column_problems(problems);
-        }
+    }
+    let outboxes = Vec::from_iter(
+        tables
+            .iter()
+            .filter(|table| table.selection == Some(SelectedAs::Outbox)),
+    );
+    let names = Vec::from_iter(outboxes.iter().map(|table| table.schema_and_name()));
+    let columns = outbox_columns::COLUMNS.run(client, &names).await?;
+    for (table, rows) in outboxes.into_iter().zip(columns) {
+        let problems = outbox_columns::find_column_problems(rows, &config.outbox_fields, selector.name_case(), table);
+        comparison.add_column_problems(problems);
     }
     for pattern in unselected_outbox_patterns(&config.outbox, config.dsn.database.as_deref(), selector.name_case()) {
         let listed = list_matching_tables(client, &selector, &[&pattern]).await?;

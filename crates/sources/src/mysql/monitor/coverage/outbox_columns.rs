@@ -2,33 +2,33 @@
 
 use tailpost_base::config::{ColumnProblem, OutboxFields, OutboxTable, Severity, UnsuitableColumn};
 use tailpost_base::model::row::NameCase;
-use tailpost_io::clients::mysql::client::MysqlClient;
 
 use super::ListedTable;
-use crate::mysql::connection::server::quote_literal;
-use crate::mysql::error::MysqlError;
+use crate::mysql::connection::catalog::{CatalogQuery, CatalogRows};
 use crate::mysql::history::schema::quoted_table_name;
 
 /// A hash can fill a BINARY column of up to this many bytes. The values of a longer column are padded.
 const LONGEST_HASH_BYTES: u32 = 64;
 
-pub(super) async fn find_column_problems(
-    client: &mut MysqlClient,
+pub(super) const COLUMNS: CatalogQuery = CatalogQuery {
+    action: "list the columns of an outbox table",
+    cells: "COLUMN_NAME, IF(DATA_TYPE = 'binary', CHARACTER_OCTET_LENGTH, 0), IF(IS_NULLABLE = 'NO', 'NOT NULL', 'NULL')",
+    view: "COLUMNS",
+    rest: "ORDER BY ORDINAL_POSITION",
+};
+
+/// `rows` is the table's answer to [`COLUMNS`].
+pub(super) fn find_column_problems(
+    rows: CatalogRows,
     fields: &OutboxFields,
     name_case: NameCase,
     table: &ListedTable,
-) -> Result<Vec<ColumnProblem>, MysqlError> {
+) -> Vec<ColumnProblem> {
     let schema = &table.schema;
     let name = &table.name;
-    let statement = format!(
-        "SELECT COLUMN_NAME, IF(DATA_TYPE = 'binary', CHARACTER_OCTET_LENGTH, 0), IF(IS_NULLABLE = 'NO', 'NOT NULL', 'NULL') \
-         FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {} ORDER BY ORDINAL_POSITION",
-        quote_literal(schema),
-        quote_literal(name)
-    );
     let mut columns = Vec::new();
     let mut unsuitable = Vec::new();
-    for row in client.query("list the columns of an outbox table", &statement).await? {
+    for row in rows {
         let [Some(column), Some(fixed_bytes), Some(nullability)] = &row[..] else {
             continue;
         };
@@ -38,16 +38,16 @@ pub(super) async fn find_column_problems(
     }
     // A table without columns was dropped just after it was listed.
     if columns.is_empty() {
-        return Ok(Vec::new());
+        return Vec::new();
     }
-    Ok(fields.column_problems(OutboxTable {
+    fields.column_problems(OutboxTable {
         schema,
         name,
         name_case,
         columns: &columns,
         unlogged: &[],
         unsuitable: &unsuitable,
-    }))
+    })
 }
 
 fn zero_padded_column_warning(table: &ListedTable, name: &str, bytes: u32, nullability: &str) -> UnsuitableColumn {

@@ -1,5 +1,7 @@
 //! The statement that copies a table's rows into the log, each as the Insert message that pgoutput would have sent.
 
+use std::collections::HashMap;
+
 use super::{AdoptionStep, CopiedColumn, CopySnapshot, ROW_PREFIX};
 use crate::postgres::connection::control::{ControlConnection, column_value, first_cell, quote_identifier};
 use crate::postgres::error::PostgresError;
@@ -37,7 +39,10 @@ pub(super) async fn begin_table_copy(
         control.execute(ACTION, "ROLLBACK").await?;
     };
     check_table_size_for_copy(control, relation).await?;
-    let (columns, serial) = query_columns(control, relation).await?;
+    let LoggedColumns { columns, serial } = query_columns(control, &[relation])
+        .await?
+        .remove(&relation)
+        .unwrap_or_default();
     // The commit order of existing rows is unknown. Approximate it by a sequence column or, without one, by transaction
     // id.
     let order = serial.map_or_else(
@@ -86,11 +91,18 @@ async fn check_table_size_for_copy(control: &ControlConnection, relation: u32) -
     }
 }
 
-/// The columns that pgoutput sends, and the first of them that a sequence fills.
+/// The columns of a table that pgoutput sends.
+#[derive(Default)]
+pub(in crate::postgres) struct LoggedColumns {
+    pub(in crate::postgres) columns: Vec<CopiedColumn>,
+    /// The first column that a sequence fills.
+    pub(in crate::postgres) serial: Option<String>,
+}
+
 pub(in crate::postgres) async fn query_columns(
     control: &ControlConnection,
-    relation: u32,
-) -> Result<(Vec<CopiedColumn>, Option<String>), PostgresError> {
+    relations: &[u32],
+) -> Result<HashMap<u32, LoggedColumns>, PostgresError> {
     let sql = "SELECT a.attname::text, \
          (WITH RECURSIVE types AS (SELECT oid, typbasetype FROM pg_type WHERE oid = a.atttypid UNION ALL \
            SELECT t.oid, t.typbasetype FROM pg_type t JOIN types ON t.oid = types.typbasetype) \
@@ -98,16 +110,16 @@ pub(in crate::postgres) async fn query_columns(
          EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND a.attnum = ANY ((i.indkey::int2[])[0:i.indnkeyatts - 1]) \
            AND CASE c.relreplident WHEN 'i' THEN i.indisreplident WHEN 'n' THEN false ELSE i.indisprimary END), \
          a.attidentity <> '' OR EXISTS (SELECT FROM pg_attrdef d WHERE d.adrelid = c.oid AND d.adnum = a.attnum \
-           AND pg_get_expr(d.adbin, d.adrelid) LIKE 'nextval(%'), a.atttypmod \
+           AND pg_get_expr(d.adbin, d.adrelid) LIKE 'nextval(%'), a.atttypmod, c.oid \
          FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid \
-         WHERE c.oid = $1 AND a.attnum > 0 AND NOT a.attisdropped AND (a.attgenerated = '' OR a.attgenerated = 's' AND $2) \
+         WHERE c.oid = ANY ($1) AND a.attnum > 0 AND NOT a.attisdropped AND (a.attgenerated = '' OR a.attgenerated = 's' AND $2) \
          ORDER BY a.attnum";
-    let mut columns = Vec::new();
-    let mut serial = None;
+    let mut tables = HashMap::<u32, LoggedColumns>::new();
     for row in control
-        .query_rows(ACTION, sql, &[&relation, &(control.version() >= GENERATED_COLUMNS)])
+        .query_rows(ACTION, sql, &[&relations, &(control.version() >= GENERATED_COLUMNS)])
         .await?
     {
+        let LoggedColumns { columns, serial } = tables.entry(column_value(&row, 5, ACTION)?).or_default();
         let name: String = column_value(&row, 0, ACTION)?;
         if column_value(&row, 3, ACTION)? {
             serial.get_or_insert_with(|| name.clone());
@@ -119,7 +131,7 @@ pub(in crate::postgres) async fn query_columns(
             is_key: column_value(&row, 2, ACTION)?,
         });
     }
-    Ok((columns, serial))
+    Ok(tables)
 }
 
 async fn query_snapshot(control: &ControlConnection) -> Result<CopySnapshot, PostgresError> {
