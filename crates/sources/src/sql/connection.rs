@@ -79,6 +79,17 @@ pub(crate) trait SqlConnection: Send {
     /// The table was rewritten or replaced since the snapshot began, so the rows that were just read are incomplete.
     async fn release_table_locks(&mut self, table: &TableDescription) -> Result<(), SourceError>;
 
+    /// Like [`Self::for_each_row`], followed by [`Self::release_table_locks`].
+    async fn read_and_release(
+        &mut self,
+        table: &TableDescription,
+        statement: &str,
+        take: &mut (dyn FnMut(QueryRow) + Send),
+    ) -> Result<(), SourceError> {
+        self.for_each_row(statement, take).await?;
+        self.release_table_locks(table).await
+    }
+
     /// Makes the snapshot usable again after the server has refused a query. Returns false for any other error, and if
     /// the snapshot is lost.
     async fn try_roll_back_to_snapshot_savepoint(&mut self, error: &SourceError) -> bool;

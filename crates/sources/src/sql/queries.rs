@@ -1,6 +1,6 @@
 //! The queries that every SQL connection answers in the same way.
 
-use super::{QueryRow, SqlConnection, SqlDialect, TableDescription, TableError};
+use super::{QueryRow, SqlConnection, TableDescription, TableError};
 use crate::SourceError;
 use crate::backfill::lock_watch::run_unless_blocking_others;
 
@@ -23,22 +23,6 @@ impl dyn SqlConnection {
         }
         let select = table.select_sql(&Vec::from_iter(0..table.columns.len()), &[]);
         self.for_each_row(&format!("{select} LIMIT 0"), &mut drop).await
-    }
-
-    /// Runs a query by a list of primary keys. [`SqlConnection::release_table_locks`] must follow.
-    pub(crate) async fn for_each_row_preferring_index(
-        &mut self,
-        statement: &str,
-        take: &mut (dyn FnMut(QueryRow) + Send),
-    ) -> Result<(), SourceError> {
-        match self.dialect() {
-            // PostgreSQL would read all of a medium-sized table for each long list.
-            SqlDialect::Postgres => {
-                self.for_each_row(&format!("SET LOCAL enable_seqscan = off; {statement}"), take)
-                    .await
-            }
-            SqlDialect::Mysql => self.for_each_row(statement, take).await,
-        }
     }
 
     /// Runs a query in a snapshot that takes too long for a migration of `table` to wait.

@@ -34,16 +34,22 @@ use crate::{LockWatch, LogEnd, SourceError};
 const READ: &str = "read a table's rows";
 const COMMIT_POLL: Duration = Duration::from_millis(50);
 
-/// A text that changes when a table is replaced or rewritten, or gains or loses a partition. An older snapshot would show
-/// too few of its rows. These functions show the present state, also inside a snapshot.
-const SHAPE: &str = "
-SELECT string_agg(concat(id, ':', pg_relation_filenode(id)), ' ' ORDER BY id)
-FROM (SELECT $1::text::regclass::oid AS id UNION SELECT relid FROM pg_partition_tree($1::text::regclass)) family";
-
 /// Makes the operators of types such as `citext` visible. A key that is compared as text could use no index.
 const FIND_OPERATORS: &str = "
 SELECT set_config('search_path', concat_ws(', ', nullif(current_setting('search_path'), ''), string_agg(DISTINCT opcnamespace::regnamespace::text, ', ')), true)
 FROM pg_opclass WHERE opcdefault AND opcnamespace <> 'pg_catalog'::regnamespace";
+
+/// A query for one text for each table, which changes when the table is replaced or rewritten, or gains or loses a
+/// partition. An older snapshot would show too few of its rows. These functions show the present state, also inside a snapshot.
+fn shapes_sql(tables: &[&TableDescription]) -> String {
+    let names = Vec::from_iter(tables.iter().map(|table| table.dialect.quote_literal(&table.quoted)));
+    format!(
+        "SELECT (SELECT string_agg(concat(id, ':', pg_relation_filenode(id)), ' ' ORDER BY id) \
+         FROM (SELECT name::regclass::oid AS id UNION SELECT relid FROM pg_partition_tree(name::regclass)) family) \
+         FROM unnest(ARRAY[{}]) WITH ORDINALITY named(name, place) ORDER BY place",
+        names.join(", ")
+    )
+}
 
 pub(crate) struct PostgresTableConnection {
     control: ControlConnection,
@@ -53,8 +59,8 @@ pub(crate) struct PostgresTableConnection {
     is_in_snapshot: bool,
     /// Zero if a query may take any time.
     query_time_limit: Duration,
-    /// The [`SHAPE`] of each table just before the snapshot.
-    shapes: HashMap<Arc<str>, String>,
+    /// The answer to [`shapes_sql`] for each table just before the snapshot.
+    shapes: HashMap<Arc<str>, QueryRow>,
 }
 
 impl PostgresTableConnection {
@@ -79,8 +85,8 @@ impl PostgresTableConnection {
         })
     }
 
-    /// Begins a transaction in which values have the same text as in the log.
-    async fn begin_transaction(&self, mode: &str) -> Result<(), PostgresError> {
+    /// Begins a transaction in which values have the same text as in the log. The statements return no rows.
+    fn begin_sql(&self, mode: &str) -> String {
         // A policy would hide rows silently. With `row_security` off, the query fails instead. To compile a
         // long list of keys takes longer than to run it.
         let settings = TEXT_SETTINGS.iter().chain(&[("row_security", "off"), ("jit", "off")]);
@@ -89,25 +95,19 @@ impl PostgresTableConnection {
             .collect();
         let timeouts = disable_timeouts_sql(SettingScope::Transaction);
         let limit = format!("SET LOCAL statement_timeout = {}", self.query_time_limit.as_millis());
-        self.control
-            .execute(
-                READ,
-                &format!("BEGIN {mode}; {settings}{timeouts}; {limit}; {FIND_OPERATORS}"),
-            )
-            .await
-    }
-
-    async fn query_storage_fingerprint(&self, table: &TableDescription) -> Result<String, PostgresError> {
-        first_cell(&self.control.query_rows(READ, SHAPE, &[&table.quoted]).await?, READ)
+        // The server computes the rows that OFFSET leaves out.
+        format!("BEGIN {mode}; {settings}{timeouts} OFFSET 100; {limit}; {FIND_OPERATORS} OFFSET 1")
     }
 
     async fn query_rows(&self, statement: &str, take: &mut (dyn FnMut(QueryRow) + Send)) -> Result<(), PostgresError> {
         if self.is_in_snapshot {
             return self.control.for_each_row(READ, statement, take).await.map(drop);
         }
-        self.begin_transaction("READ ONLY").await?;
-        let read = self.control.for_each_row(READ, statement, take).await;
-        self.control.execute(READ, "ROLLBACK").await?;
+        let statements = format!("{}; {statement}\n; ROLLBACK", self.begin_sql("READ ONLY"));
+        let read = self.control.for_each_row(READ, &statements, take).await;
+        if read.is_err() {
+            self.control.execute(READ, "ROLLBACK").await?;
+        }
         read.map(drop)
     }
 }
@@ -195,19 +195,42 @@ impl SqlConnection for PostgresTableConnection {
         tables: &[&TableDescription],
         _since: Option<&Position>,
     ) -> Result<(), SourceError> {
-        for table in tables {
+        // The query locks each partition, and the server has room for only some thousand locks.
+        let groups =
+            Vec::from_iter(tables.chunk_by(|one, next| one.partitions.is_empty() && next.partitions.is_empty()));
+        for group in groups {
+            let mut shapes = Vec::new();
+            self.query_rows(&shapes_sql(group), &mut |row| shapes.push(row)).await?;
             self.shapes
-                .insert(Arc::clone(&table.name), self.query_storage_fingerprint(table).await?);
+                .extend(group.iter().map(|table| Arc::clone(&table.name)).zip(shapes));
         }
-        self.begin_transaction("ISOLATION LEVEL REPEATABLE READ READ ONLY")
-            .await?;
+        let begin = self.begin_sql("ISOLATION LEVEL REPEATABLE READ READ ONLY");
+        self.control.execute(READ, &begin).await?;
         self.is_in_snapshot = true;
         Ok(self.control.execute(READ, "SAVEPOINT unlocked").await?)
     }
 
     async fn release_table_locks(&mut self, table: &TableDescription) -> Result<(), SourceError> {
-        let is_same = self.shapes.get(&table.name) == Some(&self.query_storage_fingerprint(table).await?);
-        self.control.execute(READ, "ROLLBACK TO unlocked").await?;
+        self.read_and_release(table, "", &mut drop).await
+    }
+
+    async fn read_and_release(
+        &mut self,
+        table: &TableDescription,
+        statement: &str,
+        take: &mut (dyn FnMut(QueryRow) + Send),
+    ) -> Result<(), SourceError> {
+        let statements = format!("{statement}\n; {}; ROLLBACK TO unlocked", shapes_sql(&[table]));
+        let mut last = None;
+        let mut take_all_but_last = |row: QueryRow| {
+            if let Some(earlier) = last.replace(row) {
+                take(earlier);
+            }
+        };
+        self.control
+            .for_each_row(READ, &statements, &mut take_all_but_last)
+            .await?;
+        let is_same = self.shapes.get(&table.name) == last.as_ref();
         let table = table.name.to_string();
         if is_same {
             Ok(())
@@ -277,7 +300,9 @@ impl SqlConnection for PostgresTableConnection {
     async fn delete_rows(&mut self, table: &TableDescription, condition: &str) -> Result<DeleteOutcome, SourceError> {
         const ACTION: &str = "delete delivered rows";
         let statement = table.delete_sql(condition);
-        self.begin_transaction("ISOLATION LEVEL READ COMMITTED").await?;
+        self.control
+            .execute(READ, &self.begin_sql("ISOLATION LEVEL READ COMMITTED"))
+            .await?;
         // The lock timeout is below the default `deadlock_timeout`, so no deadlock ends a statement of the application.
         let statements = format!(
             "SET LOCAL lock_timeout = '100ms'; SET LOCAL synchronous_commit = local; SET CONSTRAINTS ALL IMMEDIATE; {statement}"

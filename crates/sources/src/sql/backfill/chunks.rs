@@ -10,7 +10,7 @@ use super::keys::RowKey;
 use crate::SourceError;
 use crate::backfill::row_sender::SnapshotRow;
 use crate::sql::backfill::plan::TableToBackfill;
-use crate::sql::{QueryRow, TableConnection, TableDescription};
+use crate::sql::{QueryRow, SqlDialect, TableConnection, TableDescription};
 
 /// The size that a chunk aims at.
 const CHUNK_BYTES: usize = 4 << 20;
@@ -48,8 +48,13 @@ impl<'a> ChunkReader<'a> {
         let all = Vec::from_iter(0..table.columns.len());
         let asked = keys.range(..count);
         let places: HashMap<_, usize> = asked.clone().map(|key| key.identity).zip(0..).collect();
+        let setting = match table.dialect {
+            // PostgreSQL would read all of a medium-sized table for each long list.
+            SqlDialect::Postgres => "SET LOCAL enable_seqscan = off; ",
+            SqlDialect::Mysql => "",
+        };
         let statement = format!(
-            "{} WHERE {}",
+            "{setting}{} WHERE {}",
             table.select_sql(&all, &[]),
             table.key_in_condition(&table.key, asked.map(|key| &key.key))
         );
@@ -77,8 +82,7 @@ impl<'a> ChunkReader<'a> {
                 (count, bytes) = (place, bytes - size(&row));
             }
         };
-        connection.for_each_row_preferring_index(&statement, &mut take).await?;
-        connection.release_table_locks(table).await?;
+        connection.read_and_release(table, &statement, &mut take).await?;
         filled?;
         if kept.len() < count {
             return Err(table

@@ -79,8 +79,7 @@ impl<'a> KeyQuery<'a> {
         if let Paging::File(file) = &self.paging {
             return Ok(file.peek_rows(PAGE_ROWS, take)?);
         }
-        connection.for_each_row(&one_page, take).await?;
-        connection.release_table_locks(table).await
+        connection.read_and_release(table, &one_page, take).await
     }
 
     /// Notes that the next page begins this many rows later.

@@ -202,9 +202,8 @@ impl Snapshot for SqlSnapshot<'_> {
             );
             let mut cells = Vec::new();
             self.connection
-                .for_each_row(&statement, &mut |found| cells = found)
+                .read_and_release(table, &statement, &mut |found| cells = found)
                 .await?;
-            self.connection.release_table_locks(table).await?;
             if let rows @ 1.. = table.parse_number(cells.pop().flatten())? {
                 let table = table.name.to_string();
                 let columns = order.names.join(", ");
