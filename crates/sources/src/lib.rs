@@ -28,6 +28,7 @@ mod run_history;
 mod select;
 mod sql;
 mod table_coverage;
+mod table_progress;
 pub mod test_log;
 mod type_name;
 

@@ -8,6 +8,7 @@ use super::table::TableToClean;
 use super::timestamp_ago;
 use crate::sql::SqlDatabase;
 use crate::sql::{TableConnection, TableError};
+use crate::table_progress::with_progress;
 use crate::{SourceError, layouts};
 
 const SUBJECT: &str = "clean-up";
@@ -22,7 +23,10 @@ pub(crate) async fn check_cleanup(database: &dyn SqlDatabase, pipeline: &Pipelin
         let mut findings =
             Vec::from_iter(sinks_may_miss_rows_warning(pipeline).map(|text| Finding::warning(SUBJECT, text)));
         findings.extend(describe_rows_that_stay(pipeline, cleanup));
-        for cleaned in TableToClean::load_all(&mut connection, &pipeline.source, cleanup).await? {
+        for cleaned in with_progress(
+            "checking the clean-up",
+            TableToClean::load_all(&mut connection, &pipeline.source, cleanup).await?,
+        ) {
             let cleaned = cleaned?;
             let layout = pipeline
                 .source

@@ -22,6 +22,7 @@ use crate::backfill::row_sender::{RowSender, SnapshotRow};
 use crate::backfill::{BackfillPlan, RowReplay};
 use crate::mongodb::collections::ReadTime;
 use crate::mongodb::{Collection, DocumentDecoder, MongodbError, MongodbServer, documents_of};
+use crate::table_progress::with_progress;
 use crate::{InsertIdentifier, LogEnd, Snapshot, SourceError, TableError};
 
 pub(super) struct DocumentSnapshot<'a> {
@@ -179,7 +180,7 @@ impl Snapshot for DocumentSnapshot<'_> {
     }
 
     async fn list_rows(&mut self) -> Result<(), SourceError> {
-        for planned in &self.collections {
+        for planned in with_progress("listing the documents", &self.collections) {
             if self.warns_of_order
                 && let Some(doubt) = planned.find_doubt(&self.server, self.config).await?
             {

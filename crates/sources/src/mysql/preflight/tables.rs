@@ -25,6 +25,7 @@ use crate::mysql::sql::ddl::split_schema_and_table;
 use crate::mysql::start::binlog_mismatch::next_transaction;
 use crate::mysql::start::given_position::resolve_start_position;
 use crate::select::ChangeSelector;
+use crate::table_progress::with_progress;
 
 /// Maximum time that `tailpost check` spends reading the binlog.
 const PREVIEW: Duration = Duration::from_secs(120);
@@ -56,8 +57,8 @@ pub(super) async fn check_table_selection(
     if facts.variables.get("innodb_native_foreign_keys") == Some("OFF") {
         return Ok(());
     }
-    for table in tables.iter().filter(|table| table.selection == Some(SelectedAs::Table)) {
-        if has_cascading_foreign_key(client, &table.full_name()).await? {
+    for table in with_progress("checking the foreign keys", &tables) {
+        if table.selection == Some(SelectedAs::Table) && has_cascading_foreign_key(client, &table.full_name()).await? {
             let text = "this server does not write changes by a foreign key's CASCADE or SET NULL to its binlog, so they \
                  are not published. Remedy: let the application change those rows itself";
             findings.push(Finding::warning(format!("table {}", table.full_name()), text));

@@ -11,6 +11,7 @@ use crate::backfill::plan::{BackfillPlan, BackfillPurpose, named_order};
 use crate::sql::refill::migration::has_rows_older_than_counter;
 use crate::sql::refill::rows::doubtful_rows_condition;
 use crate::sql::{TableConnection, TableDescription, TableError, TimeColumn, join_with_and};
+use crate::table_progress::with_progress;
 
 const NAME_THE_TIME: &str = "name the column with the event's time in `columns.timestamp` of the outbox processor, or \
                              with --time-column";
@@ -131,7 +132,7 @@ impl BackfillPlan {
     ) -> Result<Vec<TableToBackfill>, SourceError> {
         let tables = self.choose_tables(tables, scope, cursor)?;
         let mut planned = Vec::new();
-        for table in tables {
+        for table in with_progress("choosing the rows", tables) {
             planned.push(self.plan_table(connection, table, cursor).await?);
         }
         Ok(planned)

@@ -8,6 +8,7 @@ use crate::SourceError;
 use crate::backfill::preflight::{BACKFILL, EXISTING, ExistingRowsCheck, describe_unsent_rows};
 use crate::backfill::{BackfillPlan, ExistingRowsDecision};
 use crate::sql::{TableConnection, TableDescription};
+use crate::table_progress::with_progress;
 
 /// A count stops here, so that a check stays quick.
 const MOST_COUNTED: u64 = 10_000_000;
@@ -33,14 +34,17 @@ pub(crate) async fn check_existing_rows(
         plan.find_inaccessible_table_error(&mut connection, &tables, scope)
             .await?
             .map_or(Ok(()), Err)?;
-        for planned in plan.plan_tables(&mut connection, tables.clone(), scope, cursor).await? {
+        for planned in with_progress(
+            "checking the backfill",
+            plan.plan_tables(&mut connection, tables.clone(), scope, cursor).await?,
+        ) {
             findings.extend(check_table_for_backfill(plan, &mut connection, &planned).await?);
             others.retain(|table| table.name != planned.table.name);
         }
     }
     connection.limit_query_time().await?;
     let copied = connection.list_tables_awaiting_copy().await?;
-    for table in others {
+    for table in with_progress("counting the existing rows", others) {
         let is_copied = copied.iter().any(|name| **name == *table.name);
         findings.extend(check_existing_rows_of_new_table(&mut connection, table, old_rows, is_copied).await);
     }

@@ -20,6 +20,7 @@ use crate::backfill::log_redirect::BackfillChannels;
 use crate::backfill::long_query::ServerSessionId;
 use crate::backfill::row_sender::RowSender;
 use crate::sql::{TableConnection, TableDescription, TableError};
+use crate::table_progress::with_progress;
 use crate::{InsertIdentifier, LockWatch, LogEnd, Snapshot, SourceError};
 
 /// How long the wait for open transactions may take before a warning is logged.
@@ -149,7 +150,7 @@ impl Snapshot for SqlSnapshot<'_> {
 
     async fn list_rows(&mut self) -> Result<(), SourceError> {
         let (connection, plan, start) = (&mut self.connection, self.plan, &self.start);
-        for table in self.chosen.iter() {
+        for table in with_progress("choosing the rows", self.chosen.iter()) {
             let planned = plan.plan_table(connection, table.clone(), start.after.as_ref()).await?;
             if start.total.is_none()
                 && start.refill.is_none()
@@ -168,7 +169,7 @@ impl Snapshot for SqlSnapshot<'_> {
         self.session
             .store(connection.query_session_id().await?, Ordering::Relaxed);
         self.end = connection.query_log_end().await?;
-        for planned in &mut self.tables {
+        for planned in with_progress("finding the rows of the gap", &mut self.tables) {
             if planned.knows_read_rows {
                 planned.want_rows_from_first_doubtful(connection).await?;
                 connection.release_table_locks(&planned.table).await?;
@@ -188,7 +189,7 @@ impl Snapshot for SqlSnapshot<'_> {
     /// Fails if a row has no place in the order, because a later chunk would miss it.
     async fn count_rows(&mut self) -> Result<Vec<u64>, SourceError> {
         let mut counts = Vec::new();
-        for planned in &self.tables {
+        for planned in with_progress("counting the rows", &self.tables) {
             let TableToBackfill { table, order, .. } = planned;
             let nulls = order
                 .columns
