@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use bson::{Bson, Document, RawDocumentBuf, doc};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesOrdered;
 use mongodb::raw_batch_cursor::RawBatch;
 use tailpost_base::config::{MongodbSourceConfig, NamePattern};
 use tailpost_base::model::position::ClusterTime;
@@ -13,6 +15,7 @@ use super::MongodbError;
 use super::error::READ;
 use super::server::{MongodbServer, REPLY_DOCUMENTS, Replies, WatchedCursor, read_number, to_timestamp};
 use crate::table_coverage::TableCoverageResult;
+use crate::table_progress::with_progress;
 
 /// No change stream has the changes of these databases.
 const INTERNAL_DATABASES: [&str; 3] = ["admin", "config", "local"];
@@ -95,6 +98,25 @@ pub(crate) fn documents_of(reply: &RawBatch) -> Result<Vec<&bson::RawDocument>, 
         .collect()
 }
 
+/// Runs a few queries at a time, and returns their answers in order. MongoDB has no command for the indexes or sizes of
+/// several collections, or for the collections of several databases.
+pub(super) async fn run_side_by_side<T, E>(
+    step: &'static str,
+    queries: Vec<impl Future<Output = Result<T, E>>>,
+) -> Result<Vec<T>, E> {
+    /// Each running query needs a connection.
+    const MOST_RUNNING: usize = 8;
+    let (mut waiting, mut running, mut answers) = (with_progress(step, queries), FuturesOrdered::new(), Vec::new());
+    loop {
+        let room = MOST_RUNNING - running.len();
+        running.extend(waiting.by_ref().take(room));
+        match running.next().await {
+            Some(answer) => answers.push(answer?),
+            None => return Ok(answers),
+        }
+    }
+}
+
 impl MongodbServer {
     /// The collections that match a pattern, in the order of their names.
     pub(crate) async fn list_collections(&self, patterns: &[NamePattern]) -> Result<Vec<Collection>, MongodbError> {
@@ -109,7 +131,7 @@ impl MongodbServer {
                 Vec::from_iter(listed.filter_map(|entry| Some(entry.as_document()?.get_str("name").ok()?.to_owned())))
             }
         };
-        let mut collections = Vec::new();
+        let mut queries = Vec::new();
         for database in databases {
             let may_match = patterns
                 .iter()
@@ -117,27 +139,32 @@ impl MongodbServer {
             if !may_match || INTERNAL_DATABASES.contains(&&*database) {
                 continue;
             }
-            let cursor = self
-                .open_cursor(ACTION, &database, doc! {"listCollections": 1}, Replies::Documents)
-                .await?;
-            for entry in DocumentCursor(cursor).collect().await? {
-                let name = entry.get_str("name")?;
-                if !name.starts_with("system.") && patterns.iter().any(|pattern| pattern.matches(&database, name)) {
-                    let uuid = entry.get_document("info").and_then(|info| info.get_binary("uuid")).ok();
-                    let uuid = uuid.filter(|_| entry.get_str("type").is_ok_and(|kind| kind == "collection"));
-                    collections.push(Collection {
-                        database: database.clone(),
-                        name: name.to_owned(),
-                        uuid: uuid.map(|uuid| super::json::format_uuid(uuid.bytes)),
-                        is_view: entry.get_str("type").is_ok_and(|kind| kind == "view"),
-                        is_capped: entry
-                            .get_document("options")
-                            .and_then(|options| options.get_bool("capped"))
-                            .unwrap_or(false),
-                    });
+            queries.push(async move {
+                let mut collections = Vec::new();
+                let cursor = self
+                    .open_cursor(ACTION, &database, doc! {"listCollections": 1}, Replies::Documents)
+                    .await?;
+                for entry in DocumentCursor(cursor).collect().await? {
+                    let name = entry.get_str("name")?;
+                    if !name.starts_with("system.") && patterns.iter().any(|pattern| pattern.matches(&database, name)) {
+                        let uuid = entry.get_document("info").and_then(|info| info.get_binary("uuid")).ok();
+                        let uuid = uuid.filter(|_| entry.get_str("type").is_ok_and(|kind| kind == "collection"));
+                        collections.push(Collection {
+                            database: database.clone(),
+                            name: name.to_owned(),
+                            uuid: uuid.map(|uuid| super::json::format_uuid(uuid.bytes)),
+                            is_view: entry.get_str("type").is_ok_and(|kind| kind == "view"),
+                            is_capped: entry
+                                .get_document("options")
+                                .and_then(|options| options.get_bool("capped"))
+                                .unwrap_or(false),
+                        });
+                    }
                 }
-            }
+                Ok::<_, MongodbError>(collections)
+            });
         }
+        let mut collections = run_side_by_side("listing the collections", queries).await?.concat();
         collections.sort_by_key(Collection::full_name);
         Ok(collections)
     }
@@ -244,6 +271,11 @@ impl MongodbServer {
         Ok(indexes.any(|index| index.contains_key("expireAfterSeconds")))
     }
 
+    pub(crate) async fn query_sizes(&self, collections: &[Collection]) -> Result<Vec<OutboxSize>, MongodbError> {
+        let queries = Vec::from_iter(collections.iter().map(|collection| self.query_size(collection)));
+        run_side_by_side("reading the sizes", queries).await
+    }
+
     /// The size by the server's statistics.
     pub(crate) async fn query_size(&self, collection: &Collection) -> Result<OutboxSize, MongodbError> {
         let command = doc! {"collStats": &collection.name};
@@ -260,11 +292,7 @@ impl MongodbServer {
 
 pub(crate) async fn fetch_outbox_sizes(config: &MongodbSourceConfig) -> Result<Vec<OutboxSize>, MongodbError> {
     let server = MongodbServer::connect(&config.dsn).await?;
-    let mut sizes = Vec::new();
-    for collection in server.list_outboxes(&config.outbox).await? {
-        sizes.push(server.query_size(&collection).await?);
-    }
-    Ok(sizes)
+    server.query_sizes(&server.list_outboxes(&config.outbox).await?).await
 }
 
 /// A change stream has no error for a name that is wrong.

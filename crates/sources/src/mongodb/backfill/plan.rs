@@ -12,12 +12,15 @@ use crate::SourceError;
 use crate::TableError;
 use crate::backfill::plan::named_order;
 use crate::backfill::{BackfillPlan, BackfillPurpose};
+use crate::mongodb::collections::run_side_by_side;
 use crate::mongodb::{Collection, DocumentDecoder, MongodbError, MongodbServer, parse_extended_json};
 
 pub(crate) struct CollectionToRead {
     pub(crate) collection: Collection,
     /// The collection as a table without columns.
     pub(crate) table: Arc<Table>,
+    /// Whether the collection had no document when it was planned.
+    pub(crate) is_empty: bool,
     pub(crate) order: DocumentOrder,
     /// The stages that leave the wanted documents after the cursor.
     pub(crate) wanted: Vec<Document>,
@@ -77,9 +80,9 @@ impl BackfillPlan {
         let mut planned = Vec::new();
         for collection in collections {
             let cursor = cursor.filter(|cursor| *cursor.table == *collection.full_name());
-            planned.push(self.plan_collection(server, config, collection, cursor).await?);
+            planned.push(self.plan_collection(server, config, collection, cursor));
         }
-        Ok(planned)
+        run_side_by_side("choosing the documents", planned).await
     }
 
     async fn plan_collection(
@@ -102,11 +105,11 @@ impl BackfillPlan {
             BackfillPurpose::Replay(replay) => (&[][..], &replay.order_by[..]),
             BackfillPurpose::None => Default::default(),
         };
+        let last = server.read_last_documents(&collection, 1).await?;
         let paths = match (named, cursor) {
             ([], Some(cursor)) => cursor.columns.to_vec(),
             ([], None) => {
                 let time = config.outbox_fields.fields_for_table(&table).time_column;
-                let last = server.read_last_documents(&collection, 1).await?;
                 Vec::from_iter(
                     last.first()
                         .and_then(|document| value_at_path(document, time))
@@ -138,6 +141,7 @@ impl BackfillPlan {
         Ok(CollectionToRead {
             collection,
             table,
+            is_empty: last.is_empty(),
             order,
             wanted,
         })

@@ -7,6 +7,7 @@ use tailpost_base::model::row::NameCase;
 use crate::SourceError;
 use crate::backfill::preflight::{BACKFILL, EXISTING, ExistingRowsCheck, describe_unsent_rows};
 use crate::mongodb::MongodbServer;
+use crate::mongodb::collections::run_side_by_side;
 
 pub(super) async fn check_existing_documents(
     config: &MongodbSourceConfig,
@@ -22,32 +23,38 @@ pub(super) async fn check_existing_documents(
     let server = MongodbServer::connect(&config.dsn).await?;
     let mut others = server.list_outboxes(&config.outbox).await?;
     for &(scope, cursor) in backfills {
-        for planned in plan.plan_collections(&server, config, scope, cursor).await? {
+        let (server, mut queries) = (&server, Vec::new());
+        for planned in plan.plan_collections(server, config, scope, cursor).await? {
             let (name, order) = (planned.collection.full_name(), planned.order.paths.join(", "));
-            let count = server.count(&planned.collection, planned.wanted.clone()).await?;
-            let text = format!("the backfill publishes {count} documents of `{name}`");
-            findings.push(
-                if count == 0 && cursor.is_none() && server.query_size(&planned.collection).await?.rows > 0 {
-                    Finding::warning(
-                        EXISTING,
-                        format!("{text}, because none matches `where`. Remedy: check its fields' names"),
-                    )
-                } else {
-                    Finding::good(EXISTING, text)
-                },
-            );
-            findings.push(match planned.find_doubt(&server, config).await? {
-                Some(doubt) => Finding::warning(BACKFILL, doubt),
-                None => Finding::good(BACKFILL, format!("`{name}` is read in the order of {order}")),
-            });
             others.retain(|other| other.full_name() != name);
+            queries.push(async move {
+                let count = server.count(&planned.collection, planned.wanted.clone()).await?;
+                let text = format!("the backfill publishes {count} documents of `{name}`");
+                let counted =
+                    if count == 0 && cursor.is_none() && server.query_size(&planned.collection).await?.rows > 0 {
+                        Finding::warning(
+                            EXISTING,
+                            format!("{text}, because none matches `where`. Remedy: check its fields' names"),
+                        )
+                    } else {
+                        Finding::good(EXISTING, text)
+                    };
+                let ordered = match planned.find_doubt(server, config).await? {
+                    Some(doubt) => Finding::warning(BACKFILL, doubt),
+                    None => Finding::good(BACKFILL, format!("`{name}` is read in the order of {order}")),
+                };
+                Ok::<_, SourceError>([counted, ordered])
+            });
         }
+        findings.extend(
+            run_side_by_side("checking the backfill", queries)
+                .await?
+                .into_iter()
+                .flatten(),
+        );
     }
-    for new in others
-        .iter()
-        .filter(|other| old_rows.is_new_table(NameCase::Sensitive, &other.database, &other.name))
-    {
-        let size = server.query_size(new).await?;
+    others.retain(|other| old_rows.is_new_table(NameCase::Sensitive, &other.database, &other.name));
+    for size in server.query_sizes(&others).await? {
         let documents = format!("{} documents", size.rows);
         findings.extend(
             (size.rows > 0)

@@ -13,6 +13,7 @@ use crate::backfill::refill::bounds::{OutboxPast, RowBound};
 use crate::backfill::refill::doubts::{OutboxOutlook, OutboxTraits, OutboxWords, RowsToRefill};
 use crate::backfill::refill::survey::{PipelinePast, RefillOutlook, RefillSurvey};
 use crate::mongodb::MongodbServer;
+use crate::mongodb::collections::run_side_by_side;
 
 const WORDS: OutboxWords = OutboxWords {
     rows: "documents",
@@ -54,24 +55,27 @@ pub(crate) async fn survey_gap(
     config: &MongodbSourceConfig,
 ) -> Result<RefillSurvey, SourceError> {
     let server = MongodbServer::connect(&config.dsn).await?;
-    let mut outboxes = Vec::new();
+    let mut queries = Vec::new();
     for outbox in list_outboxes(past, config, &server).await? {
-        let traits = outbox.describe().await?;
-        outboxes.push(RowsToRefill {
-            order: outbox.planned.order.paths.join(", "),
-            count: outbox.count(Vec::new()).await?,
-            are_all: true,
-            maybe_left_out: outbox.count_maybe_left_out().await?,
-            maybe_outdated: 0,
-            marked_sent: 0,
-            keys_with_several: if traits.has_known_order {
-                0
-            } else {
-                outbox.count_keys_with_several().await?
-            },
-            traits,
+        queries.push(async move {
+            let traits = outbox.describe().await?;
+            Ok::<_, SourceError>(RowsToRefill {
+                order: outbox.planned.order.paths.join(", "),
+                count: outbox.count(Vec::new()).await?,
+                are_all: true,
+                maybe_left_out: outbox.count_maybe_left_out().await?,
+                maybe_outdated: 0,
+                marked_sent: 0,
+                keys_with_several: if traits.has_known_order {
+                    0
+                } else {
+                    outbox.count_keys_with_several().await?
+                },
+                traits,
+            })
         });
     }
+    let outboxes = run_side_by_side("surveying the gap", queries).await?;
     if outboxes.iter().all(|rows| rows.count == 0) {
         return Err(no_documents());
     }
@@ -89,11 +93,14 @@ pub(crate) async fn look_ahead(
     config: &MongodbSourceConfig,
 ) -> Result<RefillOutlook, SourceError> {
     let server = MongodbServer::connect(&config.dsn).await?;
-    let mut outlook = RefillOutlook::default();
-    let (mut has_documents, mut has_had_events) = (false, false);
-    for outbox in list_outboxes(past, config, &server).await? {
-        has_documents |= outbox.count(vec![doc! {"$limit": 1}]).await? > 0;
-        has_had_events |= outbox.known().history.is_some();
+    let outboxes = list_outboxes(past, config, &server).await?;
+    let has_had_events = outboxes.iter().any(|outbox| outbox.known().history.is_some());
+    if has_had_events && outboxes.iter().all(|outbox| outbox.planned.is_empty) {
+        return Err(no_documents());
+    }
+    let mut queries = Vec::new();
+    for outbox in outboxes {
+        queries.push(async move {
         let traits = outbox.describe().await?;
         // A backfill that is still due needs some of the old documents.
         let has_old = traits.has_known_order
@@ -106,15 +113,16 @@ pub(crate) async fn look_ahead(
                  documents from before the first start, if none of them needs to be sent",
             )
         });
-        outlook.outboxes.push(OutboxOutlook {
+        Ok::<_, SourceError>(OutboxOutlook {
             traits,
             doubts: Vec::from_iter(old),
-        });
+})
+});
     }
-    if has_had_events && !has_documents {
-        return Err(no_documents());
-    }
-    Ok(outlook)
+    Ok(RefillOutlook {
+        outboxes: run_side_by_side("checking the refill", queries).await?,
+        ..RefillOutlook::default()
+    })
 }
 
 impl SurveyedCollection<'_> {
