@@ -2,5 +2,6 @@
 
 mod backfill;
 mod cleanup;
+mod many_tables;
 mod replay;
 mod verify;

@@ -2,6 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -25,6 +26,7 @@ struct State {
     links: Vec<Arc<Link>>,
     ended: bool,
     muting_text: Option<&'static str>,
+    round_trips: usize,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -43,6 +45,7 @@ struct Link {
     far: Mutex<Option<TcpStream>>,
     /// The server's side is closed, but the client was not told.
     half: Mutex<bool>,
+    has_client_sent_last: AtomicBool,
 }
 
 impl Proxy {
@@ -69,6 +72,7 @@ impl Proxy {
                 links: Vec::new(),
                 ended: false,
                 muting_text: None,
+                round_trips: 0,
             }),
             changed: Condvar::new(),
             latency,
@@ -134,6 +138,11 @@ impl Proxy {
     /// Holds back what a connection carries beyond this many bytes in one direction, until [`Proxy::heal`].
     pub fn clog(&self, bytes: usize) {
         self.turn(Mode::Clogged(bytes));
+    }
+
+    /// How often the server has answered a client since the last call.
+    pub fn take_round_trips(&self) -> usize {
+        std::mem::take(&mut self.shared.state().round_trips)
     }
 
     /// Lets everything through again.
@@ -213,6 +222,7 @@ fn accept(listener: &TcpListener, shared: &Arc<Shared>) {
             near,
             far: Mutex::new(None),
             half: Mutex::new(false),
+            has_client_sent_last: AtomicBool::new(false),
         });
         let shared = Arc::clone(shared);
         thread::spawn(move || {
@@ -263,6 +273,7 @@ fn join(link: &Arc<Link>, shared: &Arc<Shared>) -> std::io::Result<()> {
 }
 
 fn carry(from: TcpStream, mut to: TcpStream, link: &Link, shared: &Shared) {
+    let is_client = from.local_addr().ok() == link.near.local_addr().ok();
     let mut buffer = vec![0; 64 << 10];
     thread::scope(|scope| {
         let (sender, chunks) =
@@ -284,6 +295,9 @@ fn carry(from: TcpStream, mut to: TcpStream, link: &Link, shared: &Shared) {
                 break;
             }
             carried += count;
+            if link.has_client_sent_last.swap(is_client, Ordering::SeqCst) && !is_client {
+                shared.state().round_trips += 1;
+            }
             let Some((_, delay)) = shared.way(carried) else { break };
             thread::sleep(delay);
             if link.is_half()
