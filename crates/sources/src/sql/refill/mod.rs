@@ -14,6 +14,7 @@ use crate::backfill::refill::doubts::{OutboxOutlook, OutboxTraits, OutboxWords, 
 use crate::backfill::refill::survey::{MAY_MISS_TABLES, PipelinePast, RefillOutlook, RefillSurvey};
 use crate::error::GapKind;
 use crate::sql::{ColumnUse, SqlDialect, TableConnection, TableDescription, TableError, TimeColumn};
+use crate::table_progress::with_progress;
 use migration::{before_bound_despite_migration, is_altered_after};
 use rows::is_dated_by_server;
 
@@ -88,7 +89,7 @@ pub(crate) async fn survey_gap(
         (survey.before, survey.is_same_history) = find_rows_before_gap(&mut connection, past, saved, &tables).await?;
     }
     let (mut highest_keys, mut empty_tables) = (HighestKeys::default(), 0);
-    for table in &tables {
+    for table in with_progress("reading the highest keys", &tables) {
         let matches = |name: &str| table.matches_name_in_log(name);
         if let Some(highest) = query_highest_key(&mut connection, table).await? {
             highest_keys.raise(&table.name, highest);
@@ -104,7 +105,8 @@ pub(crate) async fn survey_gap(
     }
     survey.may_have_events_without_rows |= empty_tables == tables.len();
     let plan = past.refill_plan(survey.before.clone());
-    for mut planned in plan.plan_tables(&mut connection, tables, None, None).await? {
+    let tables = plan.plan_tables(&mut connection, tables, None, None).await?;
+    for mut planned in with_progress("surveying the gap", tables) {
         if planned.knows_read_rows {
             planned.want_rows_from_first_doubtful(&mut connection).await?;
         }
@@ -256,7 +258,7 @@ pub(crate) async fn look_ahead(
         outlook.doubts.push(Diagnosis::from_message(text));
     }
     let plan = past.refill_plan(RowsBeforeGap::default());
-    for table in &tables {
+    for table in with_progress("checking the refill", &tables) {
         let is_named = !named_order(past.pipeline, |pattern| pattern_matches_table(pattern, table)).is_empty();
         let has_counter = (0..table.columns.len()).any(|at| table.is_counter(at));
         let mut traits = describe_outbox(past, table, is_named || has_counter);
