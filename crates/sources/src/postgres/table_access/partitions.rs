@@ -236,7 +236,9 @@ impl Partitions for PostgresTableConnection {
              DROP TABLE {name}; END",
             quote_literal(&name)
         );
-        self.begin_transaction("ISOLATION LEVEL READ COMMITTED").await?;
+        self.control
+            .execute(super::READ, &self.begin_sql("ISOLATION LEVEL READ COMMITTED"))
+            .await?;
         let action = "drop a detached partition";
         let statements = format!("SET LOCAL lock_timeout = '100ms'; DO {}", quote_literal(&block));
         let dropped = self.control.for_each_row(action, &statements, &mut drop).await;
