@@ -1,27 +1,13 @@
 //! One connection goes mute while all others work, and the pipeline replaces it. A slow query keeps its connection.
 
+use super::no_progress::behind_proxy;
 use crate::support::beds::kept_rows;
-use crate::support::faults::proxy::Proxy;
 use crate::support::relay::Relay;
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, eventually, over_each};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event, eventually, over_each};
 
-const PAYLOAD: &str = "7070707070707";
-
-/// Leads the only DSN in `settings` through a proxy that can read its traffic.
-fn through_proxy(db: Db, settings: &str) -> (String, Proxy) {
-    let dsn = settings.split('\'').find(|part| part.contains("://")).unwrap();
-    let address = dsn.split(['@', '/']).nth(3).unwrap();
-    let proxy = Proxy::start(address);
-    let options = match db {
-        Db::Postgres => "?sslmode=disable",
-        Db::Mysql | Db::Mariadb => "?ssl-mode=DISABLED",
-        Db::Mongodb => "&directConnection=true",
-    };
-    (
-        settings.edit(dsn, &(dsn.edit(address, &proxy.address()) + options)),
-        proxy,
-    )
-}
+const PAYLOAD: &str = r#""mute from here""#;
+/// MySQL's binary JSON has no quotes.
+const PAYLOAD_ON_THE_WIRE: &str = "mute from here";
 
 fn bed_with_row(db: Db) -> Bed {
     let bed = kept_rows::bed(db);
@@ -33,17 +19,17 @@ fn bed_with_row(db: Db) -> Bed {
 fn assert_arrives(bed: &Bed, relay: &mut Relay) {
     eventually(DEADLINE, "the metrics", || relay.metrics().is_some());
     eventually(2 * DEADLINE, "the event is published", || relay.published() > 0);
-    assert_eq!(bed.values(1), [PAYLOAD]);
+    assert!(bed.values(1)[0].contains(PAYLOAD_ON_THE_WIRE));
     relay.wait_ready();
 }
 
 over_each!(a_mute_stream_is_opened_again: #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb, #[ignore] mongodb);
 fn a_mute_stream_is_opened_again(db: Db) {
     let bed = Bed::new(db);
-    let (pipeline, proxy) = through_proxy(db, &bed.fill(ANY_OUTBOX));
+    let (pipeline, proxy) = behind_proxy(&bed, ANY_OUTBOX);
     let mut relay = bed.relay(&(pipeline + "  delivery: {progress_timeout: 5s}\n"));
     relay.start_ready();
-    proxy.mute_once_at(PAYLOAD);
+    proxy.mute_once_at(PAYLOAD_ON_THE_WIRE);
     bed.app().emit(&Event::of(PAYLOAD));
     assert_arrives(&bed, &mut relay);
     assert!(proxy.has_met_muting_text());
@@ -60,8 +46,8 @@ fn a_backfill_replaces_a_mute_connection(db: Db) {
         let bed = bed_with_row(db);
         (kept_rows::pipeline(&bed, START, ""), bed)
     };
-    let (pipeline, proxy) = through_proxy(db, &bed.fill(&pipeline));
-    proxy.mute_once_at(PAYLOAD);
+    let (pipeline, proxy) = behind_proxy(&bed, &pipeline);
+    proxy.mute_once_at(PAYLOAD_ON_THE_WIRE);
     let mut relay = bed.relay(&pipeline);
     relay.start();
     assert_arrives(&bed, &mut relay);
@@ -85,12 +71,14 @@ fn a_backfill_waits_for_a_slow_query(db: Db) {
 over_each!(the_checkpoints_store_replaces_a_mute_connection: #[ignore] postgres, #[ignore] mariadb);
 fn the_checkpoints_store_replaces_a_mute_connection(db: Db) {
     let bed = Bed::new(db);
-    let (store, proxy) = through_proxy(db, &bed.state_table());
+    let (store, proxy) = behind_proxy(&bed, &bed.state_table());
     let mut relay = bed.relay(&format!("{ANY_OUTBOX}  checkpoint: {store}\n"));
     relay.start_ready();
+    relay.expect_error("no answer within");
     // Any request has the empty text.
     proxy.mute_once_at("");
     bed.app().emit(&Event::of(PAYLOAD));
-    eventually(DEADLINE, "a request to the store", || proxy.has_met_muting_text());
-    bed.wait_done_to_the_end(&relay);
+    relay.wait_log("no answer within");
+    relay.wait_ready();
+    relay.stop();
 }

@@ -15,16 +15,20 @@ const LARGE: usize = 600_000;
 const QUICK_RESTARTS: &str = "  restart: {base_delay: 20ms, max_delay: 20ms}\n";
 const IMPATIENT: &str = "  delivery: {progress_timeout: 5s}\n";
 
-/// Leads the pipeline's connections to the bed's database through a proxy.
-fn behind_proxy(bed: &Bed, pipeline: &str) -> (String, Proxy) {
-    let dsn = bed.fill("<dsn>");
+/// Leads the connections of the pipeline's first DSN through a proxy.
+pub(super) fn behind_proxy(bed: &Bed, pipeline: &str) -> (String, Proxy) {
+    let pipeline = bed.fill(pipeline);
+    let dsn = pipeline.split('\'').find(|part| part.contains("://")).unwrap();
     let address = dsn.split(['@', '/']).nth(3).unwrap();
     let proxy = Proxy::start(address);
-    let mut by_proxy = dsn.edit(address, &proxy.address());
-    if bed.db() == Db::Mongodb {
-        by_proxy += "&directConnection=true";
-    }
-    (bed.fill(pipeline).edit(&dsn, &by_proxy), proxy)
+    // Without TLS, the proxy can read the traffic.
+    let options = match bed.db() {
+        Db::Postgres => "?sslmode=disable",
+        Db::Mysql | Db::Mariadb => "?ssl-mode=DISABLED",
+        Db::Mongodb => "&directConnection=true",
+    };
+    let by_proxy = dsn.edit(address, &proxy.address()) + options;
+    (pipeline.edit(dsn, &by_proxy), proxy)
 }
 
 /// Whether each way to watch a pipeline shows a standstill: `/readyz`, `status`, the page, `alert check` and two metrics.
