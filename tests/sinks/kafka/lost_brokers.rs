@@ -1,6 +1,5 @@
 //! The clients find the cluster again after all its brokers were away.
 
-use crate::support::cli::tailpost;
 use crate::support::faults::proxy::Proxy;
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
@@ -45,6 +44,7 @@ impl ProxiedCluster {
     }
 
     fn begin_outage(&mut self) {
+        self.relay.expect_error("the checkpoint cannot be saved");
         self.configured.cut();
         self.advertised.cut();
         self.bed.app().emit(&Event::of("2"));
@@ -86,20 +86,8 @@ fn the_clients_follow_a_cluster_that_moves_behind_the_configured_address() {
 fn exactly_once_logs_an_outage_once() {
     let mut cluster = ProxiedCluster::start(true);
     cluster.begin_outage();
-    let http = cluster.relay.http();
     eventually(DEADLINE, "an outage that outlasts several probes", || {
-        tailpost([
-            "alert",
-            "check",
-            "--stalled",
-            "20s",
-            "--oldest-unpublished",
-            "20s",
-            "--http",
-            &http,
-        ])
-        .code
-            != 0
+        cluster.relay.metric("tailpost_oldest_unpublished_seconds", &[]) >= 20.0
     });
     let log = cluster.relay.log();
     let warnings = log
