@@ -14,7 +14,7 @@ use tailpost_base::status::OutboxSize;
 use super::MongodbError;
 use super::error::READ;
 use super::server::{MongodbServer, REPLY_DOCUMENTS, Replies, WatchedCursor, read_number, to_timestamp};
-use crate::table_coverage::TableCoverageResult;
+use crate::table_coverage::{TableCoverageResult, describe_unselected_outbox, unselected_outbox_patterns};
 use crate::table_progress::with_progress;
 
 /// No change stream has the changes of these databases.
@@ -178,19 +178,13 @@ impl MongodbServer {
 
     /// A warning if the DSN's database has an outbox, while the pipeline reads only those of other databases.
     pub(super) async fn check_for_unselected_outbox(&self, config: &MongodbSourceConfig) -> Option<String> {
-        let patterns = crate::table_coverage::unselected_outbox_patterns(
-            &config.outbox,
-            config.dsn.database.as_deref(),
-            NameCase::Sensitive,
-        );
+        let patterns = unselected_outbox_patterns(&config.outbox, config.dsn.database.as_deref(), NameCase::Sensitive);
         if patterns.is_empty() {
             return None;
         }
         // The DSN's database may serve only the login, so the user needs no right in it.
         let found = Box::pin(self.list_outboxes(&patterns)).await.ok()?;
-        Some(crate::table_coverage::describe_unselected_outbox(
-            &found.first()?.full_name(),
-        ))
+        Some(describe_unselected_outbox(&found.first()?.full_name()))
     }
 
     pub(crate) async fn aggregate(
