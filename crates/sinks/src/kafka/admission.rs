@@ -57,7 +57,7 @@ impl KafkaSink {
                     },
                     stage: TrialStage::AwaitsEarlierRecords,
                 }));
-                self.flush_buffered_records();
+                self.reports.lock_producer().flush();
                 return Err(ReturnReason::NoRoom);
             }
             DeferReason::Producer(KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull)) => {
@@ -128,8 +128,7 @@ impl KafkaSink {
                 return Err(DeferReason::SlowStep);
             }
             writer.change_shape(limits.shape);
-            // Only the main producer has learnt the new partitions.
-            self.reports.lock_partition_queues().close_extra_producers();
+            self.reports.lock_producer().note_new_partitions();
         }
         limits
             .timestamps
@@ -154,11 +153,7 @@ impl KafkaSink {
             });
         }
         let opaque = context.track_in_flight_record(seq.0, size);
-        if let Err(error) = self
-            .reports
-            .lock_partition_queues()
-            .send_or_hold(writer, record, opaque)
-        {
+        if let Err(error) = self.reports.lock_producer().send(writer, record, opaque) {
             context.activity.untrack_outstanding_record(opaque);
             return Err(DeferReason::Producer(error));
         }

@@ -197,6 +197,39 @@ impl SinkProducerContext {
         false
     }
 
+    pub(super) fn report_written(&self, opaque: usize) {
+        self.count_report(opaque);
+        self.acks.report_acked(Seq((opaque & SEQ) as u64));
+        let unreachable = &self.activity.unreachable;
+        if unreachable.load(Ordering::Relaxed) && unreachable.swap(false, Ordering::Relaxed) {
+            self.note_answer();
+        }
+    }
+
+    /// The record counts as in flight until its failure is visible, so no other thread takes it for written.
+    pub(super) fn report_unwritten(&self, opaque: usize, error: &KafkaError, topic: &str, lacks_key: bool) {
+        let failure = match error.rdkafka_error_code() {
+            // The record failed because its transaction failed. The next commit reports the real cause.
+            _ if self.transactional && is_caused_by_other_failure(error) => None,
+            _ if opaque & POSITION != 0 => Some(checkpoint_delivery_error(error, topic, self.bootstrap.provider())),
+            // The user may not read this topic's settings, so the sink could not know that it is compacted.
+            Some(RDKafkaErrorCode::InvalidRecord) if lacks_key => Some(missing_key_error(topic)),
+            Some(RDKafkaErrorCode::PurgeQueue) if self.record_failure.get().is_some() => {
+                self.check_no_record_failed().err()
+            }
+            _ => Some(self.delivery_error(error, topic)),
+        };
+        if let Some(failure) = failure {
+            self.report_failed_record(opaque, failure);
+        }
+        self.count_report(opaque);
+    }
+
+    fn count_report(&self, opaque: usize) {
+        self.activity.reports.fetch_add(1, Ordering::Relaxed);
+        self.activity.untrack_outstanding_record(opaque);
+    }
+
     fn report_failed_record(&self, opaque: usize, error: DeliveryError) {
         self.record_failure.get_or_init(|| error.clone());
         self.acks.report_failed(Seq((opaque & SEQ) as u64), error);
@@ -288,6 +321,24 @@ impl SinkProducerContext {
     /// Sets the obstacle that the sink waits for; `None` if the sink can continue.
     pub(super) fn set_wait_reason(&self, obstacle: Option<SinkWaitReason>) {
         self.update_wait_state(|waiting| waiting.obstacle = obstacle);
+    }
+
+    /// Returns false if no broker answers at all, because the status then keeps showing that problem.
+    pub(super) fn show_slow_call(&self, text: String) -> bool {
+        let is_shown = self.wait_reason() != Some(SinkWaitReason::NoAnswer);
+        if is_shown {
+            self.set_wait_reason(Some(SinkWaitReason::SlowCall(text)));
+        }
+        self.activity.doubted.store(true, Ordering::Relaxed);
+        is_shown
+    }
+
+    pub(super) fn end_slow_call(&self) {
+        self.update_wait_state(|waiting| {
+            _ = waiting
+                .obstacle
+                .take_if(|obstacle| !matches!(obstacle, SinkWaitReason::Topic(_)))
+        });
     }
 
     pub(super) fn note_answer(&self) {
@@ -422,8 +473,6 @@ impl ProducerContext for SinkProducerContext {
 
     /// Handles one delivery report. Calls are in order within a partition, and never concurrent.
     fn delivery(&self, result: &DeliveryResult<'_>, opaque: usize) {
-        self.activity.reports.fetch_add(1, Ordering::Relaxed);
-        self.activity.untrack_outstanding_record(opaque);
         if opaque & GROUP_END != 0 {
             let (Ok(message) | Err((_, message))) = result;
             self.lock_group_ends().push(GroupEnd {
@@ -436,29 +485,10 @@ impl ProducerContext for SinkProducerContext {
             Ok(message) if message.offset() < 0 => {
                 self.unwritten.store(true, Ordering::Release);
                 self.report_failed_record(opaque, missing_offset_error(message.topic()));
+                self.count_report(opaque);
             }
-            Ok(_) => {
-                self.acks.report_acked(Seq((opaque & SEQ) as u64));
-                let unreachable = &self.activity.unreachable;
-                if unreachable.load(Ordering::Relaxed) && unreachable.swap(false, Ordering::Relaxed) {
-                    self.note_answer();
-                }
-            }
-            // The record failed because its transaction failed. The next commit reports the real cause.
-            Err((error, _)) if self.transactional && is_caused_by_other_failure(error) => {}
-            Err((error, message)) if opaque & POSITION != 0 => {
-                self.report_failed_record(
-                    opaque,
-                    checkpoint_delivery_error(error, message.topic(), self.bootstrap.provider()),
-                );
-            }
-            // The user may not read this topic's settings, so the sink could not know that it is compacted.
-            Err((KafkaError::MessageProduction(RDKafkaErrorCode::InvalidRecord), message))
-                if message.key().is_none() =>
-            {
-                self.report_failed_record(opaque, missing_key_error(message.topic()));
-            }
-            Err((error, message)) => self.report_failed_record(opaque, self.delivery_error(error, message.topic())),
+            Ok(_) => self.report_written(opaque),
+            Err((error, message)) => self.report_unwritten(opaque, error, message.topic(), message.key().is_none()),
         }
     }
 }

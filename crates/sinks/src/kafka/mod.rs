@@ -1,6 +1,6 @@
-//! The Kafka sink, built on librdkafka's idempotent producer with acks=all.
+//! The Kafka sink. The module `record_producer` is its seam to the producer.
 //!
-//! librdkafka retries temporary failures in order and without a limit. A failure that it reports is therefore final,
+//! A producer retries temporary failures in order and without a limit. A failure that it reports is therefore final,
 //! and ends the session: later records must not overtake the failed record.
 //!
 //! With `exactly_once`, records are sent in transactions. The last record of each transaction is the checkpoint, so
@@ -13,18 +13,14 @@ mod compression;
 mod diagnosis;
 mod error;
 mod exactly_once;
-mod first_record;
-mod group_limit;
-mod linger;
-mod partition_queues;
+mod librdkafka;
 pub(crate) mod parts;
-mod pipelining;
 mod preflight;
 mod producer;
+mod record_producer;
 mod reports;
 mod request_limit;
 mod size;
-mod spreading;
 mod topic_writer;
 mod topics;
 mod trial;
@@ -41,14 +37,12 @@ pub use error::KafkaSinkError;
 pub(crate) use exactly_once::committing::CheckpointDestination;
 use exactly_once::committing::KafkaTransactionState;
 use futures_util::future::try_join_all;
-use linger::FlushTrigger;
-pub(super) use pipelining::in_flight_limit_warning;
+pub(super) use librdkafka::pipelining::in_flight_limit_warning;
 pub(crate) use preflight::check_kafka_sink;
 use producer::{ProducerSettings, SharedProducer};
-use rdkafka::producer::{Producer as _, PurgeConfig};
+use rdkafka::producer::Producer as _;
 use reports::DeliveryReportQueue;
 use size::RecordSizeChecker;
-use spreading::ExtraProducers;
 use tailpost_base::config;
 use tailpost_base::model::acks::{Acks, Seq};
 use tailpost_base::model::delivery::DeliveryError;
@@ -109,9 +103,6 @@ pub struct KafkaSink {
     trial_producer: Option<SuspectRecordProducer>,
     /// Why the cluster does not let us write.
     refused: Option<DeliveryError>,
-    /// Flushes the producer when there is no backlog; `None` if the user sets the linger time or the sink uses
-    /// transactions.
-    flush_trigger: Option<FlushTrigger>,
     sizes: RecordSizeChecker,
     batch_size: u64,
     /// A smaller batch size that a topic requires. The producer is replaced as soon as nothing is in flight.
@@ -151,7 +142,6 @@ impl KafkaSink {
             config: Arc::clone(&config),
         };
         let batch_size = wanted_batch_size(&config).min(batch_limit.load(Ordering::Relaxed));
-        let has_fixed_linger = settings.has_fixed_linger();
         let (producer, reports) = settings.create_producer(batch_size)?;
         let admin = LazyKafkaAdmin::new(&config);
         let probe = settings.spawn_broker_probe(&producer, &admin);
@@ -171,25 +161,12 @@ impl KafkaSink {
             trial: None,
             trial_producer: None,
             refused: None,
-            flush_trigger: (!has_fixed_linger).then(FlushTrigger::default),
-
             sizes: RecordSizeChecker::new(&config),
             batch_size,
             next_batch_size: None,
             batch_limit,
             probe,
         })
-    }
-
-    fn flush_buffered_records(&mut self) {
-        let mut queues = self.reports.lock_partition_queues();
-        queues.send_ready_record_groups(self.producer.context());
-        if let Some(flush_trigger) = &self.flush_trigger {
-            if std::mem::take(&mut queues.needs_flush) {
-                flush_trigger.start_flush(&self.producer);
-            }
-            queues.extras.iter_mut().for_each(ExtraProducers::flush_new_records);
-        }
     }
 
     /// Waits until fewer than `count` records are in flight. Cancel safe.
@@ -232,7 +209,7 @@ impl KafkaSink {
         // flight.
         self.wait_for_in_flight_count_below(1).await;
         let (producer, reports) = self.settings.create_producer(batch_size)?;
-        self.reports.lock_partition_queues().close_extra_producers();
+        self.reports.lock_producer().stop();
         self.reports = reports;
         self.topics.drop_topic_writers();
         let old = std::mem::replace(&mut self.producer, producer);
@@ -271,7 +248,7 @@ impl Sink for KafkaSink {
         if self.waiting_since.is_none() {
             self.topics.note_relay_idle();
         }
-        self.flush_buffered_records();
+        self.reports.lock_producer().flush();
     }
 
     async fn poll_reports(&mut self) {
@@ -325,16 +302,14 @@ impl Sink for KafkaSink {
                 .is_ok(),
             Some(transactions) => {
                 self.reports
-                    .await_while_handling_reports(transactions.abort_open_transaction(&self.producer, deadline))
+                    .await_while_handling_reports(transactions.abort_open_transaction(&self.reports, deadline))
                     .await;
                 !transactions.is_open()
             }
         };
         let commits = self.transactions.is_some();
         let count = self.producer.context().activity.outstanding_record_count();
-        // Purge the queue: other threads may hold the producer for a while, and it would go on sending.
-        self.producer.purge(PurgeConfig::default().queue().inflight());
-        let closing_extras = self.reports.lock_partition_queues().close_extra_producers();
+        let closing_extras = self.reports.lock_producer().stop();
         self.probe.abort();
         // Dropping the clients waits for their threads, up to half a second.
         let second = self

@@ -22,10 +22,9 @@ use super::client::{SinkProducerContext, is_linger_configured, producer_config};
 use super::diagnosis::producer_activity::ProducerActivity;
 use super::diagnosis::reachability::fetch_cluster_metadata;
 use super::error::{KafkaSinkError, producer_creation_error};
-use super::partition_queues::PartitionQueues;
-use super::pipelining::in_flight_limit_overrides;
+use super::librdkafka::LibrdkafkaProducer;
+use super::librdkafka::pipelining::in_flight_limit_overrides;
 use super::reports::DeliveryReportQueue;
-use super::spreading::{ExtraProducerParts, ExtraProducers};
 use super::{RETRY, diagnosis};
 
 const PROBE: Duration = Duration::from_secs(3);
@@ -73,27 +72,14 @@ impl ProducerSettings {
             reason: error.to_string(),
         })?;
         let signal = SignalPipe::new(signal);
-        let extras = self.may_use_extra_producers().then(|| {
-            ExtraProducers::new(ExtraProducerParts {
-                settings: self.clone(),
-                batch_size,
-                main: Arc::clone(producer.context()),
-                signal: signal.clone(),
-            })
-        });
-        let queues = PartitionQueues::new(extras, self.transactional);
-        let reports = DeliveryReportQueue::new(&producer, signal, arrived, queues);
+        let writer = Box::new(LibrdkafkaProducer::new(self, batch_size, &producer, &signal));
+        let reports = DeliveryReportQueue::new(&producer, signal, arrived, writer);
         Ok((producer, reports))
     }
 
     /// Whether records wait for `linger.ms` even without a backlog: see the module `linger`.
     pub(super) fn has_fixed_linger(&self) -> bool {
         self.transactional || is_linger_configured(&self.config)
-    }
-
-    /// A transaction has one producer. A `client_conf` that limits the requests in flight also keeps one.
-    fn may_use_extra_producers(&self) -> bool {
-        !self.transactional && !self.survives_refusals && !in_flight_limit_overrides(&self.config).is_empty()
     }
 
     /// # Errors

@@ -12,32 +12,32 @@ use rdkafka::producer::Producer as _;
 use tailpost_io::clients::kafka::native::queue::{NativeQueue, SignalPipe, SignallingQueue};
 use tokio::net::unix::pipe;
 
-use super::partition_queues::PartitionQueues;
 use super::producer::SharedProducer;
+use super::record_producer::RecordProducer;
 
 /// A producer's queue of reports, and the pipe that signals new reports.
 pub(super) struct DeliveryReportQueue {
-    // Declared first, so that the queue is dropped before its producer.
+    // Declared first, so that the queue is dropped before its client.
     signalling: SignallingQueue,
-    producer: SharedProducer,
+    pub(super) client: SharedProducer,
     arrived: pipe::Receiver,
     /// A report makes room for the next group of records.
-    queues: Mutex<PartitionQueues>,
+    producer: Mutex<Box<dyn RecordProducer>>,
 }
 
 impl DeliveryReportQueue {
     /// `signal` and `arrived` are the two ends of one pipe.
     pub(super) fn new(
-        producer: &SharedProducer,
+        client: &SharedProducer,
         signal: SignalPipe,
         arrived: pipe::Receiver,
-        queues: PartitionQueues,
+        producer: Box<dyn RecordProducer>,
     ) -> Self {
         let reports = Self {
-            signalling: SignallingQueue::new(NativeQueue::main_queue_of(producer.client()), signal),
-            producer: SharedProducer::clone(producer),
+            signalling: SignallingQueue::new(NativeQueue::main_queue_of(client.client()), signal),
+            client: SharedProducer::clone(client),
             arrived,
-            queues: Mutex::new(queues),
+            producer: Mutex::new(producer),
         };
         // librdkafka signals only a report that enters an empty queue, so empty the queue now.
         reports.drain_reports_and_send_queued_records();
@@ -48,22 +48,18 @@ impl DeliveryReportQueue {
     pub(super) fn drain_reports_and_send_queued_records(&self) {
         // Each poll handles one report, which covers a batch of records.
         while !self.signalling.queue.is_empty() {
-            self.producer.poll(Duration::ZERO);
+            self.client.poll(Duration::ZERO);
         }
-        let mut queues = self.lock_partition_queues();
-        if let Some(extras) = &mut queues.extras {
-            extras.poll();
-        }
-        queues.send_ready_record_groups(self.producer.context());
+        self.lock_producer().poll();
     }
 
-    pub(super) fn lock_partition_queues(&self) -> MutexGuard<'_, PartitionQueues> {
-        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn lock_producer(&self) -> MutexGuard<'_, Box<dyn RecordProducer>> {
+        self.producer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Waits until librdkafka signals new reports, or a group is overdue. Cancel safe.
     pub(super) async fn wait_for_reports_or_send_time(&self) {
-        let room_at = self.lock_partition_queues().next_send_attempt_at();
+        let room_at = self.lock_producer().next_poll_at();
         match room_at {
             Some(at) => drop(tokio::time::timeout_at(at, self.wait_for_report_signal()).await),
             None => self.wait_for_report_signal().await,

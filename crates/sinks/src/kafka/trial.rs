@@ -5,11 +5,10 @@
 
 use std::sync::Arc;
 
-use rdkafka::producer::{Producer as _, PurgeConfig};
+use rdkafka::producer::Producer as _;
 use tailpost_base::model::acks::{Acks, SharedAckState};
 use tailpost_base::model::delivery::DeliveryError;
 use tailpost_base::model::record::Record;
-use tailpost_io::clients::kafka::native::topic_handle::TopicHandle;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::KafkaSink;
@@ -63,8 +62,7 @@ impl SuspectRecordProducer {
     fn send(&self, record: &Record) -> Result<(), DeliveryError> {
         let context = self.producer.context();
         let opaque = context.track_in_flight_record(0, single_record_batch_bytes(record));
-        let sent = TopicHandle::new(&self.producer, &record.topic)
-            .and_then(|topic| topic.send(record, record.partition, opaque));
+        let sent = self.reports.lock_producer().send_at_once(record, opaque);
         sent.map_err(|error| {
             context.activity.untrack_outstanding_record(opaque);
             context.delivery_error(&error, &record.topic)
@@ -75,10 +73,12 @@ impl SuspectRecordProducer {
     async fn wait_for_answer(&self) -> Result<(), DeliveryError> {
         loop {
             self.reports.drain_reports_and_send_queued_records();
+            // Read this first: a producer reports a failure before it stops counting the record.
+            let is_answered = self.producer.context().activity.outstanding_record_count() == 0;
             if let Some(failure) = self.acks.0.take_failures().pop() {
                 return Err(failure.error);
             }
-            if self.producer.context().activity.outstanding_record_count() == 0 {
+            if is_answered {
                 return Ok(());
             }
             // The diagnosis of a stall ends the producer without a signal.
@@ -88,7 +88,7 @@ impl SuspectRecordProducer {
 
     /// Drops the record in flight, and returns the producer. Dropping that blocks.
     pub(super) fn discard_record_and_return_producer(self) -> SharedProducer {
-        self.producer.purge(PurgeConfig::default().queue().inflight());
+        self.reports.lock_producer().stop();
         self.producer
     }
 

@@ -1,39 +1,36 @@
 //! Runs the Kafka transactions of the sink.
 //!
-//! A transaction holds records and, as its last record, the checkpoint after them. Blocking calls run on a separate
-//! thread, one at a time. The thread that commits a transaction also begins the next. This costs nothing and delays no
-//! reader, because the brokers learn of a transaction only with its first record.
+//! A transaction holds records and, as its last record, the checkpoint after them. One call runs at a time.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use rdkafka::error::RDKafkaErrorCode;
-use rdkafka::producer::{BaseRecord, Producer as _};
+use rdkafka::producer::Producer as _;
 use tailpost_base::config::{self, CheckpointTopic};
 use tailpost_base::model::acks::{Acks, Seq};
 use tailpost_base::model::delivery::DeliveryErrorKind;
 use tailpost_base::model::failpoint;
 use tailpost_base::model::position::Position;
-use tailpost_io::clients::kafka::transaction;
-use tailpost_io::clients::kafka::transaction::{TransactionError, TransactionErrorKind};
-use tailpost_io::clients::kafka::wait_reason::SinkWaitReason;
+use tailpost_base::model::record::Record;
+use tailpost_io::clients::kafka::transaction::TransactionErrorKind;
 use tailpost_io::stores::checkpoints::CheckpointOwner;
 use tailpost_io::stores::checkpoints::kafka::{PARTITION, PositionRecord};
-use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 
 use super::budget::TransactionBudget;
 use crate::kafka::client::transaction_timeout;
 use crate::kafka::diagnosis::producer_activity::POSITION;
 use crate::kafka::error::{KafkaSinkError, transaction_error};
-use crate::kafka::producer::{Producer, SharedProducer};
+use crate::kafka::producer::SharedProducer;
+use crate::kafka::record_producer::TransactionTask;
+use crate::kafka::reports::DeliveryReportQueue;
+use crate::kafka::topics::timestamps::now_ms;
 
 /// Minimum time that closing allows for aborting an open transaction. Without an abort, readers wait until the
 /// transaction times out.
 const ABORT: Duration = Duration::from_secs(2);
 /// A transaction call that takes longer than this is shown as a problem in the status.
-const TROUBLE: Duration = Duration::from_secs(3);
+pub(crate) const TROUBLE: Duration = Duration::from_secs(3);
 
 /// The checkpoint topic, and the pipeline and source that the checkpoints belong to.
 #[derive(Debug, Clone)]
@@ -43,7 +40,7 @@ pub struct CheckpointDestination {
     pub(crate) budget: TransactionBudget,
 }
 
-/// The state of the sink's current transaction, and the blocking call in progress.
+/// The state of the sink's current transaction, and the call in progress.
 pub(crate) struct KafkaTransactionState {
     pub(crate) positions: CheckpointDestination,
     transactional_id: String,
@@ -56,18 +53,15 @@ pub(crate) struct KafkaTransactionState {
     under_way: Option<RunningTransactionCall>,
     /// The error that kept a commit from starting. `settled` returns it.
     failed: Option<KafkaSinkError>,
-    /// Set when the sink closes, to stop the retries of a running call.
-    is_over: Arc<AtomicBool>,
 }
 
-/// A transaction call that runs on a blocking thread.
 struct RunningTransactionCall {
     call: TransactionCall,
-    task: JoinHandle<Result<(), TransactionError>>,
+    task: TransactionTask,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum TransactionCall {
+pub(crate) enum TransactionCall {
     Init,
     Commit { last: Seq },
 }
@@ -81,31 +75,11 @@ impl TransactionCall {
         }
     }
 
-    fn still_waiting_text(self, transactional_id: &str, code: RDKafkaErrorCode) -> String {
+    pub(crate) fn still_waiting_text(self, transactional_id: &str, code: RDKafkaErrorCode) -> String {
         match self {
             Self::Init => format!("still waiting for Kafka to begin transactions for `{transactional_id}`: {code}"),
             Self::Commit { .. } => {
                 format!("still waiting for Kafka to commit the transaction of `{transactional_id}`: {code}")
-            }
-        }
-    }
-
-    fn execute(self, producer: &Producer, timeout: Duration) -> Result<(), TransactionError> {
-        match self {
-            Self::Init => transaction::init(&**producer, timeout),
-            Self::Commit { .. } => {
-                // Flush and check `unwritten` first: librdkafka would commit records that it only assumes were
-                // delivered.
-                transaction::flush(&**producer, timeout)?;
-                if producer.context().unwritten.load(Ordering::Acquire) {
-                    Err(TransactionError {
-                        kind: TransactionErrorKind::Abortable,
-                        code: RDKafkaErrorCode::Inconsistent,
-                        reason: "Kafka did not report the offset of a record".to_owned(),
-                    })
-                } else {
-                    transaction::commit_transaction(&**producer, timeout)
-                }
             }
         }
     }
@@ -121,7 +95,6 @@ impl KafkaTransactionState {
             filled: None,
             under_way: None,
             failed: None,
-            is_over: Arc::default(),
         }
     }
 
@@ -142,25 +115,25 @@ impl KafkaTransactionState {
     }
 
     /// Starts to initialise transactions, which fences older producers with the same transactional id.
-    pub(crate) fn start_init_transactions(&mut self, producer: &SharedProducer) {
+    pub(super) fn start_init_transactions(&mut self, reports: &DeliveryReportQueue) {
         // No time limit: the instance waits for its brokers however long they are down.
-        self.spawn_transaction_call(TransactionCall::Init, producer, None);
+        self.start_call(TransactionCall::Init, reports, None);
     }
 
     /// Adds the checkpoint to the transaction and starts the commit.
-    pub(crate) fn start_commit(&mut self, producer: &SharedProducer, seq: Seq, position: &Position) {
-        if let Err(error) = self.produce_checkpoint(producer, seq, position) {
+    pub(super) fn start_commit(&mut self, reports: &DeliveryReportQueue, seq: Seq, position: &Position) {
+        if let Err(error) = self.produce_checkpoint(reports, seq, position) {
             self.failed = Some(error);
             return;
         }
         self.open = true;
         // Give up after the transaction timeout: by then the brokers have aborted the transaction, or never knew of it.
-        self.spawn_transaction_call(TransactionCall::Commit { last: seq }, producer, Some(self.timeout));
+        self.start_call(TransactionCall::Commit { last: seq }, reports, Some(self.timeout));
     }
 
     fn produce_checkpoint(
         &self,
-        producer: &SharedProducer,
+        reports: &DeliveryReportQueue,
         seq: Seq,
         position: &Position,
     ) -> Result<(), KafkaSinkError> {
@@ -176,70 +149,29 @@ impl KafkaTransactionState {
                 reason: error.to_string(),
             }
         })?;
-        let context = producer.context();
+        let record = Record {
+            topic: topic.name.as_str().into(),
+            partition: Some(PARTITION),
+            key: Some(record.key.into()),
+            value: Some(record.value.into()),
+            headers: Default::default(),
+            timestamp_ms: now_ms(),
+            about: None,
+            encoded_from: None,
+        };
+        let context = reports.client.context();
         let opaque = context.activity.track_outstanding_record(seq.0 as usize | POSITION);
-        let message = BaseRecord::with_opaque_to(&topic.name, opaque)
-            .partition(PARTITION)
-            .key(&record.key)
-            .payload(&record.value);
-        let Err((error, _)) = producer.send(message) else {
-            return Ok(());
-        };
-        context.activity.untrack_outstanding_record(opaque);
-        let code = error.rdkafka_error_code();
-        let cause = match code {
-            // A failed transaction accepts no more records. Trying to begin a new transaction returns the cause of the
-            // failure.
-            Some(RDKafkaErrorCode::State | RDKafkaErrorCode::Fatal) => transaction::begin(&***producer).err(),
-            _ => None,
-        };
-        let cause = cause.unwrap_or_else(|| error.into());
-        Err(transaction_error(
-            cause,
-            ACTION,
-            &self.transactional_id,
-            context.bootstrap.provider(),
-        ))
+        reports
+            .lock_producer()
+            .add_checkpoint(&record, opaque)
+            .map_err(|cause| {
+                context.activity.untrack_outstanding_record(opaque);
+                transaction_error(cause, ACTION, &self.transactional_id, context.bootstrap.provider())
+            })
     }
 
-    /// Retries a call on a blocking thread until its outcome is known. If the call succeeds, begins the next
-    /// transaction.
-    fn spawn_transaction_call(&mut self, call: TransactionCall, producer: &SharedProducer, patience: Option<Duration>) {
-        let producer = Arc::clone(producer);
-        let is_over = Arc::clone(&self.is_over);
-        let id = self.transactional_id.clone();
-        let task = tokio::task::spawn_blocking(move || {
-            let context = producer.context();
-            let mut is_reported = false;
-            let known = transaction::retry_until_outcome_known(
-                &is_over,
-                patience,
-                |timeout| match context.producer_failure() {
-                    None => call.execute(&producer, timeout),
-                    Some(refusal) => Err(TransactionError {
-                        kind: TransactionErrorKind::Fatal,
-                        code: RDKafkaErrorCode::Authentication,
-                        reason: refusal.text,
-                    }),
-                },
-                |error, waited| {
-                    if waited < TROUBLE {
-                        return;
-                    }
-                    // If no broker answers at all, the status keeps showing that problem.
-                    if context.wait_reason() != Some(SinkWaitReason::NoAnswer) {
-                        is_reported = true;
-                        context
-                            .set_wait_reason(Some(SinkWaitReason::SlowCall(call.still_waiting_text(&id, error.code))));
-                    }
-                    context.activity.doubted.store(true, Ordering::Relaxed);
-                },
-            );
-            if known.is_ok() && is_reported {
-                context.set_wait_reason(None);
-            }
-            known.and_then(|()| transaction::begin(&**producer))
-        });
+    fn start_call(&mut self, call: TransactionCall, reports: &DeliveryReportQueue, patience: Option<Duration>) {
+        let task = reports.lock_producer().start_call(call, patience);
         self.under_way = Some(RunningTransactionCall { call, task });
     }
 
@@ -292,8 +224,8 @@ impl KafkaTransactionState {
     }
 
     /// Aborts the open transaction, so that readers need not wait for its timeout. A running commit is not interrupted.
-    pub(crate) async fn abort_open_transaction(&mut self, producer: &SharedProducer, deadline: Instant) {
-        self.is_over.store(true, Ordering::Relaxed);
+    pub(in crate::kafka) async fn abort_open_transaction(&mut self, reports: &DeliveryReportQueue, deadline: Instant) {
+        reports.lock_producer().stop_retrying_call();
         let deadline = deadline.max(Instant::now() + ABORT);
         if let Some(RunningTransactionCall { call, task }) = &mut self.under_way {
             match (timeout_at(deadline, task).await, *call) {
@@ -303,13 +235,12 @@ impl KafkaTransactionState {
                 _ => return,
             }
         }
-        if !self.open || producer.client().fatal_error().is_some() {
+        if !self.open || reports.client.client().fatal_error().is_some() {
             return;
         }
-        let producer = Arc::clone(producer);
-        let aborted = tokio::task::spawn_blocking(move || {
-            transaction::abort(&**producer, deadline.saturating_duration_since(Instant::now()))
-        });
+        let aborted = reports
+            .lock_producer()
+            .start_abort(deadline.saturating_duration_since(Instant::now()));
         match aborted.await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
@@ -327,6 +258,5 @@ impl Drop for KafkaTransactionState {
         if let Some((bytes, begun)) = self.filled {
             self.positions.budget.adjust_after_failure(bytes, begun.elapsed());
         }
-        self.is_over.store(true, Ordering::Relaxed);
     }
 }

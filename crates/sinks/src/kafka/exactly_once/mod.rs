@@ -30,15 +30,12 @@ impl ExactlyOnce for KafkaSink {
     }
 
     fn stop_holding_records(&mut self) {
-        self.reports.lock_partition_queues().release_transaction();
+        self.reports.lock_producer().stop_holding_records();
     }
 
     fn commit(&mut self, seq: Seq, position: &Position) {
         if let Some(transactions) = &mut self.transactions {
-            self.reports
-                .lock_partition_queues()
-                .send_all_before_commit(self.producer.context());
-            transactions.start_commit(&self.producer, seq, position);
+            transactions.start_commit(&self.reports, seq, position);
         }
     }
 }
@@ -64,7 +61,7 @@ impl KafkaSink {
         // This step only saves time, so its failure does not matter.
         let _ = self.reports.await_while_handling_reports(connected).await;
         if let Some(transactions) = &mut self.transactions {
-            transactions.start_init_transactions(&self.producer);
+            transactions.start_init_transactions(&self.reports);
             let settled = transactions.wait_for_transaction_call(&self.producer, &self.settings.acks);
             self.reports.await_while_handling_reports(settled).await?;
         }

@@ -22,8 +22,8 @@ use tokio::time::Instant;
 use super::MOST_THREADS;
 use crate::kafka::client::SinkProducerContext;
 use crate::kafka::error::KafkaSinkError;
-use crate::kafka::first_record::LastWrite;
-use crate::kafka::linger::FlushTrigger;
+use crate::kafka::librdkafka::first_record::LastWrite;
+use crate::kafka::librdkafka::linger::FlushTrigger;
 use crate::kafka::producer::{Producer, ProducerSettings};
 
 /// Everything that a sink's extra producers are made from.

@@ -12,7 +12,7 @@ use tailpost_base::model::report::finding::Finding;
 use tailpost_io::clients::kafka::connection::client_config;
 use tailpost_io::clients::kafka::native::tuning::needs_brokers_at_creation;
 
-use super::client::configured_client_property;
+use crate::kafka::client::configured_client_property;
 
 const RAISED_LIMITS: [(&CStr, &CStr); 2] = [
     (c"max.in.flight.requests.per.connection", c"1000"),
@@ -21,7 +21,9 @@ const RAISED_LIMITS: [(&CStr, &CStr); 2] = [
 ];
 
 /// The settings that replace librdkafka's limits; empty if `client_conf` needs those limits.
-pub(super) fn in_flight_limit_overrides(kafka: &config::KafkaConfig) -> &'static [(&'static CStr, &'static CStr)] {
+pub(in crate::kafka) fn in_flight_limit_overrides(
+    kafka: &config::KafkaConfig,
+) -> &'static [(&'static CStr, &'static CStr)] {
     match property_limiting_in_flight(kafka) {
         None => &RAISED_LIMITS,
         Some(_) => &[],

@@ -27,7 +27,7 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::client::configured_client_property;
+use crate::kafka::client::configured_client_property;
 
 /// The most producers of one sink, including the main one.
 const MOST_PRODUCERS: usize = 8;

@@ -23,12 +23,12 @@ use tailpost_io::clients::kafka::native::topic_handle::TopicHandle;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::client::{GroupEnd, SinkProducerContext};
-use super::diagnosis::producer_activity::{GROUP_END, SEQ};
 use super::first_record::LastWrite;
 use super::group_limit::{CountedGroup, GroupLimit};
 use super::spreading::{Connection, ExtraProducers, ProducerRange};
-use super::topic_writer::TopicWriter;
+use crate::kafka::client::{GroupEnd, SinkProducerContext};
+use crate::kafka::diagnosis::producer_activity::{GROUP_END, SEQ};
+use crate::kafka::topic_writer::TopicWriter;
 
 /// librdkafka sends a partition's next request only while fewer records than this are in flight.
 const FULL_PIPELINE: usize = 5;

@@ -12,7 +12,7 @@ use std::time::Duration;
 use rdkafka::producer::ProducerContext;
 use tailpost_io::clients::kafka::native::calls::flush;
 
-use super::producer::Producer;
+use crate::kafka::producer::Producer;
 
 /// Time limit of a flush, which otherwise lasts until all records are acknowledged. After it, the records of a new
 /// backlog can linger.
