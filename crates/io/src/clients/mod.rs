@@ -16,5 +16,6 @@ pub mod password;
 pub mod postgres;
 pub mod redis;
 pub mod schema_registry;
+pub mod scram;
 pub mod tls;
 pub mod transport;

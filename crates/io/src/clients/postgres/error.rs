@@ -5,8 +5,8 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use super::pooler;
-use super::scram::ScramError;
 use crate::clients::hosting::DatabaseHosting;
+use crate::clients::scram::ScramError;
 use crate::clients::tls::{TlsSetupError, is_tls_protocol_error};
 
 #[derive(Debug, thiserror::Error)]

@@ -21,8 +21,8 @@ use super::backend::{
 use super::endpoint::{PostgresEndpoint, connect_with_tls_fallback, open_transport};
 use super::error::PostgresClientError;
 use super::pooler;
-use super::scram::{PLAIN_MECHANISM, PLUS_MECHANISM, ScramChannelBinding, ScramError, ScramExchange};
 use crate::clients::password::{self, PasswordError};
+use crate::clients::scram::{PLAIN_MECHANISM, PLUS_MECHANISM, ScramChannelBinding, ScramError, ScramExchange};
 use crate::clients::tls::{channel_binding_hash, is_tls_protocol_error};
 use crate::clients::transport::Transport;
 

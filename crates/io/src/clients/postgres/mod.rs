@@ -6,6 +6,5 @@ mod error;
 pub mod handover;
 pub mod login;
 mod pooler;
-mod scram;
 
 pub use error::{PostgresClientError, PostgresServerError};

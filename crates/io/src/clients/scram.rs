@@ -1,4 +1,4 @@
-//! The client's side of SCRAM-SHA-256 (RFC 5802 and RFC 7677).
+//! The client's side of SCRAM (RFC 5802 and RFC 7677), for PostgreSQL and Kafka.
 //!
 //! `postgres-protocol` refuses more than 100,000 iterations and hashes on the caller's thread. Hardened servers ask for 600,000.
 
@@ -14,7 +14,7 @@ use openssl::pkcs5::pbkdf2_hmac;
 pub(super) use postgres_protocol::authentication::sasl::{
     SCRAM_SHA_256 as PLAIN_MECHANISM, SCRAM_SHA_256_PLUS as PLUS_MECHANISM,
 };
-use sha2::{Digest, Sha256};
+use sha2::{Digest, Sha256, Sha512};
 use tailpost_base::model::client_cache::ClientCache;
 use tokio::sync::OnceCell;
 use tokio::task::spawn_blocking;
@@ -28,7 +28,7 @@ const KEPT_KEYS: usize = 256;
 
 /// The salted passwords of earlier log-ins, by a hash of password, salt and iterations. The server sends the same salt
 /// until the password changes, so all connections of a role can share one slow derivation (RFC 5802, section 5.1).
-struct SaltedPasswords(LruCache<[u8; 32], Arc<SaltedPassword>>);
+struct SaltedPasswords(LruCache<Vec<u8>, Arc<SaltedPassword>>);
 
 impl Default for SaltedPasswords {
     fn default() -> Self {
@@ -37,7 +37,7 @@ impl Default for SaltedPasswords {
 }
 
 /// Empty until the first of the log-ins that need it has derived it.
-type SaltedPassword = OnceCell<[u8; 32]>;
+type SaltedPassword = OnceCell<Vec<u8>>;
 
 /// A SCRAM exchange failed. A wrong password is not such an error: the server reports that itself.
 #[derive(Debug, thiserror::Error)]
@@ -48,11 +48,11 @@ pub enum ScramError {
     )]
     TooManyIterations { found: u64 },
     #[error(
-        "the server's SCRAM challenge has no valid {field}. Remedy: check that the DSN points to a PostgreSQL server"
+        "the server's SCRAM challenge has no valid {field}. Remedy: check that the address leads to the right server"
     )]
     Challenge { field: &'static str },
     #[error(
-        "the server did not prove that it knows the role's credentials. Remedy: check that the DSN points to the \
+        "the server did not prove that it knows the role's credentials. Remedy: check that the address leads to the \
          right server"
     )]
     NoProof,
@@ -60,6 +60,32 @@ pub enum ScramError {
     Refused { reason: String },
     #[error("cannot derive the SCRAM key from the password")]
     Derivation(#[source] Box<dyn std::error::Error + Send + Sync>),
+}
+
+#[derive(Debug, Clone, Copy)]
+pub enum ScramHash {
+    Sha256,
+    Sha512,
+}
+
+impl ScramHash {
+    fn digest(self, message: &[u8]) -> Vec<u8> {
+        match self {
+            Self::Sha256 => Sha256::digest(message).to_vec(),
+            Self::Sha512 => Sha512::digest(message).to_vec(),
+        }
+    }
+
+    fn hmac(self, key: &[u8], message: &[u8]) -> Result<Vec<u8>, ScramError> {
+        fn sign<M: Mac + KeyInit>(key: &[u8], message: &[u8]) -> Result<Vec<u8>, ScramError> {
+            let mac = M::new_from_slice(key).map_err(key_derivation_error)?;
+            Ok(mac.chain_update(message).finalize().into_bytes().to_vec())
+        }
+        match self {
+            Self::Sha256 => sign::<Hmac<Sha256>>(key, message),
+            Self::Sha512 => sign::<Hmac<Sha512>>(key, message),
+        }
+    }
 }
 
 /// How the exchange is bound to the TLS channel.
@@ -97,9 +123,10 @@ impl ScramChannelBinding {
 }
 
 /// The state of a SCRAM exchange before the server's challenge arrives.
-pub(super) struct ScramExchange {
-    /// PostgreSQL takes the user from the start-up message, so this is empty outside of tests.
-    user: &'static str,
+pub struct ScramExchange {
+    /// Empty for PostgreSQL, which takes the user from the start-up message.
+    user: String,
+    hash: ScramHash,
     password: Vec<u8>,
     nonce: String,
     binding: ScramChannelBinding,
@@ -112,14 +139,25 @@ impl ScramExchange {
             .ok()
             .and_then(|text| stringprep::saslprep(text).ok());
         Self {
-            user: "",
+            user: String::new(),
+            hash: ScramHash::Sha256,
             password: prepared.as_deref().map_or(password, str::as_bytes).to_vec(),
             nonce: STANDARD.encode(rand::random::<[u8; 18]>()),
             binding,
         }
     }
 
-    pub(super) fn first_message(&self) -> String {
+    /// Kafka applies no SASLprep to a password.
+    pub fn for_kafka(user: &str, password: &str, hash: ScramHash) -> Self {
+        Self {
+            user: user.replace('=', "=3D").replace(',', "=2C"),
+            hash,
+            password: password.into(),
+            ..Self::new(b"", ScramChannelBinding::Unused)
+        }
+    }
+
+    pub fn first_message(&self) -> String {
         format!("{}{}", self.binding.gs2_header(), self.first_message_without_header())
     }
 
@@ -128,7 +166,7 @@ impl ScramExchange {
     }
 
     /// Returns the client's last message, and the proof that the server must send in return.
-    pub(super) async fn answer_challenge(
+    pub async fn answer_challenge(
         self,
         challenge: &[u8],
         memory: &ClientCache,
@@ -137,25 +175,25 @@ impl ScramExchange {
         let (nonce, salt, iterations) = parse_challenge(challenge, &self.nonce)?;
         let without_proof = format!("c={},r={nonce}", self.binding.to_base64());
         let transcript = format!("{},{challenge},{without_proof}", self.first_message_without_header());
-        let salted = cached_salted_password(self.password, salt, iterations, memory).await?;
+        let hash = self.hash;
+        let salted = cached_salted_password(hash, self.password, salt, iterations, memory).await?;
 
-        let client_key = hmac_sha256(&salted, b"Client Key")?.finalize().into_bytes();
-        let signature = hmac_sha256(&Sha256::digest(client_key), transcript.as_bytes())?;
-        let signature = signature.finalize().into_bytes();
+        let client_key = hash.hmac(&salted, b"Client Key")?;
+        let signature = hash.hmac(&hash.digest(&client_key), transcript.as_bytes())?;
         let proof: Vec<u8> = client_key.iter().zip(signature).map(|(key, byte)| key ^ byte).collect();
-        let server_key = hmac_sha256(&salted, b"Server Key")?.finalize().into_bytes();
+        let server_key = hash.hmac(&salted, b"Server Key")?;
         Ok((
             format!("{without_proof},p={}", STANDARD.encode(proof)),
-            ServerProof(hmac_sha256(&server_key, transcript.as_bytes())?),
+            ServerProof(hash.hmac(&server_key, transcript.as_bytes())?),
         ))
     }
 }
 
 /// The signature that only a holder of the role's credentials can make.
-pub(super) struct ServerProof(Hmac<Sha256>);
+pub struct ServerProof(Vec<u8>);
 
 impl ServerProof {
-    pub(super) fn verify(self, message: &[u8]) -> Result<(), ScramError> {
+    pub fn verify(self, message: &[u8]) -> Result<(), ScramError> {
         let message = String::from_utf8_lossy(message);
         let first = message.split(',').next().unwrap_or_default();
         if let Some(reason) = first.strip_prefix("e=") {
@@ -164,8 +202,9 @@ impl ServerProof {
             });
         }
         let signature = first.strip_prefix("v=").and_then(|text| STANDARD.decode(text).ok());
-        let signature = signature.ok_or(ScramError::NoProof)?;
-        self.0.verify_slice(&signature).map_err(|_| ScramError::NoProof)
+        let is_right =
+            signature.is_some_and(|found| found.len() == self.0.len() && openssl::memcmp::eq(&found, &self.0));
+        is_right.then_some(()).ok_or(ScramError::NoProof)
     }
 }
 
@@ -185,39 +224,42 @@ fn parse_challenge<'c>(challenge: &'c str, our_nonce: &str) -> Result<(&'c str, 
 }
 
 async fn cached_salted_password(
+    hash: ScramHash,
     password: Vec<u8>,
     salt: Vec<u8>,
     iterations: usize,
     memory: &ClientCache,
-) -> Result<[u8; 32], ScramError> {
-    let inputs = hmac_sha256(&password, &salt)?.chain_update(iterations.to_be_bytes());
+) -> Result<Vec<u8>, ScramError> {
+    let inputs = hash.hmac(&password, &[&salt[..], &iterations.to_be_bytes()].concat())?;
     let kept = memory.with_shared_cache(|SaltedPasswords(salted)| {
-        let inputs = inputs.finalize().into_bytes().into();
         let kept: Arc<SaltedPassword> = salted.get(&inputs).cloned().unwrap_or_default();
         salted.insert(inputs, Arc::clone(&kept));
         kept
     });
-    kept.get_or_try_init(|| derive_salted_password(password, salt, iterations))
+    kept.get_or_try_init(|| derive_salted_password(hash, password, salt, iterations))
         .await
-        .copied()
+        .cloned()
 }
 
 /// Hashes on a thread of its own, so that the streams of other pipelines continue.
-async fn derive_salted_password(password: Vec<u8>, salt: Vec<u8>, iterations: usize) -> Result<[u8; 32], ScramError> {
+async fn derive_salted_password(
+    hash: ScramHash,
+    password: Vec<u8>,
+    salt: Vec<u8>,
+    iterations: usize,
+) -> Result<Vec<u8>, ScramError> {
     let hashing = spawn_blocking(move || {
-        let mut key = [0; 32];
-        pbkdf2_hmac(&password, &salt, iterations, MessageDigest::sha256(), &mut key).map(|()| key)
+        let digest = match hash {
+            ScramHash::Sha256 => MessageDigest::sha256(),
+            ScramHash::Sha512 => MessageDigest::sha512(),
+        };
+        let mut key = vec![0; digest.size()];
+        pbkdf2_hmac(&password, &salt, iterations, digest, &mut key).map(|()| key)
     });
     hashing
         .await
         .map_err(key_derivation_error)?
         .map_err(key_derivation_error)
-}
-
-fn hmac_sha256(key: &[u8], message: &[u8]) -> Result<Hmac<Sha256>, ScramError> {
-    Ok(Hmac::<Sha256>::new_from_slice(key)
-        .map_err(key_derivation_error)?
-        .chain_update(message))
 }
 
 fn key_derivation_error(error: impl std::error::Error + Send + Sync + 'static) -> ScramError {
@@ -237,7 +279,7 @@ mod tests {
 
     async fn answer(challenge: &str) -> Result<(String, ServerProof), ScramError> {
         let exchange = ScramExchange {
-            user: "user",
+            user: "user".to_owned(),
             nonce: "rOprNGfwEbeRWgbNEkqO".to_owned(),
             // SASLprep removes the soft hyphen.
             ..ScramExchange::new("pen\u{ad}cil".as_bytes(), ScramChannelBinding::Unused)
@@ -314,12 +356,12 @@ mod tests {
             ("a", "s", 2),
         ];
         for (password, salt, iterations) in inputs {
-            let kept = cached_salted_password(password.into(), salt.into(), iterations, &memory)
+            let kept = cached_salted_password(ScramHash::Sha256, password.into(), salt.into(), iterations, &memory)
                 .await
                 .unwrap();
             assert_eq!(
                 kept,
-                derive_salted_password(password.into(), salt.into(), iterations)
+                derive_salted_password(ScramHash::Sha256, password.into(), salt.into(), iterations)
                     .await
                     .unwrap()
             );
