@@ -48,6 +48,7 @@ impl<'a> Positions<'a> {
             transactional_id: format!("{}-{pipeline}", self.topic),
             on_fenced: OnFenced::StandBy,
             create_topics: None,
+            producer: Default::default(),
             auth: None,
             tls: None,
             client_conf: Vec::new(),

@@ -1,4 +1,4 @@
-//! The socket to a database server: TCP, a unix socket, or TLS over TCP.
+//! The socket to a server: TCP, a unix socket, or TLS over TCP.
 
 use std::io;
 use std::path::Path;
@@ -44,7 +44,7 @@ const GATHER: Duration = Duration::from_millis(1);
 const UNIX_GATHER: Duration = Duration::from_micros(250);
 
 impl Transport {
-    pub(crate) async fn connect_tcp(host: &str, port: u16, keepalive_idle: Duration) -> io::Result<TcpStream> {
+    pub async fn connect_tcp(host: &str, port: u16, keepalive_idle: Duration) -> io::Result<TcpStream> {
         let stream = TcpStream::connect((host, port)).await?;
         stream.set_nodelay(true)?;
         // The server's keep-alives reveal a dead server. TCP keep-alives reveal a dead network path even while we do

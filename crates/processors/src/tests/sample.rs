@@ -83,6 +83,7 @@ pub(crate) fn sink(topic: Option<&str>, key: Option<&str>) -> pipeline::KafkaCon
         transactional_id: "tailpost-p".to_owned(),
         on_fenced: pipeline::OnFenced::StandBy,
         create_topics: None,
+        producer: Default::default(),
         auth: None,
         tls: None,
         client_conf: Vec::new(),

@@ -23,6 +23,7 @@ use tailpost_io::clients::kafka::native::topic_handle::TopicHandle;
 use tailpost_io::clients::kafka::native::tuning::ThrottleListener;
 use tailpost_io::clients::kafka::transaction::is_fenced;
 use tailpost_io::clients::kafka::wait_reason::{KafkaWaitReason, SinkWaitReason, throttled_message};
+use tokio::sync::Notify;
 
 use super::diagnosis::Destinations;
 use super::diagnosis::producer_activity::{GROUP_END, POSITION, ProducerActivity, SEQ};
@@ -126,6 +127,8 @@ pub(super) struct SinkProducerContext {
     acks: Acks,
     status: Arc<PipelineStatus>,
     pub(super) activity: Arc<ProducerActivity>,
+    /// Wakes the sink after reports from another task.
+    pub(super) reported: Notify,
     waiting: Mutex<KafkaWaitReason>,
     destinations: Mutex<Destinations>,
     pub(super) bootstrap: BootstrapState,
@@ -154,6 +157,7 @@ impl SinkProducerContext {
             acks,
             status,
             activity: Arc::default(),
+            reported: Notify::new(),
             waiting: Mutex::default(),
             destinations: Mutex::default(),
             bootstrap,
@@ -288,7 +292,7 @@ impl SinkProducerContext {
     }
 
     /// Ends the sink, also while it waits in a transaction call.
-    fn report_sink_broken(&self, error: DeliveryError) {
+    pub(super) fn report_sink_broken(&self, error: DeliveryError) {
         *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) = Some(error.clone());
         self.acks.report_sink_broken(error);
     }

@@ -23,6 +23,10 @@ pub(super) enum Codec {
     Zstd { level: Option<u8> },
 }
 
+pub(super) fn gzip_level(level: Option<u8>) -> flate2::Compression {
+    level.map_or_else(Default::default, |level| flate2::Compression::new(level.min(9).into()))
+}
+
 impl Codec {
     /// The codec that the producer uses; `None` if it does not compress.
     pub(super) fn from_config(kafka: &config::KafkaConfig) -> Option<Self> {
@@ -74,8 +78,7 @@ impl Codec {
     fn compressed_len(self, content: &[u8]) -> io::Result<usize> {
         match self {
             Self::Gzip { level } => {
-                let level = level.map_or_else(Default::default, |level| flate2::Compression::new(level.min(9).into()));
-                let mut encoder = GzEncoder::new(Vec::new(), level);
+                let mut encoder = GzEncoder::new(Vec::new(), gzip_level(level));
                 encoder.write_all(content)?;
                 Ok(encoder.finish()?.len())
             }

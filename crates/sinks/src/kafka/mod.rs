@@ -11,6 +11,7 @@ mod admission;
 mod client;
 mod compression;
 mod diagnosis;
+mod direct;
 mod error;
 mod exactly_once;
 mod librdkafka;

@@ -43,12 +43,16 @@ pub(crate) async fn check_kafka_sink(
     leads: bool,
 ) -> Vec<Finding> {
     let subject = format!("Kafka {}", kafka.brokers);
-    let kafka = kafka.clone();
-    let pipeline = pipeline.clone();
-    let looked = tokio::task::spawn_blocking(move || check_cluster(&kafka, &pipeline, topics, &samples, leads)).await;
-    looked
-        .unwrap_or_else(|panic| Err(panic.to_string()))
-        .unwrap_or_else(|text| vec![Finding::bad(subject, text)])
+    let (copy, pipeline) = (kafka.clone(), pipeline.clone());
+    let looked = tokio::task::spawn_blocking(move || check_cluster(&copy, &pipeline, topics, &samples, leads)).await;
+    let mut findings = match looked.unwrap_or_else(|panic| Err(panic.to_string())) {
+        Ok(findings) => findings,
+        Err(text) => return vec![Finding::bad(subject, text)],
+    };
+    if kafka.producer == config::pipeline::KafkaProducer::Direct {
+        findings.insert(1, super::direct::check_login(kafka).await);
+    }
+    findings
 }
 
 fn check_cluster(

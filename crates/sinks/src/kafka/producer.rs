@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use rdkafka::producer::{BaseProducer, Producer as _, ProducerContext};
 use tailpost_base::config;
+use tailpost_base::config::pipeline::KafkaProducer;
 use tailpost_base::model::acks::Acks;
 use tailpost_base::status::PipelineStatus;
 use tailpost_io::clients::kafka::admin::LazyKafkaAdmin;
@@ -21,9 +22,11 @@ use tokio::time::{Instant, sleep};
 use super::client::{SinkProducerContext, is_linger_configured, producer_config};
 use super::diagnosis::producer_activity::ProducerActivity;
 use super::diagnosis::reachability::fetch_cluster_metadata;
+use super::direct::DirectProducer;
 use super::error::{KafkaSinkError, producer_creation_error};
 use super::librdkafka::LibrdkafkaProducer;
 use super::librdkafka::pipelining::in_flight_limit_overrides;
+use super::record_producer::RecordProducer;
 use super::reports::DeliveryReportQueue;
 use super::{RETRY, diagnosis};
 
@@ -31,7 +34,7 @@ const PROBE: Duration = Duration::from_secs(3);
 /// The brokers are probed after this long without a delivery report.
 const SILENCE: Duration = Duration::from_secs(5);
 
-/// The Kafka producer. [`DeliveryReportQueue`] polls its delivery reports.
+/// librdkafka's client. With `producer: direct` it makes only the look-ups. [`DeliveryReportQueue`] polls its reports.
 pub(super) type Producer<C = SinkProducerContext> = TokenRenewingClient<BaseProducer<C>>;
 
 /// A producer that is shared with the threads that make blocking calls to the brokers.
@@ -72,7 +75,10 @@ impl ProducerSettings {
             reason: error.to_string(),
         })?;
         let signal = SignalPipe::new(signal);
-        let writer = Box::new(LibrdkafkaProducer::new(self, batch_size, &producer, &signal));
+        let writer: Box<dyn RecordProducer> = match self.config.producer {
+            KafkaProducer::Librdkafka => Box::new(LibrdkafkaProducer::new(self, batch_size, &producer, &signal)),
+            KafkaProducer::Direct => Box::new(DirectProducer::new(self, batch_size, producer.context())),
+        };
         let reports = DeliveryReportQueue::new(&producer, signal, arrived, writer);
         Ok((producer, reports))
     }

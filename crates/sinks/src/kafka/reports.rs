@@ -69,9 +69,10 @@ impl DeliveryReportQueue {
     async fn wait_for_report_signal(&self) {
         // The signal may be for reports that were handled already. Such a wake-up is harmless: the next report is
         // signalled again.
-        if self.arrived.readable().await.is_ok() {
-            let mut told = [0; 64];
-            while matches!(self.arrived.try_read(&mut told), Ok(1..)) {}
+        tokio::select! {
+            biased; // the pipe must be emptied
+            _ = self.arrived.readable() => while matches!(self.arrived.try_read(&mut [0; 64]), Ok(1..)) {},
+            () = self.client.context().reported.notified() => {}
         }
     }
 

@@ -11,7 +11,9 @@ use super::compression::Codec;
 use super::topics::limits::TopicLimits;
 
 /// A record up to this size is compressed on the relay's own task. Waiting for a thread would end a transaction.
-const QUICK_TO_COMPRESS: u64 = 128 << 10;
+pub(super) const QUICK_TO_COMPRESS: u64 = 128 << 10;
+
+pub(super) const BATCH_HEADER_BYTES: usize = 61;
 
 pub(super) enum SizeVerdict {
     Fits,
@@ -143,20 +145,24 @@ fn poll_compressed_size_range(
 ///
 /// Kafka documentation, "Record Batch": 61 bytes of header, then each record with its lengths as zigzag varints.
 pub(super) fn single_record_batch_bytes(record: &Record) -> u64 {
+    // One byte each for the attributes, the timestamp delta and the offset delta. The deltas are 0 in a batch of one
+    // record.
+    let body = 3 + record_content_bytes(record);
+    (BATCH_HEADER_BYTES + varint_len(body) + body) as u64
+}
+
+/// The bytes of the key, the value and the headers, with their lengths.
+pub(super) fn record_content_bytes(record: &Record) -> usize {
     let part = |bytes: Option<usize>| bytes.map_or(1, |length| varint_len(length) + length);
     let headers: usize = record
         .headers
         .iter()
         .map(|header| part(Some(header.name.len())) + part(header.value.as_ref().map(bytes::Bytes::len)))
         .sum();
-    // One byte each for the attributes, the timestamp delta and the offset delta. The deltas are 0 in a batch of one
-    // record.
-    let body = 3
-        + part(record.key.as_ref().map(bytes::Bytes::len))
+    part(record.key.as_ref().map(bytes::Bytes::len))
         + part(record.value.as_ref().map(bytes::Bytes::len))
         + varint_len(record.headers.len())
-        + headers;
-    (61 + varint_len(body) + body) as u64
+        + headers
 }
 
 fn varint_len(value: usize) -> usize {

@@ -16,7 +16,7 @@ pub(super) struct TopicWriter {
     pub(super) shape: TopicPartitions,
     /// For each partition that has had a record, the index of its queue.
     pub(super) partitions: Vec<Option<usize>>,
-    /// The index of the queue for the records that go to a random partition. Only a spread topic has that queue.
+    /// The index of the queue for the records that go to a random partition.
     pub(super) keyless: Option<usize>,
     /// The index of the topic's first queue.
     pub(super) first_queue: Option<usize>,

@@ -55,10 +55,10 @@ pub use shared_stores::{NatsBucket, SharedStorage, StateTable};
 pub(crate) use sink::StdoutSinkConfig;
 pub use sink::{
     AwsConfig, AwsService, BatchFormat, CreateTopics, FileSinkConfig, HostPort, HttpBodyFormat, HttpMethod,
-    HttpSinkConfig, HttpStatusSet, KafkaConfig, KeyHash, NatsConfig, NatsLogin, OnFenced, OrderingConfig, PubsubConfig,
-    QueueConfig, QueueSendConfig, QueueServers, QueueTarget, RabbitmqConfig, RedisConfig, RedisDurability, RedisEntry,
-    RedisSentinel, RedisTopology, RedisTrim, RetryConfig, SchemaFormat, SinkConfig, SinkEncoding, SinkPayloadSource,
-    cluster_hash_tag,
+    HttpSinkConfig, HttpStatusSet, KafkaConfig, KafkaProducer, KeyHash, NatsConfig, NatsLogin, OnFenced,
+    OrderingConfig, PubsubConfig, QueueConfig, QueueSendConfig, QueueServers, QueueTarget, RabbitmqConfig, RedisConfig,
+    RedisDurability, RedisEntry, RedisSentinel, RedisTopology, RedisTrim, RetryConfig, SchemaFormat, SinkConfig,
+    SinkEncoding, SinkPayloadSource, cluster_hash_tag,
 };
 pub use sink::{EncodingConfig, EncodingInput, SchemaChoice, SchemaRegistration};
 pub(crate) use sinks::AdditionalSink;

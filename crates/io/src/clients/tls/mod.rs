@@ -72,7 +72,7 @@ pub const MYSQL: CertificateOptionNames = CertificateOptionNames {
     key: "ssl-key",
 };
 
-pub(crate) const HTTP: CertificateOptionNames = CertificateOptionNames {
+pub const HTTP: CertificateOptionNames = CertificateOptionNames {
     root: "tls.ca",
     cert: "tls.cert",
     key: "tls.key",

@@ -67,6 +67,48 @@ const TRANSACTION_TIMEOUT: &str = "transaction.timeout.ms";
 
 pub(super) const PARTITIONER: &str = "partitioner";
 
+/// The properties that have their effect with `producer: direct`, whatever their value.
+const DIRECT: &[&str] = &[
+    "allow.auto.create.topics",
+    "batch.size",
+    "client.id",
+    "compression.codec",
+    "compression.type",
+    "connections.max.idle.ms",
+    "linger.ms",
+    "message.max.bytes",
+    PARTITIONER,
+    "queue.buffering.max.ms",
+    "request.timeout.ms",
+    "sasl.password",
+    "sasl.username",
+    "security.protocol",
+    "socket.timeout.ms",
+    "ssl.ca.location",
+    "ssl.certificate.location",
+    "ssl.endpoint.identification.algorithm",
+    "ssl.key.location",
+    "topic.metadata.refresh.interval.ms",
+    TRANSACTION_TIMEOUT,
+];
+
+pub(super) fn unhonoured_by_direct_producer(properties: &[(String, SecretString)]) -> Vec<&str> {
+    let has = |prefix, values: [&str; 2]| {
+        let mut given = properties.iter().filter(|(name, _)| name.starts_with(prefix));
+        given.any(|(_, given)| {
+            values
+                .iter()
+                .any(|value| given.expose_secret().eq_ignore_ascii_case(value))
+        })
+    };
+    let names = properties.iter().map(|(name, _)| name.as_str());
+    Vec::from_iter(names.filter(|name| match *name {
+        "sasl.mechanism" | "sasl.mechanisms" => has("sasl.mechanism", ["GSSAPI", "OAUTHBEARER"]),
+        "compression.level" => has("compression.", ["lz4", "snappy"]),
+        name => !DIRECT.contains(&name),
+    }))
+}
+
 /// The hash by which a key chooses its partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyHash {

@@ -2,7 +2,7 @@
 
 use secrecy::{ExposeSecret, SecretString};
 
-use super::client_conf::{KeyHash, PARTITIONER, client_conf_parser};
+use super::client_conf::{KeyHash, PARTITIONER, client_conf_parser, unhonoured_by_direct_producer};
 use super::encoding::{EncodableParts, SinkEncoding, encoding_section};
 use crate::config::key::{
     ConfigKey, ConfigValueParser, Section, boolean, describe_text_format, integer, is_mapping, keys, keyword_enum,
@@ -36,6 +36,8 @@ keys! {
         auth: Option<Box<KafkaAuth>> = define_kafka_login_key(),
         /// Whether the connection uses TLS, or its certificate files in PEM format.
         tls: Option<Box<TlsSettings>> = kafka_tls_parser().map(Box::new).optional().with_documented_default("`true` with `auth`, else `false`"),
+        /// The [producer](../connect/kafka.md#the-direct-producer) that writes the records.
+        producer: KafkaProducer = keyword_enum([("librdkafka", KafkaProducer::Librdkafka), ("direct", KafkaProducer::Direct)]).with_default("librdkafka"),
         /// More librdkafka properties, such as `compression.type`.
         client_conf: Vec<(String, SecretString)> = client_conf_parser().or_empty(),
         /// Writes records and checkpoint in [one transaction](../guarantees.md#exactly-once). Consumers must set
@@ -127,6 +129,14 @@ fn kafka_tls_parser() -> ConfigValueParser<TlsSettings> {
     switch.or(tls_files_parser(), is_mapping)
 }
 
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum KafkaProducer {
+    #[default]
+    Librdkafka,
+    /// Our own, which puts several partitions into one request.
+    Direct,
+}
+
 /// The action to take when Kafka fences this instance again right after it restarted from being fenced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OnFenced {
@@ -157,6 +167,7 @@ pub(super) fn kafka_section() -> Section<SinkConfig> {
         })
         .with_cross_key_check(check_login_conflicts)
         .with_cross_key_check(check_tls_conflicts)
+        .with_cross_key_check(check_direct_producer)
         .with_cross_key_check(warn_of_deltaforge_partitioner)
         .map_to_settings()
         .with_validation_only_keys([define_ignored_deltaforge_key("send_timeout_secs")])
@@ -186,6 +197,19 @@ fn check_login_conflicts(reader: &mut ConfigReader<'_>, _: &ConfigField<'_>, key
         let message = format!("clashes with `{name}` in `client_conf`: remove that property");
         keys.auth.reject_if_set_but_not_allowed(false, reader, &message);
     }
+}
+
+fn check_direct_producer(reader: &mut ConfigReader<'_>, _: &ConfigField<'_>, keys: &mut KafkaKeys) {
+    let (Ok(KafkaProducer::Direct), Ok(properties)) = (&keys.producer.value, &keys.client_conf.value) else {
+        return;
+    };
+    let names = unhonoured_by_direct_producer(properties);
+    let message = format!(
+        "`direct` would not honour `{}` in `client_conf`: remove it there, or use `librdkafka`",
+        names.join("`, `")
+    );
+    keys.producer
+        .reject_if_set_but_not_allowed(names.is_empty(), reader, &message);
 }
 
 /// Rejects `tls` if `client_conf` sets the same thing.

@@ -22,7 +22,7 @@ pub use encoding::{SchemaFormat, SinkEncoding};
 pub(super) use encoding::{WrittenEncoding, check_and_prune_encodings, check_one_format_per_topic};
 pub use http::{BatchFormat, HttpBodyFormat, HttpMethod, HttpSinkConfig, HttpStatusSet};
 pub(super) use kafka::define_replication_factor_key;
-pub use kafka::{CreateTopics, KafkaConfig, OnFenced};
+pub use kafka::{CreateTopics, KafkaConfig, KafkaProducer, OnFenced};
 pub use nats::{NatsConfig, NatsLogin};
 pub use ordering_and_retry::{OrderingConfig, RetryConfig};
 pub use pubsub::PubsubConfig;

@@ -43,11 +43,7 @@ pub struct TokenRenewingClient<T> {
 
 impl<T: HasNativeClient> TokenRenewingClient<T> {
     pub fn new(client: T, kafka: &config::KafkaConfig) -> Self {
-        let feed = kafka.token_login().map(|login| {
-            kafka
-                .memory
-                .with_shared_cache(|feeds| TokenRenewer::find_or_start(feeds, &kafka.brokers, login))
-        });
+        let feed = TokenFeed::join(kafka).map(|TokenFeed(feed)| feed);
         let mut client = RegisteredClient::new(client);
         if let Some(state) = feed.as_deref().map(TokenRenewer::lock_state) {
             state.clients.add(&mut client);
@@ -71,6 +67,38 @@ impl<T> Deref for TokenRenewingClient<T> {
 
     fn deref(&self) -> &T {
         self.client.client()
+    }
+}
+
+/// Keeps a login's tokens coming for as long as it lives.
+pub struct TokenFeed(Arc<TokenRenewer>);
+
+impl TokenFeed {
+    /// `None` unless the sink logs in with tokens.
+    pub fn join(kafka: &config::KafkaConfig) -> Option<Self> {
+        let login = kafka.token_login()?;
+        Some(Self(kafka.memory.with_shared_cache(|feeds| {
+            TokenRenewer::find_or_start(feeds, &kafka.brokers, login)
+        })))
+    }
+
+    /// The client's first message of RFC 7628, once there is a valid token. Cancel safe.
+    ///
+    /// # Errors
+    /// The token's issuer refuses the login for good.
+    pub async fn wait_for_login_message(&self) -> Result<String, String> {
+        loop {
+            if let Some(token) = self.0.lock_state().token_or_permanent_error() {
+                let KafkaToken { value, extensions, .. } = token?;
+                let extensions = String::from_iter(
+                    extensions
+                        .iter()
+                        .flat_map(|(name, value)| [name.as_str(), "=", value, "\x01"]),
+                );
+                return Ok(format!("n,,\x01auth=Bearer {value}\x01{extensions}\x01"));
+            }
+            sleep(FIRST_WAIT).await;
+        }
     }
 }
 

@@ -65,6 +65,7 @@ spec:
         exactly_once: true
         transactional_id: tx
         on_fenced: stop
+        producer: librdkafka
   errors: {invalid: skip, unroutable: halt, rejected: dead_letter}
   dead_letter: {type: kafka, config: {topic: dead, oversized: stub}, notify: {webhook: 'https://hooks.example/T0', headers: {x-token: t}, interval: 5m}}
   checkpoint: {type: kafka, config: {topic: positions, replication_factor: 3, create: false}}

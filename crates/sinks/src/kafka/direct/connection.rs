@@ -1,0 +1,229 @@
+//! One connection to a broker, which carries one request at a time.
+
+use std::fmt::Display;
+use std::io;
+use std::ops::RangeInclusive;
+use std::time::{Duration, Instant};
+
+use bytes::{BufMut, Bytes};
+use futures_util::FutureExt;
+use kafka_protocol::messages::api_versions_response::ApiVersion;
+use kafka_protocol::messages::{self, ApiKey, ApiVersionsRequest, MetadataRequest, RequestHeader, ResponseHeader};
+use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, StrBytes};
+use rustls::pki_types::ServerName;
+use tailpost_base::model::report::error_text::error_chain;
+use tailpost_io::clients::tls;
+use tailpost_io::clients::transport::Transport;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+
+use super::login::log_in;
+use super::messages::Code;
+use super::settings::DirectSettings;
+
+/// The time limit for connecting and logging in, and for each request that carries no records.
+pub(super) const QUESTION_TIMEOUT: Duration = Duration::from_secs(10);
+const KEEPALIVE: Duration = Duration::from_secs(60);
+/// Enough for the metadata of 100,000 partitions.
+const LARGEST_ANSWER: u32 = 8 << 20;
+
+/// A request, with the versions that we may send.
+pub(super) trait Api: Encodable + HeaderVersion + Sync {
+    const KEY: ApiKey;
+    const VERSIONS: RangeInclusive<i16>;
+    type Response: Decodable + HeaderVersion;
+}
+
+macro_rules! apis {
+    ($($key:ident $versions:expr, $request:ident -> $response:ident;)*) => {$(
+        impl Api for messages::$request {
+            const KEY: ApiKey = ApiKey::$key;
+            const VERSIONS: RangeInclusive<i16> = $versions;
+            type Response = messages::$response;
+        }
+    )*};
+}
+
+// Produce from version 12 on, and EndTxn from version 5 on, would select another protocol for transactions.
+apis! {
+    ApiVersions 0..=0, ApiVersionsRequest -> ApiVersionsResponse;
+    SaslHandshake 1..=1, SaslHandshakeRequest -> SaslHandshakeResponse;
+    SaslAuthenticate 0..=1, SaslAuthenticateRequest -> SaslAuthenticateResponse;
+    Metadata 4..=12, MetadataRequest -> MetadataResponse;
+    Produce 3..=10, ProduceRequest -> ProduceResponse;
+    FindCoordinator 1..=2, FindCoordinatorRequest -> FindCoordinatorResponse;
+    InitProducerId 0..=4, InitProducerIdRequest -> InitProducerIdResponse;
+    AddPartitionsToTxn 0..=3, AddPartitionsToTxnRequest -> AddPartitionsToTxnResponse;
+    EndTxn 0..=3, EndTxnRequest -> EndTxnResponse;
+}
+
+/// Has librdkafka's code for the same fault, so that the sink judges both producers alike.
+#[derive(Debug, thiserror::Error)]
+#[error("{reason}")]
+pub(super) struct ConnectionError {
+    pub(super) code: Code,
+    pub(super) reason: String,
+}
+
+impl ConnectionError {
+    pub(super) fn new(code: Code, reason: impl Display) -> Self {
+        Self {
+            code,
+            reason: reason.to_string(),
+        }
+    }
+
+    fn unreadable(reason: impl Display) -> Self {
+        Self::new(
+            Code::BadMessage,
+            format_args!("the exchange does not follow Kafka's protocol ({reason})"),
+        )
+    }
+
+    fn of_certificate(reason: impl Display) -> Self {
+        Self::new(Code::SSL, format_args!("a certificate is not accepted ({reason})"))
+    }
+}
+
+impl From<io::Error> for ConnectionError {
+    fn from(error: io::Error) -> Self {
+        if tls::mentions_certificate_refusal(&error.to_string()) {
+            Self::of_certificate(error)
+        } else if error.kind() == io::ErrorKind::UnexpectedEof {
+            Self::new(Code::BrokerTransportFailure, "it has closed the connection")
+        } else {
+            Self::new(Code::BrokerTransportFailure, error)
+        }
+    }
+}
+
+pub(super) async fn within<T>(
+    limit: Duration,
+    step: impl Future<Output = Result<T, ConnectionError>>,
+) -> Result<T, ConnectionError> {
+    let late = |_| ConnectionError::new(Code::OperationTimedOut, format_args!("no answer within {limit:?}"));
+    timeout(limit, step).await.map_err(late)?
+}
+
+/// A connection must be dropped after an error or a cancelled call.
+pub(super) struct BrokerConnection {
+    stream: BufReader<Transport>,
+    client_id: StrBytes,
+    correlation_id: i32,
+    versions: Vec<ApiVersion>,
+    pub(super) cluster_id: Option<StrBytes>,
+    /// When the login is about to expire; `None` if it lasts.
+    retire_at: Option<Instant>,
+    used_at: Instant,
+}
+
+impl BrokerConnection {
+    /// Reads the certificate files each time, so a new connection has the renewed ones.
+    pub(super) async fn connect(address: &str, settings: &DirectSettings) -> Result<Self, ConnectionError> {
+        within(QUESTION_TIMEOUT, Box::pin(Self::connect_and_log_in(address, settings))).await
+    }
+
+    async fn connect_and_log_in(address: &str, settings: &DirectSettings) -> Result<Self, ConnectionError> {
+        let (host, port) = address.rsplit_once(':').unwrap_or_default();
+        let host = host.trim_matches(['[', ']']);
+        let socket =
+            Transport::connect_tcp(host, port.parse().map_err(ConnectionError::unreadable)?, KEEPALIVE).await?;
+        let transport = match &settings.tls {
+            None => Transport::Tcp(socket),
+            Some(files) => {
+                let config = tls::client_config(files, tls::HTTP)
+                    .map_err(|error| ConnectionError::of_certificate(error_chain(&error)))?;
+                let name = ServerName::try_from(host.to_owned()).map_err(ConnectionError::of_certificate)?;
+                Transport::Tls(Box::new(TlsConnector::from(config).connect(name, socket).await?))
+            }
+        };
+        let mut connection = Self {
+            stream: BufReader::new(transport),
+            client_id: StrBytes::from_string(settings.client_id.clone()),
+            correlation_id: 0,
+            // Every broker has version 0 of this request.
+            versions: vec![ApiVersion::default().with_api_key(ApiKey::ApiVersions as i16)],
+            cluster_id: None,
+            retire_at: None,
+            used_at: Instant::now(),
+        };
+        connection.versions = connection.call(&ApiVersionsRequest::default()).await?.api_keys;
+        if let Some(login) = &settings.login {
+            // The connections retire at different times, because a service may limit new ones.
+            let share = rand::random_range(0.75..0.85);
+            let lifetime = log_in(&mut connection, login).await?;
+            connection.retire_at = lifetime.and_then(|lifetime| Instant::now().checked_add(lifetime.mul_f64(share)));
+        }
+        connection.cluster_id = connection
+            .call(&MetadataRequest::default().with_topics(Some(Vec::new())))
+            .await?
+            .cluster_id;
+        Ok(connection)
+    }
+
+    /// A broker sends nothing unasked, so a readable connection is closed.
+    pub(super) fn is_usable(&mut self, longest_idle: Duration, now: Instant) -> bool {
+        now - self.used_at < longest_idle
+            && self.retire_at.is_none_or(|at| now < at)
+            && self.stream.read_u8().now_or_never().is_none()
+    }
+
+    pub(super) async fn call<R: Api>(&mut self, request: &R) -> Result<R::Response, ConnectionError> {
+        let version = self.choose_version::<R>()?;
+        self.correlation_id = self.correlation_id.wrapping_add(1) & i32::MAX;
+        let frame = self.encode(request, version)?;
+        self.stream.write_all(&frame).await?;
+        self.stream.flush().await?;
+        drop(frame);
+        let length = self.stream.read_u32().await?;
+        if length > LARGEST_ANSWER {
+            return Err(ConnectionError::unreadable(format_args!(
+                "an answer has {length} bytes"
+            )));
+        }
+        let mut answer = vec![0; length as usize];
+        self.stream.read_exact(&mut answer).await?;
+        self.used_at = Instant::now();
+        let mut answer = Bytes::from(answer);
+        let header = ResponseHeader::decode(&mut answer, R::Response::header_version(version))
+            .map_err(ConnectionError::unreadable)?;
+        if header.correlation_id != self.correlation_id {
+            return Err(ConnectionError::unreadable("the answer is to another request"));
+        }
+        R::Response::decode(&mut answer, version).map_err(ConnectionError::unreadable)
+    }
+
+    fn choose_version<R: Api>(&self) -> Result<i16, ConnectionError> {
+        let offered = self.versions.iter().find(|api| api.api_key == R::KEY as i16);
+        let common = offered.and_then(|api| {
+            R::VERSIONS
+                .rev()
+                .find(|ours| (api.min_version..=api.max_version).contains(ours))
+        });
+        common.ok_or_else(|| {
+            ConnectionError::new(
+                Code::UnsupportedVersion,
+                format_args!("it lacks the request {:?} in the versions {:?}", R::KEY, R::VERSIONS),
+            )
+        })
+    }
+
+    fn encode<R: Api>(&self, request: &R, version: i16) -> Result<Vec<u8>, ConnectionError> {
+        let header = RequestHeader::default()
+            .with_request_api_key(R::KEY as i16)
+            .with_request_api_version(version)
+            .with_correlation_id(self.correlation_id)
+            .with_client_id(Some(self.client_id.clone()));
+        let header_version = R::header_version(version);
+        let frame = header.compute_size(header_version).and_then(|header_bytes| {
+            let length = header_bytes + request.compute_size(version)?;
+            let mut frame = Vec::with_capacity(4 + length);
+            frame.put_i32(i32::try_from(length)?);
+            header.encode(&mut frame, header_version)?;
+            request.encode(&mut frame, version)?;
+            Ok(frame)
+        });
+        frame.map_err(ConnectionError::unreadable)
+    }
+}

@@ -1,0 +1,95 @@
+//! Reads the properties that the direct producer honours. The pipeline file's reader refuses all others, and the client
+//! for the look-ups refuses a wrong value.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use secrecy::SecretString;
+use tailpost_base::config::{KafkaConfig, SslMode, TlsSettings};
+use tailpost_base::model::client_cache::ClientCache;
+use tailpost_io::clients::kafka::login::TokenFeed;
+
+use super::messages::Address;
+use crate::kafka::client::transaction_timeout;
+use crate::kafka::compression::Codec;
+
+/// Azure drops a connection in silence after four idle minutes, and so do many firewalls a little later.
+const LONGEST_IDLE: Duration = Duration::from_secs(230);
+
+pub(super) struct DirectSettings {
+    pub(super) bootstrap: Vec<Address>,
+    pub(super) client_id: String,
+    pub(super) tls: Option<TlsSettings>,
+    pub(super) login: Option<Login>,
+    pub(super) codec: Option<Codec>,
+    /// `None` unless `client_conf` sets it.
+    pub(super) linger: Option<Duration>,
+    /// `None` if the producer uses no transactions.
+    pub(super) transactional_id: Option<String>,
+    pub(super) transaction_timeout: Duration,
+    /// How long a leader waits for its replicas.
+    pub(super) replication_timeout: Duration,
+    pub(super) answer_timeout: Duration,
+    pub(super) longest_idle: Duration,
+}
+
+pub(super) struct Login {
+    pub(super) mechanism: String,
+    pub(super) user: String,
+    pub(super) password: SecretString,
+    /// `None` for a login with a password.
+    pub(super) tokens: Option<TokenFeed>,
+    pub(super) memory: ClientCache,
+}
+
+impl DirectSettings {
+    pub(super) fn new(kafka: &KafkaConfig, is_transactional: bool) -> Self {
+        let properties = kafka.client_properties();
+        let text = |name: &str| {
+            properties
+                .iter()
+                .rfind(|(given, _)| *given == name)
+                .map(|(_, value)| *value)
+        };
+        let time = |name| Duration::try_from_secs_f64(text(name)?.parse::<f64>().ok()? / 1000.0).ok();
+        let protocol = text("security.protocol").unwrap_or_default().to_ascii_uppercase();
+        let ignores_host =
+            text("ssl.endpoint.identification.algorithm").is_some_and(|name| name.eq_ignore_ascii_case("none"));
+        Self {
+            bootstrap: kafka.brokers.split(',').map(Address::from).collect(),
+            client_id: text("client.id").unwrap_or("tailpost").to_owned(),
+            tls: protocol.ends_with("SSL").then(|| TlsSettings {
+                mode: if ignores_host {
+                    SslMode::VerifyCa
+                } else {
+                    SslMode::VerifyFull
+                },
+                root_cert: text("ssl.ca.location")
+                    .filter(|path| *path != "probe")
+                    .map(PathBuf::from),
+                client_cert: text("ssl.certificate.location").map(PathBuf::from),
+                client_key: text("ssl.key.location").map(PathBuf::from),
+            }),
+            login: protocol.starts_with("SASL").then(|| Login {
+                mechanism: text("sasl.mechanism")
+                    .or(text("sasl.mechanisms"))
+                    .unwrap_or("GSSAPI")
+                    .to_owned(),
+                user: text("sasl.username").unwrap_or_default().to_owned(),
+                password: text("sasl.password").unwrap_or_default().into(),
+                tokens: TokenFeed::join(kafka),
+                memory: kafka.memory.clone(),
+            }),
+            codec: Codec::from_config(kafka),
+            linger: time("linger.ms").or(time("queue.buffering.max.ms")),
+            transactional_id: is_transactional.then(|| kafka.transactional_id.clone()),
+            transaction_timeout: transaction_timeout(kafka),
+            replication_timeout: time("request.timeout.ms").unwrap_or(Duration::from_secs(30)),
+            answer_timeout: time("socket.timeout.ms").unwrap_or(Duration::from_secs(60)),
+            longest_idle: match time("connections.max.idle.ms") {
+                Some(Duration::ZERO) => Duration::MAX,
+                given => given.unwrap_or(LONGEST_IDLE),
+            },
+        }
+    }
+}
