@@ -2,7 +2,7 @@
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help setup build docs picture dist release test-dist check advisories bench bench-micro test servers-test test-all test-chart test-nats test-versions versions-test test-debezium test-targets test-libraries simulate chaos demo up down
+.PHONY: help setup build docs picture dist release test-dist check advisories bench bench-micro test servers-test test-all test-chart test-direct test-nats test-versions versions-test test-debezium test-targets test-libraries simulate chaos demo up down
 
 # CI must use the committed Cargo.lock unchanged; a developer's build may update it.
 LOCKED := $(if $(CI),--locked)
@@ -83,9 +83,14 @@ test: ## run check, then test each guarantee and main path on real servers, then
 # Tests spend most of their time waiting for servers, so run more tests at once than there are cores.
 TEST_THREADS ?= 9
 
+# The guarantees and logins that depend on the Kafka producer. Those of `make test-direct` take longer.
+OF_EACH_PRODUCER := guarantees::crash:: guarantees::exactly_once:: guarantees::failpoints:: guarantees::ordering:: kafka_logins \
+	--skip ::mysql --skip ::mariadb --skip ::mongodb
+
 servers-test:
 	@tools/setup.sh chromium conda nextest
 	$(TIMED) --test-threads $(TEST_THREADS) -E 'not ($(WITHOUT_SERVERS))'
+	TAILPOST_TEST_PRODUCER=direct $(TIMED) --test-threads $(TEST_THREADS) -- $(OF_EACH_PRODUCER)
 	@set -e; for db in postgres mysql mongodb; do $(MAKE) --no-print-directory demo DB=$$db; done
 	tools/compose-test.sh small "$(TARGET_FOLDER)/debug/tailpost"
 
@@ -93,12 +98,19 @@ test-chart: ## validate the Helm chart and its alerts, and run the manual's comm
 	$(if $(TAILPOST),,tools/setup.sh rust build && $(BUILD_TAILPOST))
 	tools/test-chart.sh $(TAILPOST_PATH)
 
+# The skipped tests are about librdkafka's own requests and properties.
+test-direct: ## run the Kafka tests with `producer: direct`
+	TAILPOST_TEST_PRODUCER=direct tools/servers.sh with pg kafka -- $(TEST) --test main -- --test-threads 4 --include-ignored \
+	  $(OF_EACH_PRODUCER) guarantees::outage:: guarantees::denied_access:: guarantees::takeover:: guarantees::stuck:: \
+	  sinks::kafka:: dead_letters::storing:: dead_letters::policies:: operate::logins:: \
+	  --skip spreading::a --skip spreading::the --skip spreading::several --skip broker_requests_stay --skip max_in_flight_in
+
 test-nats: ## run the tests with NATS on a current server; builds it with Go
 	export NATS_VERSION=2.14.10; tools/servers.sh bin nats && tools/servers.sh with pg mysql mariadb mongodb kafka registry -- \
 	  $(TEST) --test main -- --test-threads $(TEST_THREADS) --include-ignored nats --skip of_a_minute
 
 # The four skipped modules download other products, and have their own targets.
-test-all: test docs test-chart test-nats ## run test, then the corner cases, the other databases, and the long tests
+test-all: test docs test-chart test-direct test-nats ## run test, then the corner cases, the other databases, and the long tests
 	tools/compose-test.sh large "$(TARGET_FOLDER)/debug/tailpost"
 	TAILPOST_SIM_SEEDS=2000 $(TEST) --lib -- simulation::seeds
 	tools/servers.sh bin pubsub || without=pubsub_emulator::; \
@@ -180,9 +192,11 @@ MINUTES ?= 5
 RUN ?=
 # CLUSTER=1 runs three brokers that are 5 ms away, with 240 replicated partitions.
 CLUSTER ?=
+# PRODUCER=direct tests that Kafka producer.
+PRODUCER ?=
 
 chaos: ## inject random faults on real servers, then count the delivered events: SEED=n MINUTES=m
-	TAILPOST_CHAOS_SEED=$(SEED) TAILPOST_CHAOS_MINUTES=$(MINUTES) TAILPOST_CHAOS_CLUSTER=$(CLUSTER) \
+	TAILPOST_CHAOS_SEED=$(SEED) TAILPOST_CHAOS_MINUTES=$(MINUTES) TAILPOST_CHAOS_CLUSTER=$(CLUSTER) TAILPOST_TEST_PRODUCER=$(PRODUCER) \
 	$(if $(filter file,$(origin SEEDS)),,TAILPOST_CHAOS_SEEDS=$(SEEDS)) \
 	$(TEST) --test main -- --nocapture --test-threads 1 --include-ignored chaos::$(RUN)
 

@@ -370,7 +370,7 @@ fn a_record_that_is_too_large_since_its_topic_was_altered_is_found_and_dead_lett
 fn a_record_that_the_broker_refuses_is_found_and_dead_lettered() {
     let broker = OwnServer::kafka(AUTHORIZER);
     let bed = Bed::with(Db::Postgres, None, Some(&broker));
-    let pipeline = pipeline(&bed, "halt", &format!("{GATHERING}, batch.num.messages: 100"));
+    let pipeline = pipeline(&bed, "halt", &format!("{GATHERING}, batch.size: {}", TOPIC_LIMIT / 2));
     acl::create_with_hidden_setting(
         &bed.kafka,
         &bed.events(),

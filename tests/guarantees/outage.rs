@@ -301,7 +301,7 @@ fn refused_before_one_that_is_taken(more: &str) -> (Vec<u64>, f64) {
     // The sink cannot know the partition of a record without a key, so it does not send the first one alone.
     bed.kafka.create_topic(&bed.events(), 2, &[]);
     let brokers = format!(
-        "brokers: '{}', client_conf: {{batch.num.messages: 1, sticky.partitioning.linger.ms: 900000}}{more}",
+        "brokers: '{}', producer: librdkafka, client_conf: {{batch.num.messages: 1, sticky.partitioning.linger.ms: 900000}}{more}",
         proxy.address()
     );
     let mut relay = bed.relay(&ANY_OUTBOX.edit("brokers: '<brokers>'", &brokers));

@@ -216,10 +216,14 @@ fn with_exactly_once_an_instance_elsewhere_takes_over_and_each_event_is_seen_onc
     takes_over_from_one_that_was_killed(db, Mode::ExactlyOnce);
 }
 
-fn takes_over_from_one_that_stood_still(db: Db, mode: Mode) {
+fn takes_over_from_one_that_stood_still(db: Db, mode: Mode, sink_keys: [&str; 2]) {
     let _alone = heavy();
     let (mut trial, load) = Trial::new(db, mode);
-    let (mut first, mut second) = (trial.instance(), trial.instance());
+    let [mut first, mut second] = sink_keys.map(|keys| {
+        trial
+            .bed
+            .relay(&trial.pipeline().edit("brokers:", &format!("{keys}brokers:")))
+    });
     first.start();
     first.wait_ready();
     second.start();
@@ -257,13 +261,13 @@ fn takes_over_from_one_that_stood_still(db: Db, mode: Mode) {
 over_each!(a_frozen_instance_that_resumes_after_a_takeover_becomes_a_standby_and_loses_no_event:
     mariadb, #[ignore] postgres, #[ignore] mysql, #[ignore] mongodb);
 fn a_frozen_instance_that_resumes_after_a_takeover_becomes_a_standby_and_loses_no_event(db: Db) {
-    takes_over_from_one_that_stood_still(db, Mode::AtLeastOnce);
+    takes_over_from_one_that_stood_still(db, Mode::AtLeastOnce, ["", ""]);
 }
 
 over_each!(with_exactly_once_a_frozen_instance_that_resumes_after_a_takeover_commits_nothing:
     postgres, #[ignore] mysql, #[ignore] mariadb, #[ignore] mongodb);
 fn with_exactly_once_a_frozen_instance_that_resumes_after_a_takeover_commits_nothing(db: Db) {
-    takes_over_from_one_that_stood_still(db, Mode::ExactlyOnce);
+    takes_over_from_one_that_stood_still(db, Mode::ExactlyOnce, ["", ""]);
 }
 
 over_each!(an_instance_cut_off_from_the_database_is_replaced_and_then_stands_by:
@@ -309,4 +313,13 @@ fn server_of(bed: &Bed) -> String {
     let (_, behind) = url.rsplit_once('@').expect("a user");
     let (address, _) = behind.split_once('/').expect("a database");
     address.to_owned()
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn a_frozen_instance_commits_nothing_after_a_takeover_by_the_other_producer() {
+    let (direct, default) = ("producer: direct, ", "producer: librdkafka, ");
+    for producers in [[direct, default], [default, direct]] {
+        takes_over_from_one_that_stood_still(Db::Postgres, Mode::ExactlyOnce, producers);
+    }
 }

@@ -116,7 +116,10 @@ fn no_record_overtakes_a_refused_first_batch_of_a_partition() {
     let bed = Bed::new(Db::Postgres);
     bed.kafka
         .create_topic(&bed.events(), 1, &[("max.message.bytes", "50000")]);
-    let pipeline = ANY_OUTBOX.edit("brokers:", "client_conf: {batch.num.messages: 2}, brokers:");
+    let pipeline = ANY_OUTBOX.edit(
+        "brokers:",
+        "producer: librdkafka, client_conf: {batch.num.messages: 2}, brokers:",
+    );
     let mut relay = bed.relay(&format!("{pipeline}{DEAD_LETTERS}"));
     relay.expect_error("librdkafka");
     relay.start_ready();

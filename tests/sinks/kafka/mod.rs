@@ -1,6 +1,7 @@
 //! The Kafka sink, with brokers and topics that have limits or faults.
 
 mod check;
+mod direct;
 mod faults;
 mod lost_brokers;
 mod policy;

@@ -292,9 +292,19 @@ fn all_producers_leave_a_frozen_broker_without_a_restart() {
 #[test]
 #[ignore = "make test-all"]
 fn a_single_producer_leaves_a_frozen_leader_before_its_request_times_out_and_calls_no_broker_dead() {
+    leaves_a_frozen_leader("client_conf: {max.in.flight: 5, socket.timeout.ms: 300000},");
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn the_direct_producer_leaves_a_frozen_leader_before_its_request_times_out() {
+    leaves_a_frozen_leader("producer: direct, client_conf: {socket.timeout.ms: 300000},");
+}
+
+fn leaves_a_frozen_leader(sink_keys: &str) {
     let _heavy = heavy();
     let cluster = Cluster::with_settings("broker.session.timeout.ms=6000");
-    let mut pipeline = cluster.pipeline("client_conf: {max.in.flight: 5, socket.timeout.ms: 300000},");
+    let mut pipeline = cluster.pipeline(sink_keys);
     pipeline.relay.expect_error("librdkafka");
     pipeline.write_until("both brokers have records", || pipeline.relay.published() > 200);
     let frozen = cluster.servers[1].freeze();

@@ -14,6 +14,16 @@ use crate::support::{DEADLINE, eventually};
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 const CLUSTER_ID: &str = "dGFpbHBvc3QtY2x1c3Rlcg";
 
+/// The folder with the broker's and the Java client's classes.
+pub fn folder_of_jars() -> String {
+    let output = Command::new(format!("{ROOT}/tools/servers.sh"))
+        .args(["bin", "kafka"])
+        .output();
+    String::from_utf8_lossy(&output.expect("tools/servers.sh can be run").stdout)
+        .trim()
+        .to_owned()
+}
+
 /// A broker's process, which is killed at the end.
 pub struct BrokerNode {
     address: SocketAddr,
@@ -54,10 +64,7 @@ impl BrokerNode {
 
     /// `joins` is the controller of another node; `None` makes this node the controller.
     fn prepare(joins: Option<SocketAddr>, settings: &str) -> Self {
-        let jars = Command::new(format!("{ROOT}/tools/servers.sh"))
-            .args(["bin", "kafka"])
-            .output();
-        let jars = String::from_utf8(jars.expect("tools/servers.sh can be run").stdout).expect("a path");
+        let jars = folder_of_jars();
         let (address, controller) = (free_address(), joins.unwrap_or_else(free_address));
         let role = match joins {
             None => format!(
@@ -68,7 +75,7 @@ impl BrokerNode {
         let node = Self {
             address,
             controller,
-            class_path: format!("{}/*:.", jars.trim()),
+            class_path: format!("{jars}/*:."),
             folder: tempfile::tempdir().expect("a folder"),
             child: None,
         };

@@ -42,10 +42,28 @@ pub struct Relay {
     secrets: Vec<String>,
 }
 
+/// Gives each Kafka sink the producer that TAILPOST_TEST_PRODUCER names, unless the test chooses one.
+fn with_tested_producer(pipeline: &str) -> String {
+    match std::env::var("TAILPOST_TEST_PRODUCER") {
+        Ok(producer) if !producer.is_empty() && !pipeline.contains("producer:") => {
+            let place = regex::Regex::new(r"(?:[{,]\s*|(\n +))brokers:").unwrap();
+            let add = |found: &regex::Captures<'_>| {
+                let separator = found.get(1).map_or(", ", |line_start| line_start.as_str());
+                format!(
+                    "{}producer: {producer}{separator}brokers:",
+                    found[0].trim_end_matches("brokers:")
+                )
+            };
+            place.replace_all(pipeline, add).into_owned()
+        }
+        _ => pipeline.to_owned(),
+    }
+}
+
 impl Relay {
     pub fn new(pipeline: &str, text: &str) -> Self {
         let folder = Arc::new(tempfile::tempdir().expect("a folder"));
-        fs::write(folder.path().join("pipeline.yaml"), text).expect("write the pipeline file");
+        fs::write(folder.path().join("pipeline.yaml"), with_tested_producer(text)).expect("write the pipeline file");
         Self {
             pipeline: pipeline.to_owned(),
             folder,
@@ -111,7 +129,8 @@ impl Relay {
 
     /// Replaces the pipeline file for the next run.
     pub fn rewrite(&mut self, text: &str) {
-        fs::write(self.folder.path().join("pipeline.yaml"), text).expect("write the pipeline file");
+        fs::write(self.folder.path().join("pipeline.yaml"), with_tested_producer(text))
+            .expect("write the pipeline file");
     }
 
     /// Replaces the pipeline file with an empty folder, which [`Self::write_file`] fills.
@@ -124,7 +143,7 @@ impl Relay {
     /// Writes `NAME.yaml` into the folder in one step, as Kubernetes does.
     pub fn write_file(&self, name: &str, text: &str) {
         let new = self.pipeline_file().join(".new");
-        fs::write(&new, text).expect("write a pipeline file");
+        fs::write(&new, with_tested_producer(text)).expect("write a pipeline file");
         fs::rename(&new, new.with_file_name(format!("{name}.yaml"))).expect("rename a pipeline file");
     }
 
