@@ -46,8 +46,9 @@ pub fn measure(
         Baseline::AtLeastOnce => (["exactly once", "at least once"].map(str::to_owned), layout),
         Baseline::Debezium => (["tailpost", debezium::NAME].map(str::to_owned), layout),
     };
+    let direct = format!("{}, `direct`", names[MEASURED]);
     let others = bench.other_builds.iter();
-    let names = Vec::from_iter(names.into_iter().chain(others.map(Tailpost::name)));
+    let names = Vec::from_iter(names.into_iter().chain([direct]).chain(others.map(Tailpost::name)));
     let topics = (0..names.len())
         .map(|side| {
             TopicSet::create(
@@ -88,9 +89,10 @@ fn describe(Layout { topics, partitions }: Layout) -> String {
 
 const MEASURED: usize = 0;
 const BASELINE: usize = 1;
-const FIRST_OTHER_BUILD: usize = 2;
+const DIRECT: usize = 2;
+const FIRST_OTHER_BUILD: usize = 3;
 
-/// The measured side, the baseline and any other builds, in this order.
+/// The measured side, the baseline, the measured side with `producer: direct`, and any other builds, in this order.
 struct Sides<'a> {
     bench: &'a Bench,
     server: &'a Postgres,
@@ -110,7 +112,7 @@ impl Sides<'_> {
     fn build(&self, side: usize) -> Option<&Tailpost> {
         match side {
             BASELINE if self.scenario.baseline == Baseline::Debezium => None,
-            MEASURED | BASELINE => Some(&self.bench.tailpost),
+            MEASURED | BASELINE | DIRECT => Some(&self.bench.tailpost),
             _ => self.bench.other_builds.get(side - FIRST_OTHER_BUILD),
         }
     }
@@ -121,7 +123,11 @@ impl Sides<'_> {
             _ => self.scenario.delivery,
         };
         let topics = &self.topics[side];
-        let sink = kafka_sink(topics.cluster.address(), delivery, "");
+        let sink = kafka_sink(
+            topics.cluster.address(),
+            delivery,
+            if side == DIRECT { ", producer: direct" } else { "" },
+        );
         Ok([outbox.pipeline(name, &topics.template(), sink)?])
     }
 
