@@ -52,9 +52,9 @@ fn wait_for_alarms(relay: &Relay, expected: bool) {
     });
 }
 
-/// A bed on its own server, whose log is silent, and a pipeline from its table `outbox` to the target.
-fn bed_and_pipeline(db: Db, server: &OwnServer, target: &Target, start: &str) -> (Bed, String) {
-    let bed = Bed::on(db, server);
+/// A bed, and a pipeline from its table `outbox` to the target.
+fn bed_and_pipeline(db: Db, server: Option<&OwnServer>, target: &Target, start: &str) -> (Bed, String) {
+    let bed = Bed::with(db, server, None);
     let mut pipeline = target.pipeline(", ordering: source") + IMPATIENT;
     match db {
         Db::Postgres => {
@@ -94,14 +94,15 @@ enum Cause {
 }
 
 fn a_standstill_shows_everywhere_until_it_ends(db: Db, phase: Phase, cause: Cause) {
-    let server = OwnServer::of(db, "");
+    // The binlog of other tests would use up the proxy's limit.
+    let server = matches!(cause, Cause::MuteSource | Cause::EndlessRestarts).then(|| OwnServer::of(db, ""));
     let target = Target::new(|_, _| Answer::Hold);
     let start = if phase == Phase::Backfill {
         "{backfill: true}"
     } else {
         ""
     };
-    let (bed, pipeline) = bed_and_pipeline(db, &server, &target, start);
+    let (bed, pipeline) = bed_and_pipeline(db, server.as_ref(), &target, start);
     let (pipeline, source) = behind_proxy(&bed, &pipeline);
     let store_bed = Bed::new(Db::Postgres);
     store_bed.admin().run("GRANT CREATE ON SCHEMA public TO PUBLIC");
@@ -155,6 +156,25 @@ standstills! {
     a_mute_target_stalls_a_backfill: Backfill, MuteTarget;
     #[ignore] a_mute_store_stalls_a_backfill: Backfill, MuteStore;
     #[ignore] endless_restarts_stall_a_backfill: Backfill, EndlessRestarts;
+}
+
+over_each!(a_query_that_waits_for_a_lock_stalls_a_backfill: #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
+fn a_query_that_waits_for_a_lock_stalls_a_backfill(db: Db) {
+    let lock = match db {
+        Db::Postgres => "pg_advisory_lock(1) IS NOT NULL",
+        _ => "get_lock(4711, 600) = 1",
+    };
+    let target = Target::new(|_, _| Answer::Status(200));
+    let (bed, pipeline) = bed_and_pipeline(db, None, &target, &format!("{{backfill: {{where: '{lock}'}}}}"));
+    insert(&bed, "1");
+    let mut holder = bed.app();
+    holder.run(&format!("SELECT {lock}"));
+    let mut relay = bed.relay(&pipeline);
+    relay.start_ready();
+    wait_for_alarms(&relay, true);
+    drop(holder);
+    target.wait(1);
+    wait_for_alarms(&relay, false);
 }
 
 /// Watches for longer than a source may be silent, and runs `meanwhile` every second.
@@ -215,14 +235,14 @@ fn a_long_step_never_stalls(db: Db) {
         sleep(Duration::from_millis(500));
         Answer::Status(200)
     });
-    let (bed, pipeline) = bed_and_pipeline(db, &server, &slow_target, "");
+    let (bed, pipeline) = bed_and_pipeline(db, Some(&server), &slow_target, "");
     let mut sending = bed.relay(&pipeline);
     sending.start_ready();
     let transaction = Vec::from_iter((0..500).map(|_| Event::of("1")));
     bed.app().insert_all(&transaction).unwrap();
 
     let start = format!("{{backfill: {{where: '{slow_filter}'}}}}");
-    let (bed, pipeline) = bed_and_pipeline(db, &server, &slow_target, &start);
+    let (bed, pipeline) = bed_and_pipeline(db, Some(&server), &slow_target, &start);
     insert(&bed, "1");
     let mut querying = bed.relay(&pipeline);
     querying.start_ready();

@@ -22,6 +22,7 @@ mod mongodb;
 pub mod mysql;
 mod ownership;
 pub mod postgres;
+mod preparation;
 mod read_ahead;
 pub mod replay;
 mod run_history;

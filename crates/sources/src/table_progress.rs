@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::preparation::note_work;
+
 /// The time before the first log line, and between two lines.
 const PAUSE: Duration = Duration::from_secs(5);
 
@@ -37,6 +39,7 @@ impl<I: ExactSizeIterator> Iterator for TableProgress<I> {
             tracing::info!("{}: {done} of {} tables", self.step, self.total);
             self.logged = Instant::now();
         }
+        note_work();
         self.tables.next()
     }
 }

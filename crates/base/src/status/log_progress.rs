@@ -1,7 +1,7 @@
 //! Tracks the pipeline's progress through the database's log, to compute the lag and to gather the evidence of progress.
 
 use std::collections::VecDeque;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use super::stall::{ProgressEvidence, SourceEvidence};
 use crate::model::batch::LogBatch;
@@ -105,11 +105,6 @@ impl LogProgress {
         !self.read.as_ref().is_none_or(is_acked)
     }
 
-    pub(super) fn lacks_source_evidence_for(&self, time: Duration) -> bool {
-        let last = self.evidence.advanced_at.max(self.evidence.worked_at);
-        !self.waits_for_sinks() && last.is_some_and(|last| last.elapsed() >= time)
-    }
-
     /// Bytes from the acknowledged position to the end of the log.
     pub(crate) fn lag_bytes(&self) -> Option<u64> {
         self.bytes_to_log_end(self.acked.as_ref()?.log_coordinates())
@@ -143,6 +138,8 @@ impl LogProgress {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::model::position::{BackfillPosition, Lsn, PostgresPosition};
     use crate::model::skip::SkipCounts;

@@ -1,7 +1,7 @@
 //! The interface through which a source updates its pipeline's status.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
 
@@ -87,11 +87,6 @@ impl SourceStatus {
 
     pub fn record_evidence(&self, evidence: SourceEvidence) {
         self.0.record_source_evidence(evidence);
-    }
-
-    /// Whether the pipeline has waited this long for evidence from the source.
-    pub fn lacks_evidence_for(&self, time: Duration) -> bool {
-        self.0.lock_log_progress().lacks_source_evidence_for(time)
     }
 
     /// Notes that this instance holds the source's lock and is waiting for the position to start from.

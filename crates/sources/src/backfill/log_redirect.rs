@@ -9,7 +9,6 @@ use tailpost_base::model::scope::Scope;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::long_query::ServerSessionId;
 use super::{BackfillPlan, DecidedRefill, ExistingRowsDecision};
 use crate::{BatchSender, LogChannel, RecoveryOverride, StartPositionSource};
 
@@ -34,7 +33,6 @@ pub(crate) struct BackfillChannels {
     /// The tables that were added to the pipeline file during this backfill. They get the next one.
     pub(crate) next: Option<Arc<BackfillScope>>,
     pub(crate) recovery: RecoveryOverride,
-    pub(crate) session: ServerSessionId,
     /// Set if this connection begins a refill.
     pub(crate) new_refill: Option<Box<DecidedRefill>>,
 }
@@ -121,7 +119,6 @@ impl BackfillRedirectRequest {
             position,
             next,
             recovery,
-            session: ServerSessionId::default(),
             new_refill: self.refill,
         };
         if let Err(unwanted) = self.to.send(Box::new(diverted)) {

@@ -12,7 +12,6 @@ pub(crate) mod cursor_cipher;
 pub(crate) mod inserted;
 pub(crate) mod lock_watch;
 pub(crate) mod log_redirect;
-pub(crate) mod long_query;
 pub(crate) mod plan;
 pub(crate) mod preflight;
 pub(crate) mod refill;
@@ -39,6 +38,7 @@ use tailpost_base::model::position::{BackfillPosition, Position};
 use tailpost_base::model::skip::SkipCounts;
 use tokio::sync::oneshot;
 
+use crate::preparation::report_work_to;
 use crate::{LogChannel, RecoveryOverride, Rows, SourceError, SourceOptions, TableError};
 
 /// A backfill that waits for one connection of the source to start streaming.
@@ -82,15 +82,14 @@ impl Backfill {
             };
         };
         let stop = diverted.log.stop.clone();
-        let (session, status) = (Arc::clone(&diverted.session), diverted.log.source_status.clone());
+        let status = diverted.log.source_status.clone();
         let reading = Box::pin(send_rows_then_log_position(
             rows,
             &self.plan,
             &mut diverted,
             self.stall_timeout,
         ));
-        let reading = Box::pin(long_query::await_while_asking_server(rows, &session, &status, reading));
-        let result = stop.run_until_cancelled(reading).await;
+        let result = stop.run_until_cancelled(report_work_to(status, reading)).await;
         if result.is_none() {
             // As at any stop, the stream keeps the lock until the last checkpoint is saved.
             diverted.log.batches.close();

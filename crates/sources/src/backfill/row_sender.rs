@@ -10,13 +10,13 @@ use tailpost_base::model::event::{Change, ChangeEvent, SelectedAs};
 use tailpost_base::model::position::{
     BackfillPosition, BackfilledRow, EventPosition, Position, RowIdentity, TableCursor,
 };
-use tailpost_base::status::{SourceEvidence, SourceStatus};
 use tokio::time::{Instant, timeout};
 
 use super::inserted::InsertedRows;
 use super::lock_watch::run_unless_blocking_others;
 use super::log_redirect::{BackfillChannels, RedirectedLogStream};
 use super::{BackfillPlan, RowReplay, empty_batch, position_from_backfill};
+use crate::preparation::note_work;
 use crate::{BatchSender, RecoveryAction, Rows, Snapshot, SourceError, TableError};
 
 const BATCH_EVENTS: usize = 1024;
@@ -96,8 +96,7 @@ async fn send_snapshot(
     let BackfillChannels {
         log, stream, position, ..
     } = diverted;
-    let Some(inserted) = collect_inserts_from_log(&mut *snapshot, stream, &position.log, &log.source_status).await?
-    else {
+    let Some(inserted) = collect_inserts_from_log(&mut *snapshot, stream, &position.log).await? else {
         return Ok(false);
     };
     let sender = RowSender::new(replay, &mut log.batches, position, inserted, stall_timeout);
@@ -114,7 +113,6 @@ async fn collect_inserts_from_log(
     snapshot: &mut dyn Snapshot,
     stream: &mut RedirectedLogStream,
     start: &Position,
-    status: &SourceStatus,
 ) -> Result<Option<InsertedRows>, SourceError> {
     let (identify, mut inserted, mut reached) = (snapshot.insert_identifier(), InsertedRows::new()?, start.clone());
     let mut note = |batch: LogBatch| {
@@ -139,7 +137,7 @@ async fn collect_inserts_from_log(
             return Ok(None);
         };
         reached = note(batch)?;
-        status.record_evidence(SourceEvidence::Working);
+        note_work();
     }
     Ok(Some(inserted))
 }
@@ -208,7 +206,6 @@ impl<'a> RowSender<'a> {
 
     /// Hands over the rows so far. Call this before each wait for the server.
     pub(crate) async fn flush(&mut self) -> Result<(), TableError> {
-        self.batches.record_evidence(SourceEvidence::Working);
         if !self.waiting.is_empty() {
             self.unsent = Some(self.build_batch());
             self.send_unless_stalled().await?;

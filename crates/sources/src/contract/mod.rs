@@ -133,10 +133,6 @@ pub(crate) trait Rows: Sync {
         start: &'b BackfillChannels,
     ) -> BoxFuture<'b, Result<Box<dyn Snapshot + 'a>, SourceError>>;
 
-    /// Asks on a new connection whether the server works for a snapshot. `session` is the id that the snapshot has noted in
-    /// its channels.
-    fn is_server_reading(&self, session: u64) -> BoxFuture<'_, Result<bool, SourceError>>;
-
     /// The facts about the refill of the present gap. Fails if no refill is possible.
     fn survey_gap<'a>(&'a self, past: PipelinePast<'a>) -> BoxFuture<'a, Result<RefillSurvey, SourceError>>;
 

@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 
 use super::MongodbError;
 use super::error::NO_PRIMARY;
-use crate::lost_answer::wait_until_answer_is_lost;
+use crate::lost_answer::{RequestState, wait_until_answer_is_lost};
 
 /// How long a connection, an election or a short command may take.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -76,7 +76,7 @@ impl CursorWatch {
         tokio::select! {
             biased; // an answer counts, even if it comes late
             reply = reply => reply.map_err(|error| MongodbError::from_driver(self.action, error)),
-            () = wait_until_answer_is_lost(self.patience, || self.is_under_way()) => Err(MongodbError::Unavailable {
+            () = wait_until_answer_is_lost(self.patience, || self.look_at_request()) => Err(MongodbError::Unavailable {
                 action: self.action,
                 reason: format!("the server was silent for {} s", self.patience.as_secs()),
             }),
@@ -84,13 +84,17 @@ impl CursorWatch {
     }
 
     /// A user needs no right to list its own operations.
-    async fn is_under_way(&self) -> Result<bool, MongodbError> {
+    async fn look_at_request(&self) -> Result<RequestState, MongodbError> {
         let command = doc! {"aggregate": 1, "cursor": {}, "pipeline": [
             {"$currentOp": {"localOps": true}},
             {"$match": {"command.comment": &self.comment}},
         ]};
         let answer = self.server.run_command(self.action, "admin", command).await?;
-        Ok(!answer.get_document("cursor")?.get_array("firstBatch")?.is_empty())
+        let operations = answer.get_document("cursor")?.get_array("firstBatch")?;
+        let waits = |operation: &Document| operation.get_bool("waitingForLock").unwrap_or(false);
+        Ok(RequestState::from_lock_waits(
+            operations.iter().filter_map(Bson::as_document).map(waits),
+        ))
     }
 }
 

@@ -1,6 +1,5 @@
 //! Reads and deletes the rows of an SQL database. The backfill, the refill, the replay and the clean-up use this module.
 
-mod activity;
 mod backfill;
 mod cheap_queries;
 mod connection;

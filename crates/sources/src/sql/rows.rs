@@ -25,15 +25,6 @@ impl<D: SqlDatabase> Rows for D {
         })
     }
 
-    fn is_server_reading(&self, session: u64) -> BoxFuture<'_, Result<bool, SourceError>> {
-        Box::pin(async move {
-            let mut connection = self.connect_to_tables().await?;
-            let is_working = connection.is_session_working(session).await;
-            connection.close().await;
-            is_working
-        })
-    }
-
     fn survey_gap<'a>(&'a self, past: PipelinePast<'a>) -> BoxFuture<'a, Result<RefillSurvey, SourceError>> {
         Box::pin(async move { refill::survey_gap(self.connect_to_tables().await?, past).await })
     }

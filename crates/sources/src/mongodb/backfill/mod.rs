@@ -46,10 +46,6 @@ impl Rows for MongodbSourceConfig {
         Box::pin(async move { Ok(Box::new(DocumentSnapshot::take(self, plan, start).await?) as _) })
     }
 
-    fn is_server_reading(&self, _session: u64) -> BoxFuture<'_, Result<bool, SourceError>> {
-        Box::pin(snapshot::is_server_reading(self))
-    }
-
     fn survey_gap<'a>(&'a self, past: PipelinePast<'a>) -> BoxFuture<'a, Result<RefillSurvey, SourceError>> {
         Box::pin(refill::survey_gap(past, self))
     }

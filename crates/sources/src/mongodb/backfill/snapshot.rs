@@ -10,7 +10,6 @@ use bson::{Bson, RawDocument, RawDocumentBuf, doc};
 use tailpost_base::config::MongodbSourceConfig;
 use tailpost_base::model::event::SelectedAs;
 use tailpost_base::model::position::{LogPosition, RowIdentity};
-use tailpost_base::status::{SourceEvidence, SourceStatus};
 
 use super::document_identity;
 use super::listing::KeyListing;
@@ -34,7 +33,6 @@ pub(super) struct DocumentSnapshot<'a> {
     keys: KeyListing,
     time: ReadTime,
     end: LogEnd,
-    status: SourceStatus,
 }
 
 impl<'a> DocumentSnapshot<'a> {
@@ -69,36 +67,8 @@ impl<'a> DocumentSnapshot<'a> {
             keys: KeyListing::new()?,
             time: ReadTime::At(end.previous()),
             end: LogEnd::Oplog(end),
-            status: diverted.log.source_status.clone(),
         })
     }
-}
-
-/// Whether the DSN's user runs a query like ours on an outbox. The driver has no fixed connection to ask about.
-pub(super) async fn is_server_reading(config: &MongodbSourceConfig) -> Result<bool, SourceError> {
-    let server = MongodbServer::connect(&config.dsn).await?;
-    let outboxes = Vec::from_iter(
-        server
-            .list_outboxes(&config.outbox)
-            .await?
-            .iter()
-            .map(Collection::full_name),
-    );
-    let running = doc! {
-        "ns": {"$in": outboxes}, "waitingForLock": {"$ne": true},
-        "$or": [{"command.allowDiskUse": true}, {"cursor.originatingCommand.allowDiskUse": true}],
-    };
-    let stages = vec![
-        doc! {"$currentOp": {"localOps": true}},
-        doc! {"$match": running},
-        doc! {"$count": "n"},
-    ];
-    let command = doc! {"aggregate": 1, "pipeline": stages, "cursor": {}};
-    let answer = server.run_command("list the running queries", "admin", command).await?;
-    let found = answer
-        .get_document("cursor")
-        .and_then(|cursor| cursor.get_array("firstBatch"));
-    Ok(found.is_ok_and(|found| !found.is_empty()))
 }
 
 /// Gives up the fixed time after any refusal of the server. Another cause of the refusal shows again at the next try.
@@ -115,13 +85,11 @@ async fn list_keys(
     planned: &CollectionToRead,
     time: ReadTime,
     keys: &mut KeyListing,
-    status: &SourceStatus,
 ) -> Result<(), SourceError> {
     keys.begin_collection();
     let stages = [&planned.wanted[..], &planned.order.listing_stages()].concat();
     let mut cursor = server.aggregate(&planned.collection, stages, time).await?;
     while let Some(reply) = cursor.next_reply().await? {
-        status.record_evidence(SourceEvidence::Working);
         for listed in documents_of(&reply)? {
             keys.add(listed.get_document("key")?.as_bytes(), listed.get_i32("bytes")?)?;
         }
@@ -186,7 +154,7 @@ impl Snapshot for DocumentSnapshot<'_> {
             {
                 tracing::warn!("{doubt}");
             }
-            while let Err(error) = list_keys(&self.server, planned, self.time, &mut self.keys, &self.status).await {
+            while let Err(error) = list_keys(&self.server, planned, self.time, &mut self.keys).await {
                 if !may_try_without_snapshot(&mut self.time, &error) {
                     return Err(error);
                 }

@@ -3,7 +3,7 @@
 use tailpost_io::clients::transport::ReadActivity;
 
 use super::{MysqlTableConnection, READ};
-use crate::lost_answer::{MUTE_AFTER, wait_until_answer_is_lost};
+use crate::lost_answer::{MUTE_AFTER, RequestState, wait_until_answer_is_lost};
 use crate::mysql::connection::endpoint::MysqlEndpoint;
 use crate::mysql::connection::server::MysqlServerInfo;
 use crate::mysql::error::MysqlError;
@@ -19,7 +19,7 @@ impl MysqlTableConnection {
         take: &mut (dyn FnMut(QueryRow) + Send),
     ) -> Result<(), MysqlError> {
         let activity = self.client.read_activity();
-        let look = || may_be_under_way(&self.endpoint, &self.facts, &activity, statement);
+        let look = || look_at_request(&self.endpoint, &self.facts, &activity, statement);
         tokio::select! {
             biased; // an answer counts, even if it comes late
             read = self.client.for_each_row(READ, statement, take) => Ok(read?),
@@ -29,28 +29,30 @@ impl MysqlTableConnection {
 }
 
 /// Finds the statement by its text, because a proxy hides the connection's id. A proxy may also lead to another server.
-async fn may_be_under_way(
+async fn look_at_request(
     endpoint: &MysqlEndpoint,
     server: &MysqlServerInfo,
     activity: &ReadActivity,
     statement: &str,
-) -> Result<bool, MysqlError> {
+) -> Result<RequestState, MysqlError> {
     if activity.has_read_since_last_call() {
-        return Ok(true);
+        return Ok(RequestState::Advances);
     }
     let mut second = endpoint.connect().await?;
     let is_other_server = MysqlServerInfo::query(&mut second).await?.identity != server.identity;
     let sessions = second.query_as_maps(READ, "SHOW PROCESSLIST").await?;
     second.close().await;
-    let mut running = sessions
+    if is_other_server {
+        return Ok(RequestState::Waits);
+    }
+    let states = sessions
         .iter()
-        .filter(|session| {
-            session
-                .get("state")
-                .is_none_or(|state| !SENDING.contains(&state.as_str()))
-        })
-        .filter_map(|session| session.get("info"));
-    Ok(is_other_server || running.any(|shown| is_shown_as(statement, shown)))
+        .filter(|session| session.get("info").is_some_and(|shown| is_shown_as(statement, shown)))
+        .map(|session| session.get("state").map_or("", String::as_str))
+        .filter(|state| !SENDING.contains(state));
+    Ok(RequestState::from_lock_waits(states.map(|state| {
+        state.starts_with("Waiting for") || state.ends_with(" lock")
+    })))
 }
 
 /// The process list shows only a statement's beginning, and can garble the characters outside ASCII.

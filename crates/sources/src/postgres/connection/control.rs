@@ -20,7 +20,7 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Row, SimpleQueryMessage};
 
-use crate::lost_answer::{MUTE_AFTER, wait_until_answer_is_lost};
+use crate::lost_answer::{MUTE_AFTER, RequestState, wait_until_answer_is_lost};
 use crate::postgres::error::PostgresError;
 
 /// The first version that can synchronise slots to standbys, as `server_version_num`.
@@ -179,19 +179,20 @@ impl ControlConnection {
     }
 
     /// Finds the statements by their text, because a pooler hides the server's process.
-    async fn is_under_way(&self, statements: &str) -> Result<bool, PostgresError> {
+    async fn look_at_request(&self, statements: &str) -> Result<RequestState, PostgresError> {
         const ACTION: &str = "ask whether the server still runs a statement";
         if self.activity.has_read_since_last_call() {
-            return Ok(true);
+            return Ok(RequestState::Advances);
         }
-        let sql = "SELECT FROM pg_stat_activity WHERE usename = session_user AND pid <> pg_backend_pid() \
+        let sql = "SELECT wait_event_type FROM pg_stat_activity WHERE usename = session_user AND pid <> pg_backend_pid() \
                    AND wait_event_type IS DISTINCT FROM 'Client' AND starts_with($1, query)";
         let (dsn, endpoint, tls) = &*self.server;
         let second = Self::connect(dsn, endpoint, tls).await?;
-        Ok(!second
+        let sessions = second
             .query_typed_rows(ACTION, sql, &[(&statements, Type::TEXT)])
-            .await?
-            .is_empty())
+            .await?;
+        let waits = |session: &Row| session.try_get::<_, &str>(0).is_ok_and(|kind| kind == "Lock");
+        Ok(RequestState::from_lock_waits(sessions.iter().map(waits)))
     }
 
     /// Waits for the `answer` to these statements. Closes the connection if it is mute.
@@ -199,7 +200,7 @@ impl ControlConnection {
         tokio::select! {
             biased; // an answer counts, even if it comes late
             answer = answer => Ok(answer),
-            () = wait_until_answer_is_lost(MUTE_AFTER, || self.is_under_way(statements)) => {
+            () = wait_until_answer_is_lost(MUTE_AFTER, || self.look_at_request(statements)) => {
                 self.driver.abort();
                 Err(PostgresError::Silent { silence: MUTE_AFTER })
             }

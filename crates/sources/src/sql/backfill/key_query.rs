@@ -5,7 +5,6 @@
 //! locked while the sink is slow, and a sort in tailpost would not know the server's collations.
 
 use tailpost_base::model::report::error_text::error_chain;
-use tailpost_base::status::{SourceEvidence, SourceStatus};
 
 use super::key_file::RowKeySpillFile;
 use crate::SourceError;
@@ -28,18 +27,16 @@ pub(crate) struct KeyQuery<'a> {
     planned: &'a TableToBackfill,
     /// The expressions that are selected after the columns of the order.
     more: &'static [&'static str],
-    status: &'a SourceStatus,
     paging: Paging,
     /// The value in the order's first column after which the previous page began.
     previous_start: Option<String>,
 }
 
 impl<'a> KeyQuery<'a> {
-    pub(crate) fn new(planned: &'a TableToBackfill, more: &'static [&'static str], status: &'a SourceStatus) -> Self {
+    pub(crate) fn new(planned: &'a TableToBackfill, more: &'static [&'static str]) -> Self {
         Self {
             planned,
             more,
-            status,
             paging: Paging::FirstPage,
             previous_start: None,
         }
@@ -100,9 +97,7 @@ impl<'a> KeyQuery<'a> {
         connection.release_table_locks(table).await?;
         tracing::info!(table = &*table.name, "the server sorts the table's remaining keys");
         let mut file = RowKeySpillFile::create(order.columns.len() + self.more.len());
-        let status = self.status;
         let mut append = |cells: QueryRow| {
-            status.record_evidence(SourceEvidence::Working);
             // An error drops the file at once, because the checkpoint may need the same disk.
             if let Ok(Err(error)) = file.as_mut().map(|file| file.append(&cells)) {
                 file = Err(error);

@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use tailpost_base::model::position::{RowIdentity, TableCursor, TiedRows};
 use tailpost_base::model::row::CellValue;
-use tailpost_base::status::SourceStatus;
 
 use super::key_query::{KeyQuery, PAGE_ROWS};
 use crate::SourceError;
@@ -56,7 +55,7 @@ pub(crate) struct KeyPageReader<'a> {
 }
 
 impl<'a> KeyPageReader<'a> {
-    pub(crate) fn new(planned: &'a TableToBackfill, status: &'a SourceStatus) -> Self {
+    pub(crate) fn new(planned: &'a TableToBackfill) -> Self {
         let done = planned
             .tied
             .iter()
@@ -69,7 +68,7 @@ impl<'a> KeyPageReader<'a> {
             .filter(|_| planned.table.dialect == SqlDialect::Postgres);
         Self {
             planned,
-            query: KeyQuery::new(planned, if telling.is_some() { &WRITTEN } else { &[] }, status),
+            query: KeyQuery::new(planned, if telling.is_some() { &WRITTEN } else { &[] }),
             telling,
             after: planned.after.clone(),
             done,

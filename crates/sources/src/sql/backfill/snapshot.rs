@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -17,7 +16,6 @@ use super::keys::KeyPageReader;
 use super::plan::TableToBackfill;
 use crate::backfill::BackfillPlan;
 use crate::backfill::log_redirect::BackfillChannels;
-use crate::backfill::long_query::ServerSessionId;
 use crate::backfill::row_sender::RowSender;
 use crate::sql::{TableConnection, TableDescription, TableError};
 use crate::table_progress::with_progress;
@@ -36,8 +34,6 @@ pub(crate) struct SqlSnapshot<'a> {
     chosen: Arc<[TableDescription]>,
     tables: Vec<TableToBackfill>,
     end: LogEnd,
-    session: ServerSessionId,
-    status: SourceStatus,
 }
 
 async fn wait_for_open_transactions(
@@ -85,9 +81,6 @@ impl<'a> SqlSnapshot<'a> {
         plan: &'a BackfillPlan,
         diverted: &BackfillChannels,
     ) -> Result<Self, SourceError> {
-        diverted
-            .session
-            .store(connection.query_session_id().await?, Ordering::Relaxed);
         let position = &diverted.position;
         let scope = position.scope.as_deref();
         let cursor = position.after.as_ref();
@@ -127,8 +120,6 @@ impl<'a> SqlSnapshot<'a> {
             is_first,
             chosen: chosen.into(),
             tables: Vec::new(),
-            session: Arc::clone(&diverted.session),
-            status: diverted.log.source_status.clone(),
         })
     }
 }
@@ -166,8 +157,6 @@ impl Snapshot for SqlSnapshot<'_> {
         connection
             .begin_snapshot(&Vec::from_iter(self.chosen.iter()), since)
             .await?;
-        self.session
-            .store(connection.query_session_id().await?, Ordering::Relaxed);
         self.end = connection.query_log_end().await?;
         for planned in with_progress("finding the rows of the gap", &mut self.tables) {
             if planned.knows_read_rows {
@@ -217,7 +206,7 @@ impl Snapshot for SqlSnapshot<'_> {
 
     async fn read_table(&mut self, table: usize, sender: &mut RowSender<'_>) -> Result<u64, SourceError> {
         let planned = &self.tables[table];
-        let mut pages = KeyPageReader::new(planned, &self.status);
+        let mut pages = KeyPageReader::new(planned);
         let mut chunks = ChunkReader::new(planned, self.plan.source.max_message_bytes());
         while let Some(page) = pages.fetch_next_page(&mut self.connection).await? {
             let mut keys = VecDeque::new();
