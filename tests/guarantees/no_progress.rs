@@ -162,7 +162,7 @@ over_each!(a_query_that_waits_for_a_lock_stalls_a_backfill: #[ignore] postgres, 
 fn a_query_that_waits_for_a_lock_stalls_a_backfill(db: Db) {
     let lock = match db {
         Db::Postgres => "pg_advisory_lock(1) IS NOT NULL",
-        _ => "get_lock(4711, 600) = 1",
+        _ => "get_lock(hex(4711), 600) = 1",
     };
     let target = Target::new(|_, _| Answer::Status(200));
     let (bed, pipeline) = bed_and_pipeline(db, None, &target, &format!("{{backfill: {{where: '{lock}'}}}}"));
