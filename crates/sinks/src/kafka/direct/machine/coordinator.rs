@@ -25,7 +25,6 @@ pub(super) struct Coordination {
     pub(super) has_lost_a_write: bool,
     goal: Option<Goal>,
     coordinator: Option<Address>,
-    questions: usize,
     is_asking: bool,
     pause: RetryPause,
 }
@@ -61,7 +60,9 @@ impl Machine {
             None if self.settings.is_transactional => (None, RequestBody::FindCoordinator),
             None => (None, body),
         };
-        if let Some(broker) = broker.or_else(|| self.broker_for_question(state.questions)) {
+        let broker = broker.or_else(|| self.search.answering.clone());
+        turn.needs_any_broker = broker.is_none();
+        if let Some(broker) = broker.filter(|broker| turn.has_reached(self.throttled_until(broker))) {
             self.coordination.is_asking = true;
             turn.send(broker, body);
         }
@@ -136,7 +137,7 @@ impl Machine {
             }
             _ => {
                 state.coordinator = None;
-                state.questions += 1;
+                self.search.answering = None;
                 state.pause.begin_after_no_answer(now);
             }
         }

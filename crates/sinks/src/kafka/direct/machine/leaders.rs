@@ -17,6 +17,8 @@ const SILENCE: Duration = Duration::from_secs(2);
 pub(super) struct LeaderSearch {
     /// The brokers in the last answer.
     advertised: Vec<Address>,
+    /// The broker that gave that answer; `None` once a question to it may have failed.
+    pub(super) answering: Option<Address>,
     questions: usize,
     asked_at: Option<Instant>,
     pause: RetryPause,
@@ -24,10 +26,10 @@ pub(super) struct LeaderSearch {
 
 impl Machine {
     /// Goes round the known brokers and those of the pipeline file, behind whose names the cluster may have moved.
-    pub(super) fn broker_for_question(&self, number: usize) -> Option<Address> {
+    fn broker_for_question(&self) -> Option<Address> {
         let mut all = self.search.advertised.iter().chain(&self.settings.bootstrap);
         let count = all.clone().count();
-        all.nth(number.checked_rem(count)?).cloned()
+        all.nth(self.search.questions.checked_rem(count)?).cloned()
     }
 
     pub(super) fn ask_for_leaders(&mut self, turn: &mut Turn) {
@@ -41,9 +43,9 @@ impl Machine {
                 None => partition.pause.until,
             })
         });
-        if is_in_doubt
+        if (is_in_doubt || turn.needs_any_broker)
             && turn.has_reached(self.search.pause.until)
-            && let Some(broker) = self.broker_for_question(self.search.questions)
+            && let Some(broker) = self.broker_for_question()
         {
             let topics = BTreeSet::from_iter(
                 self.busy_partitions()
@@ -57,7 +59,7 @@ impl Machine {
         }
     }
 
-    pub(super) fn take_leaders(&mut self, topics: &[Arc<str>], answer: Answer, now: Instant) {
+    pub(super) fn take_leaders(&mut self, broker: &Address, topics: &[Arc<str>], answer: Answer, now: Instant) {
         let view = match answer {
             // Just after all brokers have restarted, an answer can be empty.
             Answer::Leaders(view) if !view.brokers.is_empty() => view,
@@ -79,6 +81,7 @@ impl Machine {
             }
         }
         self.search.advertised = view.brokers;
+        self.search.answering = Some(broker.clone());
         if lacks_leader {
             self.search.pause.begin(now);
         } else {

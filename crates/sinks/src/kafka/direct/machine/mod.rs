@@ -11,6 +11,8 @@ mod leaders;
 mod partition;
 #[cfg(test)]
 mod simulation;
+#[cfg(test)]
+mod tests;
 mod timing;
 mod writes;
 
@@ -150,9 +152,9 @@ impl Machine {
             self.give_up_waiting_batches(Code::PurgeQueue);
         } else {
             self.send_batches(&mut turn);
-            self.ask_for_leaders(&mut turn);
         }
         self.coordinate(&mut turn);
+        self.ask_for_leaders(&mut turn);
         self.next_request_id = turn.next_request_id;
         (turn.requests, turn.wake_at)
     }
@@ -160,7 +162,7 @@ impl Machine {
     pub(super) fn take_answer(&mut self, request: &Request, answer: Answer, now: Instant) {
         match &request.body {
             RequestBody::Produce(batches) => self.take_write_results(request, batches, &answer, now),
-            RequestBody::Metadata(topics) => self.take_leaders(topics, answer, now),
+            RequestBody::Metadata(topics) => self.take_leaders(&request.broker, topics, answer, now),
             body => self.take_coordinators_answer(body, answer, now),
         }
         self.forget_idle_partitions();

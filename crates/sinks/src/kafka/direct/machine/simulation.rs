@@ -22,7 +22,20 @@ const RECORDS: usize = 120;
 const IN_TRANSACTION: usize = 15;
 const STEPS_WITH_FAULTS: u32 = 1500;
 
-fn name(partition: usize) -> PartitionName {
+pub(super) fn record(number: usize) -> Record {
+    Record {
+        topic: "t".into(),
+        partition: None,
+        key: None,
+        value: Some((number as u64).to_be_bytes().to_vec().into()),
+        headers: Default::default(),
+        timestamp_ms: 1,
+        about: None,
+        encoded_from: None,
+    }
+}
+
+pub(super) fn name(partition: usize) -> PartitionName {
     PartitionName {
         topic: "t".into(),
         number: partition as i32,
@@ -260,16 +273,7 @@ impl Session {
 
     fn append_next_record(&mut self, now: Instant) {
         let number = self.next_record;
-        let record = Record {
-            topic: "t".into(),
-            partition: None,
-            key: None,
-            value: Some((number as u64).to_be_bytes().to_vec().into()),
-            headers: Default::default(),
-            timestamp_ms: 1,
-            about: None,
-            encoded_from: None,
-        };
+        let record = record(number);
         let index = self.machine.index_of(&record.topic, (number % PARTITIONS) as i32);
         self.next_record += 1;
         if self.machine.append(index, &record, number, || now) {

@@ -15,6 +15,8 @@ pub(super) struct Turn {
     pub(super) wake_at: Option<Instant>,
     pub(super) requests: Vec<Request>,
     pub(super) next_request_id: u64,
+    /// Whether a request waits until some broker is known to answer.
+    pub(super) needs_any_broker: bool,
 }
 
 impl Turn {
@@ -23,6 +25,7 @@ impl Turn {
             now,
             wake_at: None,
             requests: Vec::new(),
+            needs_any_broker: false,
             next_request_id,
         }
     }

@@ -124,6 +124,11 @@ impl Machine {
         turn.send(broker.clone(), RequestBody::Produce(batches));
     }
 
+    /// Until then, the broker reads nothing from the connection that has exceeded a quota.
+    pub(super) fn throttled_until(&self, broker: &Address) -> Option<Instant> {
+        self.brokers.get(broker)?.throttled_until
+    }
+
     pub(super) fn has_writes_in_flight(&self) -> bool {
         self.brokers.values().any(|load| load.requests > 0)
     }

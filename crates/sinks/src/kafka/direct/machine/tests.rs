@@ -1,0 +1,76 @@
+//! The choices that only cost time, which the simulation does not judge.
+
+use std::time::{Duration, Instant};
+
+use super::simulation::{name, record};
+use super::{Goal, Machine, MachineSettings};
+use crate::kafka::direct::messages::{Answer, ClusterView, Code, Identity, Leader, RequestBody, WriteResult};
+
+const THROTTLE: Duration = Duration::from_secs(13);
+
+fn answer(request: &RequestBody) -> Answer {
+    match request {
+        RequestBody::Metadata(_) => Answer::Leaders(ClusterView {
+            brokers: vec!["live".into()],
+            leaders: [(
+                name(0),
+                Leader {
+                    broker: Some("live".into()),
+                    epoch: 0,
+                },
+            )]
+            .into(),
+            ..ClusterView::default()
+        }),
+        RequestBody::Produce(_) => Answer::Written {
+            results: [(
+                name(0),
+                WriteResult {
+                    code: Code::NoError,
+                    offset: 0,
+                },
+            )]
+            .into(),
+            throttle: THROTTLE,
+        },
+        RequestBody::FindCoordinator => Answer::Coordinator("live".into()),
+        RequestBody::InitProducerId => Answer::Identity(Identity { id: 1, epoch: 0 }),
+        _ => Answer::Done,
+    }
+}
+
+/// Returns the time of the last request. The broker `silent` never answers.
+fn run_until_idle(machine: &mut Machine, mut now: Instant) -> Instant {
+    let mut last = now;
+    loop {
+        match machine.poll(now) {
+            (requests, _) if !requests.is_empty() => {
+                last = now;
+                for request in requests.iter().filter(|request| &*request.broker != "silent") {
+                    machine.take_answer(request, answer(&request.body), now);
+                }
+            }
+            (_, Some(wake_at)) => now = wake_at,
+            (_, None) => return last,
+        }
+    }
+}
+
+#[test]
+fn a_silent_broker_does_not_hold_up_the_start_and_a_commit_waits_for_a_quota() {
+    let mut machine = Machine::new(MachineSettings {
+        bootstrap: vec!["silent".into(), "live".into()],
+        is_transactional: true,
+        linger: Duration::ZERO,
+        batch_bytes: 1000,
+        request_bytes: 1000,
+    });
+    machine.begin(Goal::Fence);
+    let now = run_until_idle(&mut machine, Instant::now());
+    assert!(machine.coordination.identity.is_some());
+
+    let index = machine.index_of(&name(0).topic, 0);
+    machine.append(index, &record(0), 0, || now);
+    machine.begin(Goal::Commit);
+    assert!(run_until_idle(&mut machine, now) >= now + THROTTLE);
+}
