@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use crate::support::kafka::broker_node::folder_of_jars;
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, eventually};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event};
 
 fn pipeline(bed: &Bed, keys: &str) -> String {
     bed.fill(&ANY_OUTBOX.edit("brokers:", &format!("{keys}, brokers:")))
@@ -82,12 +82,11 @@ fn javas_consumer_and_librdkafka_read_each_compression() {
 fn events_without_a_key_reach_each_partition() {
     let bed = Bed::new(Db::Postgres);
     bed.kafka.create_topic(&bed.events(), 3, &[]);
-    let (mut relay, mut app) = (bed.relay(&pipeline(&bed, "producer: direct")), bed.app());
-    relay.start_ready();
-    eventually(DEADLINE, "each partition has a record", || {
-        app.emit(&Event::of("1"));
-        bed.kafka.ends(&bed.events()).values().all(|end| *end > 0)
-    });
+    let mut relay = bed.relay(&pipeline(&bed, "producer: direct, client_conf: {batch.size: 500}"));
+    relay.run_once();
+    bed.app().emit_all(&vec![Event::of("1"); 500]).unwrap();
+    relay.run_once();
+    assert!(bed.kafka.ends(&bed.events()).values().all(|end| *end > 0));
 }
 
 #[test]

@@ -153,15 +153,13 @@ fn to_transaction_error(code: Code) -> TransactionError {
     }
 }
 
-/// Records without a key share a batch. The next batch goes to another partition, if possible to one with a leader.
+/// Records without a key share a batch. The next batch goes to a random partition, if possible to one with a leader.
 fn choose_for_keyless(machine: &Machine, topic: &mut TopicWriter) -> Option<usize> {
-    if !topic.keyless.is_some_and(|index| machine.has_open_batch(index)) {
-        let (before, after) = topic
-            .partitions
-            .split_at(rand::random_range(0..topic.partitions.len().max(1)));
-        let mut all = after.iter().chain(before).flatten().copied();
-        topic.keyless = all.clone().find(|index| machine.has_leader(*index)).or(all.next());
-    }
+    let (before, after) = topic
+        .partitions
+        .split_at(rand::random_range(0..topic.partitions.len().max(1)));
+    let mut all = after.iter().chain(before).flatten().copied();
+    topic.keyless = all.clone().find(|index| machine.has_leader(*index)).or(all.next());
     topic.keyless
 }
 
@@ -176,6 +174,12 @@ impl RecordProducer for DirectProducer {
             Some(number) => usize::try_from(number)
                 .ok()
                 .and_then(|number| *topic.partitions.get(number)?),
+            None if topic
+                .keyless
+                .is_some_and(|index| machine.append_to_open_batch(index, record, opaque)) =>
+            {
+                return Ok(());
+            }
             None => choose_for_keyless(machine, topic),
         };
         if machine.append(

@@ -109,10 +109,10 @@ impl Machine {
         opaque: usize,
         now: impl FnOnce() -> Instant,
     ) -> bool {
-        let partition = &mut self.partitions[index];
-        if partition.push_to_open_batch(record, opaque, self.settings.batch_bytes) {
+        if self.append_to_open_batch(index, record, opaque) {
             return false;
         }
+        let partition = &mut self.partitions[index];
         if partition.oldest_batch().is_none() {
             self.busy.push(index);
         }
@@ -126,8 +126,9 @@ impl Machine {
         mem::replace(&mut self.flushed_batch, self.newest_batch) < self.newest_batch
     }
 
-    pub(super) fn has_open_batch(&self, index: usize) -> bool {
-        self.partitions[index].has_open_batch()
+    /// Returns false, and leaves the record out, if it would have to begin a batch.
+    pub(super) fn append_to_open_batch(&mut self, index: usize, record: &Record, opaque: usize) -> bool {
+        self.partitions[index].push_to_open_batch(record, opaque, self.settings.batch_bytes)
     }
 
     pub(super) fn has_leader(&self, index: usize) -> bool {

@@ -76,10 +76,6 @@ impl Partition {
         self.open.push_back((OpenBatch::new(record), contents));
     }
 
-    pub(super) fn has_open_batch(&self) -> bool {
-        !self.open.is_empty()
-    }
-
     pub(super) fn oldest_batch(&self) -> Option<&Contents> {
         match &self.sealed {
             Some((_, contents)) => Some(contents),
