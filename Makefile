@@ -83,8 +83,8 @@ test: ## run check, then test each guarantee and main path on real servers, then
 # Tests spend most of their time waiting for servers, so run more tests at once than there are cores.
 TEST_THREADS ?= 9
 
-# The guarantees and logins that depend on the Kafka producer. Those of `make test-direct` take longer.
-OF_EACH_PRODUCER := guarantees::crash:: guarantees::exactly_once:: guarantees::failpoints:: guarantees::ordering:: kafka_logins \
+# The guarantees that depend on the Kafka producer. Those of `make test-direct` take longer.
+OF_EACH_PRODUCER := guarantees::crash:: guarantees::exactly_once:: guarantees::failpoints:: guarantees::ordering:: \
 	--skip ::mysql --skip ::mariadb --skip ::mongodb
 
 servers-test:
@@ -102,7 +102,7 @@ test-chart: ## validate the Helm chart and its alerts, and run the manual's comm
 test-direct: ## run the Kafka tests with `producer: direct`
 	TAILPOST_TEST_PRODUCER=direct tools/servers.sh with pg kafka -- $(TEST) --test main -- --test-threads 4 --include-ignored \
 	  $(OF_EACH_PRODUCER) guarantees::outage:: guarantees::denied_access:: guarantees::takeover:: guarantees::stuck:: \
-	  sinks::kafka:: dead_letters::storing:: dead_letters::policies:: operate::logins:: \
+	  sinks::kafka:: dead_letters::storing:: dead_letters::policies:: operate::logins:: kafka_logins \
 	  --skip spreading::a --skip spreading::the --skip spreading::several --skip broker_requests_stay --skip max_in_flight_in
 
 test-nats: ## run the tests with NATS on a current server; builds it with Go

@@ -179,7 +179,7 @@ impl Driver<'_> {
                 if code == Code::OutOfOrderSequenceNumber {
                     tracing::warn!(
                         topic = &*topic,
-                        "a partition's leader lacks records that were acknowledged, as after an unclean election. Remedy: run `tailpost verify`"
+                        "a partition's leader may lack records that were acknowledged, as after an unclean election. Remedy: run `tailpost verify`"
                     );
                 }
                 for opaque in contents.opaques {
