@@ -101,23 +101,23 @@ pub(crate) async fn look_ahead(
     let mut queries = Vec::new();
     for outbox in outboxes {
         queries.push(async move {
-        let traits = outbox.describe().await?;
-        // A backfill that is still due needs some of the old documents.
-        let has_old = traits.has_known_order
-            && past.pipeline.refill
-            && !past.owes_limited_backfill()
-            && outbox.count_maybe_left_out().await? > 0;
-        let old = has_old.then(|| {
-            Diagnosis::from_message(
-                "has documents that the pipeline may have left out, and a refill sends all documents. Remedy: delete the \
-                 documents from before the first start, if none of them needs to be sent",
-            )
+            let traits = outbox.describe().await?;
+            // A backfill that is still due needs some of the old documents.
+            let has_old = traits.has_known_order
+                && past.pipeline.refill
+                && !past.owes_limited_backfill()
+                && outbox.count_maybe_left_out().await? > 0;
+            let old = has_old.then(|| {
+                Diagnosis::from_message(
+                    "has documents that the pipeline may have left out, and a refill sends all documents. \
+                     Remedy: delete the documents from before the first start, if none of them needs to be sent",
+                )
+            });
+            Ok::<_, SourceError>(OutboxOutlook {
+                traits,
+                doubts: Vec::from_iter(old),
+            })
         });
-        Ok::<_, SourceError>(OutboxOutlook {
-            traits,
-            doubts: Vec::from_iter(old),
-})
-});
     }
     Ok(RefillOutlook {
         outboxes: run_side_by_side("checking the refill", queries).await?,
