@@ -3,14 +3,15 @@
 use super::no_progress::behind_proxy;
 use crate::support::beds::kept_rows;
 use crate::support::relay::Relay;
+use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, Event, eventually, over_each};
 
 const PAYLOAD: &str = r#""mute from here""#;
 /// MySQL's binary JSON has no quotes.
 const PAYLOAD_ON_THE_WIRE: &str = "mute from here";
 
-fn bed_with_row(db: Db) -> Bed {
-    let bed = kept_rows::bed(db);
+fn with_row(bed: Bed) -> Bed {
+    let bed = kept_rows::with_table(bed);
     bed.app()
         .run(&format!("INSERT INTO events (id, payload) VALUES ('a', '{PAYLOAD}')"));
     bed
@@ -38,12 +39,14 @@ fn a_mute_stream_is_opened_again(db: Db) {
 over_each!(a_backfill_replaces_a_mute_connection: #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb, #[ignore] mongodb);
 fn a_backfill_replaces_a_mute_connection(db: Db) {
     const START: &str = "{backfill: true}";
+    // A shared binlog would bring the payloads of other tests, and mute the stream instead.
+    let server = OwnServer::of(db, "");
+    let bed = Bed::on(db, &server);
     let (pipeline, bed) = if db == Db::Mongodb {
-        let bed = Bed::new(db);
         bed.app().emit(&Event::of(PAYLOAD));
         (kept_rows::with_start(&bed, ANY_OUTBOX, START), bed)
     } else {
-        let bed = bed_with_row(db);
+        let bed = with_row(bed);
         (kept_rows::pipeline(&bed, START, ""), bed)
     };
     let (pipeline, proxy) = behind_proxy(&bed, &pipeline);
@@ -56,7 +59,7 @@ fn a_backfill_replaces_a_mute_connection(db: Db) {
 
 over_each!(a_backfill_waits_for_a_slow_query: #[ignore] postgres, #[ignore] mysql, #[ignore] mariadb);
 fn a_backfill_waits_for_a_slow_query(db: Db) {
-    let bed = bed_with_row(db);
+    let bed = with_row(Bed::new(db));
     let end = jiff::Timestamp::now().as_second() + 45;
     let slow = match db {
         Db::Postgres => format!("pg_sleep_until(to_timestamp({end})) IS NOT NULL"),
