@@ -161,3 +161,17 @@ fn network_errors_of_a_kafka_sink_are_counted() {
         relay.metric("tailpost_network_errors_total", &[("sink", "k1")]) >= 1.0
     });
 }
+
+#[test]
+fn a_stand_by_raises_the_alert_for_the_dead_letters_in_its_own_file() {
+    let bed = Bed::new(Db::Postgres);
+    let pipeline = format!("{ANY_OUTBOX}{DEAD_LETTERS}  checkpoint: {}\n", bed.state_table());
+    let (mut former, mut active) = (bed.relay(&pipeline), bed.relay(&pipeline));
+    former.run_once();
+    bed.app().emit(&Event::of("no JSON"));
+    former.run_once();
+    active.start_ready();
+    former.start();
+    former.wait_not_ready("standing by");
+    former.wait_alert("dead_letters");
+}

@@ -63,6 +63,7 @@ async fn warn_of_given_up_events(mut counter: DeadLetterCounter, arguments: Stri
 /// The counters of this process lack the dead letters of earlier runs and of other instances.
 async fn count_dead_letters(mut stores: Vec<DeadLetterCounter>, mut counter: MetricTaskState) {
     let is_remote = stores.iter().any(DeadLetterCounter::is_remote);
+    counter.is_local = !is_remote;
     let pace = if is_remote { REMOTE_PACE } else { LOCAL_PACE };
     // The number of stream starts at which no letter was open. A later start may follow another instance's run.
     let mut none_open_at = None;
@@ -111,6 +112,8 @@ struct MetricTaskState {
     status: Arc<PipelineStatus>,
     scrapes: watch::Receiver<()>,
     is_failing: bool,
+    /// Whether only this instance can see the counted things.
+    is_local: bool,
 }
 
 impl MetricTaskState {
@@ -119,12 +122,17 @@ impl MetricTaskState {
             status: Arc::clone(status),
             scrapes: status.subscribe_to_scrapes(),
             is_failing: false,
+            is_local: false,
         }
     }
 
-    /// A stand-by leaves the counting to the active instance.
+    /// A stand-by leaves the counting to the active instance, except in its own files.
     fn is_active(&self) -> bool {
-        !matches!(self.status.state(), State::Starting | State::StandBy { .. })
+        match self.status.state() {
+            State::Starting => false,
+            State::StandBy { .. } => self.is_local,
+            _ => true,
+        }
     }
 
     /// Waits for the next metrics scrape of an active instance. Cancel safe.
