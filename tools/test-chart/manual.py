@@ -174,14 +174,14 @@ def pass_gap(cluster, shop):
 
 
 def add_standby(cluster, shop):
-    replay, checkpoint, dead_letter = re.findall("`(.*?)`", PAGE.partition("# Add a stand-by")[2])[:3]
+    stop, replay, checkpoint, dead_letter = re.findall("`(.*?)`", PAGE.partition("# Add a stand-by")[2])[:4]
+    cluster.run(stop)
     cluster.run(replay)
     shop.create_topic("dead")
     stores = f"{checkpoint}\n  {dead_letter.replace('orders', shop.name)}"
     # The kubelet can bring the changed file to the old pod before that pod ends.
     for file in cluster.folder.glob("**/orders.yaml"):
         file.write_text(re.sub("dead_letter: .*", stores, file.read_text()))
-    wait_for_output(cluster, "tailpost status", "position import")
     shop.write()
     follow(cluster, "Add a stand-by")
     shop.expect_each_event_once()
