@@ -165,11 +165,14 @@ fn network_errors_of_a_kafka_sink_are_counted() {
 #[test]
 fn a_stand_by_raises_the_alert_for_the_dead_letters_in_its_own_file() {
     let bed = Bed::new(Db::Postgres);
-    let pipeline = format!("{ANY_OUTBOX}{DEAD_LETTERS}  checkpoint: {}\n", bed.state_table());
+    let target = Target::new(|_, _| Answer::Status(422));
+    let pipeline = format!("{}  checkpoint: {}\n", to_http(&target, ""), bed.state_table());
     let (mut former, mut active) = (bed.relay(&pipeline), bed.relay(&pipeline));
-    former.run_once();
-    bed.app().emit(&Event::of("no JSON"));
-    former.run_once();
+    former.start_ready();
+    bed.app().emit(&Event::of("1"));
+    wait_stored(&former, 1, 0);
+    bed.wait_done_to_the_end(&former);
+    former.stop();
     active.start_ready();
     former.start();
     former.wait_not_ready("standing by");
