@@ -171,7 +171,6 @@ fn a_stand_by_raises_the_alert_for_the_dead_letters_in_its_own_file() {
     former.start_ready();
     bed.app().emit(&Event::of("1"));
     wait_stored(&former, 1, 0);
-    bed.wait_done_to_the_end(&former);
     former.stop();
     active.start_ready();
     former.start();
