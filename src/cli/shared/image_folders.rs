@@ -22,7 +22,7 @@ pub(super) fn with_mounted_file(given: &Path) -> PathBuf {
 }
 
 /// Earlier images did not set `TAILPOST_STATE_DIR`, so a `run` without `--state-dir` has left its state in `./data`.
-/// That folder stays in use, or the pipeline would start without its checkpoint.
+/// Returns the `data` folder if only that folder has state, so that the pipeline finds its checkpoint after an upgrade.
 pub(super) fn with_earlier_state(state_dir: PathBuf) -> PathBuf {
     let earlier = state_dir.join("data");
     if state_dir == Path::new(VOLUME) && is_in_image() && !has_state(&state_dir) && has_state(&earlier) {
