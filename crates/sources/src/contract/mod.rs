@@ -48,8 +48,26 @@ pub(crate) trait Source: Database + Rows {
     /// it is stopped. With `--once`, the stream ends at the end of the log. Before its first batch, the source calls
     /// [`LogChannel::begin_stream_or_divert_to_backfill`].
     ///
+    /// # Batches
+    /// The batches hold every selected event after the start position, in commit order. An event of a transaction that
+    /// can still roll back must wait. A stream that starts at a batch's `end` must give exactly the events after that
+    /// batch, with the same positions, even inside a transaction. If the log cannot give them, the source fails.
+    ///
+    /// A batch that is handed over is not yet delivered. The source may let the server delete log only up to
+    /// [`LogChannel::confirmed`].
+    ///
+    /// # A full channel
+    /// The source stops reading, and drops nothing. It still obeys [`LogChannel::stop`] and watches its server, and it
+    /// keeps the connection alive. After the stall timeout, it closes the stream's connection, waits until the batch has
+    /// room, and returns a transient error. The next call goes on after the last batch that was handed over.
+    ///
+    /// # An idle outbox
+    /// While the log grows without events, the source sends empty batches with a later `end`. Only a batch moves the
+    /// checkpoint. Without these, PostgreSQL would keep its log for ever, and a position in another log would expire.
+    ///
+    /// # The end
     /// On a clean end, the source closes [`LogChannel::batches`], waits until [`LogChannel::confirmed`] is closed too,
-    /// and confirms the last saved position.
+    /// and confirms the last saved position if its server takes confirmations.
     fn stream<'a>(
         &'a self,
         request: StreamRequest<'a>,
