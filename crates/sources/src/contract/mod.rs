@@ -79,8 +79,8 @@ pub(crate) trait Source: Database + Rows {
         None
     }
 
-    /// The kind of database that `tailpost test` imitates, and what the source selects from its log.
-    fn select_test_events(&self, is_mariadb: bool) -> (DatabaseKind, ChangeSelector);
+    /// The kind of database that `tailpost test` imitates by default, and the selection from its log.
+    fn select_test_events(&self) -> (DatabaseKind, ChangeSelector);
 
     /// Without this, `tailpost test` makes its events from SQL's types.
     fn as_document_store(&self) -> Option<&dyn DocumentStore> {

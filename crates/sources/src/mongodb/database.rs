@@ -28,7 +28,7 @@ impl Source for MongodbSourceConfig {
         Box::pin(stream_oplog(self, request, log))
     }
 
-    fn select_test_events(&self, _is_mariadb: bool) -> (DatabaseKind, ChangeSelector) {
+    fn select_test_events(&self) -> (DatabaseKind, ChangeSelector) {
         (DatabaseKind::Mongodb, ChangeSelector::for_mongodb(self))
     }
 

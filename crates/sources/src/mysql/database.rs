@@ -41,13 +41,8 @@ impl Source for MysqlSourceConfig {
         })
     }
 
-    fn select_test_events(&self, is_mariadb: bool) -> (DatabaseKind, ChangeSelector) {
-        let kind = if is_mariadb {
-            DatabaseKind::Mariadb
-        } else {
-            DatabaseKind::Mysql
-        };
-        (kind, ChangeSelector::for_mysql(self))
+    fn select_test_events(&self) -> (DatabaseKind, ChangeSelector) {
+        (DatabaseKind::Mysql, ChangeSelector::for_mysql(self))
     }
 
     fn to_sql(&self) -> Option<Arc<dyn SqlDatabase>> {

@@ -45,7 +45,7 @@ impl Source for PostgresSourceConfig {
         })
     }
 
-    fn select_test_events(&self, _is_mariadb: bool) -> (DatabaseKind, ChangeSelector) {
+    fn select_test_events(&self) -> (DatabaseKind, ChangeSelector) {
         (DatabaseKind::Postgres, ChangeSelector::for_postgres(self))
     }
 

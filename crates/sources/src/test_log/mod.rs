@@ -42,7 +42,11 @@ struct LoggedChange {
 
 impl<'f> TestLog<'f> {
     pub fn new(file: &'f TestFile) -> Result<Self, ConfigError> {
-        let (database, selector) = source_of(&file.pipeline.source).select_test_events(file.is_mariadb);
+        let (database, selector) = source_of(&file.pipeline.source).select_test_events();
+        let database = match database {
+            DatabaseKind::Mysql if file.is_mariadb => DatabaseKind::Mariadb,
+            other => other,
+        };
         let mut tables = BTreeMap::new();
         for (name, written) in file.suite.tables.iter().filter(|_| database != DatabaseKind::Mongodb) {
             let table = DeclaredTable::new(name, &written.value, file, database);
