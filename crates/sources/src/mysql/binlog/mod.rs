@@ -2,17 +2,17 @@
 //!
 //! This module does no I/O. [`stream`](super) handles the connection and its packets, and the row decoder interprets
 //! table maps and rows. Only names and decompressed data are copied, and every length is checked before use. No event
-//! is skipped silently: each becomes an [`BinlogEvent`] or an error.
+//! is skipped silently: each becomes a [`BinlogEvent`] or an error.
 //!
 //! | module | its part |
 //! |---|---|
 //! | `header`, `kind` | the 19 bytes before each event |
 //! | `decoder` | checksums, the state of a stream, which event is read by what |
 //! | `event` | what an event can be |
-//! | `format`, `place` | how the file is to be read, and where the stream is in it |
+//! | `format`, `position_events` | how the file is to be read, and where the stream is in it |
 //! | `gtid`, `varlen`, `mariadb` | how a transaction begins |
 //! | `statement`, `rows` | what it does |
-//! | `large` | rows events that are read in pieces |
+//! | `large_event` | rows events that are read in pieces |
 //! | `payload`, `inflate` | what either server compresses |
 //! | `reader`, `error` | walking bytes, and what is wrong with them |
 

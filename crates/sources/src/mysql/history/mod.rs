@@ -6,10 +6,10 @@
 //!
 //! | module | its part |
 //! |---|---|
-//! | `forward`, `backward` | DDL applied to columns, and undone; pure |
+//! | `apply_ddl`, `undo_ddl` | DDL applied to columns, and undone; pure |
 //! | `tracker` | the columns that the stream carries along; pure |
-//! | `decide` | the choice between kept columns and the present ones; pure |
-//! | `scan`, `resolver` | reading the rest of the binlog and information_schema |
+//! | `choose_columns` | the choice between kept columns and the present ones; pure |
+//! | `log_reader`, `scan`, `schema`, `resolver` | reading the rest of the binlog and information_schema |
 
 mod apply_ddl;
 mod choose_columns;

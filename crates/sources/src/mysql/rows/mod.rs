@@ -11,13 +11,12 @@
 //!
 //! | module | its part |
 //! |---|---|
-//! | `table_map`, `optional_metadata`, `column_type` | what the log says of a table |
+//! | `table_map`, `optional_metadata`, `column_type`, `declared_type` | what the log says of a table |
 //! | `described` | what the database says of it |
 //! | `plan` | both put together, once for many events |
 //! | `walk` | the rows of an event |
 //! | `cell`, `format` | a cell's bytes as a value |
-//! | `charset`, `compressed`, `decimal`, `jsonb`, `network`, `temporal`, `old_temporal` | single types |
-//! | `reader` | walking bytes |
+//! | `charset`, `compressed`, `decimal`, `jsonb`, `uuid_and_inet`, `temporal`, `old_temporal` | single types |
 
 mod cell;
 mod charset;
