@@ -8,10 +8,85 @@ use tailpost_base::status::{DEV_WARNING, OldestEvent, PipelinePart, RetainedLog,
 
 use super::report::{BackfillReport, PipelineReport, SinkReport, SinkRetryReport};
 
-/// One status line: a label and its text.
+/// The subject of a status line.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fact {
+    Ready,
+    Mode,
+    AtRest,
+    NextRetry,
+    LastError,
+    LikelyCause,
+    Published,
+    DroppedAsRepeats,
+    Backfill,
+    Pending,
+    Claimed,
+    Dead,
+    DeadLetters,
+    Skipped,
+    LeftOut,
+    KeptRows,
+    OldestUnpublished,
+    OldestEvent,
+    BusyKey,
+    Lag,
+    Stalled,
+    Delay,
+    Read,
+    Acked,
+    Saved,
+    Confirmed,
+    Producers,
+    Sink,
+    ServerKeeps,
+    Restarts,
+    AcceptedGaps,
+    LastRefill,
+}
+
+impl Fact {
+    pub(super) fn label(self) -> &'static str {
+        match self {
+            Self::Ready => "ready",
+            Self::Mode => "mode",
+            Self::AtRest => "at rest",
+            Self::NextRetry => "next retry",
+            Self::LastError => "last error",
+            Self::LikelyCause => "likely cause",
+            Self::Published => "published",
+            Self::DroppedAsRepeats => "dropped as repeats",
+            Self::Backfill => "backfill",
+            Self::Pending => "pending",
+            Self::Claimed => "claimed",
+            Self::Dead => "dead",
+            Self::DeadLetters => "dead letters",
+            Self::Skipped => "skipped",
+            Self::LeftOut => "left out",
+            Self::KeptRows => "kept rows",
+            Self::OldestUnpublished => "oldest unpublished",
+            Self::OldestEvent => "oldest event",
+            Self::BusyKey => "busy key",
+            Self::Lag => "lag",
+            Self::Stalled => "stalled",
+            Self::Delay => "delay",
+            Self::Read => "read",
+            Self::Acked => "acked",
+            Self::Saved => "saved",
+            Self::Confirmed => "confirmed",
+            Self::Producers => "producers",
+            Self::Sink => "sink",
+            Self::ServerKeeps => "server keeps",
+            Self::Restarts => "restarts",
+            Self::AcceptedGaps => "accepted gaps",
+            Self::LastRefill => "last refill",
+        }
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct StatusLine {
-    pub(super) about: &'static str,
+    pub(super) about: Fact,
     pub(super) text: String,
 }
 
@@ -34,17 +109,17 @@ pub(super) fn status_detail_lines(pipeline: &PipelineReport) -> Vec<StatusLine> 
         Some(reason) => format!("no: {reason}"),
         None => "yes".to_owned(),
     };
-    say("ready", Some(ready));
-    say("mode", p.dev.then(|| DEV_WARNING.to_owned()));
+    say(Fact::Ready, Some(ready));
+    say(Fact::Mode, p.dev.then(|| DEV_WARNING.to_owned()));
     let at_rest = if p.at_rest { "yes" } else { "not yet" };
-    say("at rest", p.paused.then(|| at_rest.to_owned()));
-    say("next retry", describe_next_retry(p));
-    say("last error", describe_last_error(p));
+    say(Fact::AtRest, p.paused.then(|| at_rest.to_owned()));
+    say(Fact::NextRetry, describe_next_retry(p));
+    say(Fact::LastError, describe_last_error(p));
     p.describe_sinks_rejecting_all_events()
-        .for_each(|line| say("likely cause", Some(line)));
+        .for_each(|line| say(Fact::LikelyCause, Some(line)));
     let per_second = p.published_per_second;
     say(
-        "published",
+        Fact::Published,
         Some(format!(
             "{}, {per_second:.1}/s over the last minute",
             p.states.published
@@ -52,60 +127,63 @@ pub(super) fn status_detail_lines(pipeline: &PipelineReport) -> Vec<StatusLine> 
     );
     let repeats: u64 = p.sinks.iter().map(|sink| sink.dropped_repeats).sum();
     let repeats = (repeats > 0).then(|| format!("{repeats}, because the target had seen their ids"));
-    say("dropped as repeats", repeats);
-    say("backfill", p.backfill.map(describe_backfill));
-    say("pending", Some(describe_pending_events(p)));
+    say(Fact::DroppedAsRepeats, repeats);
+    say(Fact::Backfill, p.backfill.map(describe_backfill));
+    say(Fact::Pending, Some(describe_pending_events(p)));
     let (claimed, records, bytes) = (p.states.claimed, p.in_flight_records, format_size(p.in_flight_bytes));
     let claimed = format!("{claimed} in flight; with the sink: {records}, {bytes}");
-    say("claimed", Some(claimed));
-    say("dead", Some(format_counts_by_reason(&p.events.dead_lettered)));
-    say("dead letters", p.describe_open_dead_letters());
-    say("skipped", Some(format_counts_by_reason(&p.events.skipped)));
-    say("left out", p.left_out.clone());
-    say("kept rows", p.describe_rows_kept_by_cleanup());
+    say(Fact::Claimed, Some(claimed));
+    say(Fact::Dead, Some(format_counts_by_reason(&p.events.dead_lettered)));
+    say(Fact::DeadLetters, p.describe_open_dead_letters());
+    say(Fact::Skipped, Some(format_counts_by_reason(&p.events.skipped)));
+    say(Fact::LeftOut, p.left_out.clone());
+    say(Fact::KeptRows, p.describe_rows_kept_by_cleanup());
     let oldest = match p.oldest_unpublished_seconds {
         seconds if seconds > 0.0 => format!("{} old", format_seconds(seconds)),
         _ => "none".to_owned(),
     };
-    say("oldest unpublished", Some(oldest));
-    say("oldest event", p.oldest_event.as_ref().map(describe_oldest_event));
+    say(Fact::OldestUnpublished, Some(oldest));
+    say(Fact::OldestEvent, p.oldest_event.as_ref().map(describe_oldest_event));
     p.sinks
         .iter()
-        .for_each(|sink| say("busy key", describe_backlogged_key(sink)));
+        .for_each(|sink| say(Fact::BusyKey, describe_backlogged_key(sink)));
     let bytes = p.lag_bytes.map_or("not known yet".to_owned(), |bytes| {
         format!("{} of log", format_size(bytes))
     });
     let seconds = (p.lag_seconds > 0.0).then(|| format!("; oldest event in flight: {}", format_seconds(p.lag_seconds)));
-    say("lag", Some(bytes + &seconds.unwrap_or_default()));
+    say(Fact::Lag, Some(bytes + &seconds.unwrap_or_default()));
     let stalled = (p.stalled_seconds >= 1.0).then(|| format!("no progress for {}", format_seconds(p.stalled_seconds)));
-    say("stalled", stalled);
+    say(Fact::Stalled, stalled);
     let delay =
         "PostgreSQL is decoding a large transaction, which may be of any table; events after its commit wait for it";
-    say("delay", p.decoding_large_transaction.then(|| delay.to_owned()));
+    say(Fact::Delay, p.decoding_large_transaction.then(|| delay.to_owned()));
     for (about, place) in [
-        ("read", &p.positions.read),
-        ("acked", &p.positions.acked),
-        ("saved", &p.positions.saved),
-        ("confirmed", &p.positions.confirmed),
+        (Fact::Read, &p.positions.read),
+        (Fact::Acked, &p.positions.acked),
+        (Fact::Saved, &p.positions.saved),
+        (Fact::Confirmed, &p.positions.confirmed),
     ] {
-        let age = p.checkpoint_age_seconds.filter(|_| about == "saved");
+        let age = p.checkpoint_age_seconds.filter(|_| about == Fact::Saved);
         let age = age.map(|age| format!(" ({} ago)", format_seconds(age)));
         say(about, place.clone().map(|place| place + &age.unwrap_or_default()));
     }
     for sink in &p.sinks {
         let several = sink.producers.filter(|count| *count > 1);
-        say("producers", several.map(|count| format!("{count} in sink {}", sink.id)));
+        say(
+            Fact::Producers,
+            several.map(|count| format!("{count} in sink {}", sink.id)),
+        );
     }
     if p.sinks.len() > 1 {
-        p.sinks.iter().for_each(|one| say("sink", Some(describe_sink(one))));
+        p.sinks.iter().for_each(|one| say(Fact::Sink, Some(describe_sink(one))));
     }
-    say("server keeps", p.server_keeps.as_ref().map(describe_retained_log));
-    say("restarts", Some(p.restarts.to_string()));
+    say(Fact::ServerKeeps, p.server_keeps.as_ref().map(describe_retained_log));
+    say(Fact::Restarts, Some(p.restarts.to_string()));
     let gaps = (p.accepted_gaps > 0).then(|| p.accepted_gaps.to_string());
-    say("accepted gaps", gaps);
+    say(Fact::AcceptedGaps, gaps);
     let refill = p.last_refill.map(format_utc_time);
     say(
-        "last refill",
+        Fact::LastRefill,
         refill.map(|time| time + "; it could not send rows that were deleted before"),
     );
     facts

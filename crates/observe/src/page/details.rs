@@ -12,25 +12,25 @@ use super::html::{HtmlEscaped, escape_with_code_spans};
 use super::number_format::format_count;
 use super::{PipelineView, errors, events, flow, graph};
 use crate::report::PipelineReport;
-use crate::status_lines::{StatusLine, describe_state_and_age, status_detail_lines};
+use crate::status_lines::{Fact, StatusLine, describe_state_and_age, status_detail_lines};
 
 /// The lines of `tailpost status` that the badge, the errors, the event flow or the bar charts show.
-const SHOWN_ABOVE: &[&str] = &[
-    "ready",
-    "likely cause",
-    "published",
-    "pending",
-    "claimed",
-    "dead",
-    "skipped",
-    "oldest unpublished",
-    "lag",
-    "read",
-    "acked",
-    "saved",
-    "confirmed",
-    "sink",
-    "server keeps",
+const SHOWN_ABOVE: &[Fact] = &[
+    Fact::Ready,
+    Fact::LikelyCause,
+    Fact::Published,
+    Fact::Pending,
+    Fact::Claimed,
+    Fact::Dead,
+    Fact::Skipped,
+    Fact::OldestUnpublished,
+    Fact::Lag,
+    Fact::Read,
+    Fact::Acked,
+    Fact::Saved,
+    Fact::Confirmed,
+    Fact::Sink,
+    Fact::ServerKeeps,
 ];
 
 /// `now` is in seconds since 1970. An overview above the details has shown the causes already.
@@ -52,7 +52,7 @@ pub(super) fn render(view: &PipelineView<'_>, now: u64, is_below_overview: bool)
         )
     };
     let rows = remaining_status_lines(view).into_iter().map(|fact| {
-        let (about, text) = (HtmlEscaped(fact.about), escape_with_code_spans(&fact.text));
+        let (about, text) = (HtmlEscaped(fact.about.label()), escape_with_code_spans(&fact.text));
         format!("<tr><th scope=\"row\">{about}</th><td>{text}</td></tr>\n")
     });
     let figures = [
@@ -117,8 +117,10 @@ fn remaining_status_lines(view: &PipelineView<'_>) -> Vec<StatusLine> {
     let mut lines = status_detail_lines(&pipeline);
     lines.retain(|line| match line.about {
         about if SHOWN_ABOVE.contains(&about) => false,
-        "restarts" => pipeline.restarts > 0,
-        "left out" | "kept rows" | "dead letters" => !errors::is_cause_in_messages(&line.text, &view.health.causes),
+        Fact::Restarts => pipeline.restarts > 0,
+        Fact::LeftOut | Fact::KeptRows | Fact::DeadLetters => {
+            !errors::is_cause_in_messages(&line.text, &view.health.causes)
+        }
         _ => true,
     });
     lines
