@@ -459,10 +459,14 @@ impl<'a, 'p> DeadLetterReplayer<'a, 'p> {
         let sender = &mut self.sinks[sink].sender;
         let patience = sender.delivery_timeout();
         let repeats = sender.dropped_duplicate_count();
-        let why = match sender
-            .deliver(&record, delivery)
-            .await
-            .map_err(|source| DlqError::Sink { id, source })?
+        let delivery = match delivery {
+            Some(in_group) => in_group,
+            None => sender
+                .deliver(&record)
+                .await
+                .map_err(|source| DlqError::Sink { id, source })?,
+        };
+        let why = match delivery
         {
             ReplayDelivery::Acked if sender.dropped_duplicate_count() > repeats => Some(
                 "the target dropped it as a repeat, because it has seen its id: if that was another event, replay it after \
@@ -661,7 +665,11 @@ async fn store_replay_outcome(
         topic: marker.topic.to_string(),
         why,
     };
-    match sender.deliver(&marker, in_group).await {
+    let delivery = match in_group {
+        Some(delivery) => Ok(delivery),
+        None => sender.deliver(&marker).await,
+    };
+    match delivery {
         Ok(ReplayDelivery::Acked) => Ok(()),
         Ok(ReplayDelivery::Refused(error)) => Err(unmarked(error.text)),
         Ok(ReplayDelivery::NoAnswer) => Err(unmarked(format!(

@@ -63,19 +63,11 @@ impl ReplaySender {
         self.status.snapshot().totals.dropped_repeats
     }
 
-    /// Sends a record alone, unless it got its outcome in a group. If a record is not acknowledged, the sink is closed
-    /// so that the record is not sent later.
+    /// Sends a record alone. If it is not acknowledged, the sink is closed so that the record is not sent later.
     ///
     /// # Errors
     /// When the sink fails for a reason other than this record.
-    pub(super) async fn deliver(
-        &mut self,
-        record: &Record,
-        in_group: Option<ReplayDelivery>,
-    ) -> Result<ReplayDelivery, SinkError> {
-        if let Some(outcome) = in_group {
-            return Ok(outcome);
-        }
+    pub(super) async fn deliver(&mut self, record: &Record) -> Result<ReplayDelivery, SinkError> {
         let mut outcome = [None];
         let ended = self.deliver_in_session(&[record], &mut outcome).await;
         let [outcome] = outcome;
