@@ -176,4 +176,14 @@ fn a_stand_by_raises_the_alert_for_the_dead_letters_in_its_own_file() {
     former.start();
     former.wait_not_ready("standing by");
     former.wait_alert("dead_letters");
+
+    // The file of given-up events counts too, although the dead letters are now on a server.
+    former.stop();
+    let given_up = former.checkpoint_file().with_extension("given-up.sqlite");
+    std::fs::rename(former.state_dir().join("dead.sqlite"), given_up).unwrap();
+    let in_table = format!("  dead_letter: {}\n", bed.state_table());
+    former.rewrite(&bed.fill(&pipeline.edit(DEAD_LETTERS, &in_table)));
+    former.start();
+    former.wait_not_ready("standing by");
+    wait_stored(&former, 1, 0);
 }

@@ -62,26 +62,27 @@ async fn warn_of_given_up_events(mut counter: DeadLetterCounter, arguments: Stri
 
 /// The counters of this process lack the dead letters of earlier runs and of other instances.
 async fn count_dead_letters(mut stores: Vec<DeadLetterCounter>, mut counter: MetricTaskState) {
-    let is_remote = stores.iter().any(DeadLetterCounter::is_remote);
-    counter.is_local = !is_remote;
-    let pace = if is_remote { REMOTE_PACE } else { LOCAL_PACE };
+    let are_all_remote = stores.iter().all(DeadLetterCounter::is_remote);
     // The number of stream starts at which no letter was open. A later start may follow another instance's run.
     let mut none_open_at = None;
     loop {
         let is_due = |status: &PipelineStatus| none_open_at != Some(status.stream_start_count());
-        while !(counter.is_active() && is_due(&counter.status)) {
+        while !(may_count(&counter.status.state(), are_all_remote) && is_due(&counter.status)) {
             let patience = if is_due(&counter.status) {
                 LOCAL_PACE
             } else {
                 REMOTE_PACE
             };
-            if timeout(patience, counter.wait_for_scrape()).await == Ok(true) {
+            if timeout(patience, counter.wait_for_scrape(are_all_remote)).await == Ok(true) {
                 break;
             }
         }
         let starts = counter.status.stream_start_count();
+        let is_stand_by = matches!(counter.status.state(), State::StandBy { .. });
+        let asks_servers = !is_stand_by && stores.iter().any(DeadLetterCounter::is_remote);
         let counting = spawn_blocking(move || {
-            let counts: Result<Vec<_>, _> = stores.iter_mut().map(DeadLetterCounter::count).collect();
+            let chosen = stores.iter_mut().filter(|store| asks_servers || !store.is_remote());
+            let counts: Result<Vec<_>, _> = chosen.map(DeadLetterCounter::count).collect();
             (counts, stores)
         });
         let Ok((counted, same)) = counting.await else { return };
@@ -94,16 +95,26 @@ async fn count_dead_letters(mut stores: Vec<DeadLetterCounter>, mut counter: Met
             });
         none_open_at = letters.filter(|letters| letters.open == 0).map(|_| starts);
         counter.status.set_dead_letter_counts(letters);
-        sleep(pace).await;
+        sleep(if asks_servers { REMOTE_PACE } else { LOCAL_PACE }).await;
     }
 }
 
 async fn measure_outbox_tables(source: SourceConfig, mut counter: MetricTaskState) {
-    while counter.wait_for_scrape().await {
+    let is_remote = true;
+    while counter.wait_for_scrape(is_remote).await {
         let measured = database::of(&source).fetch_outbox_sizes().await;
         let sizes = counter.ok_or_log_once("outbox rows", measured);
         counter.status.set_outbox_sizes(sizes.unwrap_or_default());
         sleep(REMOTE_PACE).await;
+    }
+}
+
+/// A stand-by counts only in its own files, and leaves the servers to the active instance.
+fn may_count(state: &State, is_remote: bool) -> bool {
+    match state {
+        State::Starting => false,
+        State::StandBy { .. } => !is_remote,
+        _ => true,
     }
 }
 
@@ -112,8 +123,6 @@ struct MetricTaskState {
     status: Arc<PipelineStatus>,
     scrapes: watch::Receiver<()>,
     is_failing: bool,
-    /// Whether only this instance can see the counted things.
-    is_local: bool,
 }
 
 impl MetricTaskState {
@@ -122,23 +131,13 @@ impl MetricTaskState {
             status: Arc::clone(status),
             scrapes: status.subscribe_to_scrapes(),
             is_failing: false,
-            is_local: false,
         }
     }
 
-    /// A stand-by leaves the counting to the active instance, except in its own files.
-    fn is_active(&self) -> bool {
-        match self.status.state() {
-            State::Starting => false,
-            State::StandBy { .. } => self.is_local,
-            _ => true,
-        }
-    }
-
-    /// Waits for the next metrics scrape of an active instance. Cancel safe.
-    async fn wait_for_scrape(&mut self) -> bool {
+    /// Waits for the next metrics scrape at which this instance may count. Cancel safe.
+    async fn wait_for_scrape(&mut self, is_remote: bool) -> bool {
         while self.scrapes.changed().await.is_ok() {
-            if self.is_active() {
+            if may_count(&self.status.state(), is_remote) {
                 return true;
             }
         }
