@@ -94,14 +94,16 @@ impl Fingerprinter {
     /// `None` if values are not compared.
     pub(super) fn value_checksum(&self, value: Option<&[u8]>) -> Option<u64> {
         self.compares_values
-            .then(|| checksum(value.map(|value| self.comparable_parts(value))))
+            .then(|| checksum(value.map(|value| self.checksums_of_comparable_parts(value))))
     }
 
-    /// The parts of a value that are the same for each reader of the log and each version of tailpost.
-    fn comparable_parts<'v>(&self, value: &'v [u8]) -> [[&'v [u8]; 2]; 3] {
+    /// Covers the parts of a value that are the same for each reader of the log and each version of tailpost.
+    fn checksums_of_comparable_parts(&self, value: &[u8]) -> [u64; 3] {
         self.parts_without_debezium_sequences(value).map(|part| {
             let encoded = self.has_encoded_envelope.then(|| split_around_encoded_version(part));
-            encoded.flatten().unwrap_or_else(|| split_around_version(part))
+            encoded
+                .flatten()
+                .map_or_else(|| checksum(split_around_version(part)), checksum)
         })
     }
 
