@@ -13,6 +13,7 @@ use tailpost_base::config::environment::OptionalSecrets;
 use tailpost_base::config::pipeline_names::list_files_with_pipeline_names;
 use tailpost_base::config::{self, ProcessEnvironment};
 use tailpost_base::model::report::error_text::error_chain;
+use tailpost_base::model::report::plural::count_of;
 use tailpost_io::stores::audit::{
     AuditVerifier, LineFault, LineHash, is_audit_log_locked, list_rotated_files, rotation_number,
 };
@@ -256,13 +257,12 @@ impl AuditVerification {
         let verifier = &self.verifier;
         let last = self.verifier.last_valid_head();
         let first = verifier.chain_start().map_or(0, |first| first.seq);
-        let files = if self.file_count == 1 { "file" } else { "files" };
         let mut text = format!(
-            "{}: {} lines in order, {first} to {} of the chain, in {} {files}\n",
+            "{}: {} in order, {first} to {} of the chain, in {}\n",
             self.path.display(),
-            verifier.valid_line_count(),
+            count_of(verifier.valid_line_count(), "lines"),
             last.seq,
-            self.file_count,
+            count_of(self.file_count, "files"),
         );
         if let Some(first) = verifier.chain_start().filter(|first| first.seq > 1) {
             let line = format!("begins after line {}, whose hash was {}\n", first.seq - 1, first.hash);

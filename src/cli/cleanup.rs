@@ -7,6 +7,7 @@ use serde_json::json;
 use tailpost_base::config::{LoadedPipeline, Pipeline};
 use tailpost_base::model::position::Position;
 use tailpost_base::model::report::error_text::error_chain;
+use tailpost_base::model::report::plural::{agree, count_of};
 use tailpost_engine::readers::unpublished;
 use tailpost_engine::supervisor::new_pipeline_status;
 use tailpost_io::stores::checkpoints::{CheckpointError, read_saved_position};
@@ -120,14 +121,24 @@ impl CleanupArguments {
         .map_err(CleanupError::Log)?;
         let counts = manual_cleanup.count_rows_not_marked_delivered().await?;
         for (table, rows) in &counts {
-            self.print_unless_json(format!("{table}: {rows} old rows have no note of their delivery\n"));
+            self.print_unless_json(format!(
+                "{table}: {rows} {have} no note of {their} delivery\n",
+                rows = count_of(rows, "old rows"),
+                have = agree(rows, "has", "have"),
+                their = agree(rows, "its", "their")
+            ));
         }
         let unsent = self.count_and_warn_of_unsent_rows(&mut manual_cleanup, context).await?;
         let filtered = unsent.filtered;
         let unsent = unsent.for_any_sink;
         let spared = if self.also_unsent { 0 } else { unsent };
         if spared > 0 && filtered > 0 {
-            self.print_unless_json(format!("{filtered} rows stay, because a filter has dropped them\n"));
+            self.print_unless_json(format!(
+                "{rows} {stay}, because a filter has dropped {them}\n",
+                rows = count_of(filtered, "rows"),
+                stay = agree(filtered, "stays", "stay"),
+                them = agree(filtered, "it", "them")
+            ));
         }
         let rows = counts.iter().map(|(_, rows)| rows).sum::<u64>() - spared;
         let mut code = if self.yes && spared > filtered {
@@ -142,21 +153,25 @@ impl CleanupArguments {
             } else {
                 ""
             };
-            self.print_unless_json(format!("would delete {rows} rows{advice}\n"));
+            self.print_unless_json(format!("would delete {rows}{advice}\n", rows = count_of(rows, "rows")));
         } else {
             let mut bar = ProgressBar::new("rows deleted");
             let show_progress = move |count| bar.update(count, Some(count as f64 / rows as f64));
             let stop = CancellationToken::new();
             let _signals = AbortOnDropHandle::new(stop_on_signals(stop.clone()).map_err(CleanupError::Signals)?);
             deleted = manual_cleanup.delete_scanned_old_rows(&stop, show_progress).await?;
-            self.print_unless_json(format!("deleted {deleted} rows\n"));
+            self.print_unless_json(format!("deleted {rows}\n", rows = count_of(deleted, "rows")));
             if deleted < rows {
                 let cause = if stop.is_cancelled() {
                     "not reached before the stop"
                 } else {
                     "locked, changed or already gone"
                 };
-                complain!("error: {} rows were {cause}: run the command again", rows - deleted);
+                complain!(
+                    "error: {rows} {were} {cause}: run the command again",
+                    rows = count_of(rows - deleted, "rows"),
+                    were = agree(rows - deleted, "was", "were")
+                );
                 code = ExitCode::from(super::FAILURE);
             }
         }
@@ -181,9 +196,10 @@ impl CleanupArguments {
         let unsent = cleanup.count_rows_not_replayed(&context.replayed, &sinks, !self.also_unsent)?;
         for (ReplayedSink { id, .. }, count) in sinks.iter().zip(&unsent.by_sink).filter(|(_, count)| **count > 0) {
             complain!(
-                "warning: nothing shows that sink `{id}` has {count} rows. Remedy: run `{replay} --kept --sink {id}`, \
+                "warning: nothing shows that sink `{id}` has {rows}. Remedy: run `{replay} --kept --sink {id}`, \
                  which sends those that it does not find there. Only --also-unsent deletes them without that, and loses \
-                 those that the sink lacks"
+                 those that the sink lacks",
+                rows = count_of(count, "rows")
             );
         }
         Ok(unsent)

@@ -169,7 +169,7 @@ fn an_interrupted_dead_letter_replay_or_cleanup_prints_how_much_it_has_done() {
     );
     let deleted = || 100 - kept_rows::count(&mut bed.app(), "events");
     let summary = interrupt_command(&relay, &["cleanup", "--yes", "--also-unsent"], || deleted() > 0);
-    assert!(summary.contains(&format!("deleted {} rows", deleted())), "{summary}");
+    assert!(summary.contains(&format!("deleted {} row", deleted())), "{summary}");
 }
 
 #[test]

@@ -146,7 +146,7 @@ fn an_event_that_was_given_up_while_stopped_raises_the_alert_until_it_is_purged(
         let position = position_of_halt(&mut relay);
         assert_ended(&give_up(&relay, &[&position]), 0, "gave up the event");
         relay.start_ready();
-        assert!(relay.wait_alert("dead_letters").contains("1 dead letters are open"));
+        assert!(relay.wait_alert("dead_letters").contains("1 dead letter is open"));
         assert_ended(&relay.command(&["dlq", "purge"], &["1", "--yes"]), 0, "");
         eventually(DEADLINE, "no dead letter is open", || {
             relay.status()["pipelines"][0]["open_after_give_up"] == 0

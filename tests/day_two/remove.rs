@@ -99,7 +99,7 @@ fn remove_needs_force_with_unreplayed_dead_letters_and_refuses_a_wrong_state_fol
     assert_ended(&remove(&relay, &["--force"]), 0, "stays      audit log");
     assert_eq!(server_objects(&bed), "");
     assert!(relay.letters("dead.sqlite").is_empty());
-    assert_ended(&relay.command(&["audit", "verify"], &[]), 0, "1 lines in order");
+    assert_ended(&relay.command(&["audit", "verify"], &[]), 0, "1 line in order");
 }
 
 #[test]

@@ -160,7 +160,7 @@ fn purging_a_shared_topic_stops_at_a_dead_letter_of_another_pipeline_by_default(
     first.park("a2");
     let purged = first.dlq("purge", &["--all", "--yes"]);
     assert_eq!((purged.code, purged.stdout.as_str()), (1, "1 purged\n"));
-    assert!(purged.stderr.contains("1 dead letters stay"), "{purged:?}");
+    assert!(purged.stderr.contains("1 dead letter stays"), "{purged:?}");
     assert!(
         first.dlq("list", &[]).stderr.contains(&second.bed.name),
         "a note names the other pipeline"

@@ -304,7 +304,7 @@ fn assert_original_is_replayed_by_id(mask: &str) {
     relay.run_once();
     relay.rewrite(&bed.fill(&file));
     assert!(stdout_of(&relay, &["replay"], &["--since", "1h"]).contains("replayed 0 events"));
-    assert!(stdout_of(&relay, &["replay"], &["--since", "1h", "--id", "e1"]).contains("replayed 1 events"));
+    assert!(stdout_of(&relay, &["replay"], &["--since", "1h", "--id", "e1"]).contains("replayed 1 event"));
     assert_eq!(
         bed.reader(&["events"]).exactly(1)[0].value,
         Some(schema.with_wire_prefix(b"\x02\x0e\x00"))

@@ -155,7 +155,7 @@ fn the_clean_up_keeps_only_the_rows_whose_schema_id_was_deleted_between_two_runs
         relay
             .command(&["replay"], &["--kept"])
             .stdout
-            .contains("replayed 1 events")
+            .contains("replayed 1 event")
     );
     let records = bed.reader(&["events"]).exactly(4).to_vec();
     assert!(
@@ -431,7 +431,7 @@ fn a_replay_registers_the_schema_of_the_file_but_verify_and_a_dry_run_do_not() {
     for options in [&["--kept", "--dry-run"][..], &["--kept"]] {
         assert_eq!(fetch_schema().code, 404);
         let ended = relay.command(&["replay"], options);
-        assert!(ended.code == 0 && ended.stdout.contains(" 1 events"), "{ended:?}");
+        assert!(ended.code == 0 && ended.stdout.contains(" 1 event"), "{ended:?}");
     }
     assert_eq!(fetch_schema().code, 200);
     let schema = registry.register(&bed.name, SchemaType::Avro, r#""int""#);

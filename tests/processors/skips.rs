@@ -50,7 +50,7 @@ fn an_event_skipped_by_a_second_sink_raises_an_alert() {
     relay.start_ready();
     bed.app().emit(&Event::of("1"));
     eventually(DEADLINE, "the alert", || {
-        alerts(&relay, &[]).1.contains(": skipped: 1 events")
+        alerts(&relay, &[]).1.contains(": skipped: 1 event")
     });
     let shown = status(&relay);
     assert!(shown.contains("hook: published 0, skipped by policy 1"), "{shown}");

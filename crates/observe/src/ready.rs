@@ -6,6 +6,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use tailpost_base::config::syntax::quantity::{self, format_duration, parse_duration, parse_size};
+use tailpost_base::model::report::plural::count_of;
 use tailpost_base::status::{NotReady, PipelinePart, StatusSnapshot};
 
 /// The readiness limits from the command line.
@@ -50,8 +51,9 @@ fn describe_sinks_over_attempt_limit(max: u32, snapshot: &StatusSnapshot) -> imp
         let is_over = attempts > max;
         is_over.then(|| {
             format!(
-                "sink `{}`: a delivery was tried {attempts} times, more than --ready-max-attempts of {max}",
-                sink.id
+                "sink `{}`: a delivery was tried {times}, more than --ready-max-attempts of {max}",
+                sink.id,
+                times = count_of(attempts, "times")
             )
         })
     })
@@ -111,8 +113,9 @@ impl MaxDeadLetters {
         let is_over = count > self.count;
         is_over.then(|| {
             format!(
-                "{count} dead letters within {}, more than --ready-max-dead-letters of {self}",
-                format_duration(self.within)
+                "{letters} within {}, more than --ready-max-dead-letters of {self}",
+                format_duration(self.within),
+                letters = count_of(count, "dead letters")
             )
         })
     }

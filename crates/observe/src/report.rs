@@ -9,6 +9,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 use tailpost_base::model::position::Position;
 use tailpost_base::model::report::diagnosis::Diagnosis;
+use tailpost_base::model::report::plural::{agree, count_of};
 use tailpost_base::model::skip::SkipReason;
 use tailpost_base::status::group_view::GroupView;
 use tailpost_base::status::{
@@ -325,7 +326,14 @@ impl Report {
 impl PipelineReport {
     pub(super) fn describe_open_dead_letters(&self) -> Option<String> {
         let count = self.open_dead_letters.max(self.open_after_give_up);
-        (count > 0).then(|| format!("{count} dead letters are open. Remedy: replay or purge them with `tailpost dlq`"))
+        (count > 0).then(|| {
+            format!(
+                "{letters} {are} open. Remedy: replay or purge {them} with `tailpost dlq`",
+                letters = count_of(count, "dead letters"),
+                are = agree(count, "is", "are"),
+                them = agree(count, "it", "them")
+            )
+        })
     }
 
     /// Removes the keys of events, for a reader without the token.
@@ -380,7 +388,11 @@ impl PipelineReport {
         let count = self.events.skipped.get(SkipReason::LeftOut.label());
         let cause = self.left_out.as_ref()?;
         match count.filter(|count| **count > 0) {
-            Some(count) => Some(format!("{count} events were skipped, because {cause}")),
+            Some(count) => Some(format!(
+                "{events} {were} skipped, because {cause}",
+                events = count_of(count, "events"),
+                were = agree(count, "was", "were")
+            )),
             None => self
                 .left_out_earlier
                 .then(|| format!("an earlier run skipped events, because {cause}")),

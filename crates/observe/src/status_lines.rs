@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use tailpost_base::model::report::plural::count_of;
 use tailpost_base::status::{DEV_WARNING, OldestEvent, PipelinePart, RetainedLog, State};
 
 use super::report::{BackfillReport, PipelineReport, SinkReport, SinkRetryReport};
@@ -191,7 +192,11 @@ pub(super) fn status_detail_lines(pipeline: &PipelineReport) -> Vec<StatusLine> 
 
 fn describe_backfill(BackfillReport { rows, total }: BackfillReport) -> String {
     match total {
-        Some(total) => format!("{rows} of {total} rows ({} %)", rows * 100 / total.max(rows).max(1)),
+        Some(total) => format!(
+            "{rows} of {} ({} %)",
+            count_of(total, "rows"),
+            rows * 100 / total.max(rows).max(1)
+        ),
         None => "the rows are being counted".to_owned(),
     }
 }

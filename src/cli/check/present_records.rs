@@ -9,13 +9,12 @@ use tailpost_base::config::{Pipeline, PrefixPattern, SinkConfig, Template};
 use tailpost_base::model::position::Position;
 use tailpost_base::model::record::Record;
 use tailpost_base::model::report::finding::Finding;
+use tailpost_base::model::report::plural::count_of;
 use tailpost_engine::readers::comparison::sent_records::{
     BuiltRow, KeyPlacement, build_records, has_own_id_header, list_topics, pair_rows_with_records, read_newest_rows,
 };
 use tailpost_engine::readers::scan::{EventScan, ScanOutcome};
 use tailpost_sinks::read_back::{TopicSample, TopicSampler};
-
-use crate::cli::shared::output::format_count_with_noun;
 
 const PARTITIONS: &str = "partitions";
 const REPEATS: &str = "repeats";
@@ -119,7 +118,7 @@ fn check_matching_topics(
         }
     }
     if let Some((_, topic, text)) = moved.iter().max() {
-        let count = format_count_with_noun(moved.len(), "topic");
+        let count = count_of(moved.len(), "topics");
         let text = format!("keys would move in {count} that the file can name. If events go to `{topic}`, {text}");
         return Some(Finding::warning(PARTITIONS, text));
     }
@@ -127,7 +126,7 @@ fn check_matching_topics(
         (0, 0) => return None,
         (_, 0) => format!(
             "the partitioner fits the keys of {} that the file can name",
-            format_count_with_noun(fitting, "topic")
+            count_of(fitting, "topics")
         ),
         _ => format!("not compared for {unread} of the possible topics, for lack of time or rights"),
     };
@@ -184,7 +183,7 @@ fn find_rows_sent_since_trial(
         let text = format!(
             "the pipeline has run before, and another relay has sent at least {} since then. A start sends them again. \
              Remedy: if that run was a trial, end it with `tailpost remove FILE --yes --force`, delete FILE, and run `init` again",
-            format_count_with_noun(count, "row")
+            count_of(count, "rows")
         );
         Finding::warning(REPEATS, text)
     })
@@ -214,7 +213,7 @@ pub(super) async fn count_events_of_first_start(pipeline: &Pipeline) -> Option<F
         let text = format!(
             "the first start sends {precision}{} from the time since `start`. They arrive twice if a poller has sent them. \
              Remedy: while the poller still runs, delete the file, run `init` again, and start at once",
-            format_count_with_noun(count, "event")
+            count_of(count, "events")
         );
         Finding::warning(REPEATS, text)
     })

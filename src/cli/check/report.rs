@@ -9,11 +9,12 @@ use tailpost_base::model::record::Record;
 use tailpost_base::model::record::encoded::RecordPart;
 use tailpost_base::model::report::diagnosis::Diagnosis;
 use tailpost_base::model::report::finding::{Finding, FindingLevel};
+use tailpost_base::model::report::plural::count_of;
 use tailpost_sinks::json_line;
 
 use super::row_dry_run::ExampleRecord;
 use crate::cli::shared::output::{
-    colour_by_level, escape_control_chars, format_count_with_noun, print_and_report_write_error, stdout_shows_colours,
+    colour_by_level, escape_control_chars, print_and_report_write_error, stdout_shows_colours,
 };
 
 pub(super) struct CheckReport {
@@ -119,11 +120,8 @@ impl CheckReport {
         } else {
             FindingLevel::Good
         };
-        let failures = self.colour_by_level(verdict, &format_count_with_noun(self.document.failures, "failure"));
-        self.print_line(&format!(
-            "{failures}, {}",
-            format_count_with_noun(self.document.warnings, "warning")
-        ));
+        let failures = self.colour_by_level(verdict, &count_of(self.document.failures, "failures"));
+        self.print_line(&format!("{failures}, {}", count_of(self.document.warnings, "warnings")));
     }
 
     fn print_finding_and_build_json(&mut self, finding: &Finding) -> JsonFinding {
@@ -193,10 +191,7 @@ impl CheckReport {
         match record.unencoded_value().map(|value| &value[..]) {
             Some(value) if !self.shows_values => print(
                 "value",
-                &format!(
-                    "{}; --show-values prints it",
-                    format_count_with_noun(value.len(), "byte")
-                ),
+                &format!("{}; --show-values prints it", count_of(value.len(), "bytes")),
             ),
             value => print("value", &text(value)),
         }

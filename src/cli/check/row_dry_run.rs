@@ -9,6 +9,7 @@ use tailpost_base::model::event::{ChangeEvent, SelectedAs};
 use tailpost_base::model::record::Record;
 use tailpost_base::model::report::error_text::error_chain;
 use tailpost_base::model::report::finding::Finding;
+use tailpost_base::model::report::plural::count_of;
 use tailpost_base::model::row::{ColumnKind, Table};
 use tailpost_engine::readers::schemas::{ProcessedEvent, process_to_end};
 use tailpost_io::clients::schema_registry::{RegistryError, SchemaRequest};
@@ -18,7 +19,6 @@ use tailpost_sources::database::{self, RowSampler};
 
 use super::schemas::ReadOnlySchemaFetcher;
 use super::shared_ids::{CountedOutbox, find_shared_ids};
-use crate::cli::shared::output::format_count_with_noun;
 
 const SUBJECT: &str = "rows";
 /// A wildcard can select thousands of tables.
@@ -257,7 +257,7 @@ impl ProcessedRows {
         let tried = format!(
             "{} tried ({choice}), {}",
             rows.count,
-            format_count_with_noun(self.records.len(), "record")
+            count_of(self.records.len(), "records")
         );
         let halting = self
             .errors

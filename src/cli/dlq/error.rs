@@ -4,6 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use rdkafka::error::KafkaError;
+use tailpost_base::model::report::plural::{agree, count_of};
 use tailpost_io::clients::otlp::OtlpError;
 use tailpost_io::stores::dead_letters::DeadLetterId;
 use tailpost_io::stores::dead_letters::access::DeadLetterAccessError;
@@ -47,9 +48,12 @@ pub(super) enum DlqError {
     )]
     SingleRecords,
     #[error(
-        "{count} dead letters stay in topic `{topic}`, because Kafka deletes only the start of a partition, and dead \
-         letters of other pipelines are before them: purge those with their own files first, or pass --all-pipelines, \
-         which deletes them too"
+        "{letters} {stay} in topic `{topic}`, because Kafka deletes only the start of a partition, and dead \
+         letters of other pipelines are before {them}: purge those with their own files first, or pass --all-pipelines, \
+         which deletes them too",
+        letters = count_of(.count, "dead letters"),
+        stay = agree(.count, "stays", "stay"),
+        them = agree(.count, "it", "them")
     )]
     BehindOthers { count: usize, topic: String },
     #[error(

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use clap::Args;
 use serde_json::json;
 use tailpost_base::config::KafkaConfig;
+use tailpost_base::model::report::plural::count_of;
 use tailpost_base::model::time::calendar::format_rfc3339_millis;
 use tailpost_io::clients::kafka::admin::KafkaAdmin;
 use tailpost_io::stores::dead_letters::access::OpenedDeadLetterStore;
@@ -148,7 +149,10 @@ fn confirm_purge(count: usize, place: &str, arguments: &PurgeArguments) -> Resul
     if !io::stdin().is_terminal() {
         return Err(DlqError::NotConfirmed);
     }
-    eprint!("permanently delete {count} dead letters from {place}? [y/N] ");
+    eprint!(
+        "permanently delete {letters} from {place}? [y/N] ",
+        letters = count_of(count, "dead letters")
+    );
     io::stderr().flush().map_err(DlqError::Output)?;
     let mut answer = String::new();
     io::stdin()

@@ -2,6 +2,7 @@
 
 use serde_json::json;
 use tailpost_base::model::position::Position;
+use tailpost_base::model::report::plural::{agree, count_of};
 use tailpost_io::stores::checkpoints::CheckpointLocation;
 use tailpost_sources::database;
 
@@ -46,7 +47,14 @@ fn format_text(stored: &PipelineCheckpoint<'_>, position: Option<&Position>) -> 
         ));
     }
     if let Some(backfill) = position.and_then(Position::backfill_position) {
-        lines.push(("backfill", format!("{} rows are done; the log follows", backfill.rows)));
+        lines.push((
+            "backfill",
+            format!(
+                "{rows} {are} done; the log follows",
+                rows = count_of(backfill.rows, "rows"),
+                are = agree(backfill.rows, "is", "are")
+            ),
+        ));
     }
     match position {
         None => lines.push(("position", "none is saved".to_owned())),

@@ -14,6 +14,7 @@ use tailpost_base::config::{LoadedPipeline, Pipeline, SinkConfig};
 use tailpost_base::model::position::Position;
 use tailpost_base::model::report::diagnosis::Diagnosis;
 use tailpost_base::model::report::error_text::error_chain;
+use tailpost_base::model::report::plural::{agree, count_of};
 use tailpost_base::model::skip::SkipReason;
 use tailpost_base::status::Totals;
 use tailpost_engine::readers::comparison::kept_rows::TargetLook;
@@ -87,7 +88,10 @@ enum ReplayError {
     NoCheckpoint,
     #[error("the pipeline is in its backfill: replay when the backfill is complete")]
     InBackfill,
-    #[error("the replay was stopped after {0} events: run it again, or an old event can stay the last one of its key")]
+    #[error(
+        "the replay was stopped after {events}: run it again, or an old event can stay the last one of its key",
+        events = count_of(.0, "events")
+    )]
     Stopped(u64),
     #[error(
         "no event was sent, because the search for earlier copies in the target failed: {}",
@@ -241,7 +245,10 @@ impl ReplayArguments {
         }
         if let count @ 1.. = all - kept.count() {
             gaps.print_note(format!(
-                "{count} rows are left out, because the target has their events"
+                "{rows} {are} left out, because the target has {their} events",
+                rows = count_of(count, "rows"),
+                are = agree(count, "is", "are"),
+                their = agree(count, "its", "their")
             ));
         }
         Ok(())
@@ -249,11 +256,18 @@ impl ReplayArguments {
 
     fn report_filtered_events(&self, count: u64) {
         if self.accept_filtered {
-            complain!("note: a filter dropped {count} events, and the clean-up may delete their rows");
+            complain!(
+                "note: a filter dropped {events}, and the clean-up may delete {their_rows}",
+                events = count_of(count, "events"),
+                their_rows = agree(count, "its row", "their rows")
+            );
         } else {
             complain!(
-                "warning: a filter dropped {count} events, so their rows stay. Remedy: if no other pipeline needs them, \
-                 repeat this replay with --accept-filtered"
+                "warning: a filter dropped {events}, so {their_rows}. Remedy: if no other pipeline needs {them}, \
+                 repeat this replay with --accept-filtered",
+                events = count_of(count, "events"),
+                their_rows = agree(count, "its row stays", "their rows stay"),
+                them = agree(count, "it", "them")
             );
         }
     }

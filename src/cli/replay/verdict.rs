@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use serde_json::json;
+use tailpost_base::model::report::plural::{agree, count_of};
 use tailpost_base::status::Totals;
 use tailpost_engine::readers::replay::newer_records::{MAY_ERASE_NEWER_RECORD, NewerRecordGuard};
 use tailpost_processors::DeadLetteredEvents;
@@ -27,7 +28,9 @@ impl ReplaySummary {
         let held_back = self.guard.as_ref().map_or(0, |guard| guard.held_back_count());
         if held_back > 0 {
             self.gaps.add_failure(format!(
-                "{held_back} more events are held back: {MAY_ERASE_NEWER_RECORD}"
+                "{events} {are} held back: {MAY_ERASE_NEWER_RECORD}",
+                events = count_of(held_back, "more events"),
+                are = agree(held_back, "is", "are")
             ));
         }
         let TimeRange { since, until } = self.gaps.times;
@@ -50,7 +53,11 @@ impl ReplaySummary {
         } else {
             let verb = if self.is_dry_run { "would replay" } else { "replayed" };
             let times = since.map(|since| format!(": --since {since} --until {until}"));
-            print_and_report_write_error(format!("{verb} {stored} events{}\n", times.unwrap_or_default()));
+            print_and_report_write_error(format!(
+                "{verb} {events}{}\n",
+                times.unwrap_or_default(),
+                events = count_of(stored, "events")
+            ));
         }
         for failure in &failures {
             complain!("error: {failure}");
@@ -65,25 +72,37 @@ impl ReplaySummary {
     fn report_undelivered_events(&mut self, totals: &Totals) {
         if let count @ 1.. = self.refused.left_out.load(Ordering::Relaxed) {
             complain!(
-                "note: {count} events are left out, because they are open dead letters; `tailpost dlq replay` sends them \
-                 to their stored target or to --to, or says why it cannot"
+                "note: {events} {are} left out, because {they_are}; `tailpost dlq replay` sends {them} \
+                 to {their} stored target or to --to, or says why it cannot",
+                events = count_of(count, "events"),
+                are = agree(count, "is", "are"),
+                they_are = agree(count, "it is an open dead letter", "they are open dead letters"),
+                them = agree(count, "it", "them"),
+                their = agree(count, "its", "their")
             );
         }
         if let count @ 1.. = self.refused.wrongly_skipped_row_count() {
             self.gaps.add_failure(format!(
-                "{count} rows were left out, because they have the id and the key of another event's dead letter: replay \
-                 from the log, or run `tailpost dlq replay` first"
+                "{rows} {were} left out, because {they_have} the id and the key of another event's dead letter: replay \
+                 from the log, or run `tailpost dlq replay` first",
+                rows = count_of(count, "rows"),
+                were = agree(count, "was", "were"),
+                they_have = agree(count, "it has", "they have")
             ));
         }
         if let dropped @ 1.. = totals.dropped_repeats {
             self.gaps.add_failure(format!(
-                "the target dropped {dropped} more events as repeats, because it had seen their ids: wait until its \
-                 deduplication window is over, or replay with a copy of the file that has another `id_prefix`"
+                "the target dropped {events} as {repeats}, because it had seen {their_ids}: wait until its \
+                 deduplication window is over, or replay with a copy of the file that has another `id_prefix`",
+                events = count_of(dropped, "more events"),
+                repeats = agree(dropped, "a repeat", "repeats"),
+                their_ids = agree(dropped, "the id", "their ids")
             ));
         }
         if let failed @ 1.. = totals.skipped.skipped_by_policy_count() {
             self.gaps.add_failure(format!(
-                "{failed} more events cannot be delivered; the warnings above say why"
+                "{events} cannot be delivered; the warnings above say why",
+                events = count_of(failed, "more events")
             ));
         }
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use tailpost_base::model::report::plural::{agree, count_of};
 use tailpost_processors::{SharedEventId, WantedEventIds};
 use tailpost_sources::TimeRange;
 use tailpost_sources::replay::SharedReplayFindings;
@@ -139,19 +140,29 @@ impl RangeCoverageGaps {
         let found = self.tally.lock_findings().clone();
         if let count @ 1.. = found.unpublished {
             self.print_note(format!(
-                "{count} events are left out, because the pipeline has not published them yet"
+                "{events} {are} left out, because the pipeline has not published {them} yet",
+                events = count_of(count, "events"),
+                are = agree(count, "is", "are"),
+                them = agree(count, "it", "them")
             ));
         }
         if let count @ 1.. = found.before_start + found.tables.values().map(|table| table.before_start).sum::<u64>() {
             self.print_note(format!(
-                "{count} events from before the pipeline's first start with their table are left out; \
-                 --before-start {takes} them too"
+                "{events} from before the pipeline's first start with {their} table {are} left out; \
+                 --before-start {takes} {them} too",
+                events = count_of(count, "events"),
+                their = agree(count, "its", "their"),
+                are = agree(count, "is", "are"),
+                them = agree(count, "it", "them")
             ));
         }
         if let (count @ 1.., false) = (found.timeless_messages, has_met_all_ids) {
             self.add_failure(format!(
-                "{count} non-transactional messages have no time, and were not {done}: an --until in the future {takes} all \
-                 such messages that the log still has"
+                "{messages} {have} no time, and {were} not {done}: an --until in the future {takes} all \
+                 such messages that the log still has",
+                messages = count_of(count, "non-transactional messages"),
+                have = agree(count, "has", "have"),
+                were = agree(count, "was", "were")
             ));
         }
         for name in found.lost_tables {
@@ -162,8 +173,13 @@ impl RangeCoverageGaps {
         }
         for (name, count) in found.before_selection {
             self.add_failure(format!(
-                "{count} events of `{name}` are from before the pipeline file selected it, and were not {done}, because they \
-                 may never have been published: --before-start {takes} them too"
+                "{events} of `{name}` {are} from before the pipeline file selected it, and {were} not {done}, because {they} \
+                 may never have been published: --before-start {takes} {them} too",
+                events = count_of(count, "events"),
+                are = agree(count, "is", "are"),
+                were = agree(count, "was", "were"),
+                they = agree(count, "it", "they"),
+                them = agree(count, "it", "them")
             ));
         }
         for (name, table) in found.tables {
@@ -185,21 +201,36 @@ impl RangeCoverageGaps {
                 ));
             }
             if let count @ 1.. = table.spent {
-                self.add_failure(format!("{count} rows of `{name}` are marked as sent by their library, and were not {done}: {verb} from the log"));
+                self.add_failure(format!(
+                    "{rows} of `{name}` {are} marked as sent by {their} library, and {were} not {done}: {verb} from the log",
+                    rows = count_of(count, "rows"),
+                    are = agree(count, "is", "are"),
+                    their = agree(count, "its", "their"),
+                    were = agree(count, "was", "were")
+                ));
             }
             if let count @ 1.. = table.timeless {
                 self.add_failure(format!(
-                    "{count} rows of `{name}` have no time, and were not {done}: name another --time-column"
+                    "{rows} of `{name}` {have} no time, and {were} not {done}: name another --time-column",
+                    rows = count_of(count, "rows"),
+                    have = agree(count, "has", "have"),
+                    were = agree(count, "was", "were")
                 ));
             }
             if let (count @ 1.., 0) = (table.ahead_of_clock, table.future) {
                 self.print_note(format!(
-                    "{count} rows of `{name}` have a time ahead of this clock; a later --until {takes} them too"
+                    "{rows} of `{name}` {have} a time ahead of this clock; a later --until {takes} {them} too",
+                    rows = count_of(count, "rows"),
+                    have = agree(count, "has", "have"),
+                    them = agree(count, "it", "them")
                 ));
             }
             if let count @ 1.. = table.future {
                 self.add_failure(format!(
-                    "{count} rows of `{name}` have a time in the future, and were not {done}: {NAME_THE_ZONE}"
+                    "{rows} of `{name}` {have} a time in the future, and {were} not {done}: {NAME_THE_ZONE}",
+                    rows = count_of(count, "rows"),
+                    have = agree(count, "has", "have"),
+                    were = agree(count, "was", "were")
                 ));
             } else if table.lacks_zone && table.is_behind_commits {
                 self.add_failure(format!(

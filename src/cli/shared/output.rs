@@ -92,7 +92,3 @@ pub(in crate::cli) fn is_stdout_a_pipe() -> bool {
     file.and_then(|file| file.metadata())
         .is_ok_and(|metadata| metadata.file_type().is_fifo())
 }
-
-pub(in crate::cli) fn format_count_with_noun(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
-}

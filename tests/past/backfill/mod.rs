@@ -287,7 +287,7 @@ fn a_table_that_cannot_be_read_in_order_is_refused(db: Db) {
     app.run("UPDATE events SET aggregate_id = NULL WHERE id = 'e1'");
     let mut relay = kept_rows::relay(&bed, "{backfill: {order_by: [aggregate_id]}}", "");
     relay.start();
-    relay.wait_halted(&["1 rows of", "have NULL", "order_by"]);
+    relay.wait_halted(&["1 row of", "has NULL", "order_by"]);
     app.run("ALTER TABLE events DROP COLUMN seq");
     kept_rows::relay(&bed, ALL, "").checked(1, &["has no primary key"]);
 }

@@ -92,7 +92,7 @@ fn the_row_of_a_dead_letter_stays_until_a_replay_has_brought_its_event_to_its_ow
         wait_for_rows_and_kept_rows(&bed, &relay, 1, 1);
         relay.stop();
         relay.start_ready();
-        assert!(relay.wait_alert("dead_letters").contains("1 dead letters are open"));
+        assert!(relay.wait_alert("dead_letters").contains("1 dead letter is open"));
 
         bed.kafka
             .alter_topic(&bed.events(), &[("max.message.bytes", "1000000")]);

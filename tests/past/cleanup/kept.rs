@@ -266,7 +266,7 @@ fn cleanup_trusts_a_replay_only_for_the_same_file_and_not_for_a_filtered_row() {
     let mut relay = bed.relay(&pipeline);
     relay.run_once();
     let ended = relay.command(&["replay"], &["--kept"]);
-    assert!(ended.stderr.contains("a filter dropped 1 events"), "{ended:?}");
+    assert!(ended.stderr.contains("a filter dropped 1 event"), "{ended:?}");
     for (file, code, rows) in [
         (pipeline.edit("e0", "e9"), 1, 2),
         (pipeline.edit("<topic>", "other"), 1, 2),

@@ -161,6 +161,6 @@ fn a_row_that_gets_into_a_detached_partition_after_its_scan_is_not_dropped() {
     app.run("INSERT INTO p0 VALUES ('late', '2', '2019-06-01')");
     target.behave(|_, _| Answer::Status(200));
     target.let_go();
-    relay.wait_log("1 rows of the detached");
+    relay.wait_log("1 row of the detached");
     assert_eq!(kept_rows::count(&mut app, "p0"), 1);
 }

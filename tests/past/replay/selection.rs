@@ -24,7 +24,7 @@ fn a_replay_omits_dead_letters_and_by_default_events_before_the_first_start(db: 
     relay.wait_settled(3);
     let said = replay(&relay, &["--since", "1h"]).stderr;
     assert!(
-        said.contains("open dead letters") && said.contains("--before-start"),
+        said.contains("an open dead letter") && said.contains("--before-start"),
         "{said}"
     );
     replay(&relay, &["--since", "1h", "--before-start", "--from", "rows"]);

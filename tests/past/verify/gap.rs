@@ -207,7 +207,7 @@ fn a_replay_by_an_id_that_two_outboxes_have_says_so_and_can_choose_one() {
         "{both:?}"
     );
     assert!(
-        one.code == 0 && one.stdout.contains("1 events") && !one.stderr.contains("both"),
+        one.code == 0 && one.stdout.contains("1 event") && !one.stderr.contains("both"),
         "{one:?}"
     );
 }

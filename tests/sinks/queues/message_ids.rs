@@ -171,7 +171,7 @@ fn events_dropped_as_duplicates_are_counted_and_warn_only_if_never_sent_before()
     assert_eq!(first.count_log(WARNING), 0);
     let replayed = first.command(&["replay"], &["--since", "1h", "--from", "rows"]);
     assert!(
-        replayed.code == 1 && replayed.stderr.contains("dropped 1 more events") && !replayed.stderr.contains(WARNING),
+        replayed.code == 1 && replayed.stderr.contains("dropped 1 more event") && !replayed.stderr.contains(WARNING),
         "{replayed:?}"
     );
 

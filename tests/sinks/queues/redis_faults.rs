@@ -129,7 +129,7 @@ fn a_write_is_not_acknowledged_while_a_replica_lacks_it_or_no_sentinel_answers()
     let (bed, primary) = (Bed::new(Db::Postgres), Redis::start("redis", ""));
     let (replica, sentinel) = (Redis::replica_of(&primary), Redis::sentinel_of(&primary));
     let mut relay = started_through(&sentinel, &bed);
-    for (before, (node, told)) in (0..).zip([(&replica, "0 of 1 replicas"), (&sentinel, "no sentinel confirms")]) {
+    for (before, (node, told)) in (0..).zip([(&replica, "0 of 1 replica"), (&sentinel, "no sentinel confirms")]) {
         let frozen = node.server().freeze();
         bed.app().emit(&event("orders", "7", "1"));
         relay.wait_log(told);

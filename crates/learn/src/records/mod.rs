@@ -19,6 +19,7 @@ use proposals::Examples;
 use refutation::Refutation;
 use tailpost_base::config::Pipeline;
 use tailpost_base::model::event::ChangeEvent;
+use tailpost_base::model::report::plural::count_of;
 use tailpost_convert::yaml::{YamlMapping, YamlNode};
 use tailpost_engine::readers::comparison::record_difference::RecordPart;
 use tailpost_engine::readers::comparison::sent_records::build_record;
@@ -130,8 +131,9 @@ pub fn warn_of_refused_rows(pipeline: &Pipeline, rows: &[ChangeEvent], remarks: 
     if let Some(error) = errors.first() {
         let (refused, all) = (errors.len(), rows.len());
         remarks.doubts.push(format!(
-            "This file makes dead letters of {refused} of the {all} newest rows: {}.",
-            error.problem
+            "This file makes dead letters of {refused} of the {rows}: {}.",
+            error.problem,
+            rows = count_of(all, "newest rows")
         ));
     }
 }

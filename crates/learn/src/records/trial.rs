@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tailpost_base::config::{Pipeline, ProcessorConfig, SinkConfig};
+use tailpost_base::model::report::plural::{agree, count_of};
 use tailpost_convert::yaml::YamlNode;
 use tailpost_engine::readers::comparison::record_difference::{
     RecordDifference, RecordPart, compare_records, rejected_event_difference,
@@ -177,7 +178,9 @@ impl<'a> Trial<'a> {
                 count => format!(" {count} more differ only in the spelling of their JSON."),
             };
             remarks.notes.push(format!(
-                "{same} of the poller's {all} newest records come out the same in topic, partition, key, headers and value.{alike}"
+                "{same} of the poller's {records} {come} out the same in topic, partition, key, headers and value.{alike}",
+                records = count_of(all, "newest records"),
+                come = agree(all, "comes", "come")
             ));
         }
         let mut counts = BTreeMap::new();
@@ -186,7 +189,11 @@ impl<'a> Trial<'a> {
         }
         let moved = self.describe_moved_keys();
         for ((kind, is_only_spelling), count) in counts {
-            let text = format!("In {count} of {all} records, {}", kind.text);
+            let text = format!(
+                "In {count} of {records}, {}",
+                kind.text,
+                records = count_of(all, "records")
+            );
             match kind.part {
                 RecordPart::Record => {}
                 RecordPart::Partition if moved.is_some() || self.differs_in(RecordPart::Key) => {}

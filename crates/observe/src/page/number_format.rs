@@ -1,5 +1,7 @@
 //! Numbers in the short forms of the page.
 
+use tailpost_base::model::report::plural::count_of;
+
 use crate::status_lines::{format_age, format_size};
 
 /// An exact count: `1,234,567`.
@@ -12,7 +14,7 @@ pub(super) fn format_count(count: u64) -> String {
 
 /// `1 event`, `2 events`.
 pub(super) fn format_count_with_noun(number: u64, noun: &str) -> String {
-    format!("{} {noun}{}", format_count(number), if number == 1 { "" } else { "s" })
+    count_of(format_count(number), &format!("{noun}s"))
 }
 
 /// A number in at most about three digits: `0.25`, `12`, `1.2k`.

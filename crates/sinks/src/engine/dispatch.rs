@@ -11,6 +11,7 @@ use tailpost_base::model::acks::{Acks, RefusalReport, Seq};
 use tailpost_base::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
 use tailpost_base::model::report::diagnosis::Diagnosis;
 use tailpost_base::model::report::error_text::one_line_excerpt;
+use tailpost_base::model::report::plural::count_of;
 use tailpost_base::model::time::timer::sleep_until_or_forever;
 use tailpost_base::status::{PipelineStatus, RequiredAccess};
 use tailpost_io::clients::backoff::retry_delay;
@@ -474,8 +475,10 @@ impl<C: TargetClient> Dispatcher<C> {
                 self.missing.remember_topics_of(&job);
             }
             self.clear_retry_status(&mut job);
-            let why =
-                Diagnosis::from_message(why).append_cause_and_remedy("; ", format!("it was tried {attempts} times"));
+            let why = Diagnosis::from_message(why).append_cause_and_remedy(
+                "; ",
+                format!("it was tried {times}", times = count_of(attempts, "times")),
+            );
             return if is_batch {
                 self.queues.requeue_records_individually(job);
             } else {

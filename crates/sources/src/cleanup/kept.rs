@@ -9,6 +9,7 @@ use tailpost_base::model::batch::LogBatch;
 use tailpost_base::model::position::{Position, ReaderIdentity};
 use tailpost_base::model::receipt::{DeliveryReceipt, RowFingerprint, RowTimes};
 use tailpost_base::model::report::error_text::error_chain;
+use tailpost_base::model::report::plural::{agree, count_of};
 use tailpost_base::status::KeptRows;
 use tokio_util::sync::CancellationToken;
 
@@ -107,10 +108,12 @@ impl OutboxCleaner {
             .map(|(name, count)| format!("{count} in `{name}`"));
         let text = (rows > 0).then(|| {
             format!(
-                "the clean-up keeps {rows} old rows, because nothing shows that they were delivered ({}). Remedy: replay \
+                "the clean-up keeps {rows}, because nothing shows that {they_were} delivered ({}). Remedy: replay \
                  any open dead letters. Then run {replays}, which sends the rows that it does \
                  not find in the target, even those that a former poller has sent. `cleanup --also-unsent` gives rows up",
-                tables.collect::<Vec<_>>().join(", ")
+                tables.collect::<Vec<_>>().join(", "),
+                rows = count_of(rows, "old rows"),
+                they_were = agree(rows, "it was", "they were")
             )
         });
         let before = self.context.status.replace_undeleted_row_counts(Some(KeptRows {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use tailpost_base::model::report::plural::{agree, count_of};
 use tokio::time::Instant;
 
 use super::table::TableToClean;
@@ -109,8 +110,10 @@ impl OutboxCleaner {
         };
         if rows > 0 {
             let reason = format!(
-                "nothing shows that {rows} rows of the detached `{name}` were delivered. Remedy: attach it again, or \
-                 drop it"
+                "nothing shows that {rows} of the detached `{name}` {were} delivered. Remedy: attach it again, or \
+                 drop it",
+                rows = count_of(rows, "rows"),
+                were = agree(rows, "was", "were")
             );
             return Err(TableError::Partitions {
                 table: cleaned.table.name.to_string(),

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tailpost_base::model::delivery::DeliveryError;
+use tailpost_base::model::report::plural::{agree, count_of};
 use tailpost_io::clients::schema_registry::RegistryError;
 
 use super::{Fault, RecoveryAction, SourceError, WaysOut};
@@ -36,9 +37,12 @@ pub enum TableError {
     )]
     Unordered { table: String, column: String },
     #[error(
-        "{rows} rows of `{table}` have NULL in one of the columns that give their order ({columns}). Remedy: name \
+        "{counted} of `{table}` {have} NULL in one of the columns that give {their} order ({columns}). Remedy: name \
          other columns in `start.backfill.order_by`, or leave these rows out with `start.backfill.where`. For a \
-         replay, give --order-by"
+         replay, give --order-by",
+        counted = count_of(.rows, "rows"),
+        have = agree(.rows, "has", "have"),
+        their = agree(.rows, "its", "their")
     )]
     NullInOrder { table: String, columns: String, rows: u64 },
     #[error(

@@ -5,6 +5,7 @@
 use std::fmt;
 
 use jiff::Timestamp;
+use tailpost_base::model::report::plural::{agree, count_of};
 
 use crate::cli::shared::event_selection::{KEEP_THE_LOG, ReplayFrom};
 
@@ -205,8 +206,11 @@ impl fmt::Display for Limit {
             }
             Self::UnsafeToReplay(count) => write!(
                 out,
-                "no replay is named for {count} missing events: their topic keeps only a key's last records, or hides its \
-                 settings. Let the application write the present state again, or replay them with --to another topic"
+                "no replay is named for {events}: {their} topic keeps only a key's last records, or hides its \
+                 settings. Let the application write the present state again, or replay {them} with --to another topic",
+                events = count_of(count, "missing events"),
+                their = agree(count, "its", "their"),
+                them = agree(count, "it", "them")
             ),
         }
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
+use tailpost_base::model::report::plural::count_of;
 use tailpost_engine::readers::comparison::fate::EventFate;
 use tailpost_engine::readers::comparison::tally::ListedEvent;
 
@@ -80,8 +81,12 @@ impl PastEventsReport {
 
     pub(super) fn summary_lines(&self) -> Vec<String> {
         let total: u64 = self.counts.values().sum();
-        let noun = if total == 1 { "event" } else { "events" };
-        let mut lines = vec![format!("{total} {noun} from {} to {}", self.since, self.until)];
+        let mut lines = vec![format!(
+            "{} from {} to {}",
+            count_of(total, "events"),
+            self.since,
+            self.until
+        )];
         let shown = self
             .counts
             .iter()

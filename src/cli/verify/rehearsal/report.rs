@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 use serde_json::json;
+use tailpost_base::model::report::plural::{agree, count_of};
 use tailpost_engine::readers::comparison::live_report::{Occurrences, RehearsalCounts, RehearsalReport};
 use tailpost_engine::readers::comparison::record_difference::DifferenceKind;
 
@@ -75,11 +76,14 @@ pub(super) fn print_report(
         lines.push(format!("  to remove it: {}", kind.remedy));
     }
     lines.push(format!(
-        "{events} events: {same} the same, {different} different, {skipped} skipped, {not_compared} not compared"
+        "{events}: {same} the same, {different} different, {skipped} skipped, {not_compared} not compared",
+        events = count_of(events, "events")
     ));
     if let count @ 1.. = report.counts.other_schema_version {
         lines.push(format!(
-            "note: {count} values have the same content, but another schema than this file's `latest`"
+            "note: {values} {have} the same content, but another schema than this file's `latest`",
+            values = count_of(count, "values"),
+            have = agree(count, "has", "have")
         ));
     }
     lines.extend(report.doubts.iter().map(|text| format!("cannot know: {text}")));

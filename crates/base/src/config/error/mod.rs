@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use thiserror::Error;
 
 use super::small_file::describe_read_error;
+use crate::model::report::plural::{agree, count_of};
 
 /// All violations in one pipeline file, in the order of the file. The user must fix the file or its environment.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -141,7 +142,11 @@ pub enum FileProblem {
     /// Any other mistake, described by its own message.
     #[error("{message}")]
     Refused { message: String },
-    #[error("{count} more violations are not shown")]
+    #[error(
+        "{violations} {are} not shown",
+        violations = count_of(.count, "more violations"),
+        are = agree(.count, "is", "are")
+    )]
     More { count: usize },
 }
 

@@ -5,4 +5,5 @@ pub mod error_text;
 pub mod finding;
 pub mod leftover;
 pub mod log_throttle;
+pub mod plural;
 pub mod shell;

@@ -4,6 +4,7 @@
 //! librdkafka retries such a refusal silently, so the cause is read from the cluster's metadata.
 
 use rdkafka::metadata::{Metadata, MetadataTopic};
+use tailpost_base::model::report::plural::count_of;
 
 use super::admin::KafkaAdmin;
 use super::provider::KafkaProvider;
@@ -90,7 +91,10 @@ fn partition_replica_shortage(
 ) -> Option<ReplicaShortage> {
     let ReplicaCount { in_sync, assigned, .. } = count;
     let (found, remedy) = (
-        format!("{in_sync} of {assigned} replicas in sync"),
+        format!(
+            "{in_sync} of {replicas} in sync",
+            replicas = count_of(assigned, "replicas")
+        ),
         service.replica_shortage_remedy(),
     );
     let (state, is_certain) = match required {

@@ -11,6 +11,7 @@ use rustls::ClientConfig;
 use secrecy::{ExposeSecret, SecretString};
 use tailpost_base::config::{HostPort, RedisDurability};
 use tailpost_base::model::delivery::DeliveryError;
+use tailpost_base::model::report::plural::{agree, count_of};
 use tokio::time::timeout;
 
 use super::failure::RedisFailure;
@@ -272,9 +273,10 @@ impl RedisConnection {
             && copies < connected as i64
         {
             return Err(RedisFailure::too_few_replicas(DeliveryError::unavailable(format!(
-                "{copies} of {connected} replicas of Redis {} have the last write. \
+                "{copies} of {replicas} of Redis {} have the last write. \
                  Remedy: let the slow replica catch up, or stop it",
-                self.address
+                self.address,
+                replicas = count_of(connected, "replicas")
             ))));
         }
         Ok(info)
@@ -293,19 +295,28 @@ impl RedisConnection {
         let address = &self.address;
         let text = match answer.map_err(RedisFailure::treat_generic_err_as_config_error)? {
             Value::Int(replicas) if replicas >= wanted => return Ok(()),
-            Value::Int(replicas) => format!("{replicas} replicas of Redis {address} have the last write"),
+            Value::Int(replicas) => format!(
+                "{replicas} of Redis {address} {have} the last write",
+                replicas = count_of(replicas, "replicas"),
+                have = agree(replicas, "has", "have")
+            ),
             Value::Array(counts) => match counts[..] {
                 [Value::Int(1), Value::Int(replicas)] if replicas >= wanted => return Ok(()),
                 [Value::Int(1), Value::Int(replicas)] => {
-                    format!("{replicas} replicas of Redis {address} have synced the last write")
+                    format!(
+                        "{replicas} of Redis {address} {have} synced the last write",
+                        replicas = count_of(replicas, "replicas"),
+                        have = agree(replicas, "has", "have")
+                    )
                 }
                 _ => format!("neither Redis {address} nor a replica has synced the last write"),
             },
             _ => format!("Redis {address} does not say how many replicas have the last write"),
         };
         let error = DeliveryError::unavailable(format!(
-            "{text} after {WAIT:?}, expected {wanted} replicas. Remedy: start the replicas, check their disks, or \
-             lower `wait_for_replicas`"
+            "{text} after {WAIT:?}, expected {replicas}. Remedy: start the replicas, check their disks, or \
+             lower `wait_for_replicas`",
+            replicas = count_of(wanted, "replicas")
         ));
         Err(RedisFailure::too_few_replicas(error))
     }

@@ -165,7 +165,7 @@ fn skipping_a_no_longer_selected_event_alerts_but_skipping_an_unrelated_prefix_d
     let [(AlertKind::LeftOut, text)] = &skipping(SkipReason::LeftOut, Some("of this"))[..] else {
         panic!("expected only the alert `left_out`")
     };
-    assert_eq!(text, "1 events were skipped, because of this");
+    assert_eq!(text, "1 event was skipped, because of this");
 }
 
 #[test]

@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use tailpost_base::config::{RedisConfig, RedisTopology};
 use tailpost_base::model::delivery::DeliveryError;
 use tailpost_base::model::report::finding::Finding;
+use tailpost_base::model::report::plural::count_of;
 use tailpost_io::clients::redis::{RedisConnection, RedisNodes, hash_slot, reply_text};
 
 use super::{entry, trim};
@@ -77,7 +78,8 @@ async fn check_server_setup(
     if let Some(replicas) = replicas.filter(|replicas| *replicas < config.wait.replicas) {
         let wanted = config.wait.replicas;
         bad(format!(
-            "has {replicas} replicas, expected {wanted}. Remedy: start them, or lower `wait_for_replicas`"
+            "has {replicas}, expected {wanted}. Remedy: start them, or lower `wait_for_replicas`",
+            replicas = count_of(replicas, "replicas")
         ));
     }
     let has_no_file = info.text_field("aof_enabled") == Some("0");

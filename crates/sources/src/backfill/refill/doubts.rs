@@ -8,6 +8,7 @@ use std::time::Duration;
 use tailpost_base::config::Pipeline;
 use tailpost_base::config::syntax::quantity::format_duration;
 use tailpost_base::model::report::diagnosis::Diagnosis;
+use tailpost_base::model::report::plural::count_of;
 
 use super::bounds::SHORTEST_SAFE_AGE;
 
@@ -49,16 +50,6 @@ pub(crate) struct RowsToRefill {
     pub(crate) marked_sent: u64,
     /// The keys that have several of these rows. They are counted only if the order is not known.
     pub(crate) keys_with_several: u64,
-}
-
-/// For example "1 row" or "2 rows".
-fn count_of(count: u64, plural: &str) -> String {
-    let noun = if count == 1 {
-        plural.trim_end_matches('s')
-    } else {
-        plural
-    };
-    format!("{count} {noun}")
 }
 
 /// The reasons that hold for every outbox and every gap.

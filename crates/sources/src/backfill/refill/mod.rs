@@ -18,6 +18,7 @@ use tailpost_base::config::Pipeline;
 use tailpost_base::model::position::{HighestKeys, Horizon, Position, RecoveryFlag, RowsBeforeGap};
 use tailpost_base::model::report::diagnosis::Diagnosis;
 use tailpost_base::model::report::error_text::error_chain;
+use tailpost_base::model::report::plural::count_of;
 
 use crate::error::{GapKind, WayKind};
 use crate::{PipelineIdentity, RecoveryAction, Rows, SourceError, TableError};
@@ -176,7 +177,7 @@ fn offer_refill(
         let named = &doubts[..doubts.len().min(MOST_NAMED_DOUBTS)];
         cause += &format!(". Only an operator may begin it, because {}", named.join(", and "));
         if let more @ 1.. = doubts.len() - named.len() {
-            cause += &format!(", and for {more} more reasons");
+            cause += &format!(", and for {reasons}", reasons = count_of(more, "more reasons"));
         }
     }
     let mut remedy = format!(

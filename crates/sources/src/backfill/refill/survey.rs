@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tailpost_base::config::Pipeline;
 use tailpost_base::model::position::{HighestKeys, Horizon, Position, RowsBeforeGap};
 use tailpost_base::model::report::diagnosis::Diagnosis;
+use tailpost_base::model::report::plural::count_of;
 use tailpost_base::model::row::Table;
 
 use super::bounds::OutboxPast;
@@ -123,7 +124,11 @@ impl RefillSurvey {
             [only] => only.describe_count(),
             outboxes => {
                 let count: u64 = outboxes.iter().map(|rows| rows.count).sum();
-                format!("{count} events of {} outboxes", outboxes.len())
+                format!(
+                    "{events} of {} outboxes",
+                    outboxes.len(),
+                    events = count_of(count, "events")
+                )
             }
         }
     }

@@ -16,6 +16,7 @@ use snapshot::DocumentSnapshot;
 use tailpost_base::config::{MongodbSourceConfig, SourceConfig};
 use tailpost_base::model::event::Change;
 use tailpost_base::model::position::RowIdentity;
+use tailpost_base::model::report::plural::count_of;
 use tailpost_base::model::row::CellValue;
 
 use super::collections::fetch_outbox_sizes;
@@ -61,7 +62,7 @@ impl Rows for MongodbSourceConfig {
     fn count_unsent_rows(&self, tell: fn(String, String)) -> BoxFuture<'_, Result<(), SourceError>> {
         Box::pin(async move {
             for size in fetch_outbox_sizes(self).await?.iter().filter(|size| size.rows > 0) {
-                tell(size.table.to_string(), format!("{} documents", size.rows));
+                tell(size.table.to_string(), count_of(size.rows, "documents"));
             }
             Ok(())
         })

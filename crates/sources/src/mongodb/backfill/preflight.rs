@@ -2,6 +2,7 @@
 
 use tailpost_base::config::MongodbSourceConfig;
 use tailpost_base::model::report::finding::Finding;
+use tailpost_base::model::report::plural::count_of;
 use tailpost_base::model::row::NameCase;
 
 use crate::SourceError;
@@ -29,7 +30,10 @@ pub(super) async fn check_existing_documents(
             others.retain(|other| other.full_name() != name);
             queries.push(async move {
                 let count = server.count(&planned.collection, planned.wanted.clone()).await?;
-                let text = format!("the backfill publishes {count} documents of `{name}`");
+                let text = format!(
+                    "the backfill publishes {documents} of `{name}`",
+                    documents = count_of(count, "documents")
+                );
                 let counted =
                     if count == 0 && cursor.is_none() && server.query_size(&planned.collection).await?.rows > 0 {
                         Finding::warning(
@@ -55,7 +59,7 @@ pub(super) async fn check_existing_documents(
     }
     others.retain(|other| old_rows.is_new_table(NameCase::Sensitive, &other.database, &other.name));
     for size in server.query_sizes(&others).await? {
-        let documents = format!("{} documents", size.rows);
+        let documents = count_of(size.rows, "documents");
         findings.extend(
             (size.rows > 0)
                 .then(|| describe_unsent_rows(&size.table, &documents, old_rows.lacks_existing_rows_setting())),

@@ -10,6 +10,7 @@ use bson::{Bson, RawDocument, RawDocumentBuf, doc};
 use tailpost_base::config::MongodbSourceConfig;
 use tailpost_base::model::event::SelectedAs;
 use tailpost_base::model::position::{LogPosition, RowIdentity};
+use tailpost_base::model::report::plural::{agree, count_of};
 
 use super::document_identity;
 use super::listing::KeyListing;
@@ -220,7 +221,10 @@ impl Snapshot for DocumentSnapshot<'_> {
         if deleted > 0 {
             let name = collection.full_name();
             tracing::warn!(
-                "{deleted} documents of `{name}` were deleted before their turn, and their events are not published"
+                "{documents} of `{name}` {were} deleted before {their} turn, and {their} events are not published",
+                documents = count_of(deleted, "documents"),
+                were = agree(deleted, "was", "were"),
+                their = agree(deleted, "its", "their")
             );
         }
         replayed.into_iter().for_each(ReplayedDocuments::report_findings);

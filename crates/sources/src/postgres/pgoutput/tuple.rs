@@ -3,6 +3,7 @@
 //! A tuple is a slice of its message and is parsed only on demand, so a row of an unselected table costs no allocation.
 
 use bytes::Bytes;
+use tailpost_base::model::report::plural::count_of;
 use tailpost_base::model::row::{CellValue, Column, ColumnKind, Row, Table};
 
 use super::reader::MessageReader;
@@ -41,7 +42,10 @@ pub(crate) enum TupleCell<'t> {
 /// readable.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TupleError {
-    #[error("a row of `{table}` does not match the table's description: found {found} columns, expected {expected}")]
+    #[error(
+        "a row of `{table}` does not match the table's description: found {columns}, expected {expected}",
+        columns = count_of(.found, "columns")
+    )]
     CellCount {
         table: String,
         found: usize,

@@ -2,6 +2,7 @@
 
 use tailpost_base::model::event::SelectedAs;
 use tailpost_base::model::report::finding::Finding;
+use tailpost_base::model::report::plural::count_of;
 
 use super::plan::TableToBackfill;
 use crate::SourceError;
@@ -131,5 +132,9 @@ async fn check_existing_rows_of_new_table(
 }
 
 fn row_count_text(rows: u64) -> String {
-    format!("{}{rows} rows", if rows == MOST_COUNTED { "at least " } else { "" })
+    format!(
+        "{}{rows}",
+        if rows == MOST_COUNTED { "at least " } else { "" },
+        rows = count_of(rows, "rows")
+    )
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tailpost_base::model::event::UnreadableReason;
+use tailpost_base::model::report::plural::count_of;
 use tailpost_base::model::row::{CellValue, Column, ColumnKind, NameCase, Row, Table};
 
 use super::cell::{CellDecodePlan, CellDecoding, CellWidth, StringEncoding};
@@ -43,9 +44,10 @@ pub enum PlanError {
     #[error("the binlog has no column names for `{table}`. Remedy: set binlog_row_metadata=FULL on the server")]
     NoNames { table: String },
     #[error(
-        "`{table}` has {found} columns in the database, expected {expected} as in the binlog: the table was altered \
+        "`{table}` has {columns} in the database, expected {expected} as in the binlog: the table was altered \
          after the rows were written, or has hidden columns that only the binlog shows. Remedy: set \
-         binlog_row_metadata=FULL on the server"
+         binlog_row_metadata=FULL on the server",
+        columns = count_of(.found, "columns")
     )]
     ColumnCount {
         table: String,

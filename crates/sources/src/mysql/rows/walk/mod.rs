@@ -14,6 +14,7 @@ use bytes::Bytes;
 pub(crate) use row_splitter::{RowSplitter, SplitRow};
 use tailpost_base::model::event::UnreadableReason;
 use tailpost_base::model::report::error_text::error_chain;
+use tailpost_base::model::report::plural::count_of;
 use tailpost_base::model::row::{CellValue, Row};
 
 use super::cell::{CellDecoder, CellError};
@@ -31,7 +32,10 @@ pub(crate) struct RowPair {
 /// Why the rows of an event cannot be decoded. A retry cannot help, but other events are not affected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RowError {
-    #[error("a rows event of `{table}` has {found} columns, expected {expected} as in the table's TABLE_MAP event")]
+    #[error(
+        "a rows event of `{table}` has {columns}, expected {expected} as in the table's TABLE_MAP event",
+        columns = count_of(.found, "columns")
+    )]
     ColumnCount { table: String, found: u64, expected: usize },
     /// An update logged only a JSON diff, which tailpost does not apply to the old document. The following rows can
     /// still be read.
