@@ -122,7 +122,7 @@ impl Cluster {
         }
         println!("{allowed} events; the longest time for {STEP} of them was {longest:?}");
         assert!(self.provider.issued() >= enough, "the load was over too early");
-        relay.assert_no_warning();
+        relay.assert_no_own_warning();
         relay.stop();
         let mut reader = self.bed.committed_reader(&["events"]);
         load.stop().account(reader.exactly(allowed as usize)).assert_exact();

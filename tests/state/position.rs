@@ -268,7 +268,7 @@ fn showing_a_position_in_kafka_fences_no_instance() {
             done(&relay, "", "show", &[]);
             done(&relay, "", "export", &[]);
         }
-        relay.assert_no_warning();
+        relay.assert_no_own_warning();
         bed.reader(&["events"]).exactly(3);
     }
 }

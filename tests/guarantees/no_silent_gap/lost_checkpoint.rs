@@ -7,6 +7,7 @@ use super::{IN_KAFKA, assert_arrived, assert_halts, at_latest, deliver, lose_sta
 use crate::support::faults::remedy;
 use crate::support::queues::redis::Redis;
 use crate::support::queues::{self, Queue};
+use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, EditText, Event, over_each};
 
 const HAS_RUN: &str = "has run before";
@@ -170,7 +171,8 @@ fn a_renamed_pipeline_halts_and_the_suggested_import_resumes_without_loss_or_dup
 
 over_each!(a_first_start_in_a_binlog_reports_the_date_from_which_events_are_sent: mysql, #[ignore] mariadb);
 fn a_first_start_in_a_binlog_reports_the_date_from_which_events_are_sent(db: Db) {
-    let bed = Bed::new(db);
+    let server = OwnServer::of(db, "");
+    let bed = Bed::on(db, &server);
     write(&bed, "outbox", 1..=1);
     let earliest = ANY_OUTBOX.edit("<source>", "id: src1, dsn: '<dsn>'");
     bed.relay(&earliest).checked(0, &[FIRST_START, "which begins at 20"]);

@@ -23,7 +23,7 @@ fn removing_an_outbox_from_the_config_counts_its_skipped_events_and_alerts_until
     relay.rewrite(&bed.fill(&selecting(&bed, &["outbox", "payments"])));
     write(&bed, "payments", 2..=2);
     relay.run_once();
-    relay.assert_no_warning();
+    relay.assert_no_own_warning();
 
     relay.rewrite(&bed.fill(&selecting(&bed, &["outbox"])));
     relay.checked(0, &[LESS, "payments`"]);
@@ -104,7 +104,7 @@ fn an_old_format_checkpoint_is_resumed_and_then_saved_with_the_list_of_selected_
     std::fs::write(relay.checkpoint_file(), checkpoint.to_string()).unwrap();
     write(&bed, "outbox", 2..=2);
     relay.run_once();
-    relay.assert_no_warning();
+    relay.assert_no_own_warning();
     let selected = &relay
         .position()
         .unwrap()

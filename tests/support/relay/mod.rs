@@ -256,9 +256,14 @@ impl Relay {
         self.log().lines().filter(|line| line.contains(text)).count()
     }
 
-    /// Asserts that the current run has logged no warning, apart from those that other tests can cause on a shared server.
-    /// A new slot waits for their transactions, and the binlog has their statements.
+    /// Asserts that the current run has logged no warning. The test needs a database server of its own.
     pub fn assert_no_warning(&self) {
+        assert_eq!(self.count_log("WARN"), 0, "{}", self.log());
+    }
+
+    /// Like [`Self::assert_no_warning`], but allows the warnings that other tests can cause on a shared server.
+    /// A new slot waits for their transactions, and the binlog has their statements.
+    pub fn assert_no_own_warning(&self) {
         const FROM_OTHER_TESTS: [&str; 2] = [
             "the creation of the replication slot waits",
             "a change was written to the binlog as a statement",
