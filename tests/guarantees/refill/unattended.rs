@@ -165,7 +165,7 @@ fn after_a_restart_of_the_server_the_last_row_shows_that_it_was_not_restored() {
     bed.app()
         .run("ALTER TABLE events ALTER created_at DROP DEFAULT, ALTER created_at DROP NOT NULL");
     refill_after_restart(&mut relay, 30);
-    assert_all_arrive(&bed, 40);
+    assert_all_arrive(&bed, 40).assert_exact();
 }
 
 // The application fills the time, as Rails does.
