@@ -148,7 +148,9 @@ impl Pipeline<'_> {
 #[test]
 fn a_replicated_topic_gets_each_event_in_order_from_as_many_producers_as_it_needs() {
     let _heavy = heavy();
-    producers_come_and_go_with_the_load(&Cluster::start());
+    let cluster = Cluster::start();
+    producers_come_and_go_with_the_load(&cluster);
+    new_leaders_keep_the_order_and_repeat_nothing_with_exactly_once(&cluster);
 }
 
 #[test]
@@ -196,6 +198,27 @@ fn producers_come_and_go_with_the_load(cluster: &Cluster) {
     assert!(first_batches.all(|batch| batch.records == 1));
     assert_eq!(pipeline.restarts(), 0.0);
     assert_eq!(pipeline.stop_and_count_repeats(), 0);
+}
+
+fn new_leaders_keep_the_order_and_repeat_nothing_with_exactly_once(cluster: &Cluster) {
+    let mut pipelines = ["", "exactly_once: true,"].map(|keys| cluster.pipeline(keys));
+    for pipeline in &mut pipelines {
+        pipeline.relay.expect_error("librdkafka");
+        pipeline.write_until("both brokers have records", || pipeline.relay.published() > 200);
+    }
+    std::thread::scope(|scope| {
+        // A broker that shuts down hands its partitions to the other broker.
+        let second = &cluster.servers[1];
+        let stopping = scope.spawn(|| second.down());
+        eventually(DEADLINE, "the broker has stopped", || {
+            pipelines.iter().for_each(|pipeline| pipeline.load.allow(10));
+            stopping.is_finished()
+        });
+    });
+    // The log of Kafka's transactions has one replica, which may be on this broker.
+    cluster.servers[1].up();
+    let [_, repeats_with_exactly_once] = pipelines.map(Pipeline::stop_and_count_repeats);
+    assert_eq!(repeats_with_exactly_once, 0);
 }
 
 fn a_broker_that_refuses_further_connections_stops_nothing(cluster: &Cluster) {
