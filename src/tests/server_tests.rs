@@ -1,4 +1,4 @@
-//! Checks the two rules that keep a server test from doing less than it seems to.
+//! Checks the rules that keep a server test from doing less than it seems to.
 
 use std::fs;
 
@@ -44,4 +44,24 @@ fn the_makefile_names_each_module_that_has_a_target_of_its_own() {
             );
         }
     }
+}
+
+#[test]
+fn each_test_in_the_table_of_guarantees_exists_and_is_not_ignored() {
+    // A plain test, or an `over_each!` with a database that has no `#[ignore]`.
+    let running = Regex::new(
+        r"[^\]](?-u)\n *#\[(?:tokio::)?test[ -~]*\n *(?:async )?fn (\w+)|(?-u)over_each\w*!\(\s*(\w+):(?:[\s\w#\[\],]*,)?\s*\w",
+    ).unwrap();
+    let code = String::from_iter(
+        rust_files(&["tests", "crates/engine"])
+            .into_iter()
+            .map(|file| file.code),
+    );
+    let running = Vec::from_iter(running.captures_iter(&code).map(|found| found.extract::<1>().1[0]));
+    let table = fs::read_to_string(format!("{ROOT}/tests/guarantees/README.md")).unwrap();
+    let cells = table.lines().filter_map(|line| line.split(" | ").nth(1));
+    let mut named = Vec::from_iter(cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)));
+    assert!(!named.is_empty());
+    named.retain(|name| !running.contains(name));
+    assert!(named.is_empty(), "`make test` does not run {named:#?}");
 }
