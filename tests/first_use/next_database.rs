@@ -32,7 +32,7 @@ fn follow_the_readme(shop: &Shop) {
     shop.send(1..=300, plain);
     user.bed.app().run("UPDATE outbox SET sent_at = now()");
     let page = user.with_own_names(&README.edit("psql -d shop", &psql(user)));
-    let [.., grant, learn, learnt, run, sent] = snippets::<8>(&page);
+    let [.., grant, learn, learnt, run, sent, _] = snippets::<11>(&page);
     let export = grant.lines().find(|line| line.starts_with("export")).unwrap();
     if user.bed.db() == Db::Postgres {
         user.run_in_shell(&grant);

@@ -48,7 +48,7 @@ impl Operator {
 #[ignore = "make test-all"]
 fn the_readmes_row_gives_its_record_and_tail_and_verify_print_what_their_page_shows() {
     let operator = Operator::new();
-    let [row, record, ..] = operator.snippets::<8>(README);
+    let [_, _, row, record, ..] = operator.snippets::<11>(README);
     let [verify, found, tail, pending] = operator.snippets(include_str!("../../docs/operate/verify.md"));
     operator.user.bed.app().run(&row);
     assert_shows(&operator.run("tailpost check orders.yaml --show-values"), &record);
