@@ -80,7 +80,7 @@ impl Report {
             }
             for of in &mut results.latencies {
                 if let Some(at) = of.sides.iter().rposition(|side| side.name == *build) {
-                    let ratio = median(of.ratios(at, |round| round.p50));
+                    let ratio = median(of.ratios([0, at], |round| round.p50));
                     println!(
                         "   {} at {}/s: {ratio:.2} times the median of {build}",
                         of.row, of.per_second

@@ -231,9 +231,9 @@ impl Comparison {
 }
 
 impl Latency {
-    /// How many times as long the first side takes as the `other` one, for each pair of rounds.
-    pub fn ratios(&self, other: usize, quantile: fn(&Quantiles) -> f64) -> Vec<f64> {
-        let pairs = self.sides[0].rounds.iter().zip(&self.sides[other].rounds);
+    /// How many times as long one side takes as another, for each pair of rounds.
+    pub fn ratios(&self, [one, other]: [usize; 2], quantile: fn(&Quantiles) -> f64) -> Vec<f64> {
+        let pairs = self.sides[one].rounds.iter().zip(&self.sides[other].rounds);
         pairs.map(|(ours, theirs)| quantile(ours) / quantile(theirs)).collect()
     }
 

@@ -2,9 +2,10 @@
 
 use crate::process::Usage;
 use crate::results::{Comparison, Latency, Quantiles, Results, Side, Verdict, median};
+use crate::shapes::{BASELINE, DIRECT, MEASURED};
 
 /// The rows that `ONLY=targets` selects.
-pub const ROWS: [&str; 14] = [
+pub const ROWS: [&str; 15] = [
     "partitions",
     "peers-zones",
     "peers-replicated",
@@ -12,6 +13,7 @@ pub const ROWS: [&str; 14] = [
     "peers-partitions",
     "peers-2ms",
     "peers-20ms",
+    "zones-exactly-once-latency",
     "topics",
     "bad",
     "busy-key",
@@ -32,6 +34,12 @@ enum Bound {
 pub fn judge(results: &mut Results) {
     results.verdicts.extend(results.comparisons.iter().flat_map(of_backlog));
     results.verdicts.extend(results.latencies.iter().flat_map(of_latency));
+    results
+        .verdicts
+        .extend(results.comparisons.iter().flat_map(of_direct_backlog));
+    results
+        .verdicts
+        .extend(results.latencies.iter().flat_map(of_direct_latency));
 }
 
 fn of_backlog(of: &Comparison) -> Vec<Verdict> {
@@ -74,20 +82,29 @@ fn of_backlog(of: &Comparison) -> Vec<Verdict> {
     }
 }
 
-fn of_latency(of: &Latency) -> Vec<Verdict> {
-    let judge = |name: &str, quantile: fn(&Quantiles) -> f64, most| {
-        let [one, other] = [0, 1].map(|at| &of.sides[at].name);
-        let what = format!("{name} latency at {}/s: {one} against {other}", of.per_second);
-        verdict(
-            &of.row,
-            what,
-            &of.ratios(1, quantile),
-            Bound::AtMost(most),
-            of.rounds(quantile),
-        )
+fn of_direct_backlog(of: &Comparison) -> Vec<Verdict> {
+    let against_default = [DIRECT, MEASURED];
+    let speed = match of.row.as_str() {
+        "peers-zones-backlog" | "peers-loopback-backlog" | "peers-partitions-backlog" => {
+            rate(of, [DIRECT, BASELINE], 3.0)
+        }
+        "partitions-backlog" | "peers-20ms-backlog" | "peers-one-topic-backlog" => rate(of, against_default, 1.0),
+        _ => return Vec::new(),
     };
-    let median = |most| judge("median", |round| round.p50, most);
-    let p99 = |most| judge("p99", |round| round.p99, most);
+    vec![
+        speed,
+        ratio(of, against_default, "CPU an event", Bound::AtMost(1.0), |run| {
+            of.cpu_per_event(run)
+        }),
+        ratio(of, against_default, "peak memory", Bound::AtMost(1.0), |run| {
+            run.peak_rss_bytes as f64
+        }),
+    ]
+}
+
+fn of_latency(of: &Latency) -> Vec<Verdict> {
+    let median = |most| median_latency(of, [MEASURED, BASELINE], most);
+    let p99 = |most| p99_latency(of, [MEASURED, BASELINE], most);
     match of.row.as_str() {
         "partitions-latency" => vec![median(1.5)],
         "partitions-exactly-once-latency" => vec![median(3.0)],
@@ -98,6 +115,37 @@ fn of_latency(of: &Latency) -> Vec<Verdict> {
         "peers-partitions-latency" => vec![median(2.5)],
         _ => Vec::new(),
     }
+}
+
+fn of_direct_latency(of: &Latency) -> Vec<Verdict> {
+    match of.row.as_str() {
+        "peers-zones-latency" | "peers-loopback-latency" | "peers-partitions-latency" => vec![
+            median_latency(of, [DIRECT, BASELINE], 0.8),
+            p99_latency(of, [DIRECT, BASELINE], 1.0),
+        ],
+        "zones-exactly-once-latency" if of.per_second == 400 => vec![median_latency(of, [DIRECT, MEASURED], 0.25)],
+        _ => Vec::new(),
+    }
+}
+
+fn median_latency(of: &Latency, sides: [usize; 2], most: f64) -> Verdict {
+    latency(of, sides, "median", |round| round.p50, most)
+}
+
+fn p99_latency(of: &Latency, sides: [usize; 2], most: f64) -> Verdict {
+    latency(of, sides, "p99", |round| round.p99, most)
+}
+
+fn latency(of: &Latency, sides: [usize; 2], name: &str, quantile: fn(&Quantiles) -> f64, most: f64) -> Verdict {
+    let [one, other] = sides.map(|at| &of.sides[at].name);
+    let what = format!("{name} latency at {}/s: {one} against {other}", of.per_second);
+    verdict(
+        &of.row,
+        what,
+        &of.ratios(sides, quantile),
+        Bound::AtMost(most),
+        of.rounds(quantile),
+    )
 }
 
 /// Whether the first of two sides is at least `least` times as fast as the second.

@@ -17,6 +17,8 @@ mod pubsub;
 mod scenarios;
 mod topic_set;
 
+pub use network::{BASELINE, DIRECT, MEASURED};
+
 use crate::bench::Bench;
 use crate::error::BenchError;
 use crate::mysql::Mysql;

@@ -87,9 +87,9 @@ fn describe(Layout { topics, partitions }: Layout) -> String {
     }
 }
 
-const MEASURED: usize = 0;
-const BASELINE: usize = 1;
-const DIRECT: usize = 2;
+pub const MEASURED: usize = 0;
+pub const BASELINE: usize = 1;
+pub const DIRECT: usize = 2;
 const FIRST_OTHER_BUILD: usize = 3;
 
 /// The measured side, the baseline, the measured side with `producer: direct`, and any other builds, in this order.
