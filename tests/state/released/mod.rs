@@ -19,9 +19,27 @@ struct Release(&'static str);
 
 const FIRST: Release = Release("5da28fe");
 const SECOND: Release = Release("8fd94be");
-const RELEASES: [Release; 2] = [FIRST, SECOND];
+const RELEASES: [Release; 5] = [
+    FIRST,
+    SECOND,
+    Release("b4b489d"),
+    Release("27e91bf"),
+    Release("69aae0b"),
+];
 
 impl Release {
+    /// The releases that have this sample.
+    fn all_with(path: &str) -> Vec<Self> {
+        let found = Vec::from_iter(RELEASES.into_iter().filter(|release| release.sample(path).exists()));
+        assert!(!found.is_empty(), "no release has {path}");
+        found
+    }
+
+    /// A later release's position names a transaction that only its own server has, so the tests can only read it.
+    fn can_change_server(self) -> bool {
+        [FIRST, SECOND].contains(&self)
+    }
+
     fn sample(self, path: &str) -> PathBuf {
         let samples = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/released");
         samples.join(self.0).join(path)
@@ -87,6 +105,9 @@ impl Environment for AnySecrets {
             "KAFKA_BROKERS" => "localhost:9092",
             "MYSQL_DSN" => "mysql://u@localhost/",
             "POSTGRES_DSN" => "postgres://u@localhost/d",
+            "MONGODB_DSN" => "mongodb://localhost/d",
+            "GOOGLE_CLOUD_PROJECT" => "shop-project",
+            "PUBSUB_REGION" => "europe-west1",
             "AWS_ACCOUNT" => "123456789012",
             "NATS_URL" => "nats://localhost",
             "RABBITMQ_URL" => "amqp://localhost",
@@ -101,8 +122,9 @@ impl Environment for AnySecrets {
 
 #[test]
 fn every_pipeline_file_of_earlier_releases_is_still_valid() {
-    assert_files_are_valid(FIRST, 24);
-    assert_files_are_valid(SECOND, 30);
+    for (release, count) in RELEASES.into_iter().zip([24, 30, 21, 34, 34]) {
+        assert_files_are_valid(release, count);
+    }
 }
 
 fn assert_files_are_valid(release: Release, count: usize) {

@@ -29,6 +29,7 @@ impl<'a> Stored<'a> {
         let pipeline = release.text(&format!("{folder}/pipeline.yaml"));
         let name = json(&pipeline)["metadata"]["name"].as_str().unwrap().to_owned();
         let pipeline = pipeline
+            .edit_if_present("${MONGODB_DSN}", "${DSN}")
             .edit("${DSN}", dsn)
             .edit("127.0.0.1:39092", &variable("TAILPOST_TEST_KAFKA"))
             .edit_if_present("\"released\"", &format!("\"{}\"", plot.name))
@@ -94,9 +95,16 @@ impl<'a> Stored<'a> {
                 .count_log("cannot read the file with the furthest delivered position"),
             0
         );
-        eventually(DEADLINE, "all released metrics and status fields", || {
-            self.has_metrics() && has_fields(&json(&self.text("status.json")), &self.relay.status())
-        });
+        for release in RELEASES {
+            let [metrics, status] =
+                ["metrics.txt", "status.json"].map(|file| release.text(&format!("{}/{file}", self.folder)));
+            eventually(DEADLINE, &format!("the metrics of {release:?}"), || {
+                self.has_metrics(&metrics)
+            });
+            eventually(DEADLINE, &format!("the status fields of {release:?}"), || {
+                has_fields(&json(&status), &self.relay.status())
+            });
+        }
         self.relay.stop();
         assert!(self.verify_audit_log().contains("13 lines in order"));
         self.assert_replays();
@@ -135,9 +143,9 @@ impl<'a> Stored<'a> {
         assert!(as_is.value_text().unwrap().contains("\"bad\""));
     }
 
-    fn has_metrics(&self) -> bool {
+    fn has_metrics(&self, released: &str) -> bool {
         let page = self.relay.get("/metrics").unwrap().body;
-        self.text("metrics.txt").lines().all(|metric| {
+        released.lines().all(|metric| {
             let (name, labels) = metric.split_once('{').unwrap();
             page.lines().any(|line| {
                 line.starts_with(&format!("{name}{{"))
@@ -193,6 +201,21 @@ fn has_fields(old: &Value, new: &Value) -> bool {
 const NEXT_EVENTS: &str = "INSERT INTO outbox VALUES ('Order', 'o0', 'Placed', 4, 4), ('Order', 'o1', 'Placed', 5, 5), ('Order', 'o2', NULL, 4, 0)";
 const OUTBOX: &str =
     "CREATE TABLE outbox (aggregate_type TEXT, aggregate_id TEXT, event_type TEXT, seq INT, payload INT)";
+
+#[test]
+fn the_state_folders_of_all_releases_open_whole() {
+    let bed = TestBed::new();
+    for (kind, server) in [
+        ("postgres-table", "TAILPOST_TEST_PG_URL"),
+        ("mysql", "TAILPOST_TEST_MYSQL_URL"),
+        ("mariadb", "TAILPOST_TEST_MARIADB_URL"),
+        ("mongodb", "TAILPOST_TEST_MONGODB_URL"),
+    ] {
+        for release in Release::all_with(&format!("state/{kind}")) {
+            Stored::copy(release, kind, &bed, &variable(server)).assert_opens();
+        }
+    }
+}
 
 /// The statements in `restore` make the server look as if it was restored to the stored position.
 fn with_binlog(release: Release, binlog: Binlog, restore: &str) {
@@ -267,6 +290,9 @@ fn with_postgres(release: Release) {
     let bed = TestBed::new();
     let mut stored = Stored::copy(release, "postgres", &bed, &bed.fill("<dsn>"));
     stored.assert_opens();
+    if !release.can_change_server() {
+        return;
+    }
     let moved = move_to_postgres(&stored, &bed);
     fs::write(
         stored.relay.checkpoint_file(),
@@ -298,6 +324,9 @@ fn with_kafka(release: Release) {
         stored.produce(topic, &stored.text(&format!("{topic}.json")));
     }
     stored.assert_opens();
+    if !release.can_change_server() {
+        return;
+    }
     let moved = move_to_postgres(&stored, &bed);
     stored.produce("checkpoints", &moved(&stored.text("checkpoints.json")));
     stored.assert_goes_on();

@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
-use super::{SECOND, json};
+use super::{Release, json};
 use crate::support::beds::mysql::MysqlBed;
 use crate::support::mysql::Flavor;
 use crate::support::queues::nats::Nats;
@@ -22,6 +22,7 @@ const NAME: &str = "released-stores";
 
 /// One folder of `stores/`, on a test's own database.
 struct StoreSample {
+    release: Release,
     folder: String,
     relay: Relay,
     bed: TestBed,
@@ -31,9 +32,9 @@ struct StoreSample {
 
 impl StoreSample {
     /// `setup` makes the publication, named `<publication>`, before the slot is created.
-    fn new(kind: &str, setup: &str, environment: &[(&str, &str)]) -> Self {
+    fn new(release: Release, kind: &str, setup: &str, environment: &[(&str, &str)]) -> Self {
         let (bed, folder) = (TestBed::new(), format!("stores/{kind}"));
-        let pipeline = SECOND
+        let pipeline = release
             .text(&format!("{folder}/pipeline.yaml"))
             .edit("\"released\"", "<publication>")
             .edit("released_stores", "<slot>")
@@ -48,13 +49,14 @@ impl StoreSample {
         let slot = "SELECT system_identifier::text, lsn::text \
                     FROM pg_control_system(), pg_create_logical_replication_slot($1, 'pgoutput')";
         let slot = bed.admin().query_one(slot, &[&bed.slot]).unwrap();
-        let position = json(&SECOND.text(&format!("{folder}/said.json")))["position"]["position"].take();
+        let position = json(&release.text(&format!("{folder}/said.json")))["position"]["position"].take();
         let old = &position.pointer("/backfill/log").unwrap_or(&position)["postgres"];
         let lsns = ["base", "last_event_end"].map(|name| old[name].as_str().unwrap());
         let lsns = lsns.into_iter().filter(|lsn| *lsn != "0/0");
         let mut moves: Vec<_> = lsns.map(|lsn| (lsn.to_owned(), slot.get(1))).collect();
         moves.push((old["system_identifier"].to_string(), slot.get(0)));
         Self {
+            release,
             folder,
             relay,
             bed,
@@ -62,8 +64,8 @@ impl StoreSample {
         }
     }
 
-    fn of_messages(kind: &str, environment: &[(&str, &str)]) -> Self {
-        Self::new(kind, "CREATE PUBLICATION <publication>", environment)
+    fn of_messages(release: Release, kind: &str, environment: &[(&str, &str)]) -> Self {
+        Self::new(release, kind, "CREATE PUBLICATION <publication>", environment)
     }
 
     fn moved(&self, text: &str) -> String {
@@ -73,7 +75,7 @@ impl StoreSample {
 
     /// A file of the sample, for this server.
     fn text(&self, file: &str) -> String {
-        self.moved(&SECOND.text(&format!("{}/{file}", self.folder)))
+        self.moved(&self.release.text(&format!("{}/{file}", self.folder)))
     }
 
     fn assert_opens(&self) {
@@ -89,8 +91,7 @@ impl StoreSample {
     }
 
     /// The pipeline sends the next event, and then the stored dead letter, which lacks its event type.
-    fn assert_opens_and_goes_on(&mut self) {
-        self.assert_opens();
+    fn assert_goes_on(&mut self) {
         self.bed.app().emit("outbox", &message("Order", "o1", "Placed", "2"));
         self.relay.start_ready();
         self.relay.wait_published(1);
@@ -119,8 +120,12 @@ fn assert_has_members(found: &Value, expected: &Value) {
 
 #[test]
 fn a_pipeline_resumes_from_the_postgres_state_table_of_an_earlier_release() {
+    Release::all_with("stores/postgres").into_iter().for_each(with_postgres);
+}
+
+fn with_postgres(release: Release) {
     let store = TestBed::new();
-    let mut sample = StoreSample::of_messages("postgres", &[("STATE", &store.postgres.admin_url)]);
+    let mut sample = StoreSample::of_messages(release, "postgres", &[("STATE", &store.postgres.admin_url)]);
     let mut admin = store.admin();
     let create = "CREATE TABLE tailpost_state (pipeline text NOT NULL, kind text NOT NULL, id bigint NOT NULL, \
                   owner text, document text, PRIMARY KEY (pipeline, kind, id))";
@@ -131,14 +136,21 @@ fn a_pipeline_resumes_from_the_postgres_state_table_of_an_earlier_release() {
             .execute(insert, &[&pipeline, &kind, &id, &owner, &document])
             .unwrap();
     }
-    sample.assert_opens_and_goes_on();
-    assert_eq!(sample.bed.values(2), ["2", r#"{"n": 1}"#]);
+    sample.assert_opens();
+    if release.can_change_server() {
+        sample.assert_goes_on();
+        assert_eq!(sample.bed.values(2), ["2", r#"{"n": 1}"#]);
+    }
 }
 
 #[test]
 fn a_pipeline_resumes_from_the_mysql_state_table_of_an_earlier_release() {
+    Release::all_with("stores/mysql").into_iter().for_each(with_mysql);
+}
+
+fn with_mysql(release: Release) {
     let store = MysqlBed::new(Flavor::Mysql);
-    let mut sample = StoreSample::of_messages("mysql", &[("STATE", &store.database.mysql.admin_url)]);
+    let mut sample = StoreSample::of_messages(release, "mysql", &[("STATE", &store.database.mysql.admin_url)]);
     store.run(
         "CREATE TABLE tailpost_state (pipeline varchar(63) NOT NULL, kind varchar(32) NOT NULL, id bigint NOT NULL, \
          owner varchar(64), document longtext, PRIMARY KEY (pipeline, kind, id)) COLLATE utf8mb4_bin",
@@ -147,27 +159,41 @@ fn a_pipeline_resumes_from_the_mysql_state_table_of_an_earlier_release() {
         let insert = "INSERT INTO tailpost_state VALUES (?, ?, ?, ?, ?)";
         store.admin().exec_drop(insert, row).unwrap();
     }
-    sample.assert_opens_and_goes_on();
-    assert_eq!(sample.bed.values(2), ["2", r#"{"n": 1}"#]);
+    sample.assert_opens();
+    if release.can_change_server() {
+        sample.assert_goes_on();
+        assert_eq!(sample.bed.values(2), ["2", r#"{"n": 1}"#]);
+    }
 }
 
 #[test]
 fn a_pipeline_resumes_from_the_redis_hashes_of_an_earlier_release() {
+    Release::all_with("stores/redis").into_iter().for_each(with_redis);
+}
+
+fn with_redis(release: Release) {
     let redis = Redis::start("redis", "");
-    let mut sample = StoreSample::of_messages("redis", &[("URL", &format!("redis://{}", redis.address()))]);
+    let mut sample = StoreSample::of_messages(release, "redis", &[("URL", &format!("redis://{}", redis.address()))]);
     for (key, hash) in json(&sample.text("stored.json")).as_object().unwrap() {
         for (field, value) in hash.as_object().unwrap() {
             redis.run::<()>(&["HSET", key, field, value.as_str().unwrap()]);
         }
     }
-    sample.assert_opens_and_goes_on();
-    assert_eq!(redis.run::<u64>(&["XLEN", &sample.bed.events()]), 2);
+    sample.assert_opens();
+    if release.can_change_server() {
+        sample.assert_goes_on();
+        assert_eq!(redis.run::<u64>(&["XLEN", &sample.bed.events()]), 2);
+    }
 }
 
 #[test]
 fn a_pipeline_resumes_from_the_nats_buckets_of_an_earlier_release() {
+    Release::all_with("stores/nats").into_iter().for_each(with_nats);
+}
+
+fn with_nats(release: Release) {
     let nats = Nats::start("");
-    let mut sample = StoreSample::of_messages("nats", &[("URL", &format!("nats://{}", nats.address()))]);
+    let mut sample = StoreSample::of_messages(release, "nats", &[("URL", &format!("nats://{}", nats.address()))]);
     wait_for(async {
         let jetstream = jetstream::new(nats.client().await);
         for (name, stored) in json(&sample.text("stored.json")).as_object().unwrap() {
@@ -185,18 +211,25 @@ fn a_pipeline_resumes_from_the_nats_buckets_of_an_earlier_release() {
             }
         }
     });
-    sample.assert_opens_and_goes_on();
+    sample.assert_opens();
+    if release.can_change_server() {
+        sample.assert_goes_on();
+    }
 }
 
 #[test]
 fn a_backfill_of_an_earlier_release_resumes_after_its_last_row() {
+    Release::all_with("stores/backfill").into_iter().for_each(with_backfill);
+}
+
+fn with_backfill(release: Release) {
     const SETUP: &str = "
         CREATE TABLE outbox (id bigint PRIMARY KEY, aggregate_id text, payload text, created_at timestamptz DEFAULT now());
         INSERT INTO outbox SELECT n, 'o1', n FROM generate_series(1474, 1477) n;
         GRANT SELECT, DELETE ON outbox TO PUBLIC;
         CREATE PUBLICATION <publication> FOR TABLE outbox";
     let target = Target::new(|_, _| Answer::Status(200));
-    let mut sample = StoreSample::new("backfill", SETUP, &[("URL", &target.url())]);
+    let mut sample = StoreSample::new(release, "backfill", SETUP, &[("URL", &target.url())]);
     fs::create_dir_all(sample.relay.state_dir()).unwrap();
     fs::write(
         sample.relay.checkpoint_file(),
@@ -204,6 +237,9 @@ fn a_backfill_of_an_earlier_release_resumes_after_its_last_row() {
     )
     .unwrap();
     sample.assert_opens();
+    if !release.can_change_server() {
+        return;
+    }
     sample.relay.start_ready();
     sample.relay.wait_published(2);
     sample

@@ -392,4 +392,15 @@ mod tests {
             prop_assert!(id.0 > 0 && id.earliest_row_time_us() <= time && id.size_bytes() >= bytes as u64);
         }
     }
+
+    #[test]
+    fn the_notes_of_earlier_releases_have_all_their_rows() {
+        for (release, rows) in [("b4b489d", 1500), ("27e91bf", 1479), ("69aae0b", 1500)] {
+            let samples = format!("{}/tests/data/released/{release}", env!("REPOSITORY_ROOT"));
+            let files = std::fs::read_dir(samples + "/stores/backfill/state/released-stores.cleanup").unwrap();
+            let texts = files.map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap());
+            let counts = texts.map(|text| DeliveryNote::parse(&text, FilterChecksum(0)).unwrap().row_count());
+            assert_eq!(counts.sum::<usize>(), rows, "{release}");
+        }
+    }
 }
