@@ -5,14 +5,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::debezium;
-use crate::results::{Comparison, Growth, Latency, Results, Side, median};
+use crate::results::{Comparison, Growth, Latency, LatencySide, Results, Side, median};
 
 const TEMPLATE: &str = include_str!("page.md");
 
 pub fn fill(results: &Results) -> String {
     let lines = TEMPLATE.lines().map(|line| match &placeholder_words(line)[..] {
-        ["backlogs", rows @ ..] => backlogs(&select(&results.comparisons, rows, |of| &of.row), true),
-        ["own-backlogs", rows @ ..] => backlogs(&select(&results.comparisons, rows, |of| &of.row), false),
+        ["backlogs", rows @ ..] => backlogs(&select(&results.comparisons, rows, |of| &of.row)),
+        ["own-backlogs", rows @ ..] => own_backlogs(&select(&results.comparisons, rows, |of| &of.row)),
         ["latencies", rows @ ..] => latencies(&select(&results.latencies, rows, |of| &of.row)),
         ["growth", rows @ ..] => growth(&select(&results.growth, rows, |of| &of.row)),
         ["origins"] => origins(results),
@@ -49,58 +49,59 @@ fn table(columns: &str, labels: usize, lines: &[String]) -> String {
     format!("| {columns} |\n|{rule}\n| {} |", lines.join(" |\n| "))
 }
 
-fn backlogs(rows: &[&Comparison], has_all_sides: bool) -> String {
-    const FIGURES: &str = "events/s | CPU µs an event | peak MB";
-    if !has_all_sides {
-        let lines = rows
-            .iter()
-            .filter_map(|of| Some(format!("{} | {}", of.title, figures(of, of.sides.first()?))));
-        return table(&format!("backlog | {FIGURES}"), 1, &Vec::from_iter(lines));
-    }
-    let mut lines = Vec::new();
-    for of in rows {
-        for (at, side) in of.sides.iter().enumerate() {
-            let title = if at == 0 { &of.title } else { "" };
-            let line = format!("{title} | {} | {}", side.name, figures(of, side));
-            lines.push((line, of.broker_cpu_per_event(side)));
-        }
-    }
-    table_of_sides(&format!("backlog | | {FIGURES}"), lines)
+/// A table with a column for each side. `rows` has each row's title and cells.
+fn table_of_sides<'a>(
+    heading: &str,
+    names: impl Iterator<Item = &'a String>,
+    rows: impl Iterator<Item = (&'a String, Vec<String>)>,
+) -> String {
+    let columns = names.fold(heading.to_owned(), |columns, name| columns + " | " + name);
+    let lines = rows.map(|(title, cells)| format!("{title} | {}", cells.join(" | ")));
+    table(&columns, 1, &Vec::from_iter(lines))
 }
 
-/// A table with a line for each side. It ends with the brokers' CPU time if all lines have that figure.
-fn table_of_sides(columns: &str, lines: Vec<(String, Option<f64>)>) -> String {
-    let with_brokers: Option<Vec<String>> = lines
-        .iter()
-        .map(|(line, broker_cpu)| Some(format!("{line} | {}", rounded((*broker_cpu)?))))
-        .collect();
-    match with_brokers {
-        Some(lines) => table(&format!("{columns} | brokers' CPU µs an event"), 2, &lines),
-        None => table(columns, 2, &Vec::from_iter(lines.into_iter().map(|(line, _)| line))),
-    }
-}
-
-fn figures(of: &Comparison, side: &Side) -> String {
-    format!(
-        "{}{} | {:.1} | {}",
-        rounded(side.median(|run| of.rate(run))),
-        if side.is_capped() { " (stopped)" } else { "" },
-        side.median(|run| of.cpu_per_event(run)),
-        rounded(side.peak_rss() as f64 / 1e6)
+fn backlogs(rows: &[&Comparison]) -> String {
+    let cell = |of, side| {
+        let [rate, cpu, memory] = figures(of, side);
+        format!("{rate}/s, {cpu} µs, {memory} MB")
+    };
+    table_of_sides(
+        "backlog: rate, CPU an event, peak memory",
+        rows.iter().take(1).flat_map(|of| &of.sides).map(|side| &side.name),
+        rows.iter()
+            .map(|&of| (&of.title, of.sides.iter().map(|side| cell(of, side)).collect())),
     )
 }
 
+/// Shows only the first side of each row.
+fn own_backlogs(rows: &[&Comparison]) -> String {
+    let lines = rows
+        .iter()
+        .filter_map(|of| Some(format!("{} | {}", of.title, figures(of, of.sides.first()?).join(" | "))));
+    table(
+        "backlog | events/s | CPU µs an event | peak MB",
+        1,
+        &Vec::from_iter(lines),
+    )
+}
+
+/// The events a second, the CPU time of an event in µs, and the peak memory in MB.
+fn figures(of: &Comparison, side: &Side) -> [String; 3] {
+    let note = if side.is_capped() { "(stopped) " } else { "" };
+    [
+        format!("{note}{}", rounded(side.median(|run| of.rate(run)))),
+        format!("{:.1}", side.median(|run| of.cpu_per_event(run))),
+        rounded(side.peak_rss() as f64 / 1e6),
+    ]
+}
+
 fn latencies(rows: &[&Latency]) -> String {
-    let mut lines = Vec::new();
-    for of in rows {
-        for (at, side) in of.sides.iter().enumerate() {
-            let title = if at == 0 { &of.title } else { "" };
-            let (p50, p99) = (side.median(|of| of.p50), side.median(|of| of.p99));
-            let line = format!("{title} | {} | {p50:.1} | {p99:.1}", side.name);
-            lines.push((line, side.broker_cpu_per_event()));
-        }
-    }
-    table_of_sides("from commit to consumer | | median ms | p99 ms", lines)
+    let cell = |side: &LatencySide| format!("{:.1} ({:.0})", side.median(|of| of.p50), side.median(|of| of.p99));
+    table_of_sides(
+        "ms from commit to consumer: median (p99)",
+        rows.iter().take(1).flat_map(|of| &of.sides).map(|side| &side.name),
+        rows.iter().map(|of| (&of.title, of.sides.iter().map(cell).collect())),
+    )
 }
 
 fn growth(rows: &[&Growth]) -> String {

@@ -140,17 +140,29 @@ fn write(results: &Results, folder: &Path) -> Result<(), BenchError> {
 }
 
 fn print(results: &Results) {
+    let brokers = |cpu: Option<f64>| {
+        cpu.map(|us| format!(", brokers {us:.1} us an event"))
+            .unwrap_or_default()
+    };
     for comparison in &results.comparisons {
         for side in &comparison.sides {
-            println!("   {}: {}", comparison.row, comparison.describe(side));
+            println!(
+                "   {}: {}{}",
+                comparison.row,
+                comparison.describe(side),
+                brokers(comparison.broker_cpu_per_event(side))
+            );
         }
     }
     for latency in results.latencies.iter().chain(&results.cleanups) {
         for side in &latency.sides {
             let (p50, p99) = (side.median(|of| of.p50), side.median(|of| of.p99));
             println!(
-                "   {} at {}/s: {}: p50 {p50:.2} ms, p99 {p99:.2} ms",
-                latency.row, latency.per_second, side.name
+                "   {} at {}/s: {}: p50 {p50:.2} ms, p99 {p99:.2} ms{}",
+                latency.row,
+                latency.per_second,
+                side.name,
+                brokers(side.broker_cpu_per_event())
             );
         }
     }
