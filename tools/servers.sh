@@ -50,7 +50,8 @@ tools=$(dirname "$(readlink -f "$0")")
 say() { echo "servers: $*" >&2; }
 die() { say "$*"; exit 1; }
 usage() { sed -n '2,/^# shellcheck/p' "$tools/servers.sh" | sed '$d; s/^# \{0,1\}//'; exit 2; }
-show_log() { tail -n 12 "$1" >&2; die "$name did not start: $1"; }
+# The cause may stand long before the end, because a broker logs its whole shutdown.
+show_log() { grep -a -m 3 -A 2 ERROR "$1" >&2 || true; tail -n 12 "$1" >&2; die "$name did not start: $1"; }
 
 # --- user and folders ----------------------------------------------------------------------------------------------
 
