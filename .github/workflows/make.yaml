@@ -10,9 +10,12 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 180
     container: {image: "rust:1-bookworm", options: --init}
-    env: {CARGO_INCREMENTAL: "0"}
+    # The servers do not run as root, so their programs must lie outside its home.
+    env: {CARGO_INCREMENTAL: "0", CARGO_HOME: /usr/local/cargo, TAILPOST_CACHE: /var/cache/tailpost}
     steps:
       - uses: actions/checkout@v4
+      - uses: ./.github/actions/cache
+        with: {name: "${{ inputs.target }}"}
       - uses: mamba-org/setup-micromamba@v2
         with: {init-shell: none}
       - run: |

@@ -12,6 +12,8 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
+      - uses: ./.github/actions/cache
+        with: {name: macos}
       - run: brew install pkgconf openssl@3 postgresql@17 cargo-deny cargo-nextest
       - run: rustup toolchain install
       - run: make demo
