@@ -49,7 +49,7 @@ ARCHITECTURES ?=
 dist: ## build static binaries, packages, the image and SBOMs into target/dist; ARCHITECTURES=x86_64 builds only one
 	tools/dist.sh $(ARCHITECTURES)
 
-release: dist ## run dist, and add the Helm chart to its files and checksums
+release: test-dist ## run test-dist, and add the Helm chart to the tested files and their checksums
 	tools/test-chart.sh
 	target/chart-tools/bin/helm package deploy/helm/tailpost --destination target/dist
 	cd target/dist && sha256sum tailpost-*.tgz >>SHA256SUMS

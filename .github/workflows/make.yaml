@@ -8,8 +8,9 @@ permissions: {contents: read}
 jobs:
   make:
     runs-on: ubuntu-latest
-    timeout-minutes: 180
-    container: {image: "rust:1-bookworm", options: --init}
+    timeout-minutes: 300
+    # The tests of the chart and of the packages start containers of their own.
+    container: {image: "rust:1-bookworm", options: --init --privileged}
     # The servers do not run as root, so their programs must lie outside its home.
     env: {CARGO_INCREMENTAL: "0", CARGO_HOME: /usr/local/cargo, TAILPOST_CACHE: /var/cache/tailpost}
     steps:

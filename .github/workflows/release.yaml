@@ -4,14 +4,15 @@ on:
   push: {tags: ["v*"]}
 permissions: {contents: read}
 jobs:
-  test:
+  test-all:
     uses: ./.github/workflows/make.yaml
-    with: {target: test}
+    with: {target: test-all}
+  # `make release` runs `make test-dist` on the files that are published.
   release:
     uses: ./.github/workflows/make.yaml
     with: {target: release}
   publish:
-    needs: [test, release]
+    needs: [test-all, release]
     runs-on: ubuntu-latest
     permissions: {contents: write, packages: write}
     steps:
