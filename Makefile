@@ -2,7 +2,7 @@
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help setup build docs picture dist release test-dist check advisories bench bench-micro test servers-test test-all test-chart test-direct test-nats test-versions versions-test test-debezium test-targets test-libraries simulate chaos demo up down
+.PHONY: help setup build docs rustdoc picture dist release test-dist check advisories bench bench-micro test servers-test test-all test-chart test-direct test-nats test-versions versions-test test-debezium test-targets test-libraries simulate chaos demo up down
 
 # CI must use the committed Cargo.lock unchanged; a developer's build may update it.
 LOCKED := $(if $(CI),--locked)
@@ -39,6 +39,11 @@ build: ## build the release binary
 docs: ## build the manual as a site into target/site, and check its links
 	tools/docs.sh
 
+# `--examples` enables the features of the tests' build, so that the C libraries are not compiled again.
+rustdoc: ## build the documentation of the code into target/doc, and fail on a warning
+	@tools/setup.sh rust build
+	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --document-private-items --lib --bin tailpost-bench --examples $(LOCKED)
+
 picture: ## make the manual's picture of the status page from a run of five minutes
 	@tools/setup.sh rust build
 	cargo build $(LOCKED)
@@ -70,7 +75,7 @@ advisories: ## look for known vulnerabilities of the dependencies; needs the net
 	$(DENY) advisories
 
 # These targets share one build, so they need one setting. Data for incremental builds would make the first build longer.
-demo check test test-chart: export CARGO_INCREMENTAL ?= 0
+demo check test test-chart rustdoc: export CARGO_INCREMENTAL ?= 0
 
 # `with` always stops the servers that it started, and starts no server whose address is given: see tools/servers.sh.
 test: ## run check, then test each guarantee and main path on real servers, then run the demo
@@ -110,7 +115,7 @@ test-nats: ## run the tests with NATS on a current server; builds it with Go
 	  $(TEST) --test main -- --test-threads $(TEST_THREADS) --include-ignored nats --skip of_a_minute
 
 # The four skipped modules download other products, and have their own targets.
-test-all: test docs test-chart test-direct test-nats ## run test, then the corner cases, the other databases, and the long tests
+test-all: test docs rustdoc test-chart test-direct test-nats ## run test, then the corner cases, the other databases, and the long tests
 	tools/compose-test.sh large "$(TARGET_FOLDER)/debug/tailpost"
 	TAILPOST_SIM_SEEDS=2000 $(TEST) --lib -- simulation::seeds
 	tools/servers.sh bin pubsub || without=pubsub_emulator::; \
