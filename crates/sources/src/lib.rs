@@ -125,7 +125,7 @@ impl LogChannel {
 pub enum StartPositionSource {
     /// The checkpoint is shared with other machines, so the source asks for it only while holding its lock.
     Ask(CheckpointRequest),
-    /// The start position is already in [`BatchSender::last_sent_position`].
+    /// The start position is already in `BatchSender::last_sent_position`.
     Known { shared: bool },
 }
 

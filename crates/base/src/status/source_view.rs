@@ -162,7 +162,7 @@ impl SourceStatus {
 
     /// Records the end position of each log file, oldest first. The values are comparable with [`Position::log_coordinates`].
     ///
-    /// [`Position::log_coordinates`]: crate::model::position::Position::log_place
+    /// [`Position::log_coordinates`]: crate::model::position::Position::log_coordinates
     pub fn set_log_files(&self, files: Vec<LogCoordinates>) {
         self.0.lock_log_progress().set_log_files(files);
         if self.0.lock_log_progress().has_read_everything() {

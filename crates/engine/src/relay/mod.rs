@@ -1,6 +1,6 @@
 //! The relay connects a source, the processors and a sink. Events flow to the sink, and only a position flows back.
 //!
-//! [`Relay::run`] runs for as long as its sink works. It takes batches from the source, then processes and sends their
+//! `Relay::run` runs for as long as its sink works. It takes batches from the source, then processes and sends their
 //! events one by one. Acknowledgements may arrive in any order, and no step waits for a whole batch.
 //!
 //! The loop knows four things: what was taken (`intake`), sent (`sending`), reported (`reports`) and reached

@@ -1,7 +1,7 @@
 //! Learns the settings that give the poller's records.
 //!
-//! [`proposals`] guesses settings from the pairs of rows and records. [`trial`] keeps a setting only if the processors
-//! then make records that are closer to the poller's. [`refutation`] then looks for reasons to doubt the result.
+//! `proposals` guesses settings from the pairs of rows and records. `trial` keeps a setting only if the processors
+//! then make records that are closer to the poller's. `refutation` then looks for reasons to doubt the result.
 
 mod constants;
 mod fields;

@@ -1,4 +1,4 @@
-//! Renders the metrics. [`METRICS`] defines both the output of `/metrics` and the list in docs/reference/metrics.md.
+//! Renders the metrics. `METRICS` defines both the output of `/metrics` and the list in docs/reference/metrics.md.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -269,7 +269,7 @@ impl TopicNameBuilder {
         }
     }
 
-    /// Clears and returns the buffer in which the caller writes a topic name for [`Self::name`].
+    /// Clears and returns the buffer in which the caller writes a name for [`Self::validated_name_from_buffer`].
     pub(crate) fn clear_and_borrow_name_buffer(&mut self) -> &mut String {
         self.draft.clear();
         &mut self.draft

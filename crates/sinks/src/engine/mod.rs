@@ -2,7 +2,7 @@
 //! and the pauses. Each target is a [`TargetClient`] behind it, which only makes single attempts.
 //!
 //! A failed record is retried, and later records with the same ordering key wait for it. A record is
-//! [refused](Acks::refused) if the target rejects it, or if its attempts or its time run out; the other records
+//! [refused](Acks::report_refused) if the target rejects it, or if its attempts or its time run out; the other records
 //! continue. If the target denies an access that has never worked, the record fails, and only earlier ones continue.
 
 mod busy_key;

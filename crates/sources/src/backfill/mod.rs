@@ -6,7 +6,7 @@
 //! position. The backfill leaves those rows out. They come from the log afterwards, once and in commit order. The diverted
 //! stream also holds the pipeline's lock, and it confirms nothing.
 //!
-//! A [refill](refill) is such a backfill after a gap in the log.
+//! A refill is such a backfill after a gap in the log.
 
 pub(crate) mod cursor_cipher;
 pub(crate) mod inserted;

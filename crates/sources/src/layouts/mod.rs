@@ -278,7 +278,7 @@ pub(super) fn deletable_rows_sql_filter<'t>(
     }))
 }
 
-/// Describes the rows for which [`unpack_messages`] returns a message.
+/// Describes the rows for which `unpack_messages` returns a message.
 pub fn describe_rows_that_yield_messages(layout: TableLayout) -> &'static str {
     match layout {
         TableLayout::MassTransit => "rows of the bus outbox, which have an `OutboxId`",

@@ -83,7 +83,7 @@ impl dyn SqlConnection {
             .map_err(|_| table.unexpected_result_error("one number for each condition"))?)
     }
 
-    /// Like [`Self::count_rows`], but stops at `most`.
+    /// Like `count_rows`, but stops at `most`.
     pub(crate) async fn count_rows_up_to(
         &mut self,
         table: &TableDescription,

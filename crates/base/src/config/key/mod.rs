@@ -5,7 +5,8 @@
 //! - A [`Section`] is a list of keys. The macro [`keys!`] declares it, and gives each key its name and text.
 //! - [`mapping`] turns a section into a value type again, so that sections can be nested.
 //!
-//! Rules across keys are ordinary functions, which [`Section::check`] or [`Section::then`] attaches to a section.
+//! Rules across keys are ordinary functions, which [`Section::with_cross_key_check`] or [`Section::and_then`]
+//! attaches to a section.
 //!
 //! `#[inline(never)]` marks the functions that every key calls. Inlining them makes the build slower and the binary larger.
 

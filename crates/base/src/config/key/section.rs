@@ -194,7 +194,7 @@ impl<T: 'static> Section<T> {
         self.and_then(move |_, _, value| Ok(convert(value)))
     }
 
-    /// Adds a rule across keys. Before [`Self::build`], the rule also runs if some keys are invalid.
+    /// Adds a rule across keys. Before [`Self::map_to_settings`], the rule also runs if some keys are invalid.
     pub(in crate::config) fn with_cross_key_check(
         self,
         rule: impl Fn(&mut ConfigReader<'_>, &ConfigField<'_>, &mut T) + 'static,

@@ -30,7 +30,7 @@ pub struct ErrorPolicies {
 pub enum ErrorPolicy {
     /// Stop the pipeline and report the cause.
     Halt,
-    /// Store the event as a dead letter in [`Pipeline::dead_letter`] and continue.
+    /// Store the event as a dead letter in `spec.dead_letter` and continue.
     DeadLetter,
     /// Count the event as skipped and continue.
     Skip,

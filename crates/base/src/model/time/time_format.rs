@@ -60,7 +60,7 @@ impl TimeFormat {
         i64::try_from(self.parse_epoch_nanos(text)?.div_euclid(1_000_000)).ok()
     }
 
-    /// Like [`Self::millis`], in microseconds.
+    /// Like [`Self::parse_epoch_millis`], in microseconds.
     pub fn parse_epoch_micros(&self, text: &[u8]) -> Option<i64> {
         i64::try_from(self.parse_epoch_nanos(str::from_utf8(text).ok()?)?.div_euclid(1_000)).ok()
     }

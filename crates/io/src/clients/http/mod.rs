@@ -35,7 +35,7 @@ pub const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remo
 /// Maximum number of bytes of an answer to read.
 const MAX_ANSWER: usize = 1 << 20;
 
-/// Reads an answer, and cuts it off after [`MAX_ANSWER`] bytes.
+/// Reads an answer, and cuts it off after `MAX_ANSWER` bytes.
 pub async fn read_status_and_capped_body(
     mut answer: reqwest::Response,
 ) -> Result<(reqwest::StatusCode, Bytes), reqwest::Error> {

@@ -19,7 +19,7 @@ pub fn strip_mariadb_prefix(version: &str) -> &str {
     plain.filter(|plain| plain.contains("MariaDB")).unwrap_or(version)
 }
 
-/// Quotes a text for a connection with [`SETTINGS`]. Unlike a converted text, a literal takes the column's collation.
+/// Quotes a text for a connection with backslash escapes. Unlike a converted text, a literal takes the column's collation.
 pub fn quote_string_literal(text: &str) -> String {
     format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }

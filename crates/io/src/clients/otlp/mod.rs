@@ -1,5 +1,5 @@
 //! Exports to an OpenTelemetry collector: spans for batches and events with `tailpost run --otlp URL`, and dispatch
-//! records as logs if the pipeline file asks for them ([`DispatchLogExporter`]).
+//! records as logs if the pipeline file asks for them (`DispatchLogExporter`).
 //!
 //! The relay puts each finished [`Span`] into a bounded queue for the export task. Spans that do not fit are counted
 //! and dropped, so tracing never delays an event. The export itself, OTLP over HTTP, is compiled in only with the cargo

@@ -1,5 +1,5 @@
 //! The HTTP client for a schema registry. Status codes and error codes follow Confluent's reference:
-//! https://docs.confluent.io/platform/current/schema-registry/develop/api.html
+//! <https://docs.confluent.io/platform/current/schema-registry/develop/api.html>
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};

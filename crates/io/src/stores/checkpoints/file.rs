@@ -162,7 +162,7 @@ impl FileStore {
         }
     }
 
-    /// Saves a position that an operator set by hand. See [`AnyCheckpointStore::save_manual_position`].
+    /// Saves a position that an operator set by hand. See [`super::AnyCheckpointStore::save_manual_position`].
     ///
     /// # Errors
     /// The checkpoint file cannot be written.

@@ -88,7 +88,7 @@ impl SharedCheckpointStore {
         self.parse_document(text)
     }
 
-    /// Saves a position that an operator names: see [`AnyCheckpointStore::save_manual_position`](super::AnyCheckpointStore::set).
+    /// Saves a position that an operator names: see [`super::AnyCheckpointStore::save_manual_position`].
     pub(super) async fn save_manual_position(&mut self, position: &Position) -> Result<(), SharedStoreError> {
         self.save_document(self.checkpoint_owner.build_document_for_manual_position(position))
             .await

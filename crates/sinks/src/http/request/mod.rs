@@ -134,7 +134,7 @@ impl HttpRequestFactory {
         headers
     }
 
-    /// Signs a single event according to Standard Webhooks: https://github.com/standard-webhooks/standard-webhooks
+    /// Signs a single event according to Standard Webhooks: <https://github.com/standard-webhooks/standard-webhooks>
     /// (spec, "Signature scheme").
     fn add_signature_headers(&self, headers: &mut HeaderMap, record: &Record, body: &[u8], now: u64) {
         if self.secrets.is_empty() {

@@ -53,7 +53,7 @@ impl<'e> CompressedBody<'e> {
     }
 
     /// Decompresses the data and appends it to `out`. The caller must have checked that `out.len()` plus
-    /// [`stated_uncompressed_len`](Self::len) is within its size limit.
+    /// [`Self::stated_uncompressed_len`] is within its size limit.
     ///
     /// # Errors
     /// The data is not exactly one zlib stream, or does not decompress to the stated length.

@@ -1,7 +1,7 @@
 //! Decodes the pgoutput protocol, version 1 with logical messages. Each XLogData payload holds one message.
 //!
 //! Messages borrow or share the payload's memory. Only table descriptions and TRUNCATE lists allocate, bounded by the
-//! payload's real size. [`wire`](wire) parses the enclosing frames; [`decode_relation`](relation) and
+//! payload's real size. [`wire`] parses the enclosing frames; [`decode_relation`](relation) and
 //! [`tuple`](mod@tuple) build tables and rows. See "Logical Replication Message Formats" in PostgreSQL's
 //! documentation. `tests/data/golden/pgoutput` has real streams.
 //!

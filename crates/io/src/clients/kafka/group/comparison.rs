@@ -15,7 +15,7 @@ pub(super) fn is_strict_superset(wide: &Scope, narrow: &Scope) -> bool {
     scope_difference(narrow, wide).is_empty() && !scope_difference(wide, narrow).is_empty()
 }
 
-/// Like [`Scope::difference_between_machines`], but quick for long lists that are nearly equal.
+/// Like [`Scope::difference`], but quick for long lists that are nearly equal.
 fn scope_difference(scope: &Scope, other: &Scope) -> Scope {
     let unshared = Scope {
         prefixes: &scope.prefixes - &other.prefixes,

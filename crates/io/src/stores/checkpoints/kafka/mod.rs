@@ -184,7 +184,7 @@ impl KafkaStore {
         }
     }
 
-    /// Saves a position that an operator names: see [`AnyCheckpointStore::save_manual_position`].
+    /// Saves a position that an operator names: see [`super::AnyCheckpointStore::save_manual_position`].
     ///
     /// # Errors
     /// When the checkpoint cannot be saved.

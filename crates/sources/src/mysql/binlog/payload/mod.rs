@@ -103,7 +103,7 @@ pub(crate) enum PayloadEvent {
 /// caller reads them in pieces.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct OversizedEvent {
-    /// The event's header, whose [`size`](Header::size) is the event's full length.
+    /// The event's header, whose [`size`](EventHeader::size) is the event's full length.
     pub header: EventHeader,
     /// The first [`HEAD_LEN`](Self::HEAD_LEN) bytes after the event's header, which is enough for
     /// [`begin_large_rows_event`](super::EventDecoder::begin_large_rows_event).

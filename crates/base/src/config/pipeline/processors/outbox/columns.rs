@@ -120,7 +120,7 @@ impl RetryColumns {
     /// The keys under `columns` in the pipeline file that name the retry fields.
     pub(crate) const KEYS: [&str; 4] = ["max_attempts", "base_delay_ms", "max_delay_ms", "backoff_multiplier"];
 
-    /// Returns the names of the retry fields, in the order of [`Self::KEYS`].
+    /// Returns the names of the retry fields, in the order of `Self::KEYS`.
     pub fn names(&self) -> [Option<&String>; 4] {
         [
             &self.max_attempts,
