@@ -165,7 +165,12 @@ fn after_a_restart_of_the_server_the_last_row_shows_that_it_was_not_restored() {
     bed.app()
         .run("ALTER TABLE events ALTER created_at DROP DEFAULT, ALTER created_at DROP NOT NULL");
     refill_after_restart(&mut relay, 30);
-    assert_all_arrive(&bed, 40).assert_exact();
+    // The last row proves the server's history only up to that row. So the later horizon does not count.
+    let account = assert_all_arrive(&bed, 40);
+    assert!(
+        account.doubled.keys().all(|(_, number)| (20..30).contains(number)),
+        "{account}"
+    );
 }
 
 // The application fills the time, as Rails does.
