@@ -100,7 +100,6 @@ fn sigkill_in_the_middle_of_transactions_causes_no_loss_or_duplicates(db: Db) {
 }
 
 #[test]
-#[ignore = "make test-all"]
 fn a_kafka_transaction_that_a_kill_interrupted_stays_invisible() {
     let _alone = heavy();
     let bed = Bed::new(Db::Postgres);

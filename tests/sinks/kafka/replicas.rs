@@ -37,7 +37,6 @@ impl Demanding {
 }
 
 #[test]
-#[ignore = "make test-all"]
 fn too_few_in_sync_replicas_are_reported_and_delivery_waits_for_them() {
     let _heavy = heavy();
     let [first, mut second] = BrokerNode::pair();
