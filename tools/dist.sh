@@ -35,8 +35,9 @@ compile() { # compile ARCHITECTURE...
   local targets=("${@/%/-unknown-linux-musl}")
   rustup --quiet target add "${targets[@]}"
   # librdkafka's makefile reads CC. Let it build only the static C library: Zig's linker refuses the shared one.
+  # The time is fixed, at any value, because cargo builds OpenSSL and the other C libraries again when it changes.
   CC=$PWD/tools/dist/cc.sh CXX=$PWD/tools/dist/cc.sh GNUMAKEFLAGS='LIBSUBDIRS=src .DEFAULT_GOAL=librdkafka.a' \
-    CARGO_PROFILE_PUBLISHED_STRIP=symbols \
+    CARGO_PROFILE_PUBLISHED_STRIP=symbols SOURCE_DATE_EPOCH=1798917038 \
     cargo zigbuild --profile published --locked --bin tailpost --features $features "${targets[@]/#/--target=}"
 }
 
