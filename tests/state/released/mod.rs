@@ -171,9 +171,10 @@ mod without_servers {
                 is_kept(&old, &new),
                 "compare `tailpost schema` with the sample of {release:?}"
             );
-            for (kept, changed) in [("raw_payload", "renamed"), ("Default: `id`", "Default: `key`")] {
-                assert!(!is_kept(&old, &json(&new.to_string().edit(kept, changed))), "{kept}");
-            }
+        }
+        let old = json(&FIRST.text("schema.json"));
+        for (kept, changed) in [("raw_payload", "renamed"), ("Default: `id`", "Default: `key`")] {
+            assert!(!is_kept(&old, &json(&new.to_string().edit(kept, changed))), "{kept}");
         }
     }
 }
