@@ -3,6 +3,7 @@
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use tailpost_base::config;
 use tailpost_base::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
+use tailpost_base::model::report::plural::count_of;
 use tailpost_io::clients::kafka::provider::KafkaProvider;
 use tailpost_io::clients::kafka::remedies::{advice_for_rejection, explain_client_error};
 use tailpost_io::clients::kafka::transaction::{TransactionError, TransactionErrorKind, is_fenced};
@@ -26,7 +27,7 @@ pub enum KafkaSinkError {
     SmallerBatches { batch_size: u64 },
     #[error("cannot {action}: {reason}")]
     Transaction { action: &'static str, reason: String },
-    #[error("{count} records were not acknowledged in time; they will be sent again")]
+    #[error("{records} got no acknowledgement in time, and will be sent again", records = count_of(.count, "records"))]
     Unacknowledged { count: usize },
     #[error("the last Kafka transaction was not committed; its records will be sent again")]
     Uncommitted,

@@ -10,6 +10,7 @@ use rdkafka::producer::BaseProducer;
 use tailpost_base::config;
 use tailpost_base::model::record::Record;
 use tailpost_base::model::report::finding::Finding;
+use tailpost_base::model::report::plural::count_of;
 use tailpost_io::clients::kafka::admin::KafkaAdmin;
 use tailpost_io::clients::kafka::metadata::{REQUEST, first_broker_id};
 use tailpost_io::clients::kafka::native::creation::TopicCreationMode;
@@ -141,7 +142,7 @@ fn check_topics(
         let limit = settings.numeric_value::<u64>("max.message.bytes");
         size_limits.extend(limit.map(|bytes| (name, bytes)));
         let limit = limit.map(|bytes| format!(", records up to {} bytes", bytes.min(room(name))));
-        let text = format!("{} partitions{}", topic.partitions().len(), limit.unwrap_or_default());
+        let text = count_of(topic.partitions().len(), "partitions") + &limit.unwrap_or_default();
         findings.push(Finding::good(format!("topic {name}"), text));
         findings.extend(check_risky_topic_settings(name, topic.into(), &settings));
         findings.extend(check_sample_records(kafka, &samples, &settings));
