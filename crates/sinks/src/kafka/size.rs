@@ -148,12 +148,12 @@ pub(super) fn single_record_batch_bytes(record: &Record) -> u64 {
     // One byte each for the attributes, the timestamp delta and the offset delta. The deltas are 0 in a batch of one
     // record.
     let body = 3 + record_content_bytes(record);
-    (BATCH_HEADER_BYTES + varint_len(body) + body) as u64
+    (BATCH_HEADER_BYTES + varint_len(body as i64) + body) as u64
 }
 
 /// The bytes of the key, the value and the headers, with their lengths.
 pub(super) fn record_content_bytes(record: &Record) -> usize {
-    let part = |bytes: Option<usize>| bytes.map_or(1, |length| varint_len(length) + length);
+    let part = |bytes: Option<usize>| bytes.map_or(1, |length| varint_len(length as i64) + length);
     let headers: usize = record
         .headers
         .iter()
@@ -161,18 +161,22 @@ pub(super) fn record_content_bytes(record: &Record) -> usize {
         .sum();
     part(record.key.as_ref().map(bytes::Bytes::len))
         + part(record.value.as_ref().map(bytes::Bytes::len))
-        + varint_len(record.headers.len())
+        + varint_len(record.headers.len() as i64)
         + headers
 }
 
-fn varint_len(value: usize) -> usize {
-    // Most names and values of headers are this short.
-    if value < 64 {
-        return 1;
+/// Each byte of a varint holds seven bits.
+pub(super) fn varint_len(value: i64) -> usize {
+    match value {
+        // Most names and values of headers are this short.
+        0..64 => 1,
+        _ => zigzag(value).ilog2() as usize / 7 + 1,
     }
-    // Zigzag encoding adds one bit, and each byte of a varint holds seven bits.
-    let bits = usize::BITS - value.leading_zeros() + 1;
-    bits.div_ceil(7).max(1) as usize
+}
+
+/// Moves the sign into the lowest bit, so that a small negative number is short too.
+pub(super) fn zigzag(value: i64) -> u64 {
+    ((value << 1) ^ (value >> 63)).cast_unsigned()
 }
 
 #[cfg(test)]
@@ -184,6 +188,9 @@ mod tests {
     #[test]
     fn varint_length_matches_zigzag_encoding_at_each_size_boundary() {
         for (value, length) in [
+            (i64::MIN, 10),
+            (-65, 2),
+            (-64, 1),
             (0, 1),
             (63, 1),
             (64, 2),

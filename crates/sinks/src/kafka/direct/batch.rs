@@ -11,7 +11,7 @@ use tailpost_base::model::record::Record;
 
 use super::messages::Identity;
 use crate::kafka::compression::{Codec, gzip_level};
-use crate::kafka::size::{BATCH_HEADER_BYTES, record_content_bytes};
+use crate::kafka::size::{BATCH_HEADER_BYTES, record_content_bytes, varint_len, zigzag};
 
 /// The places of the header's fields that depend on the rest of the batch.
 const LENGTH_AT: usize = 8;
@@ -147,14 +147,6 @@ fn put_varint(out: &mut Vec<u8>, value: i64) {
         rest >>= 7;
     }
     out.push(rest as u8);
-}
-
-fn varint_len(value: i64) -> usize {
-    (zigzag(value) | 1).ilog2() as usize / 7 + 1
-}
-
-fn zigzag(value: i64) -> u64 {
-    ((value << 1) ^ (value >> 63)).cast_unsigned()
 }
 
 #[cfg(test)]
