@@ -11,9 +11,11 @@
 //! ```
 
 mod broker;
+mod delivery;
 mod driver;
 mod log;
 mod parts;
+mod producer;
 mod rng;
 mod rules;
 mod scenario;

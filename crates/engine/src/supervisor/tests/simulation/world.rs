@@ -12,7 +12,8 @@ use tailpost_base::config::ErrorPolicies;
 use tailpost_base::model::position::Position;
 use tokio::sync::Notify;
 
-use super::broker::{Broker, Delivery};
+use super::broker::Broker;
+use super::delivery::Delivery;
 use super::log::Log;
 use super::rng::Rng;
 use super::rules::Rules;
