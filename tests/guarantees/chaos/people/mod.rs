@@ -9,7 +9,7 @@
 //! [`split_table`], the filter's rows belong to another pipeline. The fourth, [`refills`], has `refill: true`, a clean-up and a
 //! backfill's condition together.
 //!
-//! `make test` plays two seeds of each. `make chaos RUN=people SEED=n SEEDS=200` plays 200 seeds from `n` on each database.
+//! `make test-all` plays two seeds of each. `make chaos RUN=people SEED=n SEEDS=200` plays 200 seeds from `n` on each database.
 
 mod deeds;
 mod ledger;
