@@ -23,6 +23,9 @@ WITHOUT_SERVERS := test(/::(without_servers|convert_options|tests)::/) | test(/c
 TARGET_FOLDER := $$(cargo metadata --format-version 1 --no-deps $(LOCKED) | sed 's/.*"target_directory":"\([^"]*\)".*/\1/')
 DENY := PATH="$$PATH:$(CURDIR)/target/tools/deny/bin" cargo deny --log-level error $(LOCKED) check
 
+# The demo and all tests share one build, so they need one setting. Data for incremental builds would make the first build longer.
+export CARGO_INCREMENTAL ?= 0
+
 # A fixed seed gives property tests the same cases in each run, so they never fail by chance. Set another seed to try other cases.
 export PROPTEST_RNG_SEED ?= 1
 
@@ -73,9 +76,6 @@ check: ## check format, lints and licences, and run the tests that need no serve
 advisories: ## look for known vulnerabilities of the dependencies; needs the network
 	@tools/setup.sh rust deny
 	$(DENY) advisories
-
-# These targets share one build, so they need one setting. Data for incremental builds would make the first build longer.
-demo check test test-chart rustdoc: export CARGO_INCREMENTAL ?= 0
 
 # `with` always stops the servers that it started, and starts no server whose address is given: see tools/servers.sh.
 test: ## run check, then test each guarantee and main path on real servers, then run the demo
