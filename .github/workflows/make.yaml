@@ -12,7 +12,7 @@ jobs:
     # The tests of the chart and of the packages start containers of their own.
     container: {image: "rust:1-bookworm", options: --init --privileged}
     # The servers do not run as root, so their programs must lie outside its home.
-    env: {CARGO_INCREMENTAL: "0", CARGO_HOME: /usr/local/cargo, TAILPOST_CACHE: /var/cache/tailpost}
+    env: {CARGO_HOME: /usr/local/cargo, TAILPOST_CACHE: /var/cache/tailpost}
     steps:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/cache
