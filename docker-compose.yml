@@ -95,7 +95,7 @@ services:
       retries: 60
 
   kafka:
-    image: apache/kafka:4.4.0 # the same version as tools/servers
+    image: apache/kafka:4.2.2 # the same version as tools/servers
     environment:
       KAFKA_NODE_ID: 1
       KAFKA_PROCESS_ROLES: broker,controller

@@ -37,7 +37,7 @@ fetch from_conda python=3.12 docker-compose=5.5.1 pytest=9.1.1 psycopg=3.3.3 pyt
 PATH=$folder/bin:$PATH
 if [ "$2" != --docker ]; then
   "$tools/setup.sh" kafka
-  fetch from_maven org.apache.kafka:kafka-tools:4.4.0
+  fetch from_maven org.apache.kafka:kafka-tools:4.2.2
   export KAFKA_TOOLS=$folder
   if [ "$1" = large ]; then
     fetch from_conda nodejs=24.16.0

@@ -12,7 +12,8 @@ kafka_signal() { echo TERM; }
 kafka_sql() { die "kafka speaks no SQL"; }
 
 kafka_bin() { # the broker's jars, from Maven
-  local version=${KAFKA_VERSION:-4.4.0} jars
+  # Versions 4.3.0 to 4.4.0 can commit half of a transaction: see docs/guarantees.md.
+  local version=${KAFKA_VERSION:-4.2.2} jars
   jars=$cache/kafka-$version
   if [ ! -d "$jars" ]; then (
     "$tools/setup.sh" kafka >&2 || exit 1

@@ -1,9 +1,11 @@
-//! Kafka: a hanging transaction, a quota, a topic that grows, and a compacted topic.
+//! Kafka: a hanging transaction, a commit without a leader, a quota, a topic that grows, and a compacted topic.
 
 use std::collections::HashSet;
 
 use rand::distr::{Alphanumeric, SampleString};
+use rdkafka::producer::Producer;
 
+use crate::support::kafka::broker_proxy::BrokerProxy;
 use crate::support::kafka::wire::{leave_hanging_transaction, limit_rate};
 use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, Bed, DEAD_LETTERS, DEADLINE, Db, EditText, Event, eventually};
@@ -29,6 +31,45 @@ fn the_pipeline_aborts_its_own_hanging_transaction_and_names_the_remedy_for_anot
     leave_hanging_transaction(&broker.brokers(), "another", "positions");
     relay.start();
     relay.wait_not_ready("find-hanging --topic positions");
+}
+
+/// Fails on a broker that has the fault KAFKA-20734: see docs/guarantees.md. With such a broker, the tests that kill it
+/// fail now and then, and this test shows why.
+#[test]
+fn a_commit_while_the_checkpoints_partition_has_no_leader_repeats_no_event() {
+    let proxy = BrokerProxy::new();
+    let first = OwnServer::kafka(&format!(
+        "advertised.listeners=PLAINTEXT://{} broker.session.timeout.ms=15000",
+        proxy.address()
+    ));
+    proxy.forward_to(&first.brokers());
+    let bed = Bed::with(Db::Postgres, None, Some(&first));
+    // While it is the only broker, the first one gets the events and becomes the coordinator of all transactions.
+    bed.kafka.create_topic(&bed.events(), 1, &[]);
+    let producer = bed.kafka.transactional_producer("another");
+    producer.init_transactions(DEADLINE).expect("a coordinator");
+    let second = OwnServer::start("kafka", &[("JOINS", first.name()), ("NODE", "2")]);
+    bed.kafka.create_topic_on("positions", 1, &[2]);
+    bed.kafka.alter_topic("positions", &[("cleanup.policy", "compact")]);
+    let mut relay = bed.relay(&exactly_once().edit("timeout.ms: 10000", "timeout.ms: 600000"));
+    relay.expect_error("librdkafka");
+    relay.start_ready();
+
+    let delay = proxy.delay_first_commit(|| bed.app().emit(&Event::of("1")));
+    second.down();
+    drop(delay);
+    relay.wait_published(1);
+    relay.sigkill();
+
+    second.up();
+    bed.app().emit(&Event::of("2"));
+    relay.run_once();
+    let mut reader = bed.committed_reader(&["events"]);
+    let records = reader.until("the second event", |records| {
+        records.iter().any(|record| record.value_text() == Some("2"))
+    });
+    let values = Vec::from_iter(records.iter().filter_map(|record| record.value_text()));
+    assert_eq!(values, ["1", "2"]);
 }
 
 #[test]

@@ -7,7 +7,7 @@
 //! - A partition ends early, as on a new leader until its followers have fetched.
 //! - A batch is refused and the next one is accepted, as by a leader that opens the partition between the two.
 //!
-//! The proxy can also refuse connections or close them on large requests, withhold requests, and record requests.
+//! The proxy can also refuse connections or close them on large requests, withhold or delay requests, and record requests.
 //!
 //! The frame layout is from the Kafka documentation, "Protocol". Each frame begins with its length. A request continues
 //! with the API key, the API version and the correlation id. A response continues with the correlation id and, from the
@@ -17,8 +17,10 @@ use std::collections::HashMap;
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
+
+use crate::support::{DEADLINE, eventually};
 
 pub const PRODUCE: i16 = 0;
 const FETCH: i16 = 1;
@@ -69,6 +71,10 @@ struct Shared {
     /// If set, only the requests for this topic's settings get an answer.
     only_settings_of: Mutex<Option<String>>,
     refuses_connections: AtomicBool,
+    has_seen_batch: AtomicBool,
+    /// After the first batch, a request that ends a transaction waits for this lock.
+    commit_gate: Mutex<()>,
+    has_commit_reached_gate: AtomicBool,
     /// The API key and the bytes of each request; `None` until they are recorded.
     requests: Mutex<Option<Vec<RecordedRequest>>>,
     /// Number of responses that were changed.
@@ -205,6 +211,17 @@ impl BrokerProxy {
     pub fn changed(&self) -> usize {
         self.shared.changed.load(Ordering::SeqCst)
     }
+
+    /// Calls `send`, and waits for the commit that follows the proxy's first batch. The broker gets that commit when
+    /// the guard is dropped.
+    pub fn delay_first_commit(&self, send: impl FnOnce()) -> MutexGuard<'_, ()> {
+        let guard = lock(&self.shared.commit_gate);
+        send();
+        eventually(DEADLINE, "a commit waits in the proxy", || {
+            self.shared.has_commit_reached_gate.load(Ordering::SeqCst)
+        });
+        guard
+    }
 }
 
 impl Shared {
@@ -282,7 +299,7 @@ fn first_batch(frame: &[u8], topic: &str) -> Option<SentBatch> {
     })
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -319,6 +336,10 @@ fn join(near: &TcpStream, shared: &Arc<Shared>) -> io::Result<()> {
         }
         if let Some(requests) = &mut *lock(&shared.requests) {
             requests.push((api, frame.to_vec()));
+        }
+        if shared.has_seen_batch.fetch_or(api == PRODUCE, Ordering::SeqCst) && api == END_TXN {
+            shared.has_commit_reached_gate.store(true, Ordering::SeqCst);
+            drop(lock(&shared.commit_gate));
         }
         metadata_requests += usize::from(api == METADATA);
         let is_late = metadata_requests > 1 && shared.answers_metadata_once.load(Ordering::SeqCst);
