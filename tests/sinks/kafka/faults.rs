@@ -64,12 +64,7 @@ fn a_commit_while_the_checkpoints_partition_has_no_leader_repeats_no_event() {
     second.up();
     bed.app().emit(&Event::of("2"));
     relay.run_once();
-    let mut reader = bed.committed_reader(&["events"]);
-    let records = reader.until("the second event", |records| {
-        records.iter().any(|record| record.value_text() == Some("2"))
-    });
-    let values = Vec::from_iter(records.iter().filter_map(|record| record.value_text()));
-    assert_eq!(values, ["1", "2"]);
+    assert_eq!(bed.values(2), ["1", "2"]);
 }
 
 #[test]
