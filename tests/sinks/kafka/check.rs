@@ -64,6 +64,7 @@ fn check_and_readiness_report_an_unreachable_advertised_broker_address() {
     );
     relay.checked(1, &[&cause]);
     // librdkafka asks for the brokers by itself, and then drops the connection with tailpost's own request.
+    // It must keep that slow answer, although it reaches none of those brokers.
     let proxy = BrokerProxy::new();
     proxy.forward_to(&broker.brokers());
     proxy.answer_metadata_once();

@@ -19,6 +19,7 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
+use std::time::Duration;
 
 use crate::support::{DEADLINE, eventually};
 
@@ -127,7 +128,7 @@ impl BrokerProxy {
         self.shared.names_none.store(false, Ordering::SeqCst);
     }
 
-    /// From now on each connection gets an answer only to its first metadata request.
+    /// From now on each connection gets an answer only to its first metadata request, and only after a second.
     pub fn answer_metadata_once(&self) {
         self.shared.answers_metadata_once.store(true, Ordering::SeqCst);
     }
@@ -342,9 +343,12 @@ fn join(near: &TcpStream, shared: &Arc<Shared>) -> io::Result<()> {
             drop(lock(&shared.commit_gate));
         }
         metadata_requests += usize::from(api == METADATA);
-        let is_late = metadata_requests > 1 && shared.answers_metadata_once.load(Ordering::SeqCst);
-        if is_late || shared.withholds(api, correlation, frame) {
+        let is_slow = shared.answers_metadata_once.load(Ordering::SeqCst);
+        if is_slow && metadata_requests > 1 || shared.withholds(api, correlation, frame) {
             return Some(Vec::new());
+        }
+        if is_slow && api == METADATA {
+            thread::sleep(Duration::from_secs(1));
         }
         if [PRODUCE, FETCH, METADATA].contains(&api) {
             lock(&asked).insert(correlation, (api, version));

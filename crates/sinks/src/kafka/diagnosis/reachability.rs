@@ -82,6 +82,8 @@ pub(crate) fn fetch_cluster_metadata(
     };
     let client: BaseProducer<_> = client_config(kafka)
         .set("statistics.interval.ms", STATISTICS_INTERVAL_MS)
+        // By default, librdkafka forgets the advertised addresses as soon as it reaches none of them.
+        .set("metadata.recovery.strategy", "none")
         .create_with_context(watch)
         .map_err(|error| UnreachableReason::NoAnswer(producer_creation_error(&error, kafka).to_string()))?;
     let client = TokenRenewingClient::new(client, kafka);
