@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use crate::support::beds::kept_rows::{self, Writer};
 use crate::support::relay::Relay;
+use crate::support::server::OwnServer;
 use crate::support::target::{Answer, Target};
 use crate::support::{Bed, DEADLINE, Db, EditText, eventually, found, heavy, ordinary_tables, over_each, reaches};
 
@@ -26,7 +27,9 @@ fn rows_done(relay: &Relay) -> Option<u64> {
 /// Kills the relay three times in a backfill of this many rows, while the application writes and deletes more.
 fn killed_three_times(db: Db, rows: u64, exactly_once: bool) {
     let _heavy = heavy();
-    let bed = kept_rows::bed(db);
+    // On the shared server, each later replay from the binlog would have to read these rows too.
+    let server = OwnServer::of(db, "");
+    let bed = kept_rows::with_table(Bed::on(db, &server));
     kept_rows::insert(&mut bed.app(), 0..rows);
     let mut pipeline = kept_rows::pipeline(&bed, ALL, "");
     if exactly_once {
@@ -42,13 +45,12 @@ fn killed_three_times(db: Db, rows: u64, exactly_once: bool) {
             found(DEADLINE, "a saved position", || rows_done(&relay));
             writer = Some(Writer::start(&bed, rows, true));
         }
-        eventually(DEADLINE * 5, "the kill", || !relay.runs());
         relay.wait_killed();
     }
     assert_eq!(relay.count_log("backfill complete"), 0);
     relay.arm(None);
     relay.start();
-    eventually(DEADLINE * 5, "the end of the backfill", || {
+    relay.wait_while_publishing(DEADLINE, "the end of the backfill", |relay| {
         relay.count_log("backfill complete") == 1
     });
     let written = writer.unwrap().stop();

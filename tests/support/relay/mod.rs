@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -574,8 +574,27 @@ impl Relay {
         assert_eq!(status.signal(), Some(Signal::KILL.as_raw()), "it ended by {status}");
     }
 
+    /// Waits until `condition` holds. The deadline starts again if the relay has published events in the meantime, so a
+    /// slow machine fails no long backfill.
+    pub fn wait_while_publishing(&mut self, deadline: Duration, what: &str, condition: impl Fn(&mut Self) -> bool) {
+        let (mut end, mut published) = (Instant::now() + deadline, 0);
+        // The wait has an end, because the relay could be sending the same events in a loop.
+        eventually(deadline * 30, what, || {
+            if Instant::now() >= end {
+                let before = std::mem::replace(&mut published, self.published());
+                assert!(
+                    published > before || condition(self),
+                    "within {} s there was no published event, and not: {what}",
+                    deadline.as_secs()
+                );
+                end = Instant::now() + deadline;
+            }
+            condition(self)
+        });
+    }
+
     fn wait_end(&mut self, deadline: Duration) -> ExitStatus {
-        eventually(deadline, "tailpost ended", || !self.runs());
+        self.wait_while_publishing(deadline, "tailpost ended", |relay| !relay.runs());
         let (mut child, reader) = self.child.take().expect("it was started");
         let status = child.wait().expect("wait for tailpost");
         reader.join().expect("the log's reader");
