@@ -45,7 +45,8 @@ fn run<S: AsRef<OsStr>>(
         .args(arguments)
         .write_stdin(stdin)
         .env_remove("TAILPOST_LOG")
-        .timeout(DEADLINE)
+        // The test cannot see a command's progress, and a replay may read many rows or a shared server's whole binlog.
+        .timeout(DEADLINE * 5)
         .output()
         .expect("run tailpost");
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).expect("output is UTF-8");
