@@ -105,7 +105,7 @@ test-chart: ## validate the Helm chart and its alerts, and run the manual's comm
 
 # The skipped tests are about librdkafka's own requests and properties.
 test-direct: ## run the Kafka tests with `producer: direct`
-	TAILPOST_TEST_PRODUCER=direct tools/servers.sh with pg kafka -- $(TEST) --test main -- --test-threads 4 --include-ignored \
+	TAILPOST_TEST_PRODUCER=direct tools/servers.sh with pg mysql mariadb kafka -- $(TEST) --test main -- --test-threads 4 --include-ignored \
 	  $(OF_EACH_PRODUCER) guarantees::outage:: guarantees::denied_access:: guarantees::takeover:: guarantees::stuck:: \
 	  sinks::kafka:: dead_letters::storing:: dead_letters::policies:: operate::logins:: kafka_logins \
 	  --skip spreading::a --skip spreading::the --skip spreading::several --skip broker_requests_stay --skip max_in_flight_in
