@@ -7,6 +7,7 @@ mod without_index;
 
 use std::sync::mpsc::{self, TryRecvError};
 use std::thread;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -17,6 +18,8 @@ use crate::support::target::{Answer, Target};
 use crate::support::{Bed, DEADLINE, Db, EditText, eventually, found, heavy, ordinary_tables, over_each, reaches};
 
 const ALL: &str = "{backfill: true}";
+/// Before a backfill publishes again, it reads the log since its first start and counts its rows.
+const PREPARATION: Duration = DEADLINE.saturating_mul(5);
 
 /// The rows of the backfill that are before the checkpoint; `None` outside a backfill.
 fn rows_done(relay: &Relay) -> Option<u64> {
@@ -45,12 +48,13 @@ fn killed_three_times(db: Db, rows: u64, exactly_once: bool) {
             found(DEADLINE, "a saved position", || rows_done(&relay));
             writer = Some(Writer::start(&bed, rows, true));
         }
+        relay.wait_while_publishing(PREPARATION, "the kill", |relay| !relay.runs());
         relay.wait_killed();
     }
     assert_eq!(relay.count_log("backfill complete"), 0);
     relay.arm(None);
     relay.start();
-    relay.wait_while_publishing(DEADLINE, "the end of the backfill", |relay| {
+    relay.wait_while_publishing(PREPARATION, "the end of the backfill", |relay| {
         relay.count_log("backfill complete") == 1
     });
     let written = writer.unwrap().stop();
