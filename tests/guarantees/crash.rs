@@ -11,7 +11,7 @@ use crate::support::mysql::Flavor;
 use crate::support::relay::event_position::with_derived_ids;
 use crate::support::relay::runs::{Start, assert_ids_stay, assert_saved_is_not_repeated};
 use crate::support::server::OwnServer;
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, eventually, heavy, over_each};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, heavy, over_each, reaches};
 
 /// Time to finish a large load, even on a busy machine.
 const LONG: Duration = Duration::from_secs(180);
@@ -80,9 +80,7 @@ fn sigkill_at_random_moments_loses_nothing_and_repeats_only_what_was_not_saved(d
         // Stay below the messages that were added for this run, so that it reaches the count whatever earlier runs
         // left.
         let enough = rand::rng().random_range(0..plan.messages / runs);
-        eventually(DEADLINE, &format!("{enough} published in run {run}"), || {
-            relay.published() >= enough
-        });
+        reaches(enough, &format!("published in run {run}"), || relay.published());
         relay.sigkill();
         starts.push(Start::of_next(&bed, &relay));
         relay.start();

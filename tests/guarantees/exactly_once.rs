@@ -13,7 +13,7 @@ use crate::support::kafka::positions::Positions;
 use crate::support::load::{Load, Plan};
 use crate::support::relay::Relay;
 use crate::support::server::OwnServer;
-use crate::support::{Bed, DEADLINE, Db, EditText, Event, eventually, found, heavy, over_each};
+use crate::support::{Bed, DEADLINE, Db, EditText, Event, eventually, found, heavy, over_each, reaches};
 
 /// Time to finish a large load, even on a busy machine.
 const LONG: Duration = Duration::from_secs(180);
@@ -83,9 +83,7 @@ fn sigkill_in_the_middle_of_transactions_causes_no_loss_or_duplicates(db: Db) {
             load.add_transaction(30_000);
         }
         let enough = rand::rng().random_range(0..plan.messages / runs);
-        eventually(DEADLINE, &format!("{enough} published in run {run}"), || {
-            relay.published() >= enough
-        });
+        reaches(enough, &format!("published in run {run}"), || relay.published());
         relay.sigkill();
         relay.start();
         relay.wait_ready();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rand::Rng;
 
 use crate::support::load::{Load, Plan};
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, eventually, heavy, over_each};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, heavy, over_each, reaches};
 
 over_each!(sigterm_under_load_causes_no_loss_or_duplicates:
     postgres, #[ignore] mysql, #[ignore] mariadb, #[ignore] mongodb);
@@ -28,7 +28,7 @@ fn sigterm_under_load_causes_no_loss_or_duplicates(db: Db) {
     for run in 1..=runs {
         load.allow(plan.messages / runs);
         let enough = rand::rng().random_range(1..plan.messages / runs);
-        eventually(DEADLINE, "some published", || relay.published() >= enough);
+        reaches(enough, "published", || relay.published());
         relay.sigterm();
         assert_eq!(relay.wait_exit(DEADLINE), 0, "{}", relay.log());
         assert!(!relay.log().contains("drain_timeout"), "{}", relay.log());

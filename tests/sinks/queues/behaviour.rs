@@ -13,7 +13,7 @@ use crate::support::queues::rabbitmq::Rabbitmq;
 use crate::support::queues::redis::Redis;
 use crate::support::queues::{QUICK, Queue, relay};
 use crate::support::relay::Relay;
-use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, EditText, eventually, heavy};
+use crate::support::{Bed, DEAD_LETTERS, DEADLINE, Db, EditText, eventually, heavy, reaches};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -98,9 +98,7 @@ fn sigkill_under_load_loses_nothing(queue: &dyn Queue, db: Db) {
     for run in 1..=KILLS {
         load.allow(share);
         let enough = rand::rng().random_range(1..share);
-        eventually(DEADLINE, &format!("{enough} published in run {run}"), || {
-            relay.published() >= enough
-        });
+        reaches(enough, &format!("published in run {run}"), || relay.published());
         relay.sigkill();
         relay.start_ready();
     }

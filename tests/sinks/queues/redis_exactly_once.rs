@@ -7,7 +7,7 @@ use super::{event, values};
 use crate::support::load::{Load, Plan};
 use crate::support::queues::redis::Redis;
 use crate::support::queues::{Queue, pipeline, relay};
-use crate::support::{Bed, DEADLINE, Db, eventually, heavy, over_each};
+use crate::support::{Bed, DEADLINE, Db, eventually, heavy, over_each, reaches};
 
 const EXACTLY_ONCE: &str = ", exactly_once: true";
 const RESTART: &str = "  restart: {base_delay: 100ms, max_delay: 1s}\n";
@@ -35,9 +35,7 @@ fn each_event_arrives_once_despite_kills_a_take_over_and_a_fail_over(db: Db) {
     for run in 1..=KILLS {
         load.allow(SHARE);
         let enough = rand::rng().random_range(1..SHARE / 2);
-        eventually(DEADLINE, &format!("{enough} published in run {run}"), || {
-            first.published() >= enough
-        });
+        reaches(enough, &format!("published in run {run}"), || first.published());
         first.sigkill();
         if run < KILLS {
             first.start_ready();
