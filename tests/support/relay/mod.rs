@@ -577,9 +577,10 @@ impl Relay {
     /// Waits until `condition` holds. The deadline starts again if the relay has published events in the meantime, so a
     /// slow machine fails no long backfill.
     pub fn wait_while_publishing(&mut self, deadline: Duration, what: &str, condition: impl Fn(&mut Self) -> bool) {
+        /// The wait has an end, because the relay could be sending the same events in a loop.
+        const LONGEST_WAIT: Duration = Duration::from_mins(30);
         let (mut end, mut published) = (Instant::now() + deadline, 0);
-        // The wait has an end, because the relay could be sending the same events in a loop.
-        eventually(deadline * 30, what, || {
+        eventually(LONGEST_WAIT, what, || {
             if Instant::now() >= end {
                 let before = std::mem::replace(&mut published, self.published());
                 assert!(
