@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use crate::support::kafka::confluent::{DecodedRecord, read_with_confluent_deserializers};
 use crate::support::load::{Load, Plan};
 use crate::support::registry::{SchemaType, TestRegistry};
-use crate::support::{Bed, DEADLINE, Db, EditText, Event, eventually, heavy};
+use crate::support::{Bed, Db, EditText, Event, heavy, reaches};
 
 const PIPELINE: &str = "
 apiVersion: tailpost/v1
@@ -97,9 +97,7 @@ fn assert_exactly_once_through_faults(db: Db, schema_type: SchemaType) {
         let kill_at = relay.published() + rand::rng().random_range(1..EVENTS_PER_BURST);
         registry.proxy().heal();
         load.allow(EVENTS_PER_BURST);
-        eventually(DEADLINE, "records after the registry's return", || {
-            relay.published() >= kill_at
-        });
+        reaches(kill_at, "published after the registry's return", || relay.published());
         relay.sigkill();
         if round == ROUNDS / 2 {
             registry.register(&format!("{topic}-key"), SchemaType::Avro, r#"["null", "string"]"#);

@@ -319,7 +319,7 @@ fn over_a_failing_broker(db: Db, fail: impl Fn(&OwnServer)) {
         load.allow(plan.messages / times);
         // The application keeps committing meanwhile, so a Kafka commit can be in progress at any moment.
         let enough = plan.messages / times * (time - 1) + 100;
-        eventually(DEADLINE, &format!("{enough} published"), || relay.published() >= enough);
+        reaches(enough, "published", || relay.published());
         fail(&broker);
     }
     let load = load.finish();

@@ -8,6 +8,7 @@ use crate::support::relay::Relay;
 use crate::support::server::{OwnServer, Postgres};
 use crate::support::{
     ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Emit, Event, OUTBOX, TestBed, eventually, heavy, message, over_each,
+    reaches,
 };
 
 const PLAN: Plan = Plan {
@@ -27,7 +28,7 @@ fn publish(bed: &Bed, relay: &mut Relay, count: u64) {
 fn under_way(relay: &Relay, load: &Load, more: u64) {
     load.allow(more);
     let enough = relay.published() + more / 4;
-    eventually(DEADLINE, "the load is under way", || relay.published() >= enough);
+    reaches(enough, "published", || relay.published());
 }
 
 /// The log text that shows that the server shuts down.

@@ -12,7 +12,7 @@ use crate::support::kafka::positions::Positions;
 use crate::support::load::{Committed, Load, Plan};
 use crate::support::relay::Relay;
 use crate::support::relay::runs::{Start, assert_saved_is_not_repeated};
-use crate::support::{Bed, DEADLINE, Db, EditText, eventually, heavy, over_each};
+use crate::support::{Bed, DEADLINE, Db, EditText, eventually, heavy, over_each, reaches};
 
 /// The longest take-over if the server must first notice that the instance is silent, which takes 10 s.
 const MISSED: Duration = Duration::from_secs(40);
@@ -190,7 +190,7 @@ fn takes_over_from_one_that_was_killed(db: Db, mode: Mode) {
     second.start();
     wait_stand_by(&mut second);
     load.allow(HALF);
-    eventually(DEADLINE, "some are published", || first.published() >= HALF / 3);
+    reaches(HALF / 3, "published", || first.published());
     assert!(!is_ready(&second));
     assert_eq!(first.count_log("is started again"), 0, "{}", first.log());
 
@@ -229,7 +229,7 @@ fn takes_over_from_one_that_stood_still(db: Db, mode: Mode, sink_keys: [&str; 2]
     second.start();
     wait_stand_by(&mut second);
     load.allow(HALF);
-    eventually(DEADLINE, "some are published", || first.published() >= HALF / 3);
+    reaches(HALF / 3, "published", || first.published());
     first.freeze();
     trial.note_start();
     eventually(MISSED, "the second is ready", || is_ready(&second));
@@ -287,7 +287,7 @@ fn an_instance_cut_off_from_the_database_is_replaced_and_then_stands_by(db: Db) 
     second.start();
     wait_stand_by(&mut second);
     load.allow(HALF);
-    eventually(DEADLINE, "some are published", || first.published() >= HALF / 3);
+    reaches(HALF / 3, "published", || first.published());
     // The first instance's connections still look open to it.
     way.half_open();
     trial.note_start();

@@ -8,7 +8,7 @@ use crate::support::beds::mongodb::{MongodbBed, address_of};
 use crate::support::load::{Load, Plan};
 use crate::support::mongodb::Session;
 use crate::support::server::OwnServer;
-use crate::support::{DEADLINE, eventually, found, heavy};
+use crate::support::{DEADLINE, eventually, found, heavy, reaches};
 
 fn replica_set() -> ([OwnServer; 3], MongodbBed) {
     let first = OwnServer::mongodb(&[]);
@@ -63,7 +63,7 @@ fn fail_over_under_load(pipeline: &str) -> crate::support::load::Account {
     for round in 0..3 {
         load.allow(plan.messages / 3);
         let enough = relay.published() + 200;
-        eventually(DEADLINE, "the load is under way", || relay.published() >= enough);
+        reaches(enough, "published", || relay.published());
         let primary = primary_of(&bed, &members);
         if round == 1 {
             direct(&bed, primary, "").administer(doc! {"replSetStepDown": 30, "secondaryCatchUpPeriodSecs": 25});

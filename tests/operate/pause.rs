@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::support::cli::{Ended, tailpost};
 use crate::support::load::{Load, Plan};
 use crate::support::relay::Relay;
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, eventually, heavy, over_each};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, eventually, heavy, over_each, reaches};
 
 const PLAN: Plan = Plan {
     connections: 4,
@@ -60,9 +60,7 @@ fn held_back_under_load(bed: &Bed, text: &str) {
     let load = Load::start_held(bed, PLAN);
     for part in 1..=2 {
         load.allow(PLAN.messages / 4);
-        eventually(DEADLINE, "the load is under way", || {
-            relay.published() >= part * PLAN.messages / 8
-        });
+        reaches(part * PLAN.messages / 8, "published", || relay.published());
         pause(&relay, bed);
         relay.wait_not_ready("paused");
         assert_eq!(relay.metric("tailpost_paused", &[]), 1.0);
