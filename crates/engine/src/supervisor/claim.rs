@@ -48,7 +48,8 @@ impl<P: PartsFactory> Supervisor<P> {
         unsettled: Option<&UnsettledCommit>,
         stop: &CancellationToken,
     ) -> ClaimOutcome {
-        if !answer.wait_until_asked().await {
+        // A source that is stopped before it asks may keep its lock until the session ends. So a stop ends this wait too.
+        if stop.run_until_cancelled(answer.wait_until_asked()).await != Some(true) {
             return ClaimOutcome::NotMade(None);
         }
         let claiming = async {

@@ -268,7 +268,12 @@ impl Connection {
         } else {
             connection.lock().await?;
             tokio::select! {
-                biased; // the answer is useless once the lock is lost
+                biased; // the answer is useless after a stop, or once the lock is lost
+                // Like the source for MongoDB, keep the lock to the session's end without asking where to begin.
+                () = log.stop.clone().cancelled_owned() => {
+                    while log.confirmed.changed().await.is_ok() {}
+                    return Ok(());
+                }
                 () = connection.gone.notified() => return Err(PostgresError::Client(PostgresClientError::Closed).into()),
                 from = log.resolve_start_position() => from?,
             }
