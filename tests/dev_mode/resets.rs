@@ -1,12 +1,14 @@
 //! The ways in which teams reset their databases.
 
+use std::thread;
+
 use rustix::process::Signal;
 
 use super::{DevDatabase, accepting_target, assert_payloads, start_dev, statement_of_the_guide};
 use crate::support::queues::nats::Nats;
 use crate::support::queues::{QUICK, Queue, pipeline};
 use crate::support::server::OwnServer;
-use crate::support::{Bed, Db, EditText, Event, over_each};
+use crate::support::{Bed, DEADLINE, Db, EditText, Event, eventually, over_each};
 
 over_each!(a_queue_gets_each_row_once_after_each_reset: postgres, mysql, mariadb, mongodb);
 fn a_queue_gets_each_row_once_after_each_reset(db: Db) {
@@ -92,18 +94,42 @@ fn the_logged_statement_frees_the_database_and_the_slot_returns_if_nothing_is_dr
     assert_payloads(&target, &[2]);
 }
 
+/// One transaction that replaces the publication and the table. The new table's row has the payload 2.
+fn restore_script(database: &DevDatabase) -> String {
+    let name = database.0.admin().text("SELECT pubname::text FROM pg_publication");
+    format!(
+        "DROP PUBLICATION {name}; DROP TABLE events; CREATE TABLE events AS SELECT 1 AS id, '2' AS payload; \
+         ALTER TABLE events ADD PRIMARY KEY (id); CREATE PUBLICATION {name} FOR TABLE events"
+    )
+}
+
 #[test]
 fn a_restore_that_replaces_the_publication_counts_as_a_reset() {
     let (database, target) = (DevDatabase(Bed::new(Db::Postgres)), accepting_target());
     let mut relay = database.relay(&target.pipeline(""), "");
     database.migrate(1);
     start_dev(&mut relay);
-    let mut admin = database.0.admin();
-    let name = admin.text("SELECT pubname::text FROM pg_publication");
-    admin.run(&format!(
-        "DROP PUBLICATION {name}; DROP TABLE events; CREATE TABLE events AS SELECT 1 AS id, '2' AS payload; \
-         ALTER TABLE events ADD PRIMARY KEY (id); CREATE PUBLICATION {name} FOR TABLE events"
-    ));
+    database.0.admin().run(&restore_script(&database));
+    assert_payloads(&target, &[2]);
+}
+
+#[test]
+fn a_restore_that_is_in_the_log_before_it_is_visible_counts_as_a_reset() {
+    // A commit that waits for a standby is already in the log, but other sessions do not see it.
+    let server = OwnServer::postgres("-c synchronous_standby_names=absent -c synchronous_commit=local");
+    let (database, target) = (DevDatabase(Bed::on(Db::Postgres, &server)), accepting_target());
+    let mut relay = database.relay(&target.pipeline(""), "");
+    database.migrate(1);
+    start_dev(&mut relay);
+    let (mut admin, script) = (database.0.admin(), restore_script(&database));
+    let restore = thread::spawn(move || admin.run(&format!("SET synchronous_commit = on; {script}")));
+    database.wait_for_no_slot();
+    eventually(DEADLINE, "the commit waits for the standby", || {
+        database.count("pg_stat_activity WHERE wait_event = 'SyncRep'") == 1
+    });
+    let end_wait = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+    database.server().run(end_wait);
+    restore.join().unwrap();
     assert_payloads(&target, &[2]);
 }
 

@@ -158,9 +158,12 @@ impl DevSlot {
         let Some(session) = self.session.take() else {
             return false;
         };
-        let is_ended = error.own().is_some_and(|error| {
-            matches!(error, PostgresError::ShuttingDown | PostgresError::NothingKept { .. })
-                || has_code(error, &SqlState::ADMIN_SHUTDOWN)
+        let is_ended = error.own().is_some_and(|error| match error {
+            PostgresError::ShuttingDown | PostgresError::NothingKept { .. } => true,
+            // The publication is older than the slot, so it was dropped. A session may still see it, because a
+            // transaction is in the log a moment before it is visible.
+            PostgresError::PublicationTooYoung { .. } => true,
+            _ => has_code(error, &SqlState::ADMIN_SHUTDOWN),
         });
         if !is_ended && error.fault().gap.is_none() && self.look(&session).await.ok() == self.last {
             self.session = Some(session);
