@@ -41,6 +41,21 @@ helm template shop $chart "${most[@]}" --set maintenance=true >"$out/maintenance
 # `helm upgrade --reuse-values` does not add the defaults of newer values.
 helm template shop $chart "${least[@]}" --set rules.enabled=true \
   --set={maintenance,extraVolumes,extraVolumeMounts,initContainers,extraContainers,rules.selector}=null >"$out/reused.yaml"
+helm template shop $chart "${most[@]}" --set maintenance=true --set-file pipelines.more=pipelines/nats-postgres.yaml >"$out/edited.yaml"
+helm template shop $chart "${most[@]}" --set-file pipelines.more=pipelines/nats-postgres.yaml >"$out/edited-running.yaml"
+# A values file makes a float of each number. A parent chart passes `global` and its condition on.
+helm template shop $chart "${most[@]:0:4}" --values - >"$out/numbers.yaml" <<'YAML'
+global: {region: eu}
+enabled: true
+image: {tag: 20270104}
+args: [--ready-max-lag, 67108864]
+group: {name: 20270105, replicas: "2"}
+secretVariables: [20270106]
+secretFiles: [20270107]
+persistence: {enabled: "true", size: 1073741824, storageClass: null}
+terminationGracePeriodSeconds: "60"
+podLabels: []
+YAML
 
 # refuses TEXT ARGUMENT...: rendering must fail, with this text in its message.
 refuses() {
@@ -53,11 +68,15 @@ refuses 'first move its position' "${least[@]}" --set standby=true
 refuses 'keeps its checkpoint in a file' "${least[@]}" --set persistence.enabled=false
 refuses 'keeps its checkpoint in a file' "${least[@]}" --set group.name=shop
 refuses 'are both set' "${most[@]}" --set group.name=shop
+for key in standyb image.tags persistence.enable group.replica rules.selectors podMonitor.label serviceAccount.name; do
+  refuses "'${key#*.}' not allowed" "${least[@]}" --set $key=true
+done
+refuses /maintenance "${least[@]}" --set-string maintenance=false
 refuses '`pipelines` is empty' --set image.repository=example/tailpost
 refuses '`image.repository` is empty' "${least[@]}" --set image.repository=
 
 python - "$out" <<'PYTHON'
-import sys, kubernetes_validate, yaml
+import re, sys, kubernetes_validate, yaml
 
 def rendered(name):
     objects = [one for one in yaml.safe_load_all(open(f"{sys.argv[1]}/{name}.yaml")) if one]
@@ -83,6 +102,10 @@ for objects in most, rendered("maintenance"):
     assert [one["name"] for one in relay["env"]] == ["TAILPOST_STATE_DIR", "A"]
     assert ("livenessProbe" in relay) == ("readinessProbe" in relay) == (objects is most)
 assert rendered("reused")["StatefulSet", ""] == least["StatefulSet", ""]
+template = lambda name: rendered(name)["StatefulSet", ""]["spec"]["template"]
+assert template("edited") != template("maintenance") and template("edited-running") == template("most")
+numbers = str(rendered("numbers")["StatefulSet", ""])
+assert "tailpost:20270104" in numbers and not re.search(r"\de\+", numbers), numbers
 # Kubernetes refuses an upgrade that changes one of these fields.
 assert {key: value for key, value in least["StatefulSet", ""]["spec"].items() if key not in ("replicas", "template")} == yaml.safe_load("""
     serviceName: shop-tailpost

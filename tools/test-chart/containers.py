@@ -53,8 +53,11 @@ class Container:
             self.process = subprocess.Popen([self.entry, PROGRAM, *arguments], stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         wait_until("the container has started", path.read_text)
 
+    def is_running(self):
+        return self.process and self.process.poll() is None
+
     def stop(self):
-        if self.process and self.process.poll() is None:
+        if self.is_running():
             # The sandbox does not pass signals on.
             for child in Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children").read_text().split():
                 os.kill(int(child), signal.SIGTERM)
@@ -103,7 +106,7 @@ class Cluster(Platform):
 
     def __init__(self, *arguments):
         super().__init__(*arguments)
-        self.secrets, self.claim_labels = {}, {}
+        self.secrets, self.claim_labels, self.stateful_set, self.files = {}, {}, None, {}
         self.functions = r"""
             helm() { printf '%s\0' helm "$@"; }
             kubectl() { if [ "$1 $2 $4" = 'exec -i --' ]; then "./$3" "${@:5}"; else printf '%s\0' kubectl "$@"; fi; }
@@ -126,6 +129,9 @@ class Cluster(Platform):
                 self.close()
             case ["kubectl", "create", "secret", "generic", name, *options]:
                 self.secrets[name] = dict(pair.split("=", 1) for pair in options[1::2])
+            case ["kubectl", "--namespace", _, "delete", "statefulset", name] if name == self.stateful_set["metadata"]["name"]:
+                self.close()
+                self.stateful_set = None
             case ["kubectl", "delete", "pvc", "--selector", labels]:
                 assert dict(pair.split("=") for pair in labels.split(",")) == self.claim_labels
                 shutil.rmtree(self.folder / "volumes")
@@ -134,20 +140,39 @@ class Cluster(Platform):
         return output
 
     def apply(self, objects):
-        self.close()
-        pods = objects["StatefulSet"]["spec"]
-        pod, self.claim_labels = pods["template"]["spec"], pods["selector"]["matchLabels"]
+        """Replaces only the pods whose template has changed. The others get a changed ConfigMap late: at the next upgrade."""
+        before, pods = self.stateful_set and self.stateful_set["spec"], objects["StatefulSet"]["spec"]
+        if before and before.get("volumeClaimTemplates") != pods.get("volumeClaimTemplates"):
+            raise Failure("Kubernetes refuses to change a StatefulSet's volumeClaimTemplates")
+        self.stateful_set, self.claim_labels = objects["StatefulSet"], pods["selector"]["matchLabels"]
+        for index in range(len(self.containers)):
+            self.deliver_files(index)
+        self.files = objects["ConfigMap"]["data"]
+        while len(self.containers) > pods["replicas"]:
+            self.containers.pop().stop()
+        self.containers += [None] * (pods["replicas"] - len(self.containers))
+        # New pods start first, and an update begins with the last pod.
+        for index, old in reversed(list(enumerate(self.containers))):
+            if not (old and old.is_running() and before["template"] == pods["template"]):
+                if old:
+                    old.stop()
+                self.start_pod(index)
+
+    def pod_name(self, index):
+        return f"{self.stateful_set['metadata']['name']}-{index}"
+
+    def deliver_files(self, index):
+        for file, text in self.files.items():
+            (self.volume(f"pipelines-{self.pod_name(index)}") / file).write_text(text)
+
+    def start_pod(self, index):
+        name, pod = self.pod_name(index), self.stateful_set["spec"]["template"]["spec"]
         [spec] = pod["containers"]
         assert spec["securityContext"]["readOnlyRootFilesystem"]
         variables = {name: value for source in spec["envFrom"] for name, value in self.secrets[source["secretRef"]["name"]].items()}
         variables |= {variable["name"]: variable["value"] for variable in spec["env"]}
-        for index in range(pods["replicas"]):
-            name = f"{objects['StatefulSet']['metadata']['name']}-{index}"
-            for file, text in objects["ConfigMap"]["data"].items():
-                (self.volume(f"pipelines-{name}") / file).write_text(text)
-            mounts = [(self.volume(f"{one['name']}-{name}"), one["mountPath"], one.get("readOnly")) for one in spec["volumeMounts"]]
-            user = pod["securityContext"]["runAsUser"]
-            self.containers.append(Container(self.folder / name, self.binary, user, spec["workingDir"], variables, mounts))
-        # An update begins with the last pod.
-        for container in reversed(self.containers):
-            container.start(spec["args"])
+        self.deliver_files(index)
+        mounts = [(self.volume(f"{one['name']}-{name}"), one["mountPath"], one.get("readOnly")) for one in spec["volumeMounts"]]
+        user = pod["securityContext"]["runAsUser"]
+        self.containers[index] = Container(self.folder / name, self.binary, user, spec["workingDir"], variables, mounts)
+        self.containers[index].start(spec["args"])

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from confluent_kafka import Consumer, KafkaError, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
-from containers import Cluster, Image
+from containers import CHART, Cluster, Image
 from imitation import DEADLINE_SECONDS, ROOT, output_of, wait_until
 
 KAFKA = {"bootstrap.servers": os.environ["TAILPOST_TEST_KAFKA"]}
@@ -34,13 +34,13 @@ spec:
 class Shop:
     """An application with an outbox. The payload of an event has its number."""
 
-    def __init__(self, kind):
+    def __init__(self, kind, table_options):
         self.kind, self.name, self.written, self.topics = kind, f"chart{secrets.token_hex(4)}", 0, []
         self.repeated_by_refill = []
         self.dsn = os.environ["TAILPOST_TEST_PG_URL" if kind == "postgres" else "TAILPOST_TEST_MYSQL_URL"]
         time = "timestamptz" if kind == "postgres" else "timestamp"
         columns = f"id serial PRIMARY KEY, aggregate_id text, event_type text, payload text, created_at {time} DEFAULT now()"
-        self.sql(f"CREATE SCHEMA {self.name}; CREATE TABLE {self.name}.outbox ({columns})")
+        self.sql(f"CREATE SCHEMA {self.name}; CREATE TABLE {self.name}.outbox ({columns}) {table_options}")
         self.create_topic("Placed")
 
     def sql(self, text):
@@ -88,9 +88,9 @@ class Shop:
 
 
 @contextmanager
-def prepared(platform_class, kind):
+def prepared(platform_class, kind, table_options=""):
     with tempfile.TemporaryDirectory(prefix="tailpost-chart-") as name:
-        folder, shop = Path(name), Shop(kind)
+        folder, shop = Path(name), Shop(kind, table_options)
         (folder / "orders.yaml").write_text(PIPELINE.replace("NAME", shop.name).replace("KIND", kind))
         platform = platform_class(folder, Path(sys.argv[1]).resolve(), {"DSN": shop.dsn, "KAFKA_BROKERS": KAFKA["bootstrap.servers"]})
         try:
@@ -105,8 +105,8 @@ def prepared(platform_class, kind):
 
 
 def follow(cluster, heading):
-    for line in filter(None, re.search(f"(?s)# {heading}\n.*?```sh\n(.*?)```", PAGE)[1].splitlines()):
-        cluster.run(line)
+    """Returns what the commands print."""
+    return "".join(map(cluster.run, filter(None, re.search(f"(?s)# {heading}\n.*?```sh\n(.*?)```", PAGE)[1].splitlines())))
 
 
 def wait_for_output(platform, line, pattern):
@@ -184,16 +184,30 @@ def add_standby(cluster, shop):
     cluster.run(replay)
     shop.create_topic("dead")
     stores = f"{checkpoint}\n  {dead_letter.replace('orders', shop.name)}"
-    # The kubelet can bring the changed file to the old pod before that pod ends.
-    for file in cluster.folder.glob("**/orders.yaml"):
-        file.write_text(re.sub("dead_letter: .*", stores, file.read_text()))
+    file = cluster.folder / "orders.yaml"
+    file.write_text(re.sub("dead_letter: .*", stores, file.read_text()))
     shop.write()
-    follow(cluster, "Add a stand-by")
+    assert "in Kafka topic" in follow(cluster, "Add a stand-by")
     shop.expect_each_event_once()
     statuses = "for n in 0 1; do echo $n $(./shop-tailpost-$n tailpost status); done"
     standby = int(wait_for_output(cluster, statuses, r"(?m)^(\d) .*standing.by")[1])
     cluster.containers[1 - standby].stop()
     shop.write()
+    shop.expect_each_event_once()
+
+
+def add_volume(cluster, shop):
+    """Follows the chart's advice for a release without `persistence`."""
+    cluster.run("kubectl --namespace default delete statefulset shop-tailpost")
+    cluster.run("deploy --set persistence.enabled=false")
+    expect_delivery(cluster, shop)
+    advice = cluster.shell(
+        f"command helm template shop {CHART} --values values.yaml --set persistence.enabled=false"
+        " --set pipelines.orders.spec.checkpoint.type=kafka,pipelines.orders.spec.dead_letter.type=sqlite"
+    )
+    cluster.run(re.search("first run `(.*?)`", advice)[1])
+    shop.write()
+    cluster.start()
     shop.expect_each_event_once()
 
 
@@ -227,6 +241,14 @@ with prepared(Cluster, "mysql") as (cluster, shop):
 with prepared(Cluster, "mysql") as (cluster, shop):
     follow(cluster, "Run on Kubernetes")
     expect_delivery(cluster, shop)
+    remove(cluster, shop)
+
+# Only the binlog has these events, so no later look at the rows could make up for a skipped one.
+with prepared(Cluster, "mysql", "ENGINE = BLACKHOLE") as (cluster, shop):
+    follow(cluster, "Run on Kubernetes")
+    expect_delivery(cluster, shop)
+    add_standby(cluster, shop)
+    add_volume(cluster, shop)
     remove(cluster, shop)
 
 with prepared(Image, "mysql") as (image, shop):

@@ -6,7 +6,8 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# The pipeline files by name, without `.yaml`. Each is a text or a mapping. A change restarts only that pipeline, and no pod.
+# The pipeline files by name, without `.yaml`. Each is a text or a mapping. A change restarts only that pipeline.
+# Under `maintenance`, it replaces the pods.
 pipelines: {}
 
 # Existing secrets whose keys become environment variables, for `${NAME}`. A change needs a restart of the pods.
@@ -33,6 +34,7 @@ standby: false
 group: {name: "", replicas: 3}
 
 # The state directory. Without it, a checkpoint in a file, dead letters in SQLite and an audit log end with the pod.
+# Kubernetes cannot change these values in an existing release: first delete its StatefulSet, which keeps the volumes.
 persistence:
   enabled: true
   size: 1Gi

@@ -4,6 +4,15 @@
 {{- $name | trunc 52 | trimSuffix "-" -}}
 {{- end -}}
 
+{{- /* Helm reads each number of a values file as a float, and would print a large one with an exponent. */ -}}
+{{- define "tailpost.text" -}}
+{{- kindIs "float64" . | ternary (toJson .) (toString .) -}}
+{{- end -}}
+
+{{- define "tailpost.addVolume" -}}
+Kubernetes cannot add that volume to an existing release, so first run `kubectl --namespace {{ .Release.Namespace }} delete statefulset {{ include "tailpost.name" . }}`
+{{- end -}}
+
 {{- define "tailpost.selector" -}}
 app.kubernetes.io/name: tailpost
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
@@ -27,7 +36,8 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- $isShared = or $isShared (eq (dig "config" "exactly_once" false . | toString) "true") -}}
 {{- end -}}
 {{- if and (not $isShared) (or $values.standby $values.group.name (not $values.persistence.enabled)) -}}
-{{- fail (printf "pipelines.%s keeps its checkpoint in a file, which needs `persistence.enabled: true`, `standby: false` and no group: set spec.checkpoint to Kafka or to a shared store. If the pipeline has run before, first move its position there with `maintenance: true`, or events can be repeated or lost: see docs/operate/kubernetes.md" .name) -}}
+{{- $volume := empty $values.persistence.enabled | ternary (printf ". Or set `persistence.enabled: true`. %s" (include "tailpost.addVolume" .root)) "" -}}
+{{- fail (printf "pipelines.%s keeps its checkpoint in a file, which needs `persistence.enabled: true`, `standby: false` and no group: set spec.checkpoint to Kafka or to a shared store. If the pipeline has run before, first move its position there with `maintenance: true`, or events can be repeated or lost: see docs/operate/kubernetes.md%s" .name $volume) -}}
 {{- end -}}
 {{- end -}}
 
@@ -37,7 +47,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- $spec := (kindIs "string" $pipeline | ternary $pipeline (toYaml $pipeline) | fromYaml).spec | default dict -}}
 {{- $isLocal := eq (dig "type" "" ($spec.dead_letter | default dict)) "sqlite" -}}
 {{- if and $isLocal (not $.Values.persistence.enabled) }}
-# WARNING: pipelines.{{ $name }} keeps its dead letters in SQLite, so those events are lost when the pod ends. Remedy: set `persistence.enabled: true`, or set spec.dead_letter to Kafka or to a shared store.
+# WARNING: pipelines.{{ $name }} keeps its dead letters in SQLite, so those events are lost when the pod ends. Remedy: replay them. Then set spec.dead_letter to Kafka or to a shared store, or set `persistence.enabled: true`. {{ include "tailpost.addVolume" $ }}.
 {{- else if and $isLocal (or $.Values.standby $.Values.group.name) }}
 # WARNING: pipelines.{{ $name }} keeps its dead letters in SQLite, so `dlq` and `remove` see only those of one pod. Remedy: replay them in each pod, and then set spec.dead_letter to Kafka or to a shared store.
 {{- end -}}

@@ -6,6 +6,13 @@
 {{- $replicas = int $.Values.group.replicas }}
 {{- $args = concat (list "--group" .) $args }}
 {{- end }}
+{{- $words := list "run" "/etc/tailpost" "--watch" "--state-dir" "/var/lib/tailpost" "--http" (printf "%s:9095" .Values.listenAddress) }}
+{{- range $args }}{{ $words = append $words (include "tailpost.text" .) }}{{ end }}
+{{- $annotations := dict "kubectl.kubernetes.io/default-container" "tailpost" }}
+{{- if .Values.maintenance }}
+{{- /* A changed ConfigMap reaches a pod a minute or so later, but the next command must read the new files. So a new pod takes its place. */}}
+{{- $_ := set $annotations "checksum/pipelines" (toJson .Values.pipelines | sha256sum) }}
+{{- end }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -40,7 +47,7 @@ spec:
       labels:
         {{- include "tailpost.labels" . | nindent 8 }}
         {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
-      annotations: {{- merge (dict) (.Values.podAnnotations | default dict) (dict "kubectl.kubernetes.io/default-container" "tailpost") | toYaml | nindent 8 }}
+      annotations: {{- merge (dict) (.Values.podAnnotations | default dict) $annotations | toYaml | nindent 8 }}
     spec:
       serviceAccountName: {{ $name }}
       # A service's variables could be mistaken for tailpost's own.
@@ -63,12 +70,12 @@ spec:
       {{- end }}
       containers:
         - name: tailpost
-          image: "{{ required "`image.repository` is empty: name your image of tailpost" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          image: "{{ required "`image.repository` is empty: name your image of tailpost" .Values.image.repository }}:{{ include "tailpost.text" (.Values.image.tag | default .Chart.AppVersion) }}"
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           {{- if .Values.maintenance }}
           args: [idle]
           {{- else }}
-          args: {{ concat (list "run" "/etc/tailpost" "--watch" "--state-dir" "/var/lib/tailpost" "--http" (printf "%s:9095" .Values.listenAddress)) $args | toStrings | toJson }}
+          args: {{ toJson $words }}
           livenessProbe: {httpGet: {path: /healthz, port: http}, timeoutSeconds: 5, failureThreshold: 6}
           # Not /readyz: a target's outage would then hold back the update that mends it.
           readinessProbe: {httpGet: {path: /healthz, port: http}, timeoutSeconds: 5}
@@ -86,7 +93,7 @@ spec:
           {{- with .Values.secretVariables }}
           envFrom:
             {{- range . }}
-            - secretRef: {name: {{ quote . }}}
+            - secretRef: {name: {{ include "tailpost.text" . | quote }}}
             {{- end }}
           {{- end }}
           ports: [{name: http, containerPort: 9095}]
@@ -96,7 +103,7 @@ spec:
             - {name: pipelines, mountPath: /etc/tailpost, readOnly: true}
             - {name: state, mountPath: /var/lib/tailpost}
             {{- range $index, $secret := .Values.secretFiles }}
-            - {name: secret-{{ $index }}, mountPath: /run/secrets/{{ $secret }}, readOnly: true}
+            - {name: secret-{{ $index }}, mountPath: /run/secrets/{{ include "tailpost.text" $secret }}, readOnly: true}
             {{- end }}
             {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
         {{- with .Values.extraContainers }}{{ toYaml . | nindent 8 }}{{ end }}
@@ -106,7 +113,7 @@ spec:
         - {name: state, emptyDir: {}}
         {{- end }}
         {{- range $index, $secret := .Values.secretFiles }}
-        - {name: secret-{{ $index }}, secret: {secretName: {{ quote $secret }}}}
+        - {name: secret-{{ $index }}, secret: {secretName: {{ include "tailpost.text" $secret | quote }}}}
         {{- end }}
         {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
   {{- if .Values.persistence.enabled }}
@@ -115,9 +122,9 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         {{- with .Values.persistence.storageClass }}
-        storageClassName: {{ quote . }}
+        storageClassName: {{ include "tailpost.text" . | quote }}
         {{- end }}
-        resources: {requests: {storage: {{ quote .Values.persistence.size }}}}
+        resources: {requests: {storage: {{ include "tailpost.text" .Values.persistence.size | quote }}}}
   {{- end }}
 {{- if gt $replicas 1 }}
 ---
