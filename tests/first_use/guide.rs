@@ -101,7 +101,10 @@ fn only_a_role_with_the_documented_grant_can_write_outbox_events() {
             .bed
             .fill("ALTER DEFAULT PRIVILEGES GRANT EXECUTE ON FUNCTIONS TO <name>"),
     );
-    user.set_up(&[]);
+    // The function belongs to whoever runs the script.
+    user.admin.join("app");
+    user.init(&[]);
+    user.admin.run(&user.read("setup.sql"));
     let mut other = Door::new(Db::Postgres, &user.dsn).open().unwrap();
     user.bed
         .admin()

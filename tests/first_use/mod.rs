@@ -13,6 +13,7 @@ mod poller_switch;
 mod poller_tables;
 mod second_runs;
 mod servers;
+mod setup_script;
 mod task_pages;
 mod tenants;
 mod unusual_tables;

@@ -96,9 +96,17 @@ impl Newcomer {
         ended
     }
 
-    /// Runs the SQL twice, which must do no harm.
+    /// Runs each section of the SQL as the role that it names. A second run must do no harm.
     pub fn run_printed_sql(&self) {
-        self.admin.run(&format!("{}SELECT 1", self.read("setup.sql").repeat(2)));
+        let script = self.read("setup.sql").repeat(2);
+        for section in script.split("\n\n-- ") {
+            let statements = format!("-- {section}\nSELECT 1");
+            if section.starts_with("2. As the") {
+                self.bed.app().run(&statements);
+            } else {
+                self.admin.run(&statements);
+            }
+        }
     }
 
     /// Runs `init` and its SQL, twice if it says so. Returns a relay with the printed file.

@@ -2,11 +2,10 @@
 
 use std::fs;
 
-use super::newcomer::Newcomer;
+use super::newcomer::{Newcomer, PASSWORD};
 use super::page::{assert_shows, snippets};
 use super::poller_records::{Shop, plain};
 use super::task_pages::README;
-use crate::support::faults::remedy::between;
 use crate::support::mysql::Flavor;
 use crate::support::server::OwnServer;
 use crate::support::{Bed, Db, EditText, over_each};
@@ -21,7 +20,7 @@ fn open_shop(bed: Bed) -> Shop {
     Shop::of(user)
 }
 
-fn psql(user: &Newcomer) -> String {
+pub(super) fn psql(user: &Newcomer) -> String {
     format!("psql -v ON_ERROR_STOP=1 -d '{}'", user.admin.door.url)
 }
 
@@ -35,7 +34,17 @@ fn follow_the_readme(shop: &Shop) {
     let [.., grant, learn, learnt, run, sent, _] = snippets::<11>(&page);
     let export = grant.lines().find(|line| line.starts_with("export")).unwrap();
     if user.bed.db() == Db::Postgres {
-        user.run_in_shell(&grant);
+        user.admin.join("app");
+        let has_role = user
+            .bed
+            .admin()
+            .text(&user.bed.fill("SELECT (to_regrole('<name>') IS NOT NULL)::text"));
+        let (_, without_role) = grant.split_once('\n').unwrap();
+        let said = user.run_in_shell(if has_role == "true" { without_role } else { &grant });
+        assert!(
+            said.contains("-f setup.sql") && !said.contains("GRANT SELECT"),
+            "{said}"
+        );
         user.admin.give_attributes_as_the_service(&user.read("setup.sql"));
     } else {
         user.create_role();
@@ -64,7 +73,11 @@ fn go_to_production(user: &Newcomer, has_run: bool) {
         [trial.split_once("  dead_letter:").unwrap().0, keys].concat(),
     )
     .unwrap();
-    user.admin.run(&grant);
+    if user.bed.db() == Db::Postgres {
+        user.bed.app().run(&grant);
+    } else {
+        user.admin.run(&grant);
+    }
     user.bed
         .kafka
         .create_topic(&user.bed.topic("dead"), 1, &[("max.message.bytes", "8388608")]);
@@ -75,6 +88,22 @@ fn go_to_production(user: &Newcomer, has_run: bool) {
         ));
     }
     user.run_in_shell(&format!("{export}\n{check}\ntailpost run orders.yaml"));
+}
+
+/// The administrator may not join such a role, as on Neon.
+#[test]
+fn the_readme_and_the_production_guide_work_with_a_role_from_a_services_console() {
+    let server = OwnServer::start("pg18", &[]);
+    let shop = open_shop(Bed::on(Db::Postgres, &server));
+    let Shop { user, .. } = &shop;
+    let console = format!("CREATE ROLE <name> LOGIN REPLICATION PASSWORD '{PASSWORD}'");
+    user.bed.admin().run(&user.bed.fill(&console));
+    follow_the_readme(&shop);
+    shop.write(421..=430);
+    go_to_production(user, true);
+    assert_eq!(user.bed.reader(&["events"]).all().len(), 430);
+    let checked = user.run_in_shell(&format!("POSTGRES_DSN='{}' tailpost check orders.yaml", user.dsn));
+    assert!(checked.contains("tailpost cannot leave its mark"), "{checked}");
 }
 
 fn carry_the_files(trial: Bed, next: Bed) {
@@ -95,11 +124,6 @@ fn carry_the_files(trial: Bed, next: Bed) {
         .unwrap();
     }
     next.user.create_role();
-    if next.user.bed.db() == Db::Postgres {
-        let admin = next.user.admin.door.open().unwrap().text("SELECT current_user::text");
-        let harden = format!("REVOKE ALL ON DATABASE <name> FROM PUBLIC; GRANT CONNECT ON DATABASE <name> TO {admin}");
-        next.user.bed.app().run(&next.user.bed.fill(&harden));
-    }
     next.user.run_printed_sql();
     next.write(1..=5);
     go_to_production(&next.user, false);
@@ -138,57 +162,6 @@ fn a_second_init_writes_the_same_script(db: Db) {
         let without_quotes = |sql: &str| sql.edit_if_present("`", "");
         assert_eq!(without_quotes(&user.read("setup.sql")), without_quotes(&first));
     }
-}
-
-#[test]
-fn the_script_publishes_a_recreated_table_and_leaves_the_role_no_further_right() {
-    let user = Newcomer::with_tables(Db::Postgres, TABLE);
-    user.set_up(&[]);
-    let ask = |query| user.bed.admin().text(&user.bed.fill(query));
-    // The pipeline warns of each change of its publication.
-    let revision = ask("SELECT xmin::text FROM pg_publication");
-    user.bed.app().run(&format!("DROP TABLE outbox; {TABLE}"));
-    let said = user.run_in_shell(&format!("{} -f setup.sql", psql(&user)));
-    assert!(said.contains("--from rows"), "{said}");
-    assert_eq!(ask("SELECT tablename::text FROM pg_publication_tables"), "outbox");
-    assert_eq!(ask("SELECT xmin::text FROM pg_publication"), revision);
-    assert_eq!(
-        ask("SELECT has_database_privilege('<name>', '<name>', 'CREATE')::text"),
-        "false"
-    );
-}
-
-#[test]
-#[ignore = "make test-all"]
-fn a_script_from_a_laptop_names_the_console_step_on_rds_and_locks_no_administrator_out() {
-    let mut server = OwnServer::start("pg15", &[("OPTS", "-c wal_level=replica")]);
-    let user = Newcomer::in_bed(Bed::on(Db::Postgres, &server));
-    user.create_role();
-    user.bed.app().run(TABLE);
-    user.init(&[]);
-    let mut root = user.bed.admin();
-    root.run(&user.bed.fill("CREATE ROLE rds_replication; CREATE ROLE rds_iam"));
-    let said = user.run_in_shell(&format!("{} -f setup.sql", psql(&user)));
-    assert!(said.contains("To do: ") && said.contains("console"), "{said}");
-    root.run(&user.bed.fill("GRANT rds_iam TO <name>, app"));
-    let is_member = "SELECT (pg_has_role('rds_iam', 'MEMBER'), pg_has_role(pubowner, 'rds_replication', 'MEMBER'))::text FROM pg_publication";
-    assert_eq!(user.admin.door.open().unwrap().text(is_member), "(f,t)");
-
-    user.run_in_shell(&format!(
-        "psql -d '{}' -f setup.sql",
-        server.addresses().in_database(&user.bed.name).admin_url
-    ));
-    assert_eq!(
-        root.text("SELECT setting FROM pg_file_settings WHERE sourcefile LIKE '%auto.conf'"),
-        "logical"
-    );
-
-    server.restart_with("");
-    let relay = user.set_up(&[]);
-    user.bed.app().run(&format!("DROP TABLE outbox; {TABLE}"));
-    user.admin
-        .run(&between(&relay.checked(1, &[]), "lists. Remedy: ", ". Rows written").unwrap());
-    relay.checked(0, &[]);
 }
 
 #[test]

@@ -76,9 +76,9 @@ fn init_on_a_partly_readable_blackhole_table_prints_a_grant_and_ignores_its_id_c
     user.bed
         .admin()
         .run(&user.bed.fill("GRANT SELECT (payload) ON outbox TO <name>"));
+    user.init(&[]);
     assert!(
-        user.init(&[])
-            .stderr
+        user.read("setup.sql")
             .contains(&user.bed.fill("GRANT SELECT ON `<name>`.`outbox`"))
     );
     let record = user.first_record(
@@ -126,15 +126,15 @@ over_each!(init_escapes_wildcards_in_a_database_grant_and_omits_it_if_it_would_s
     #[ignore] mysql, #[ignore] mariadb);
 fn init_escapes_wildcards_in_a_database_grant_and_omits_it_if_it_would_shadow_another(db: Db) {
     let user = Newcomer::with_tables(db, "CREATE TABLE orders (id int)");
+    user.init(&[]);
     assert!(
-        user.init(&[])
-            .stderr
+        user.read("setup.sql")
             .contains(&format!("`{}`.*", user.bed.name.replace('_', r"\_")))
     );
     user.bed
         .admin()
         .run(&user.bed.fill("GRANT INSERT ON `<name>%`.* TO <name>"));
-    let said = user.init(&[]).stderr;
+    let said = user.init(&[]).stderr + &user.read("setup.sql");
     assert!(said.contains("add --table") && !said.contains("GRANT SELECT"), "{said}");
 }
 

@@ -227,7 +227,7 @@ fn check_fails_if_the_first_start_could_not_create_the_publication() {
         .batch_execute("CREATE TABLE public.foreign_o (payload TEXT)")
         .unwrap();
     let mut relay = bed.outboxes("public.foreign_o");
-    relay.checked(1, &["is not the owner of", "as an administrator"]);
+    relay.checked(1, &["is not the owner of", r#"as the owner "postgres", run CREATE"#]);
     relay.start();
     relay.wait_halted(&["is not the owner", "Remedy"]);
 

@@ -101,7 +101,7 @@ pub(super) struct InitArguments {
     /// Write the pipeline to this file instead of stdout. An existing file is replaced only if it is a draft.
     #[arg(long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// Write the whole set-up to this file, as SQL for this database and the next.
+    /// Write the whole setup to this file, as SQL for this database and the next, instead of printing it.
     #[arg(long, value_name = "FILE")]
     sql: Option<PathBuf>,
     /// Print the pipeline file, the SQL and the notes as one JSON document.
@@ -311,7 +311,7 @@ fn print_file_and_report(
     report::save_setup_sql(setup, arguments.sql.as_deref())?;
     match dialogue.unanswered.take() {
         Some(error) if setup.grants_reading => {
-            report::print_database_setup_steps(setup);
+            report::print_database_setup_steps(setup, arguments.sql.as_deref());
             return Err(InitError::UnansweredWithoutRows(Box::new(error)));
         }
         Some(error) => return Err(error),
@@ -333,7 +333,7 @@ fn print_file_and_report(
         super::SUCCESS
     };
     report::print_notes_and_warnings(&dialogue);
-    report::print_database_setup_steps(setup);
+    report::print_database_setup_steps(setup, arguments.sql.as_deref());
     report::print_next_steps(draft, setup, arguments.output.as_deref());
     Ok(code)
 }
@@ -347,7 +347,7 @@ async fn find_outbox_table(
     if arguments.new_outbox {
         return Ok(None);
     }
-    let wanted = arguments.table.as_deref().map(|name| name.replace(['"', '`'], ""));
+    let wanted = arguments.table.as_deref().map(table_choice::unquote_name);
     let mut tables = database.list_tables().await?;
     if wanted.is_none() {
         for table in table_choice::likeliest_outbox_tables(&mut tables) {
@@ -363,7 +363,7 @@ async fn find_outbox_table(
     let name = table.map(FoundTable::full_name).or(wanted);
     if let Some(setup) = database.plan_setup_if_read_access_denied(name.as_deref()).await? {
         report::save_setup_sql(&setup, arguments.sql.as_deref())?;
-        report::print_database_setup_steps(&setup);
+        report::print_database_setup_steps(&setup, arguments.sql.as_deref());
         let sees_tables = name.is_none() && !tables.is_empty();
         return Err(if sees_tables {
             InitError::NoVisibleOutbox

@@ -13,10 +13,10 @@ use super::error::InitError;
 use super::file::PipelineFileDraft;
 use super::target::SinkType;
 
-/// The first line of the SQL. Only a file that begins with it is overwritten.
-const HEADING: &str = "-- From `tailpost init`. Run this as an administrator, in the application's database.\n";
-
-const ABOUT_THE_FILE: &str = "-- It is the whole set-up, and can run twice. On a new server, first create the pipeline's user and your tables.\n";
+/// The beginning of the SQL. Only a file that begins with it is overwritten.
+const ORIGIN: &str = "-- From `tailpost init`.";
+const HOW_TO_RUN: &str = " Run each section in the application's database, as the role it names.\n";
+const ABOUT_THE_FILE: &str = "-- The file can run twice. On a new server, first create the roles and your tables.\n";
 
 const RUN_AGAIN: &str = "Run the SQL, and then this command again.";
 
@@ -25,11 +25,24 @@ pub(super) fn print_notes_and_warnings(dialogue: &UserDialogue) {
     dialogue.doubts.iter().for_each(|doubt| complain!("Unsure: {doubt}"));
 }
 
-pub(super) fn print_database_setup_steps(setup: &ServerSetup) {
-    if setup.statements.is_empty() {
-        complain!("\nThe database needs no SQL.\n{}", format_offered_sql(setup));
-    } else {
-        complain!("\n{}", format_sql_script(setup));
+/// Prints the SQL only if no `file` has it.
+pub(super) fn print_database_setup_steps(setup: &ServerSetup, file: Option<&Path>) {
+    let file = file.map(|path| quote_for_shell(&path.to_string_lossy()));
+    match (file, setup.statements.is_empty()) {
+        (None, true) => complain!("\nThe database needs no SQL.\n{}", format_offered_sql(setup)),
+        (None, false) => complain!("\n{}", format_sql_script(setup)),
+        (Some(_), true) if setup.script.is_empty() => complain!("\nThe database needs no SQL."),
+        (Some(file), true) => complain!("\nThe database needs no SQL. {file} has the setup for the next one."),
+        (Some(file), false) => {
+            complain!("\n{file} has the SQL that the database needs. Run it as an administrator:");
+            complain!("  {} {file}", blank_out_control_chars(&setup.client));
+            if let Some(owner) = &setup.owner {
+                complain!(
+                    "If the administrator lacks the privileges of {}, run each section as the role that it names.",
+                    blank_out_control_chars(owner)
+                );
+            }
+        }
     }
     setup
         .other_steps
@@ -43,7 +56,9 @@ fn format_sql_script(setup: &ServerSetup) -> String {
         .iter()
         .map(|statement| format!("{statement};\n"))
         .collect();
-    format!("{HEADING}{statements}{}", format_offered_sql(setup))
+    let script = format!("{ORIGIN}{HOW_TO_RUN}{statements}{}", format_offered_sql(setup));
+    // A name must not steer the terminal. The file of `--sql` has such a name unchanged.
+    Vec::from_iter(script.split('\n').map(blank_out_control_chars)).join("\n")
 }
 
 fn format_offered_sql(setup: &ServerSetup) -> String {
@@ -55,14 +70,14 @@ pub(super) fn save_setup_sql(setup: &ServerSetup, path: Option<&Path>) -> Result
     let save = || {
         let mut start = Vec::new();
         if path.is_file() {
-            File::open(path)?.take(HEADING.len() as u64).read_to_end(&mut start)?;
+            File::open(path)?.take(ORIGIN.len() as u64).read_to_end(&mut start)?;
         }
-        if !HEADING.as_bytes().starts_with(start.trim_ascii_end()) {
+        if !ORIGIN.as_bytes().starts_with(start.trim_ascii_end()) {
             return Err(io::Error::other(
                 "the file has other content. Remedy: give --sql another name",
             ));
         }
-        fs::write(path, [HEADING, ABOUT_THE_FILE, &setup.script].concat())
+        fs::write(path, [ORIGIN, HOW_TO_RUN, ABOUT_THE_FILE, &setup.script].concat())
     };
     save().map_err(|source| InitError::Write {
         path: path.to_owned(),

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use regex::{Captures, Regex};
 use tailpost_base::config::TableLayout;
 use tailpost_base::config::pipeline::column_names_match_loosely;
 use tailpost_learn::field::{EventField, name_contains_any_part};
@@ -116,6 +117,19 @@ pub(super) fn choose_outbox_table<'t>(
         dialogue.ask_user_or_choose_first(problem, &best[0].1.full_name(), &flags)
     });
     Ok(chosen.map_or(TableChoice::NewOutbox, |(_, table)| TableChoice::Table(table)))
+}
+
+/// Removes SQL's quotes around the schema and the table. Any other quote belongs to the name.
+pub(super) fn unquote_name(name: &str) -> String {
+    let part = Regex::new(r#"(?s)("(?:[^"]|"")+"|`(?:[^`]|``)+`|[^.]*)(\.|$)"#).expect("a valid expression");
+    let unquote = |found: &Captures<'_>| {
+        let inner = ["\"", "`"].into_iter().find_map(|quote| {
+            let inner = found[1].strip_prefix(quote)?.strip_suffix(quote)?;
+            Some(inner.replace(&quote.repeat(2), quote))
+        });
+        inner.unwrap_or_else(|| found[1].to_owned()) + &found[2]
+    };
+    part.replace_all(name, unquote).into_owned()
 }
 
 /// The tables with exactly this name, or else with this name in another case.

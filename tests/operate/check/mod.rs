@@ -24,15 +24,21 @@ spec:
     )
 }
 
-/// Runs the SQL at the end of each line that has this text, as the administrator.
+/// Runs the SQL of each line that has this text, as the administrator unless the line names the owner.
 fn run_printed_sql(bed: &Bed, output: &str, text: &str) {
     let admin = match bed {
-        // The remedy for the publication is the set-up.
-        Bed::Postgres(bed) if !output.contains("cannot create publication") => ManagedAdmin::after_setup(bed),
+        Bed::Postgres(bed) => ManagedAdmin::after_setup(bed),
         _ => ManagedAdmin::create(bed),
     };
     for line in output.lines().filter(|line| line.contains(text)) {
-        let (_, sql) = line.rsplit_once(" run ").unwrap_or_else(|| panic!("no SQL in {line}"));
-        admin.run(sql);
+        for step in line.split(". Then, ") {
+            let (who, sql) = step.rsplit_once(" run ").unwrap_or_else(|| panic!("no SQL in {line}"));
+            assert!(!sql.contains("DO $"), "{line}");
+            if who.contains("as the owner") {
+                bed.app().run(sql);
+            } else {
+                admin.run(sql);
+            }
+        }
     }
 }

@@ -30,8 +30,13 @@ impl ManagedAdmin {
     /// An administrator who has joined the owners' roles, as docs/connect/postgres.md says.
     pub fn after_setup(bed: &TestBed) -> Self {
         let admin = Self::create_with(Door::new(Db::Postgres, &bed.postgres.admin_url));
-        admin.run("GRANT repl, app TO CURRENT_USER");
+        admin.join("repl, app");
         admin
+    }
+
+    /// Gives the administrator the privileges of these roles.
+    pub fn join(&self, roles: &str) {
+        self.run(&format!("GRANT {roles} TO {}", self.name));
     }
 
     fn create_with(superuser: Door) -> Self {

@@ -48,8 +48,14 @@ pub enum FirstStart {
 pub struct ServerSetup {
     /// The SQL statements that this server lacks, without their last semicolon.
     pub statements: Vec<String>,
-    /// The whole set-up, for any server with the same user and tables. It can run twice, and needs no superuser.
+    /// The whole setup, for any server with the same user and tables. It can run twice, and needs no superuser.
     pub script: String,
+    /// The shell command that runs a script on this server, up to the file's name.
+    pub client: String,
+    /// Describes the role that must run a section of the script; `None` if an administrator runs all of it.
+    pub owner: Option<String>,
+    /// The comment that begins the script's current section, until a missing statement has taken it.
+    heading: Option<String>,
     pub other_steps: Vec<String>,
     /// SQL that the pipeline can do without, as the reason for it and the statement.
     pub offered: Vec<(&'static str, String)>,
@@ -68,14 +74,35 @@ impl ServerSetup {
         )
     }
 
+    pub(crate) fn for_client(client: String) -> Self {
+        Self {
+            client,
+            ..Self::default()
+        }
+    }
+
+    /// `heading` says who must run the following statements.
+    pub(crate) fn begin_section(&mut self, heading: &str) {
+        self.script.extend(["\n-- ", heading, "\n"]);
+        self.heading = Some(format!("-- {heading}\n"));
+    }
+
     /// Adds a statement to the script, and to this server's statements if it `is_missing`.
     pub(crate) fn add(&mut self, statement: String, is_missing: bool) {
         self.add_to_script(&statement);
-        self.statements.extend(is_missing.then_some(statement));
+        if is_missing {
+            self.add_missing(statement);
+        }
+    }
+
+    /// Adds a statement for this server alone.
+    pub(crate) fn add_missing(&mut self, statement: String) {
+        self.statements
+            .push(self.heading.take().unwrap_or_default() + &statement);
     }
 
     pub(crate) fn add_to_script(&mut self, statement: &str) {
-        self.script.extend(["\n", statement, ";\n"]);
+        self.script.extend([statement, ";\n"]);
     }
 }
 

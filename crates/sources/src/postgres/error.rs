@@ -118,14 +118,11 @@ pub enum PostgresError {
         what: String,
         remedy: String,
     },
-    #[error(
-        "the role {what}, so it cannot create publication `{publication}`. Remedy: as an administrator, run \
-         {statement}"
-    )]
+    #[error("the role {what}, so it cannot create publication `{publication}`. Remedy: {remedy}")]
     MayNotPublish {
         publication: String,
         what: String,
-        statement: String,
+        remedy: String,
     },
     #[error("the role {what}, so it cannot create a publication for --dev. Remedy: {USE_ADMINISTRATOR}")]
     DevMayNotPublish { what: String },

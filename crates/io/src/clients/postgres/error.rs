@@ -191,6 +191,9 @@ impl PostgresServerError {
             {
                 Some(replication_grant_remedy(self.hosting))
             }
+            "42501" if self.routine == "CheckMyDatabase" => {
+                Some("as the database's owner, grant CONNECT on the database to the role")
+            }
             "42501" => Some("grant the missing privilege to the role, or let an administrator run the statement"),
             "53400" if self.message.contains("temp_file_limit") => Some("raise temp_file_limit for the role"),
             "53400" | "53300" => Some("raise max_replication_slots, max_wal_senders or max_connections"),

@@ -1,5 +1,7 @@
 //! Plans the settings, privileges and tables that a pipeline needs on MySQL or MariaDB, and finds which of them are missing.
 
+use tailpost_base::config::MysqlHost;
+use tailpost_base::model::report::shell::quote_for_shell;
 use tailpost_io::clients::mysql::MysqlClientError;
 
 use super::{MysqlDiscovery, quote_name};
@@ -129,6 +131,7 @@ impl MysqlDiscovery {
 
     async fn plan_binlog_settings_and_grants(&mut self) -> Result<ServerSetup, MysqlError> {
         let mut setup = plan_binlog_setting_changes(&ServerVariables::query(&mut self.client).await?);
+        setup.client = self.client_command();
         // The id is random, so that no replica loses its entry in the server's list. Our entry ends with the connection.
         let mut replica = self.endpoint.connect().await?;
         let registered = register_as_replica(&mut replica, rand::random_range(1 << 31..u32::MAX)).await;
@@ -144,10 +147,10 @@ impl MysqlDiscovery {
         }
         setup.add_to_script(&self.grant_statement("REPLICATION SLAVE, REPLICATION CLIENT", "*.*"));
         if !missing.is_empty() {
-            setup.statements.push(self.grant_statement(&missing.join(", "), "*.*"));
+            setup.add_missing(self.grant_statement(&missing.join(", "), "*.*"));
         }
         let process = (WHY_PROCESS, self.grant_statement("PROCESS", "*.*"));
-        setup.script.extend(["\n", &ServerSetup::format_offer(&process)]);
+        setup.script.push_str(&ServerSetup::format_offer(&process));
         if !self
             .may_run_statement("SELECT 1 FROM information_schema.INNODB_TRX")
             .await?
@@ -155,6 +158,16 @@ impl MysqlDiscovery {
             setup.offered.push(process);
         }
         Ok(setup)
+    }
+
+    fn client_command(&self) -> String {
+        let is_mariadb = self.client.version().contains("MariaDB");
+        let server = match self.endpoint.host() {
+            // For `localhost`, the client would ignore the port and use its default socket.
+            MysqlHost::Tcp { name, port } => format!("--protocol=tcp -h {} -P {port}", quote_for_shell(name)),
+            MysqlHost::Socket(path) => format!("-S {}", quote_for_shell(&path.to_string_lossy())),
+        };
+        format!("{} {server} -u root -p <", if is_mariadb { "mariadb" } else { "mysql" })
     }
 
     fn grant_statement(&self, privileges: &str, object: &str) -> String {
@@ -206,6 +219,7 @@ fn is_access_denied_error(error: &MysqlClientError) -> bool {
 
 fn plan_binlog_setting_changes(variables: &ServerVariables) -> ServerSetup {
     let mut setup = ServerSetup::default();
+    setup.begin_section("As an administrator");
     setup.other_steps.extend(
         variables
             .require_file_based_binlog()
@@ -219,7 +233,7 @@ fn plan_binlog_setting_changes(variables: &ServerVariables) -> ServerSetup {
         let change = remedy_for_global_variable(variables.hosting(), name, value);
         if variables.hosting() == DatabaseHosting::SelfManaged {
             setup.add_to_script(&if_permitted(&change));
-            setup.statements.push(change);
+            setup.add_missing(change);
             setup.other_steps.push(format!(
                 "also put {name} = {value} into the server's option file, and let the application reconnect"
             ));
@@ -246,7 +260,10 @@ mod tests {
                 ("basedir", basedir),
             ]))
         };
-        assert_eq!(plan("/usr").statements, ["SET GLOBAL binlog_format = 'ROW'"]);
+        assert_eq!(
+            plan("/usr").statements,
+            ["-- As an administrator\nSET GLOBAL binlog_format = 'ROW'"]
+        );
         let managed = plan("/rdsdbbin/mysql");
         assert!(managed.statements.is_empty() && managed.other_steps[0].contains("parameter group"));
     }

@@ -61,7 +61,8 @@ pub(super) async fn add_slot_findings(
                 Finding::warning("start", text)
             }));
         }
-        if from.is_none() && reader.is_none() {
+        // Without a slot, the notice would repeat the warning about the publication's owner.
+        if from.is_none() && reader.is_none() && (slot.is_some() || coverage.missing_handover_warning().is_none()) {
             let notice = notice::no_checkpoint_notice(config, &coverage, &admission, slot, wanted.start);
             findings.extend(notice.map(|text| Finding::warning("checkpoint", text)));
         }

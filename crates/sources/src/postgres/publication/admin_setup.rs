@@ -1,52 +1,97 @@
-//! The part of an administrator's setup that concerns the publication.
+//! The statements of a setup that concern the publication, and the remedies of `check` if they have not run.
 //!
 //! The pipeline's role gets the publication, because only the owner can leave the mark that reveals a lost slot.
 
-use tailpost_base::config;
+use std::collections::BTreeSet;
 
 use super::PublicationCoverage;
 use super::catalog::{GENERATED_COLUMNS, TableFacts, UNLOGGED};
-use super::statements::{PUBLISH_GENERATED_COLUMNS, quote_each, quoted_table_names};
+use super::statements::{quote_each, quoted_table_names};
 use crate::discovery::ServerSetup;
-use crate::postgres::admin_sql::{in_one_line, print_to_do, with_rights_of_owners};
-use crate::postgres::connection::control::{ControlConnection, quote_identifier, quote_literal};
+use crate::postgres::admin_sql::{BREAK, do_block};
+use crate::postgres::connection::control::{ControlConnection, first_cell, quote_identifier, quote_literal};
 use crate::postgres::error::PostgresError;
-use crate::select::ChangeSelector;
 
-/// Steps in PL/pgSQL that need the rights of owners, and can run twice.
-#[derive(Default)]
-pub(in crate::postgres) struct OwnerSteps {
-    pub(in crate::postgres) steps: Vec<String>,
-    pub(in crate::postgres) quoted_tables: Vec<String>,
-    /// Whether this server lacks one of the steps.
+/// The publication's part of a setup. Each statement can run twice, and on another server.
+pub(in crate::postgres) struct PublicationSetup {
+    /// The owners of the tables; empty if the pipeline selects only messages.
+    pub(in crate::postgres) owners: BTreeSet<String>,
+    /// For an administrator.
+    pub(in crate::postgres) grant_create: Option<String>,
+    /// For the tables' owner.
+    pub(in crate::postgres) set_logged: Vec<String>,
+    pub(in crate::postgres) create: String,
+    /// For an administrator, after all other statements.
+    pub(in crate::postgres) hand_over: String,
+    /// Whether this server needs the statements, because the pipeline's role cannot do their work itself.
     pub(in crate::postgres) is_missing: bool,
 }
 
-pub(in crate::postgres) async fn plan_publication_setup(
-    control: &ControlConnection,
-    config: &config::PostgresSourceConfig,
-    role: &str,
-    plan: &mut OwnerSteps,
-    setup: &mut ServerSetup,
-) -> Result<(), PostgresError> {
-    let selector = ChangeSelector::for_postgres(config);
-    let mut coverage = PublicationCoverage::read(control, config, &selector).await?;
-    for table in &mut coverage.catalog.tables {
-        if table.unlogged.take_if(|kind| kind == UNLOGGED).is_some() {
-            plan.is_missing = true;
-            plan.steps.push(format!(
-                "-- This locks the table while it is rewritten.\nALTER TABLE {} SET LOGGED",
-                table.name.quoted()
-            ));
+impl PublicationSetup {
+    /// Also adds the steps that SQL cannot do to `setup`.
+    pub(in crate::postgres) async fn plan(
+        control: &ControlConnection,
+        mut coverage: PublicationCoverage<'_>,
+        (role, database_owner): (&str, &str),
+        setup: &mut ServerSetup,
+    ) -> Result<Self, PostgresError> {
+        let mut set_logged = Vec::new();
+        for table in &mut coverage.catalog.tables {
+            if table.unlogged.take_if(|kind| kind == UNLOGGED).is_some() {
+                let table = table.name.quoted();
+                set_logged.push(format!(
+                    "-- This locks the table while it is rewritten.\nALTER TABLE {table} SET LOGGED"
+                ));
+            }
         }
+        // The children of a table join with it. On another server, they may have other names.
+        let mut tables = coverage.tables_to_publish();
+        tables.retain(|table| table.selected_own_or_ancestor_name(coverage.selector) == Some(&table.name));
+        let owners = owners_of(&tables);
+        let mut joined = owners.clone();
+        joined.insert(role.to_owned());
+        joined.extend(tables.is_empty().then(|| database_owner.to_owned()));
+        Ok(Self {
+            is_missing: needs_administrator(control, &coverage, setup).await?,
+            grant_create: grant_create_to_owners(control, &owners).await?,
+            create: create_block(&coverage, &tables),
+            hand_over: hand_over_block(&coverage, &tables, role, &joined),
+            set_logged,
+            owners,
+        })
     }
-    plan.is_missing |= needs_administrator(control, &coverage, setup).await?;
-    plan.quoted_tables = quote_each(&coverage.tables_to_publish());
-    plan.steps.extend(publication_steps(&coverage, role));
-    Ok(())
 }
 
-/// Also adds the steps that SQL cannot do to `setup`.
+fn owners_of(tables: &[&TableFacts]) -> BTreeSet<String> {
+    tables.iter().map(|table| table.owner.clone()).collect()
+}
+
+pub(in crate::postgres) fn quote_roles(roles: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+    Vec::from_iter(roles.into_iter().map(|role| quote_identifier(role.as_ref()))).join(", ")
+}
+
+/// `None` if the roles own the database. An earlier grant does not count, because the next server lacks it.
+async fn grant_create_to_owners(
+    control: &ControlConnection,
+    owners: &BTreeSet<String>,
+) -> Result<Option<String>, PostgresError> {
+    const ACTION: &str = "find out who may create a publication";
+    let sql = "SELECT ARRAY(SELECT owner FROM unnest($1::text[]) owner WHERE NOT pg_has_role(owner::name, datdba, 'USAGE')) \
+               FROM pg_database WHERE datname = current_database()";
+    let rows = control.query_rows(ACTION, sql, &[&Vec::from_iter(owners)]).await?;
+    let lacking: Vec<String> = first_cell(&rows, ACTION)?;
+    if lacking.is_empty() {
+        return Ok(None);
+    }
+    grant_create(control, &quote_roles(lacking)).await.map(Some)
+}
+
+async fn grant_create(control: &ControlConnection, quoted_roles: &str) -> Result<String, PostgresError> {
+    let database = quote_identifier(&control.query_database_name().await?);
+    Ok(format!("GRANT CREATE ON DATABASE {database} TO {quoted_roles}"))
+}
+
+/// A missing handover does not count, because some services never allow it. `check` reports that.
 async fn needs_administrator(
     control: &ControlConnection,
     coverage: &PublicationCoverage<'_>,
@@ -58,81 +103,88 @@ async fn needs_administrator(
             checked => checked.map(|()| false),
         };
     };
-    let has_own_form = found.via_root && !(found.all_tables || found.updates || found.deletes);
     match coverage.publication_error() {
-        Some(PostgresError::PublicationLacksTables { tables, .. }) if has_own_form => {
-            setup.other_steps.push(replay_advice(&tables));
+        Some(PostgresError::PublicationLacksTables { tables, .. }) if found.has_own_form => {
+            setup.other_steps.push(format!(
+                "the publication lacked {tables}, so send its present rows with `tailpost replay FILE --from rows \
+                 --since TIME`"
+            ));
             Ok(true)
         }
         error => {
             setup.other_steps.extend(error.map(|error| error.to_string()));
-            Ok(has_own_form && !found.is_ours && !control.is_in_recovery().await?)
+            Ok(false)
         }
     }
 }
 
-fn replay_advice(tables: &str) -> String {
-    format!(
-        "the publication lacked {tables}, so send its present rows with `tailpost replay FILE --from rows --since TIME`"
-    )
+fn create_block(coverage: &PublicationCoverage<'_>, tables: &[&TableFacts]) -> String {
+    let mut create = format!("CREATE PUBLICATION {}", quote_identifier(&coverage.config.publication));
+    if !tables.is_empty() {
+        // An older server refuses the option for generated columns, so only a table with such a column gets it.
+        let has_generated = tables.iter().any(|table| table.has_generated_column);
+        let options = coverage.publication_options(has_generated && coverage.version >= GENERATED_COLUMNS);
+        let [tables, options] = [quote_each(tables), options].map(|list| list.join(&format!(",{BREAK}")));
+        create = format!("{create}{BREAK}FOR TABLE {tables}{BREAK}WITH ({options})");
+    }
+    do_block(&format!(
+        "BEGIN\n  {create};\nEXCEPTION WHEN duplicate_object THEN NULL;\nEND"
+    ))
 }
 
-/// Leaves to the pipeline all that its role may do, because the pipeline also sends the present rows of an added table.
-fn publication_steps(coverage: &PublicationCoverage<'_>, role: &str) -> Vec<String> {
+/// The block names the administrator through `format`. Supabase's library before version 3.2.3 crashes the server if a
+/// role is granted to the keyword CURRENT_USER.
+///
+/// A role that the administrator has already joined is left out, because the REVOKE would end that membership too.
+fn hand_over_block(
+    coverage: &PublicationCoverage<'_>,
+    tables: &[&TableFacts],
+    role: &str,
+    joined: &BTreeSet<String>,
+) -> String {
     let (name, alter) = (
         quote_literal(&coverage.config.publication),
         coverage.alter_statement_prefix(),
     );
     let (quoted_role, role) = (quote_identifier(role), quote_literal(role));
-    let tables = coverage.tables_to_publish();
-    let id = |table: &TableFacts| format!("{}::regclass", quote_literal(&table.name.quoted()));
-    let owns = |table| {
-        format!(
-            "(SELECT pg_has_role({role}, relowner, 'USAGE') FROM pg_class WHERE oid = {})",
-            id(table)
-        )
-    };
-    let owns_all = String::from_iter(tables.iter().flat_map(|table| ["\n  AND ".to_owned(), owns(table)]));
-    let may_create = format!("has_database_privilege({role}, current_database(), 'CREATE')");
-    let publication = format!("SELECT FROM pg_publication p WHERE pubname = {name}");
-    let create = coverage.create_publication_sql_for_version(GENERATED_COLUMNS - 1);
-    let mut steps = vec![format!(
-        "
--- Create the publication, unless the role can do that itself.
-IF NOT EXISTS ({publication})
-  AND NOT ({may_create}{owns_all}) THEN
-  {create};
-  IF current_setting('server_version_num')::int >= {GENERATED_COLUMNS} THEN {alter} SET ({PUBLISH_GENERATED_COLUMNS}); END IF;
-END IF"
-    )];
-    steps.extend(tables.iter().map(|table| {
+    let joined = Vec::from_iter(joined.iter().map(|role| quote_literal(role))).join(&format!(",{BREAK}"));
+    let add_tables = String::from_iter(tables.iter().map(|table| {
+        let table = table.name.quoted();
         format!(
             "
--- A table that was dropped and created again is no longer in the publication.
-IF EXISTS ({publication} AND pubviaroot AND NOT (puballtables OR pubupdate OR pubdelete)
-  AND p.oid NOT IN (SELECT prpubid FROM pg_publication_rel WHERE prrelid = {}))
-  AND NOT {} THEN
-  {alter} ADD TABLE ONLY {};
-  {};
-END IF",
-            id(table),
-            owns(table),
-            table.name.quoted(),
-            print_to_do(&replay_advice(&table.name.quoted()))
+  -- A recreated table has left the publication. To add it again also needs both owners.
+  IF NOT EXISTS (SELECT FROM pg_publication_rel{BREAK}WHERE prpubid = pub.oid{BREAK}AND prrelid = {}::regclass) THEN
+    {alter}{BREAK}ADD TABLE {table};
+    RAISE WARNING 'To do: send its present rows with tailpost replay --from rows --since TIME';
+  END IF;",
+            quote_literal(&table)
         )
     }));
-    steps.push(format!(
-        "
--- Hand the publication over. Its new owner needs CREATE for that moment.
-IF EXISTS ({publication} AND NOT puballtables AND pg_get_userbyid(pubowner) <> {role}) THEN
-  DECLARE had_right bool := {may_create}; BEGIN
-    IF NOT had_right THEN EXECUTE format('GRANT CREATE ON DATABASE %I TO %I', current_database(), {role}); END IF;
-    {alter} OWNER TO {quoted_role};
-    IF NOT had_right THEN EXECUTE format('REVOKE CREATE ON DATABASE %I FROM %I', current_database(), {role}); END IF;
-  END;
-END IF"
-    ));
-    steps
+    do_block(&format!(
+        "DECLARE
+  pub pg_publication := (SELECT p FROM pg_publication p{BREAK}WHERE pubname = {name});
+  member text := CASE WHEN current_setting('server_version_num')::int < 160000
+    THEN 'MEMBER' ELSE 'SET' END;
+  roles text := (SELECT string_agg(quote_ident(rolname), ', ') FROM pg_roles
+    WHERE rolname IN ({joined})
+      AND NOT (rolsuper OR pg_has_role(oid, 'USAGE') OR pg_has_role(oid, member)));
+  lacks_create bool :=
+    NOT has_database_privilege({role},{BREAK}current_database(), 'CREATE');
+BEGIN
+  IF pub.puballtables THEN RETURN; END IF;
+  IF roles IS NOT NULL THEN EXECUTE format('GRANT %s TO %I', roles, current_user); END IF;
+  IF lacks_create THEN
+    EXECUTE format('GRANT CREATE ON DATABASE %I TO %I',{BREAK}current_database(),{BREAK}{role});
+  END IF;
+  {alter}{BREAK}OWNER TO {quoted_role};{add_tables}
+  IF lacks_create THEN
+    EXECUTE format('REVOKE CREATE ON DATABASE %I FROM %I',{BREAK}current_database(),{BREAK}{role});
+  END IF;
+  IF roles IS NOT NULL THEN EXECUTE format('REVOKE %s FROM %I', roles, current_user); END IF;
+EXCEPTION WHEN OTHERS THEN
+  RAISE WARNING 'The handover was left out (%). tailpost check says what is missing.', SQLERRM;
+END"
+    ))
 }
 
 /// Checks that a first start can create the publication.
@@ -143,30 +195,49 @@ pub(super) async fn check_can_create_publication(
     let create = coverage.create_publication_sql()?;
     let mut foreign = coverage.tables_to_publish();
     foreign.retain(|table| !table.owned);
-    let can_create = control.has_create_privilege_on_database().await?;
-    if can_create && foreign.is_empty() {
+    let as_administrator = |grant| format!("as an administrator, run {grant}");
+    let (what, remedy) = if !foreign.is_empty() {
+        let owners = owners_of(&coverage.tables_to_publish());
+        let as_owner = format!("as the owner {}, run {create}", quote_roles(&owners));
+        let remedy = match grant_create_to_owners(control, &owners).await? {
+            Some(grant) => format!("{}. Then, {as_owner}", as_administrator(grant)),
+            None => as_owner,
+        };
+        (format!("is not the owner of {}", quoted_table_names(&foreign)), remedy)
+    } else if control.has_create_privilege_on_database().await? {
         return Ok(());
-    }
-    let role = coverage.config.dsn.config.get_user().unwrap_or_default();
-    let quoted_role = quote_identifier(role);
-    let right = format!(
-        "CREATE ON DATABASE {}",
-        quote_identifier(&control.query_database_name().await?)
-    );
-    let mut steps = Vec::from_iter((!can_create).then(|| format!("GRANT {right} TO {quoted_role}")));
-    let what = if foreign.is_empty() {
-        "has no CREATE privilege on this database".to_owned()
     } else {
-        steps.extend([
-            create,
-            format!("{} OWNER TO {quoted_role}", coverage.alter_statement_prefix()),
-        ]);
-        steps.extend((!can_create).then(|| format!("REVOKE {right} FROM {quoted_role}")));
-        format!("is not the owner of {}", quoted_table_names(&foreign))
+        (
+            "has no CREATE privilege on this database".to_owned(),
+            as_administrator(grant_create(control, &coverage.quoted_role()).await?),
+        )
     };
     Err(PostgresError::MayNotPublish {
         publication: coverage.config.publication.clone(),
         what,
-        statement: in_one_line(&with_rights_of_owners(role, &quote_each(&foreign), &steps)),
+        remedy,
     })
+}
+
+impl PublicationCoverage<'_> {
+    fn quoted_role(&self) -> String {
+        quote_identifier(self.config.dsn.config.get_user().unwrap_or_default())
+    }
+
+    /// `None` if tailpost owns the publication, or would not alter it anyway.
+    pub(in crate::postgres) fn missing_handover_warning(&self) -> Option<String> {
+        let found = self.publication.as_ref()?;
+        (self.config.create && found.has_own_form && !found.is_ours).then(|| {
+            format!(
+                "`{}` belongs to {}, so tailpost cannot leave its mark there. If the slot and the checkpoint are both \
+                 lost, the next start looks like a first start, and misses events. Remedy: keep the checkpoint on a \
+                 disk or in a store that lasts. To hand the publication over, use the last section of `tailpost init \
+                 --sql`, or as a superuser, run {} OWNER TO {}",
+                self.config.publication,
+                quote_identifier(&found.owner),
+                self.alter_statement_prefix(),
+                self.quoted_role()
+            )
+        })
+    }
 }

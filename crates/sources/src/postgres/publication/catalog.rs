@@ -6,7 +6,6 @@ use tailpost_base::config::NamePattern;
 use tailpost_base::model::row::NameCase;
 
 use super::journal::AdoptionJournal;
-use crate::postgres::admin_sql::IS_ON_RDS;
 use crate::postgres::connection::control::{ControlConnection, column_value, first_cell};
 use crate::postgres::error::PostgresError;
 use crate::postgres::pgoutput::relation::RelationName;
@@ -34,15 +33,15 @@ pub(in crate::postgres) struct PublicationFacts {
     pub(super) via_root: bool,
     /// How many transactions ago the publication was created or last altered.
     pub(super) age: i32,
-    /// Whether tailpost may alter the publication: our role owns it, the server is a primary, and it has the form that
-    /// tailpost creates.
+    pub(super) owner: String,
+    /// Whether the server is a primary, and the publication has the form that tailpost creates.
+    pub(super) has_own_form: bool,
+    /// Whether tailpost may alter the publication: it has that form, and our role owns it.
     pub(in crate::postgres) is_ours: bool,
     pub(super) journal: AdoptionJournal,
     /// Whether the server refuses updates, because a replica identity has a stored generated column that is not published.
     /// A publication from before PostgreSQL 18 has this fault after the upgrade.
     pub(super) lacks_generated: bool,
-    /// There, the set-up leaves the administrator no right on the publication.
-    pub(super) is_on_rds: bool,
 }
 
 impl PublicationFacts {
@@ -67,14 +66,15 @@ impl PublicationFacts {
         };
         let sql = format!(
             "SELECT puballtables, pubinsert, pubupdate, pubdelete, pubtruncate, pubviaroot, age(xmin), {schemas}, \
-             pg_get_userbyid(pubowner) = current_user AND NOT puballtables AND NOT pg_is_in_recovery() \
+             NOT puballtables AND NOT pg_is_in_recovery() \
              AND cardinality({schemas}) = 0 \
              AND (pubviaroot OR NOT EXISTS (SELECT FROM pg_publication_rel WHERE prpubid = p.oid)), \
-             coalesce(obj_description(p.oid, 'pg_publication'), ''), {lacks_generated}, {IS_ON_RDS} \
-             FROM pg_publication p WHERE pubname = $1"
+             coalesce(obj_description(p.oid, 'pg_publication'), ''), {lacks_generated}, \
+             pg_get_userbyid(pubowner) = current_user, pg_get_userbyid(pubowner)::text FROM pg_publication p WHERE pubname = $1"
         );
         let rows = control.query_rows(ACTION, &sql, &[&name]).await?;
         let Some(row) = rows.first() else { return Ok(None) };
+        let has_own_form = column_value(row, 8, ACTION)?;
         Ok(Some(Self {
             all_tables: column_value(row, 0, ACTION)?,
             inserts: column_value(row, 1, ACTION)?,
@@ -84,9 +84,10 @@ impl PublicationFacts {
             via_root: column_value(row, 5, ACTION)?,
             age: column_value(row, 6, ACTION)?,
             schemas: column_value(row, 7, ACTION)?,
-            is_ours: column_value(row, 8, ACTION)?,
+            has_own_form,
+            is_ours: has_own_form && column_value(row, 11, ACTION)?,
             lacks_generated: column_value(row, 10, ACTION)?,
-            is_on_rds: column_value(row, 11, ACTION)?,
+            owner: column_value(row, 12, ACTION)?,
             journal: AdoptionJournal::from_comment(column_value(row, 9, ACTION)?),
         }))
     }
@@ -174,11 +175,13 @@ pub(in crate::postgres) struct TableFacts {
     pub(super) identified: bool,
     /// Whether our role owns the table, and so may add it to a publication.
     pub(super) owned: bool,
+    pub(super) owner: String,
     /// The kind of relation, such as "a view", if its rows never appear in the log.
     pub(in crate::postgres) unlogged: Option<String>,
     pub(in crate::postgres) columns: Vec<String>,
     /// The generated columns that this server never publishes.
     pub(in crate::postgres) generated: Vec<String>,
+    pub(super) has_generated_column: bool,
     /// The columns of type `oid`, or of a domain over it such as `lo`.
     pub(super) large_objects: Vec<String>,
 }
@@ -238,7 +241,8 @@ impl MatchedRelations {
                c.oid, c.relispartition, c.relhassubclass AND c.relkind = 'r', g.names, \
                ARRAY(SELECT attname::text FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped ORDER BY attnum), \
                ARRAY(SELECT attname::text FROM pg_attribute JOIN pg_type t ON t.oid = atttypid \
-                 WHERE attrelid = c.oid AND attnum > 0 AND 'oid'::regtype IN (t.oid, t.typbasetype)) \
+                 WHERE attrelid = c.oid AND attnum > 0 AND 'oid'::regtype IN (t.oid, t.typbasetype)), \
+               pg_get_userbyid(c.relowner)::text, EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated = 's') \
              FROM wanted JOIN pg_class c USING (oid) JOIN pg_namespace n ON n.oid = c.relnamespace, \
              LATERAL (SELECT coalesce(array_agg(attname::text), '{{}}') AS names, coalesce(array_agg(attnum), '{{}}') AS numbers \
                FROM pg_attribute WHERE attrelid = c.oid AND NOT attisdropped AND {unpublished}) g, \
@@ -275,6 +279,8 @@ impl MatchedRelations {
                 generated: column_value(row, 11, ACTION)?,
                 columns: column_value(row, 12, ACTION)?,
                 large_objects: column_value(row, 13, ACTION)?,
+                owner: column_value(row, 14, ACTION)?,
+                has_generated_column: column_value(row, 15, ACTION)?,
             });
         }
         tables.retain(|table| table.selected_own_or_ancestor_name(selector).is_some());

@@ -172,6 +172,8 @@ pub(super) async fn check_publication(
             ),
         ),
     }];
+    let handover = coverage.missing_handover_warning();
+    findings.extend(handover.map(|text| Finding::warning(SUBJECT, text)));
     if selector.selects_any_table() && config.create && coverage.publication.as_ref().is_none_or(|found| found.is_ours)
     {
         findings.push(Finding::good(

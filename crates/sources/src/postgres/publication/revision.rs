@@ -161,6 +161,8 @@ mod tests {
             ancestors: Vec::new(),
             identified: true,
             owned: true,
+            owner: "app".to_owned(),
+            has_generated_column: false,
             unlogged: None,
             columns: Vec::new(),
             generated: Vec::new(),

@@ -1,33 +1,28 @@
 //! Builds the SQL that creates or repairs a publication. tailpost runs it, or shows it to the operator.
 
+use std::collections::BTreeSet;
+
+use super::admin_setup::quote_roles;
 use super::catalog::{GENERATED_COLUMNS, PublicationFacts, TableFacts};
 use super::coverage::PublicationCoverage;
-use crate::postgres::admin_sql::{in_one_line, with_rights_of_owners};
 use crate::postgres::connection::control::quote_identifier;
 use crate::postgres::error::PostgresError;
 
 /// Without this option, the server refuses an UPDATE if a generated column is part of the primary key.
-pub(super) const PUBLISH_GENERATED_COLUMNS: &str = "publish_generated_columns = stored";
+const PUBLISH_GENERATED_COLUMNS: &str = "publish_generated_columns = stored";
 
 impl PublicationCoverage<'_> {
     /// # Errors
     /// The publication would make the application's UPDATE or DELETE fail.
     pub(super) fn create_publication_sql(&self) -> Result<String, PostgresError> {
-        self.check_replica_identity(&self.tables_to_publish())?;
-        Ok(self.create_publication_sql_for_version(self.version))
-    }
-
-    pub(super) fn create_publication_sql_for_version(&self, version: u32) -> String {
-        let create = format!("CREATE PUBLICATION {}", quote_identifier(&self.config.publication));
         let tables = self.tables_to_publish();
+        self.check_replica_identity(&tables)?;
+        let create = format!("CREATE PUBLICATION {}", quote_identifier(&self.config.publication));
         if tables.is_empty() {
-            return create;
+            return Ok(create);
         }
-        format!(
-            "{create} FOR TABLE {} WITH ({})",
-            table_list_sql(&tables),
-            self.publication_options_sql(version)
-        )
+        let (tables, options) = (table_list_sql(&tables), self.publication_options_sql());
+        Ok(format!("{create} FOR TABLE {tables} WITH ({options})"))
     }
 
     /// The SQL that adds one table to tailpost's own publication. For an empty publication, it sets the options first.
@@ -41,14 +36,18 @@ impl PublicationCoverage<'_> {
             format!(
                 "{} SET ({}); {add}",
                 self.alter_statement_prefix(),
-                self.publication_options_sql(self.version)
+                self.publication_options_sql()
             )
         } else {
             add
         }
     }
 
-    fn publication_options_sql(&self, version: u32) -> String {
+    fn publication_options_sql(&self) -> String {
+        self.publication_options(self.version >= GENERATED_COLUMNS).join(", ")
+    }
+
+    pub(super) fn publication_options(&self, with_generated_columns: bool) -> Vec<String> {
         let publish = match (
             self.selector.selects_any_ordinary_table(),
             self.selector.needs_outbox_updates(),
@@ -58,12 +57,9 @@ impl PublicationCoverage<'_> {
             // Only INSERTs are outbox events. Publishing more would require the table to have a replica identity.
             (false, false) => "insert",
         };
-        let options = format!("publish = '{publish}', publish_via_partition_root = true");
-        if version >= GENERATED_COLUMNS {
-            format!("{options}, {PUBLISH_GENERATED_COLUMNS}")
-        } else {
-            options
-        }
+        let mut options = vec![format!("publish = '{publish}', publish_via_partition_root = true")];
+        options.extend(with_generated_columns.then(|| PUBLISH_GENERATED_COLUMNS.to_owned()));
+        options
     }
 
     /// Instructions for the operator on how to bring the missing tables into the stream.
@@ -94,13 +90,13 @@ impl PublicationCoverage<'_> {
             ));
         }
         if !added.is_empty() {
-            let add = format!("{} ADD TABLE {}", self.alter_statement_prefix(), table_list_sql(&added));
-            steps.push(if publication.is_on_rds && publication.is_ours {
-                let role = self.config.dsn.config.get_user().unwrap_or_default();
-                in_one_line(&with_rights_of_owners(role, &quote_each(&added), &[add]))
-            } else {
-                add
-            });
+            let owners = added.iter().map(|table| &table.owner).chain([&publication.owner]);
+            steps.push(format!(
+                "with the privileges of {}, run {} ADD TABLE {}",
+                quote_roles(BTreeSet::from_iter(owners)),
+                self.alter_statement_prefix(),
+                table_list_sql(&added)
+            ));
         }
         if asks_root {
             steps.push(format!(
