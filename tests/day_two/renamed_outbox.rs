@@ -80,9 +80,17 @@ fn an_outbox_that_was_created_during_a_run_is_recognised_after_a_rename() {
     assert!(relay.fails().contains("`public.moved`"));
 }
 
-over_each!(a_row_in_an_outbox_that_was_renamed_before_the_checkpoint_is_reported: #[ignore] mysql, #[ignore] mariadb);
-fn a_row_in_an_outbox_that_was_renamed_before_the_checkpoint_is_reported(db: Db) {
-    let (bed, mut relay) = stopped_pipeline_with_row_in_renamed_outbox(db);
+over_each!(a_row_in_an_outbox_that_was_replaced_before_the_checkpoint_is_reported: #[ignore] mysql, #[ignore] mariadb);
+fn a_row_in_an_outbox_that_was_replaced_before_the_checkpoint_is_reported(db: Db) {
+    let bed = kept_rows::bed(db);
+    bed.create_like("events2", "events");
+    let mut relay = bed.relay(&pipeline(&bed, ""));
+    relay.run_once();
+    bed.app()
+        .run("RENAME TABLE events2 TO moved; CREATE TABLE events2 LIKE moved");
+    relay.run_once();
+    bed.app().run(SHORT_LIVED_ROW);
+    assert_ended(&relay.command(&["remove"], &["--yes"]), 1, ".moved`");
     let once = ["run", "--once", "--http", "off"];
     assert_ended(&relay.command(&once, &[]), 0, ".moved` are skipped");
     assert_ended(&relay.command(&["remove"], &[]), 0, ".moved` that were skipped");
@@ -124,7 +132,7 @@ fn a_renamed_outbox_stays_watched_after_another_table_is_removed_from_the_file(d
     bed.app().run("INSERT INTO other (id) VALUES ('e0')");
     relay.run_once();
     bed.app().run(SHORT_LIVED_ROW);
-    assert_ended(&relay.command(&once, &[]), i32::from(db == Db::Postgres), ".moved`");
+    assert_ended(&relay.command(&once, &[]), 1, ".moved`");
 }
 
 #[test]
@@ -179,10 +187,12 @@ fn verify_and_remove_name_the_tables_that_they_cannot_check() {
     let mut relay = bed.relay(&pipeline(&bed, ""));
     relay.start_ready();
     bed.app()
-        .run(&format!("ALTER TABLE events2 RENAME TO moved; {SHORT_LIVED_ROW}"));
+        .run("ALTER TABLE events2 RENAME TO moved; CREATE TABLE events2 (LIKE moved)");
+    bed.app().run(SHORT_LIVED_ROW);
     relay.wait_not_captured(&[".moved`"]);
     bed.wait_done_to_the_end(&relay);
     relay.stop();
+    bed.app().run("DROP TABLE events2");
     bed.admin().run(&bed.fill("ALTER PUBLICATION <publication> SET TABLE events; ALTER PUBLICATION <publication> SET (publish = 'insert, update, delete')"));
     relay.run_once();
     assert!(

@@ -24,6 +24,7 @@ mod ownership;
 pub mod postgres;
 mod preparation;
 mod read_ahead;
+mod renamed_outboxes;
 pub mod replay;
 mod run_history;
 mod select;

@@ -11,6 +11,8 @@ use tailpost_base::model::report::finding::Finding;
 use tailpost_base::model::row::NameCase;
 use tailpost_base::status::SourceStatus;
 
+use crate::renamed_outboxes::RenamedOutbox;
+
 /// The result of one comparison of the selected tables with the server. Each text names the table and the remedy.
 #[derive(Debug, Clone, Default)]
 pub(super) struct TableCoverageResult {
@@ -188,20 +190,6 @@ impl TableCoverageReport {
     fn lock(&self) -> MutexGuard<'_, ReportedFaults> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-pub(super) fn warn_former_outbox_is_not_published(table: &str) {
-    tracing::warn!(
-        table,
-        "a gap was accepted by the operator; the rows of a former outbox are not published"
-    );
-}
-
-/// Both names of a renamed outbox, as `schema.table`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct RenamedOutbox {
-    pub(super) before: String,
-    pub(super) now: String,
 }
 
 impl ReportedFaults {

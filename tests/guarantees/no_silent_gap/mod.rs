@@ -5,6 +5,7 @@ mod lost_checkpoint;
 mod ownership;
 mod publication;
 mod remedies;
+mod renamed_outbox;
 mod restored_log;
 mod selection;
 

@@ -238,7 +238,9 @@ impl App {
         self.insert_into("outbox", events)
     }
 
-    fn insert_into(&mut self, table: &str, events: &[Event]) -> Result<(), AppError> {
+    /// # Errors
+    /// If no event was written, or the outcome is unknown.
+    pub fn insert_into(&mut self, table: &str, events: &[Event]) -> Result<(), AppError> {
         let literal = match self {
             Self::Postgres(_) => postgres_literal,
             Self::Mysql(_) => mysql_literal,

@@ -33,9 +33,7 @@ impl ExistingRowsDecision {
         let earlier = match (checkpoint, &resumed) {
             (None, _) => (!is_past_backfill).then(Scope::default),
             (_, Some(resumed)) => resumed.scope.as_ref().map(|scope| scope.selected.union(&scope.earlier)),
-            (Some(checkpoint), None) => checkpoint
-                .reader_identity()
-                .map(|read_by| read_by.last_run_patterns().clone()),
+            (Some(checkpoint), None) => checkpoint.reader_identity().map(|read_by| read_by.followed_patterns()),
         };
         let selected = plan.source.selection_patterns();
         let earlier = earlier.filter(|earlier| selected.selects_tables_not_in(earlier));

@@ -16,6 +16,7 @@ use super::change_stream::{StreamReply, checksum_of_key, read_token};
 use super::rows::DocumentDecoder;
 use super::server::REPLY_DOCUMENTS;
 use crate::TableCoverageReport;
+use crate::renamed_outboxes::RenamedOutboxes;
 use crate::select::ChangeSelector;
 
 pub(super) struct StreamAssembler {
@@ -25,6 +26,9 @@ pub(super) struct StreamAssembler {
     /// Only the pipeline's own stream can save the position at which an operator passes such a halt.
     pub(super) halts_at_replaced_outbox: bool,
     pub(super) report: TableCoverageReport,
+    pub(super) renamed_outboxes: RenamedOutboxes,
+    /// The end of the oplog when the connection began.
+    pub(super) log_end: ClusterTime,
     pub(super) position: MongodbPosition,
     /// The stream's start time, until a reply shows that the server has read an entry. Up to then, its token only repeats
     /// that time.
@@ -33,10 +37,17 @@ pub(super) struct StreamAssembler {
     skipped: SkipCounts,
 }
 
-/// The batches of one reply, and the error with which the stream ends after them.
+/// Why a stream cannot go on after an event.
+pub(super) enum StreamEnd {
+    Failed(MongodbError),
+    /// The server filters the events by name, so only a new stream can watch the outbox's new name.
+    OutboxRenamed,
+}
+
+/// The batches of one reply, and the end of the stream after them.
 pub(super) struct AssembledReply {
     pub(super) batches: Vec<LogBatch>,
-    pub(super) end: Option<MongodbError>,
+    pub(super) end: Option<StreamEnd>,
 }
 
 fn read_namespace<'e>(event: &'e RawDocument, field: &str) -> Result<(&'e str, &'e str), MongodbError> {
@@ -52,6 +63,8 @@ impl StreamAssembler {
             is_sharded: position.server.members.is_empty(),
             halts_at_replaced_outbox: true,
             report: TableCoverageReport::default(),
+            renamed_outboxes: RenamedOutboxes::default(),
+            log_end: position.time,
             unreached_start: Some(position.resume_time()),
             position,
             events: Vec::new(),
@@ -107,8 +120,7 @@ impl StreamAssembler {
         Some(Arc::clone(self.position.token.insert(token.into())))
     }
 
-    /// Returns the error with which this event ends the stream.
-    fn add_event(&mut self, event: &RawDocument) -> Result<Option<MongodbError>, MongodbError> {
+    fn add_event(&mut self, event: &RawDocument) -> Result<Option<StreamEnd>, MongodbError> {
         let (token, time) = read_token(event.get_document("_id")?)?;
         let operation = event.get_str("operationType")?;
         if operation == "invalidate" {
@@ -117,7 +129,7 @@ impl StreamAssembler {
                 // The next connection would miss the dropped collections, and take the server for another one.
                 Arc::make_mut(&mut self.position.server).collections.clear();
             }
-            return Ok(Some(MongodbError::StreamEnded));
+            return Ok(Some(StreamEnd::Failed(MongodbError::StreamEnded)));
         }
         let (database, collection) = read_namespace(event, "ns")?;
         let selection = self.selector.table_role(database, collection);
@@ -129,21 +141,26 @@ impl StreamAssembler {
                 checksum: checksum_of_key(event)?,
             }));
         }
+        // The position must stay before a row that halts the pipeline.
+        if operation == "insert" && selection.is_none() && !self.position.is_at_or_past_token(token) {
+            let (name, read_by) = (format!("{database}.{collection}"), &mut self.position.read_by);
+            let judged = self
+                .renamed_outboxes
+                .judge_insert(&name, time <= self.log_end, time.epoch_micros(), read_by);
+            if let Err(halt) = judged {
+                return Ok(Some(StreamEnd::Failed(halt.into())));
+            }
+        }
         let Some(token) = self.move_to(token, time) else {
             return Ok(None);
         };
         let operation = match operation {
             "insert" => Operation::Insert,
             "update" | "replace" => Operation::Update,
-            "rename" if selection.is_none() && self.halts_at_replaced_outbox => {
-                return self.note_rename_to_outbox(event);
-            }
             _ => {
-                let collection = format!("{database}.{collection}");
-                if selection.is_some() && !self.report.report_reset_if_dev(&format!("`{collection}` is gone")) {
-                    tracing::warn!(collection, operation, "an outbox was dropped or renamed");
-                }
-                return Ok(None);
+                let end = self.note_changed_collection(operation, &format!("{database}.{collection}"), event)?;
+                self.renamed_outboxes.store_in(&mut self.position.read_by);
+                return Ok(end);
             }
         };
         let Some(selection) = selection else {
@@ -173,13 +190,44 @@ impl StreamAssembler {
         Ok(None)
     }
 
-    fn note_rename_to_outbox(&mut self, event: &RawDocument) -> Result<Option<MongodbError>, MongodbError> {
-        let (database, collection) = read_namespace(event, "to")?;
-        let outbox = self
-            .selector
-            .table_role(database, collection)
-            .map(|_| format!("{database}.{collection}"));
-        self.position.replaced_outbox.clone_from(&outbox);
-        Ok(outbox.map(MongodbError::Replaced))
+    fn is_outbox(&self, name: &str) -> bool {
+        let (database, collection) = name.split_once('.').unwrap_or_default();
+        self.selector.table_role(database, collection).is_some()
+    }
+
+    fn note_changed_collection(
+        &mut self,
+        operation: &str,
+        collection: &str,
+        event: &RawDocument,
+    ) -> Result<Option<StreamEnd>, MongodbError> {
+        if operation == "create" {
+            self.renamed_outboxes.note_existing_table(collection);
+            return Ok(None);
+        }
+        let is_outbox = self.is_outbox(collection);
+        if is_outbox && !self.report.report_reset_if_dev(&format!("`{collection}` is gone")) {
+            tracing::warn!(collection, operation, "an outbox was dropped or renamed");
+        }
+        if operation != "rename" {
+            self.renamed_outboxes.note_dropped_tables(|name| name == collection);
+            return Ok(None);
+        }
+        let (database, name) = read_namespace(event, "to")?;
+        let to = format!("{database}.{name}");
+        let becomes_outbox = self.is_outbox(&to);
+        // An outbox that gets its name back has no document that the stream has not seen.
+        let is_known = is_outbox || self.renamed_outboxes.new_names().any(|name| name == collection);
+        if self
+            .renamed_outboxes
+            .note_rename(collection, &to, is_outbox, !becomes_outbox)
+        {
+            return Ok(Some(StreamEnd::OutboxRenamed));
+        }
+        if is_known || !becomes_outbox || !self.halts_at_replaced_outbox {
+            return Ok(None);
+        }
+        self.position.replaced_outbox = Some(to.clone());
+        Ok(Some(StreamEnd::Failed(MongodbError::Replaced(to))))
     }
 }

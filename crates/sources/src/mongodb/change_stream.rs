@@ -104,7 +104,7 @@ pub(super) fn outbox_stages<'p>(patterns: impl Iterator<Item = &'p str>, with_up
         doc! {"$regex": format!("^{}$", String::from_iter(parts))}
     };
     let updates = if with_updates { &["update", "replace"][..] } else { &[] };
-    let operations = [&["insert", "drop", "rename"][..], updates].concat();
+    let operations = [&["insert", "create", "drop", "rename"][..], updates].concat();
     let mut wanted = vec![doc! {"operationType": "invalidate"}];
     for (database, collection) in patterns.filter_map(|pattern| pattern.split_once('.')) {
         let (database, collection) = (name(database), name(collection));
@@ -118,20 +118,15 @@ pub(super) fn outbox_stages<'p>(patterns: impl Iterator<Item = &'p str>, with_up
 
 impl MongodbServer {
     /// Opens a stream on one database or on all. A stream on a collection would end when that collection is dropped.
+    /// Only a stream that `is_expanded` has the operation `create`, and the UUID of each event's collection.
     async fn watch(
         &self,
         database: Option<&str>,
         from: ClusterTime,
         stages: Vec<Document>,
-        options: Document,
+        (options, is_expanded): (Document, bool),
         replies: Replies,
     ) -> Result<ChangeStream, MongodbError> {
-        // Only the expanded events have their collection's UUID.
-        let is_expanded = stages.iter().any(|stage| {
-            stage
-                .get_document("$match")
-                .is_ok_and(|wanted| wanted.contains_key(UUID))
-        });
         let first = doc! {"$changeStream": {
             "startAtOperationTime": to_timestamp(from), "allChangesForCluster": database.is_none(), "showExpandedEvents": is_expanded,
         }};
@@ -149,12 +144,13 @@ impl MongodbServer {
         patterns: &[NamePattern],
         from: ClusterTime,
         stages: Vec<Document>,
+        is_expanded: bool,
     ) -> Result<ChangeStream, MongodbError> {
         self.watch(
             only_database(patterns),
             from,
             stages,
-            doc! {"cursor": {"batchSize": 0}},
+            (doc! {"cursor": {"batchSize": 0}}, is_expanded),
             Replies::Events {
                 most: REPLY_DOCUMENTS,
                 wait: WAIT,
@@ -178,7 +174,7 @@ impl MongodbServer {
                     only_database(patterns),
                     time,
                     stages,
-                    options,
+                    (options, false),
                     Replies::Events {
                         most: 1,
                         wait: PROBE / 10,
@@ -251,8 +247,12 @@ impl MongodbServer {
             most: 1,
             wait: WAIT / 100,
         };
-        self.watch(database, from, stages, doc! {"cursor": {"batchSize": 0}}, replies)
-            .await
+        let mut filters = stages.iter().flat_map(|stage| stage.get_document("$match"));
+        let options = (
+            doc! {"cursor": {"batchSize": 0}},
+            filters.any(|wanted| wanted.contains_key(UUID)),
+        );
+        self.watch(database, from, stages, options, replies).await
     }
 
     /// The first event that the stages leave; `None` if there is none from `from` up to `until`. Only a search in vain takes
@@ -355,7 +355,7 @@ impl MongodbServer {
                     only_database(patterns),
                     from,
                     stages,
-                    doc! {"cursor": {"batchSize": 0}},
+                    (doc! {"cursor": {"batchSize": 0}}, false),
                     replies,
                 )
                 .await?;

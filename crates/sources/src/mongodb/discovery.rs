@@ -200,7 +200,7 @@ impl DatabaseDiscovery for MongodbDiscovery {
         let mut setup = ServerSetup::default();
         let topology = self.server.query_topology().await?;
         self.server
-            .open_stream(&config.outbox, topology.end, Vec::new())
+            .open_stream(&config.outbox, topology.end, Vec::new(), false)
             .await?;
         if let OutboxPlan::New(_) = outbox {
             setup.other_steps.push(format!(

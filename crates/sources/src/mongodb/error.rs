@@ -10,6 +10,7 @@ use tailpost_io::clients::password::PasswordError;
 
 use crate::error::{DatabaseError, Fault, GapKind, RecoveryAction, SourceError, WaysOut};
 use crate::ownership::START_OF_OTHER_SERVER;
+use crate::renamed_outboxes::RowInRenamedOutbox;
 
 /// The server's error codes.
 pub(super) const TIME_LIMIT: i32 = 50;
@@ -96,6 +97,8 @@ pub(crate) enum MongodbError {
         ways = self.ways_out()
     )]
     Replaced(String),
+    #[error(transparent)]
+    RenamedOutbox(#[from] RowInRenamedOutbox),
     #[error("cluster time {time} is {place} the oplog. Remedy: {remedy}. If {START_OF_OTHER_SERVER}")]
     OutsideOplog {
         time: ClusterTime,
@@ -191,6 +194,7 @@ impl DatabaseError for MongodbError {
             Self::RolledOver(_) => Fault::gap(GapKind::LostLog).maybe_overtaken(),
             Self::OtherHistory { .. } | Self::Replaced(_) => Fault::gap(GapKind::OtherLog),
             Self::TooLarge(_) => Fault::HALT,
+            Self::RenamedOutbox(_) => RowInRenamedOutbox::FAULT,
             Self::Dsn(_) | Self::Answer(_) | Self::NoReplicaSet | Self::OutsideOplog { .. } | Self::Filter(_) => {
                 Fault::HALT.of_setup()
             }
@@ -207,6 +211,7 @@ impl DatabaseError for MongodbError {
                 "or start once with --accept-gap, which sends this server's events from the time of the last \
                  published event on",
             ),
+            Self::RenamedOutbox(error) => error.ways_out(),
             Self::Replaced(_) => ways.with_accept_gap("if they need not be sent, start once with --accept-gap"),
             _ => ways,
         }

@@ -25,20 +25,21 @@ use std::time::Duration;
 
 use assemble::StreamAssembler;
 use bson::{Bson, Document};
-use change_stream::outbox_stages;
 use collections::{Collection, documents_of};
 use error::MongodbError;
 use rows::DocumentDecoder;
 use server::MongodbServer;
 use start::{OplogStart, ServerFacts, StartPlan};
 use stream::OplogConnection;
-use tailpost_base::config::{MongodbSourceConfig, MongodbStart, OnUpdate};
+use tailpost_base::config::{MongodbSourceConfig, MongodbStart};
 use tailpost_base::model::position::{LogPosition, Position};
+use tailpost_base::model::row::NameCase;
 use tailpost_io::stores::checkpoints::lock::{CheckpointLock, LockState};
 use tokio::sync::watch;
 
 use crate::contract::StreamRequest;
 use crate::ownership::EarlierRuns;
+use crate::renamed_outboxes::{RenamedOutboxes, RenamedRowPolicy};
 use crate::select::ChangeSelector;
 use crate::{LogChannel, PipelineIdentity, RecoveryOverride, SourceError, SourceOptions, TableCoverageReport};
 
@@ -195,16 +196,22 @@ async fn open_and_read_stream(
         report.note_first_start();
     }
     let (recovery, status) = (approved.recovery, log.source_status.clone());
+    let mut renamed = RenamedOutboxes::resume(identity, &approved, gap.is_some(), NameCase::Sensitive);
     let left_out;
     (position.read_by, left_out) = approved.into_reader_and_excluded_scope(identity, gap.is_some(), &status);
+    renamed.store_in(&mut position.read_by);
 
-    let patterns = config.outbox.iter().map(|pattern| pattern.as_str());
-    let stages = outbox_stages(
-        patterns.chain(left_out.outboxes.iter().map(String::as_str)),
-        config.on_update != OnUpdate::Skip,
-    );
+    let connection = OplogConnection {
+        server,
+        config,
+        left_out: &left_out,
+        topology: &facts.topology,
+        options,
+        status: status.clone(),
+        identity: watch::Sender::new(Arc::clone(&position.server)),
+    };
     let start = position.resume_time();
-    let stream = server.open_stream(&config.outbox, start, stages).await?;
+    let stream = connection.open(start, &renamed).await?;
     let mut coverage = collections::compare_with_selection(&config.outbox, &facts.collections);
     coverage
         .warnings
@@ -218,18 +225,11 @@ async fn open_and_read_stream(
     }
     status.record_stream_start();
 
-    let connection = OplogConnection {
-        server,
-        config,
-        topology: &facts.topology,
-        options,
-        status,
-        identity: watch::Sender::new(Arc::clone(&position.server)),
-    };
     let selector = ChangeSelector::for_mongodb(config).with_earlier_patterns(&left_out);
     let mut assembler = StreamAssembler::new(config, selector, position);
     assembler.halts_at_replaced_outbox = !is_diverted && !identity.is_temporary_reader();
-    assembler.report = report.clone();
+    renamed.policy = RenamedRowPolicy::new(identity, is_diverted);
+    (assembler.report, assembler.renamed_outboxes, assembler.log_end) = (report.clone(), renamed, facts.topology.end);
     let until = (options.once && !is_diverted).then_some(facts.topology.end);
     let error = tokio::select! {
         biased; // the stream's own error says more than the monitor's

@@ -54,7 +54,9 @@ async fn run_checks(
         subject,
         format!("version {}, {kind}", build.get_str("version")?),
     ));
-    server.open_stream(&config.outbox, topology.end, Vec::new()).await?;
+    server
+        .open_stream(&config.outbox, topology.end, Vec::new(), false)
+        .await?;
     findings.push(match server.query_oplog(topology).await? {
         Ok(oplog) => check_oplog_window(oplog),
         Err(HiddenOplog::BehindRouter) => Finding::warning(

@@ -4,22 +4,24 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tailpost_base::config::MongodbSourceConfig;
+use tailpost_base::config::{MongodbSourceConfig, OnUpdate};
 use tailpost_base::model::batch::LogBatch;
 use tailpost_base::model::position::{ClusterTime, LogPosition, MongodbIdentity, Position};
+use tailpost_base::model::scope::Scope;
 use tailpost_base::status::{RetainedLog, SourceStatus};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::MongodbError;
-use super::assemble::StreamAssembler;
-use super::change_stream::{ChangeStream, StreamReply};
+use super::assemble::{StreamAssembler, StreamEnd};
+use super::change_stream::{ChangeStream, StreamReply, outbox_stages};
 use super::collections::{compare_with_selection, only_database};
 use super::error::{EVENT_TOO_LARGE, HISTORY_LOST};
 use super::oplog::OplogUse;
 use super::server::{MongodbServer, Topology};
 use super::start::ServerFacts;
+use crate::renamed_outboxes::RenamedOutboxes;
 use crate::{BatchSender, SourceOptions, TableCoverageReport};
 
 const LOOK: Duration = Duration::from_secs(2);
@@ -30,6 +32,8 @@ const LEAST_SILENCE: Duration = Duration::from_secs(30);
 pub(super) struct OplogConnection<'a> {
     pub(super) server: &'a MongodbServer,
     pub(super) config: &'a MongodbSourceConfig,
+    /// The earlier patterns that the pipeline file lacks.
+    pub(super) left_out: &'a Scope,
     pub(super) topology: &'a Topology,
     pub(super) options: SourceOptions,
     pub(super) status: SourceStatus,
@@ -48,6 +52,23 @@ fn read_ahead(mut stream: ChangeStream) -> (mpsc::Receiver<Result<StreamReply, M
 }
 
 impl OplogConnection<'_> {
+    /// Opens the stream of the outboxes, under their present and their former names.
+    pub(super) async fn open(
+        &self,
+        from: ClusterTime,
+        renamed: &RenamedOutboxes,
+    ) -> Result<ChangeStream, MongodbError> {
+        let patterns = self.config.outbox.iter().map(|pattern| pattern.as_str());
+        let patterns = patterns.chain(self.left_out.outboxes.iter().map(String::as_str));
+        let stages = outbox_stages(
+            patterns.chain(renamed.new_names()),
+            self.config.on_update != OnUpdate::Skip,
+        );
+        self.server
+            .open_stream(&self.config.outbox, from, stages, !renamed.is_empty())
+            .await
+    }
+
     /// Returns when the position has reached `until`.
     pub(super) async fn read(
         &self,
@@ -56,6 +77,29 @@ impl OplogConnection<'_> {
         batches: &mut BatchSender,
         until: Option<ClusterTime>,
     ) -> Result<(), MongodbError> {
+        loop {
+            match self.read_one_stream(stream, &mut assembler, batches, until).await? {
+                None => return Ok(()),
+                Some(StreamEnd::Failed(error)) => return Err(error),
+                Some(StreamEnd::OutboxRenamed) => {}
+            }
+            // A checkpoint with the UUID of an unselected collection would look like another server's.
+            self.identity
+                .send_replace(ServerFacts::query(self.server, self.config).await?.identity());
+            let from = assembler.position.resume_time();
+            assembler.unreached_start = Some(from);
+            stream = self.open(from, &assembler.renamed_outboxes).await?;
+        }
+    }
+
+    /// Returns `None` when the position has reached `until`.
+    async fn read_one_stream(
+        &self,
+        mut stream: ChangeStream,
+        assembler: &mut StreamAssembler,
+        batches: &mut BatchSender,
+        until: Option<ClusterTime>,
+    ) -> Result<Option<StreamEnd>, MongodbError> {
         let silence = self.options.progress_timeout.max(LEAST_SILENCE);
         stream.0.set_transfer_time_limit(silence);
         let (mut replies, reading) = read_ahead(stream);
@@ -101,10 +145,13 @@ impl OplogConnection<'_> {
                 }
                 moved = Instant::now();
             }
-            match assembled.end {
-                Some(error) => return Err(error),
-                None if until.is_some_and(|until| assembler.position.time >= until) => return Ok(()),
-                None => {}
+            for renamed in assembler.renamed_outboxes.take_unreported() {
+                assembler
+                    .report
+                    .report_insert_into_renamed_outbox(&self.status, renamed);
+            }
+            if assembled.end.is_some() || until.is_some_and(|until| assembler.position.time >= until) {
+                return Ok(assembled.end);
             }
         }
     }

@@ -13,6 +13,7 @@ use super::connection::managed;
 use super::rows::{PlanError, RowError, TableMapError};
 use crate::error::{DatabaseError, Fault, GapKind, REUSED_IDS, RecoveryAction, WaysOut};
 use crate::ownership::START_OF_OTHER_SERVER;
+use crate::renamed_outboxes::RowInRenamedOutbox;
 use crate::{DatabaseHosting, SourceError};
 
 /// An error of the binlog source. Each message says what was found and what was expected, and gives the remedy if a
@@ -296,6 +297,8 @@ pub enum MysqlError {
         self.ways_out()
     )]
     XaTooLarge { xid: String, limit: usize },
+    #[error(transparent)]
+    RenamedOutbox(#[from] RowInRenamedOutbox),
     #[error(
         "the server wrote an incident event into its binlog at {place}: `{message}`; changes may be missing from the \
          binlog. Remedy: {}",
@@ -364,6 +367,7 @@ impl DatabaseError for MysqlError {
             Self::Ahead { .. } | Self::OtherServer { .. } | Self::OtherKind { .. } | Self::OtherLog { .. } => {
                 Fault::gap(GapKind::OtherLog)
             }
+            Self::RenamedOutbox(_) => RowInRenamedOutbox::FAULT,
             Self::StatementForm { .. }
             | Self::RowIncomplete { .. }
             | Self::PartialUpdate { .. }
@@ -483,6 +487,7 @@ impl DatabaseError for MysqlError {
                      transaction",
                 )
                 .with_advice("do not write to non-transactional tables in such large transactions"),
+            Self::RenamedOutbox(error) => error.ways_out(),
             Self::XaTooLarge { .. } => ways
                 .with_accept_gap(
                     "send this transaction's events by hand, then start once with --accept-gap to skip its rows",

@@ -19,7 +19,6 @@ mod start;
 mod stream;
 mod table_access;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use assemble::{AssemblerOptions, BinlogAssembler};
@@ -33,6 +32,7 @@ use stream::semi_sync::SemiSyncWaitPoint;
 use stream::{BinlogStream, BinlogStreamOptions};
 use tailpost_base::config;
 use tailpost_base::model::position::Position;
+use tailpost_base::model::row::NameCase;
 use tailpost_base::model::scope::Scope;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -41,6 +41,7 @@ use tracing::Instrument;
 
 pub use crate::contract::AcceptedGapEnd;
 use crate::ownership::EarlierRun;
+use crate::renamed_outboxes::{RenamedOutboxes, RenamedRowPolicy};
 use crate::select::ChangeSelector;
 use crate::{
     LogChannel, PipelineIdentity, RecoveryOverride, SourceError, SourceOptions, TableCoverageReport,
@@ -76,7 +77,7 @@ impl MysqlSource {
 
     async fn stream_binlog(&self, refused: Option<&MysqlError>, log: &mut LogChannel) -> Result<(), SourceError> {
         let stop = log.stop.clone();
-        let (session, recovery, left_out, renamed_outboxes) = tokio::select! {
+        let (session, recovery, left_out, mut renamed_outboxes) = tokio::select! {
             biased; // a stop may cancel the connection attempt: no event was read yet
             () = stop.cancelled() => return Ok(()),
             session = Box::pin(self.lock_and_open_stream(refused, log)) => session?,
@@ -133,7 +134,8 @@ impl MysqlSource {
             position,
             assembler_options,
         );
-        assembler.former_outboxes = renamed_outboxes;
+        renamed_outboxes.policy = RenamedRowPolicy::new(&self.identity, is_diverted);
+        assembler.renamed_outboxes = renamed_outboxes;
         let awaits_gtids = assembler.uses_file_position() && facts.flavor == Flavor::Mysql && gtid_switch.is_none();
         assembler.schedule_switch_to_gtids(gtid_switch);
         if let Some(seeds) = seeds {
@@ -212,7 +214,7 @@ impl MysqlSource {
         &self,
         refused: Option<&MysqlError>,
         log: &mut LogChannel,
-    ) -> Result<(MysqlConnection, RecoveryOverride, Scope, BTreeMap<String, String>), SourceError> {
+    ) -> Result<(MysqlConnection, RecoveryOverride, Scope, RenamedOutboxes), SourceError> {
         let identity = self.identity.as_ref();
         let recovery = self.options.recovery;
         let mut locked = Box::pin(start::session::connect_and_lock(&self.config, identity, recovery, log)).await?;
@@ -290,14 +292,12 @@ impl MysqlSource {
                 identity.apply_delete_unpublished_setting_if_new(&approved_start),
             ))
             .await?;
-        let renamed_outboxes =
-            start::ownership::renamed_outboxes_to_watch(identity, &approved_start, connection.gap.is_some());
+        let has_gap = connection.gap.is_some();
+        let mut renamed_outboxes = RenamedOutboxes::resume(identity, &approved_start, has_gap, NameCase::Insensitive);
         let left_out;
         (connection.position.read_by, left_out) =
-            approved_start.into_reader_and_excluded_scope(identity, connection.gap.is_some(), &log.source_status);
-        if let Some(read_by) = connection.position.read_by.as_mut().map(Arc::make_mut) {
-            read_by.history.renamed_outboxes.clone_from(&renamed_outboxes);
-        }
+            approved_start.into_reader_and_excluded_scope(identity, has_gap, &log.source_status);
+        renamed_outboxes.store_in(&mut connection.position.read_by);
         Box::pin(connection.held.announce_position()).await?;
         Ok((connection, recovery, left_out, renamed_outboxes))
     }

@@ -14,6 +14,7 @@ use super::pgoutput::relation::UnknownRelation;
 use super::pgoutput::tuple::TupleError;
 use super::pgoutput::wire::WireError;
 use crate::error::{DatabaseError, Fault, GapKind, REUSED_IDS, RecoveryAction, WaysOut};
+use crate::renamed_outboxes::RowInRenamedOutbox;
 use crate::{DatabaseHosting, OwnershipError};
 
 /// An error of the PostgreSQL source.
@@ -103,12 +104,8 @@ pub enum PostgresError {
         hint: String,
         publication: String,
     },
-    #[error(
-        "the log has a row of `{table}`, which was an outbox until it was renamed or detached, and the pipeline does \
-         not select this name. Remedy: {}",
-        self.ways_out()
-    )]
-    RowInFormerOutbox { table: String },
+    #[error(transparent)]
+    RenamedOutbox(#[from] RowInRenamedOutbox),
     #[error(
         "{table}, which the pipeline lists, is {what}, so its rows are never in the log. Expected an ordinary table. \
          Remedy: {remedy}"
@@ -430,10 +427,7 @@ impl DatabaseError for PostgresError {
                 shows_only_in_stream: true,
                 ..Fault::gap(GapKind::OtherLog)
             },
-            Self::RowInFormerOutbox { .. } => Fault {
-                has_whole_remedy: true,
-                ..Fault::HALT
-            },
+            Self::RenamedOutbox(_) => RowInRenamedOutbox::FAULT,
             Self::SharedSession { .. }
             | Self::Version { .. }
             | Self::WalLevel { .. }
@@ -474,12 +468,7 @@ impl DatabaseError for PostgresError {
                      --accept-gap. The events before that position are lost, unless an outbox table still has their \
                      rows: then give --refill instead"
                 )),
-            Self::RowInFormerOutbox { table } => ways
-                .with_advice(format!("add `{table}` to `outbox.tables`, and start again"))
-                .with_accept_gap(
-                    "to skip its rows, such as copies of delivered events, start once with --accept-gap. A replay of \
-                     skipped rows needs a run with that name first, and the option --before-start",
-                ),
+            Self::RenamedOutbox(error) => error.ways_out(),
             Self::SlotLost { slot, .. } => ways
                 .with_advice(format!(
                     "if the DSN or `slot` was changed, change it back. If slot `{slot}_replay` exists, run SELECT \

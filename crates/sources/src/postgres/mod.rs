@@ -41,6 +41,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
 
+use crate::renamed_outboxes::RenamedRowPolicy;
 use crate::select::ChangeSelector;
 use crate::{LogChannel, PipelineIdentity, SourceError, SourceOptions, TableCoverageReport};
 
@@ -153,8 +154,9 @@ impl PostgresSource {
             report: self.report.clone(),
             starter: (!self.config.slot_kind.is_temporary()).then_some(starter),
         };
-        let assembler = PgoutputAssembler::new(&database, selector.with_earlier_patterns(&left_out), position)
+        let mut assembler = PgoutputAssembler::new(&database, selector.with_earlier_patterns(&left_out), position)
             .with_database_facts(facts);
+        assembler.renamed_row_policy = RenamedRowPolicy::new(&self.identity, is_diverted);
         let stream = WalStream::new(link, assembler, lookups, state, self.config.max_message_bytes);
         let stream = stream.with_warning_for_events_before(is_against_start.then_some(log_end));
         let result = stream.run(log, observed, &options).await;

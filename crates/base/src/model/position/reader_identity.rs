@@ -74,8 +74,11 @@ pub struct ReaderHistory {
     pub publication_changed_us: Option<i64>,
     /// The OIDs of the PostgreSQL tables that are or were read as outboxes. An OID survives a rename.
     pub outbox_ids: BTreeSet<u32>,
-    /// The old name of each MySQL outbox that was renamed out of the selection, by its new name.
+    /// The old name of each outbox that was renamed out of the selection, by its new name. On PostgreSQL, only a halt adds
+    /// an entry, whose old name can be empty.
     pub renamed_outboxes: BTreeMap<String, String>,
+    /// The old names that another table has taken.
+    pub reused_outbox_names: BTreeSet<String>,
     /// For each renamed outbox with skipped rows, a time soon after the last such row, in microseconds since 1970.
     pub skipped_until_us: BTreeMap<String, i64>,
 }
@@ -112,6 +115,7 @@ impl Serialize for ReaderIdentity {
         serialize_if_set(&mut map, "publication_changed_us", &history.publication_changed_us)?;
         serialize_if_set(&mut map, "outbox_ids", &history.outbox_ids)?;
         serialize_if_set(&mut map, "renamed_outboxes", &history.renamed_outboxes)?;
+        serialize_if_set(&mut map, "reused_outbox_names", &history.reused_outbox_names)?;
         serialize_if_set(&mut map, "skipped_until_us", &history.skipped_until_us)?;
         map.end()
     }
@@ -140,6 +144,17 @@ impl ReaderIdentity {
     /// The patterns of the last run. Every other table is new to the pipeline.
     pub fn last_run_patterns(&self) -> &Scope {
         self.history.replaced.as_ref().unwrap_or(&self.file.selected)
+    }
+
+    /// The patterns of the tables whose rows have all been read up to this position. A renamed outbox is one of them,
+    /// unless a row of it was skipped.
+    pub fn followed_patterns(&self) -> Scope {
+        let mut followed = self.last_run_patterns().clone();
+        let is_followed =
+            |name: &&String| !self.history.skipped_until_us.contains_key(*name) && !name.contains(['*', '%', '?']);
+        let renamed = self.history.renamed_outboxes.keys();
+        followed.outboxes.extend(renamed.filter(is_followed).cloned());
+        followed
     }
 
     /// The outbox patterns of the last run that `now` lacks.
@@ -331,7 +346,7 @@ mod tests {
             r#""selections":[{"since_us":5,"scope":{}}],"kept_log":{"since_us":6,"keep_seconds":7},"#,
             r#""uncleaned":{"since_us":8,"keep_seconds":9},"created_slots":{"main":true,"replay":false},"#,
             r#""publication_changed_us":10,"outbox_ids":[11],"renamed_outboxes":{"b":"a"},"#,
-            r#""skipped_until_us":{"b":12}}"#
+            r#""reused_outbox_names":["a"],"skipped_until_us":{"b":12}}"#
         );
         for (stored, written) in [(empty, empty), (full, full), (r#"{"of_a_later_version":1}"#, empty)] {
             let read: ReaderIdentity = serde_json::from_str(stored).unwrap();

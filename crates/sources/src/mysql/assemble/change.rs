@@ -426,6 +426,9 @@ impl BinlogAssembler {
                 self.held.count_skipped(SkipReason::StatementForm, 1);
             }
             (None, _) => {
+                if let Some(table) = target.filter(|_| !matches!(verb, WriteKeyword::Update | WriteKeyword::Delete)) {
+                    self.fail_if_renamed_outbox(&format!("{}.{}", table.schema, table.name), group)?;
+                }
                 // Managed services write heartbeats into the server's own schemas, where the application has no triggers.
                 let is_housekeeping = target.is_some_and(|table| SYSTEM_SCHEMAS.contains(&table.schema.as_str()));
                 if !is_housekeeping && !mem::replace(&mut self.warned.statement_form, true) {

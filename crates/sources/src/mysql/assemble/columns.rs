@@ -14,9 +14,6 @@ use crate::mysql::error::MysqlError;
 use crate::mysql::history::{InitialTableDefinition, MapWithoutColumnNames, ResolvedColumns};
 use crate::mysql::rows::{GuessedColumn, RetypedColumn, TableDecodePlan, TableMap};
 use crate::mysql::sql::ddl::{Ddl, DdlDialect, fold_name_case, split_schema_and_table};
-use crate::table_coverage::RenamedOutbox;
-
-const MAX_FORMER_OUTBOXES: usize = 256;
 
 /// A selected table together with the plan for decoding its rows.
 #[derive(Debug)]
@@ -104,29 +101,16 @@ impl BinlogAssembler {
         self.moved = true;
     }
 
-    /// The first row under the new name may come after a restart.
-    fn store_former_outboxes_in_position(&mut self) {
-        if let Some(read_by) = &mut self.position.read_by
-            && read_by.history.renamed_outboxes != self.former_outboxes
-        {
-            Arc::make_mut(read_by)
-                .history
-                .renamed_outboxes
-                .clone_from(&self.former_outboxes);
-        }
-    }
-
-    fn report_insert_if_former_outbox(&mut self, now: String, commit_time_us: i64) {
-        let Some(before) = self.former_outboxes.get(&now).cloned() else {
-            return;
-        };
-        if let Some(read_by) = &mut self.position.read_by {
-            read_by.note_skipped_renamed_outbox_row(&now, commit_time_us);
-        }
-        let renamed = RenamedOutbox { before, now };
-        if !self.news.renamed.contains(&renamed) {
-            self.news.renamed.push(renamed);
-        }
+    /// Judges an INSERT into a table that the pipeline does not select.
+    pub(super) fn fail_if_renamed_outbox(&mut self, table: &str, group: &OpenTransaction) -> Result<(), MysqlError> {
+        let (table, is_old) = (
+            fold_name_case(table, self.tables.name_case()),
+            self.may_skip_unreadable_changes(),
+        );
+        let read_by = &mut self.position.read_by;
+        Ok(self
+            .renamed_outboxes
+            .judge_insert(&table, is_old, group.commit_time_us, read_by)?)
     }
 
     pub(super) fn track_schema_changes(&mut self, header: &EventHeader, query: &QueryEvent) {
@@ -148,31 +132,27 @@ impl BinlogAssembler {
             {
                 self.news.created = Some(table.clone());
             }
-            if let Ddl::Rename { from, to } = &ddl {
-                let is_outbox = selection(from) == Some(SelectedAs::Outbox);
-                let outbox_name = self
-                    .former_outboxes
-                    .remove(from)
-                    .or_else(|| is_outbox.then(|| from.clone()));
-                self.former_outboxes.remove(to);
-                if selection(to).is_some() {
-                    swapped_in.push(from.clone());
-                }
-                // A swap can give the old table the name of its copy. The next schema change may fill that table again.
-                if let Some(outbox_name) = outbox_name
-                    && selection(to).is_none()
-                    && !swapped_in.contains(to)
-                {
-                    if self.former_outboxes.len() >= MAX_FORMER_OUTBOXES {
-                        // Archives usually have a date in their names, so the first name is the oldest.
-                        self.former_outboxes.pop_first();
+            match &ddl {
+                Ddl::Rename { from, to } => {
+                    if selection(to).is_some() {
+                        swapped_in.push(from.clone());
                     }
-                    self.former_outboxes.insert(to.clone(), outbox_name);
+                    // A swap can give the old table the name of its copy. The next schema change may fill that table again.
+                    let is_watched = selection(to).is_none() && !swapped_in.contains(to);
+                    let is_outbox = selection(from) == Some(SelectedAs::Outbox);
+                    self.renamed_outboxes.note_rename(from, to, is_outbox, is_watched);
                 }
-            } else if !matches!(ddl, Ddl::Alter { .. }) {
-                self.former_outboxes.retain(|name, _| !ddl.changes_table(name));
+                Ddl::Create { table, .. }
+                | Ddl::CreateLike { table, .. }
+                | Ddl::Alter { table, .. }
+                | Ddl::Forget { table }
+                | Ddl::CopyTrigger { table } => self.renamed_outboxes.note_existing_table(table),
+                Ddl::Drop { .. } | Ddl::DropSchema { .. } => {
+                    self.renamed_outboxes
+                        .note_dropped_tables(|name| ddl.changes_table(name));
+                }
             }
-            self.store_former_outboxes_in_position();
+            self.renamed_outboxes.store_in(&mut self.position.read_by);
             self.tables.invalidate_id_restart_cache(&ddl);
             self.history.apply_ddl(&ddl, &self.place);
             self.store_table_columns_in_position();
@@ -198,11 +178,10 @@ impl BinlogAssembler {
         };
         let Some(selection) = described.selection else {
             let (reason, count) = self.tables.skip_reason_and_count(described, head.kind, body);
-            self.held.count_skipped(reason, count);
-            if !self.former_outboxes.is_empty() && head.kind == RowsKind::Write {
-                let name = fold_name_case(&described.name, self.tables.name_case());
-                self.report_insert_if_former_outbox(name, group.commit_time_us);
+            if !self.renamed_outboxes.is_empty() && head.kind == RowsKind::Write {
+                self.fail_if_renamed_outbox(&Arc::clone(&described.name), group)?;
             }
+            self.held.count_skipped(reason, count);
             return Ok(None);
         };
         let name = Arc::clone(&described.name);

@@ -22,7 +22,7 @@ mod tests;
 mod transaction;
 mod xa;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::mem;
 use std::sync::Arc;
 
@@ -48,8 +48,8 @@ use super::binlog::{
 use super::error::MysqlError;
 use super::history::SchemaTracker;
 use super::rows::TableMapFlavor;
+use crate::renamed_outboxes::RenamedOutboxes;
 use crate::select::ChangeSelector;
-use crate::table_coverage::RenamedOutbox;
 
 pub(super) const MAX_PREPARED_BYTES: usize = 256 << 20;
 pub(super) const BATCH_EVENTS: usize = 1024;
@@ -86,8 +86,7 @@ pub(super) struct BinlogAssembler {
     waiting: Option<RowsEvent>,
     large: Option<Box<LargeRows>>,
     history: SchemaTracker,
-    /// Maps the new name to the old name for each outbox table that was renamed and is no longer selected.
-    pub(super) former_outboxes: BTreeMap<String, String>,
+    pub(super) renamed_outboxes: RenamedOutboxes,
     news: TableChangeNotices,
     /// The GTIDs that were read while the position was still a file and an offset.
     seen_gtids: GtidSet,
@@ -128,8 +127,6 @@ pub(super) struct TableChangeNotices {
     pub(super) has_ddl: bool,
     /// The last selected table that was created.
     pub(super) created: Option<String>,
-    /// Outbox tables that were renamed to an unselected name and then got their first row.
-    pub(super) renamed: Vec<RenamedOutbox>,
 }
 
 /// Records which messages were already logged, so that each is logged only once.
@@ -164,7 +161,7 @@ impl BinlogAssembler {
             waiting: None,
             unknown_table: None,
             large: None,
-            former_outboxes: BTreeMap::new(),
+            renamed_outboxes: RenamedOutboxes::default(),
             news: TableChangeNotices::default(),
             seen_gtids: GtidSet::new(),
             gtid_switch: None,
@@ -276,7 +273,7 @@ impl BinlogAssembler {
         (self.events.len(), bytes)
     }
 
-    pub(super) fn take_ddl_and_rename_notices(&mut self) -> TableChangeNotices {
+    pub(super) fn take_ddl_notices(&mut self) -> TableChangeNotices {
         mem::take(&mut self.news)
     }
 

@@ -15,7 +15,9 @@ pub(super) fn apply_ddl(tables: &mut CheckpointTables, ddl: &Ddl) {
         ),
         Ddl::Rename { from, to } => (to, tables.remove(from)),
         Ddl::CopyTrigger { .. } => return,
-        Ddl::Forget { .. } | Ddl::DropSchema { .. } => return tables.retain(|name, _| !ddl.changes_table(name)),
+        Ddl::Forget { .. } | Ddl::Drop { .. } | Ddl::DropSchema { .. } => {
+            return tables.retain(|name, _| !ddl.changes_table(name));
+        }
     };
     match table {
         Some(table) => tables.insert(name.clone(), KeptTable { read_as: None, ..table }),

@@ -1,12 +1,8 @@
 //! Decides whether the checkpoint is this pipeline's, and where a start without a checkpoint begins.
 
-use std::collections::BTreeMap;
-
 use jiff::Timestamp;
 use tailpost_base::config::MysqlStart;
 use tailpost_base::model::position::{LogPosition, MysqlPosition, Position};
-use tailpost_base::model::row::NameCase;
-use tailpost_base::model::scope::Scope;
 use tailpost_io::clients::mysql::client::MysqlClient;
 use tailpost_io::stores::marks::EarlierRunMark;
 
@@ -18,11 +14,9 @@ use crate::mysql::connection::server::MysqlServerInfo;
 use crate::mysql::error::MysqlError;
 use crate::mysql::history::log_reader::LogReader;
 use crate::mysql::monitor::lock::PipelineLock;
-use crate::mysql::sql::ddl::split_schema_and_table;
 use crate::ownership::{
     ApprovedStart, EarlierRun, EarlierRuns, IdentityLocks, PipelineIdentity, START_OF_OTHER_SERVER, judge_earlier_runs,
 };
-use crate::table_coverage::warn_former_outbox_is_not_published;
 
 /// A pipeline that wants to read one server's binlog.
 #[derive(Clone, Copy)]
@@ -133,31 +127,6 @@ impl BinlogOwnershipCheck<'_> {
         }
         Ok(kept)
     }
-}
-
-/// The last run's renamed outboxes, without those that have left the file or that the operator gives up now.
-pub(crate) fn renamed_outboxes_to_watch(
-    identity: &PipelineIdentity,
-    approved_start: &ApprovedStart,
-    has_gap: bool,
-) -> BTreeMap<String, String> {
-    let Some(last_run) = &approved_start.last_run else {
-        return BTreeMap::new();
-    };
-    let removed = last_run.removed_outbox_patterns(identity.selected_patterns());
-    let mut renamed = last_run.history.renamed_outboxes.clone();
-    renamed.retain(|name, _| {
-        let (schema, table) = split_schema_and_table(name);
-        let is_selected_by = |patterns: &Scope| patterns.selects_table(NameCase::Insensitive, schema, table);
-        let is_given_up = approved_start.accept_gap_applies_to_former_outboxes(has_gap)
-            && last_run.history.skipped_until_us.contains_key(name)
-            && !is_selected_by(identity.selected_patterns());
-        if is_given_up {
-            warn_former_outbox_is_not_published(name);
-        }
-        !is_given_up && !is_selected_by(&removed)
-    });
-    renamed
 }
 
 /// The error for a position with transactions or files that this server never had.

@@ -282,14 +282,14 @@ impl BinlogStream {
     }
 
     fn report_table_changes(&mut self, log: &LogChannel, options: &BinlogStreamOptions) {
-        let news = self.assembler.take_ddl_and_rename_notices();
+        let news = self.assembler.take_ddl_notices();
         if news.has_ddl {
             options.ddl_seen.notify_one();
         }
         if let Some(table) = news.created {
             options.report.report_reset_if_dev(&format!("`{table}` is a new table"));
         }
-        for renamed in news.renamed {
+        for renamed in self.assembler.renamed_outboxes.take_unreported() {
             options
                 .report
                 .report_insert_into_renamed_outbox(&log.source_status, renamed);

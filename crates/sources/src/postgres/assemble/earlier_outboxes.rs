@@ -1,15 +1,14 @@
 //! Recognises an outbox that was renamed while the pipeline was not connected.
 //!
-//! The log has no DDL, and the catalog has no old names. So the checkpoint keeps the outboxes' OIDs. A rename alone is
-//! harmless: it is the usual way to retire a table. Only a later INSERT halts the pipeline.
+//! The log has no DDL, and the catalog has no old names. So the checkpoint keeps the outboxes' OIDs. Nothing
+//! shows whether another table has taken the old name, so a row always halts the pipeline.
 
 use std::collections::{BTreeSet, HashMap};
 
 use tailpost_base::model::position::Lsn;
 use tailpost_base::model::row::Table;
 
-use crate::postgres::error::PostgresError;
-use crate::table_coverage::warn_former_outbox_is_not_published;
+use crate::renamed_outboxes::{RowInRenamedOutbox, warn_former_outbox_is_not_published};
 
 /// The most tables that are remembered after they have left the selection. The oldest table is forgotten first.
 const MOST_FORMER_OUTBOXES: usize = 1000;
@@ -59,7 +58,7 @@ impl EarlierOutboxes {
         id: u32,
         table: &Table,
         lsn: Lsn,
-    ) -> Result<Option<String>, PostgresError> {
+    ) -> Result<Option<String>, RowInRenamedOutbox> {
         if !self
             .selected_since
             .get(&id)
@@ -73,7 +72,7 @@ impl EarlierOutboxes {
             warn_former_outbox_is_not_published(&table);
         }
         if !self.given_up.contains(&id) {
-            return Err(PostgresError::RowInFormerOutbox { table });
+            return Err(RowInRenamedOutbox { table });
         }
         Ok(Some(table))
     }

@@ -12,6 +12,7 @@ mod adoption;
 mod earlier_outboxes;
 mod message_warnings;
 mod oversized;
+mod renamed;
 mod rows;
 mod tables;
 
@@ -44,8 +45,8 @@ use super::pgoutput::{LogicalMessage, decode};
 use super::publication::adoption::is_add_table_message_prefix;
 use super::start::same_log_check::{SameLogCheck, SameLogStatus, log_identity_marker_of_message};
 use super::stream::socket::BACKLOG_LAG;
+use crate::renamed_outboxes::{RenamedOutbox, RenamedRowPolicy};
 use crate::select::ChangeSelector;
-use crate::table_coverage::RenamedOutbox;
 
 /// The maximum number of cached message prefixes. It bounds memory if an application keeps inventing new prefixes.
 const PREFIX_CACHE: usize = 1024;
@@ -56,6 +57,9 @@ pub(super) struct PgoutputAssembler {
     selector: ChangeSelector,
     tables: StreamTables,
     earlier_outboxes: EarlierOutboxes,
+    /// For an outbox that is renamed while this stream runs.
+    pub(super) renamed_row_policy: RenamedRowPolicy,
+    unreported_outboxes: Vec<RenamedOutbox>,
     /// `None` if the database is in UTF-8.
     transcoder: Option<Transcoder>,
     adoptions: TableAdoptionTracker,
@@ -123,6 +127,8 @@ impl PgoutputAssembler {
             tables: StreamTables::new(database, selector.clone()),
             selector,
             earlier_outboxes: EarlierOutboxes::default(),
+            renamed_row_policy: RenamedRowPolicy::default(),
+            unreported_outboxes: Vec::new(),
             transcoder: None,
             adoptions: TableAdoptionTracker::default(),
             lookup: None,
@@ -198,7 +204,7 @@ impl PgoutputAssembler {
 
     /// The outboxes that got a row under a name which is not selected, since the last call.
     pub(super) fn take_renamed_outboxes(&mut self) -> Vec<RenamedOutbox> {
-        mem::take(&mut self.tables.renamed)
+        mem::take(&mut self.unreported_outboxes)
     }
 
     /// The position to resume from after all events so far, including those in the current batch.
@@ -407,7 +413,10 @@ impl PgoutputAssembler {
                 self.begin_transaction(final_lsn, commit_time_us, xid)?;
             }
             LogicalMessage::Commit { end_lsn, .. } => self.commit_transaction(end_lsn)?,
-            LogicalMessage::Relation(relation) => self.lookup = self.tables.register_relation(&relation),
+            LogicalMessage::Relation(relation) => {
+                let is_reread = self.unit.as_ref().is_some_and(|unit| unit.done);
+                self.lookup = self.tables.register_relation(&relation, is_reread);
+            }
             LogicalMessage::Type { id, schema, name } => self.tables.relations.register_type(id, schema, name),
             LogicalMessage::Origin { lsn, name } => {
                 if let Some(unit) = &mut self.unit {

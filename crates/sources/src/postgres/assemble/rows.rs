@@ -119,25 +119,11 @@ impl PgoutputAssembler {
             .map_err(|source| PostgresError::UnknownRelation { lsn, source })?;
         let selection = match choice {
             TableChoice::Unselected => {
-                let former_outbox = match operation {
-                    Operation::Insert => self
-                        .earlier_outboxes
-                        .reject_or_skip_former_outbox_row(relation, table, lsn)?,
-                    _ => None,
-                };
-                // The accepted gap covers the table's later rows too.
-                if let (Some(_), Some(read_by)) = (&former_outbox, &mut self.position.read_by)
-                    && read_by.history.outbox_ids.contains(&relation)
-                {
-                    Arc::make_mut(read_by).history.outbox_ids.remove(&relation);
-                }
                 let reason = self
                     .selector
                     .skip_reason_for_unselected_table(|| (&table.schema, &table.name), operation);
-                if let Some(name) = self.tables.detect_renamed_outbox(relation, operation).or(former_outbox)
-                    && let (Some(read_by), Some(unit)) = (&mut self.position.read_by, &self.unit)
-                {
-                    read_by.note_skipped_renamed_outbox_row(&name, unit.commit_time_us);
+                if operation == Operation::Insert {
+                    self.fail_if_renamed_outbox(relation, lsn)?;
                 }
                 return Ok(RowOutcome::Skip(reason));
             }

@@ -6,14 +6,13 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
-use tailpost_base::model::event::{Operation, SelectedAs, UnreadableReason};
+use tailpost_base::model::event::{SelectedAs, UnreadableReason};
 use tailpost_base::model::row::Table;
 
 use crate::postgres::monitor::lookup::{CatalogEntry, CatalogLookup};
 use crate::postgres::pgoutput::relation::{RelationName, Relations, UnknownRelation};
 use crate::postgres::pgoutput::{RelationMessage, ReplicaIdentity};
 use crate::select::ChangeSelector;
-use crate::table_coverage::RenamedOutbox;
 
 /// Facts about selected tables that the catalog forgets when a table is renamed or dropped.
 #[derive(Debug, Default)]
@@ -42,8 +41,8 @@ pub(super) struct StreamTables {
     selector: ChangeSelector,
     pub(super) relations: Relations,
     pub(super) known: KnownTables,
-    /// Renamed outboxes that have not been reported yet.
-    pub(super) renamed: Vec<RenamedOutbox>,
+    /// The ids of the renamed outboxes whose old names another table has taken.
+    pub(super) replaced_outboxes: HashSet<u32>,
     choices: BTreeMap<u32, TableChoice>,
     /// The replica identity of the table that the server described last.
     last_identity: ReplicaIdentity,
@@ -57,7 +56,7 @@ impl StreamTables {
             selector,
             relations: Relations::new(database.to_owned()),
             known: KnownTables::default(),
-            renamed: Vec::new(),
+            replaced_outboxes: HashSet::new(),
             choices: BTreeMap::new(),
             last_identity: ReplicaIdentity::Default,
             reported_keyless: HashSet::new(),
@@ -65,7 +64,12 @@ impl StreamTables {
     }
 
     /// Processes a table description from the stream. Pass the answer to the returned lookup to [`Self::set_parent_and_key_from_catalog`].
-    pub(super) fn register_relation(&mut self, relation: &RelationMessage<'_>) -> Option<CatalogLookup> {
+    /// `is_reread` says that its transaction was processed before. An operator may have given that table up since.
+    pub(super) fn register_relation(
+        &mut self,
+        relation: &RelationMessage<'_>,
+        is_reread: bool,
+    ) -> Option<CatalogLookup> {
         let name = RelationName::from_table(self.relations.register_relation(relation));
         let selection = self.table_role(&name);
         self.choices.insert(
@@ -76,17 +80,25 @@ impl StreamTables {
         let needs_catalog = match selection {
             // An outbox event has its own key, so only the clean-up needs the table's primary key.
             Some(SelectedAs::Outbox) => {
-                self.known.outboxes.insert(relation.id, name);
+                if !is_reread {
+                    self.known.outboxes.insert(relation.id, name);
+                }
                 self.lacks_outbox_key(relation.id)
             }
             Some(SelectedAs::Table) => relation.identity == ReplicaIdentity::Full,
             None => self.selector.selects_any_table(),
         };
-        needs_catalog.then_some(CatalogLookup::Table(relation.id))
+        let old_name = self.known.outboxes.get(&relation.id).filter(|_| selection.is_none());
+        needs_catalog.then(|| CatalogLookup::Table(relation.id, old_name.cloned()))
     }
 
     /// Takes the catalog's entry for the relation that was described last; `None` if it was dropped.
     pub(super) fn set_parent_and_key_from_catalog(&mut self, id: u32, entry: Option<&CatalogEntry>) {
+        if entry.is_some_and(|entry| entry.is_old_name_taken) {
+            self.replaced_outboxes.insert(id);
+        } else {
+            self.replaced_outboxes.remove(&id);
+        }
         if let Some(TableChoice::Unselected) = self.choices.get(&id)
             && let Some((parent, choice)) = self.find_selected_ancestor(id, entry)
         {
@@ -162,23 +174,6 @@ impl StreamTables {
             self.relations.table(id)?,
             self.choices.get(&id).unwrap_or(&TableChoice::Unselected),
         ))
-    }
-
-    /// Takes note of a skipped row, if it was inserted into an outbox that has been renamed. Returns the new name then.
-    pub(super) fn detect_renamed_outbox(&mut self, id: u32, operation: Operation) -> Option<String> {
-        let before = self
-            .known
-            .outboxes
-            .get(&id)
-            .filter(|_| operation == Operation::Insert)?;
-        let now = RelationName::from_table(self.relations.table(id).ok()?).to_string();
-        if !self.renamed.iter().any(|renamed| renamed.now == now) {
-            self.renamed.push(RenamedOutbox {
-                before: before.to_string(),
-                now: now.clone(),
-            });
-        }
-        Some(now)
     }
 
     pub(super) fn table_role(&self, table: &RelationName) -> Option<SelectedAs> {

@@ -26,6 +26,7 @@ use self::coverage::CaptureGap;
 pub(super) use self::coverage::PublicationCoverage;
 use super::connection::control::ControlConnection;
 use super::error::PostgresError;
+use crate::RecoveryOverride;
 use crate::backfill::ExistingRowsDecision;
 use crate::select::ChangeSelector;
 
@@ -37,13 +38,16 @@ pub(super) async fn ensure_publication<'a>(
     control: &ControlConnection,
     config: &'a config::PostgresSourceConfig,
     selector: &'a ChangeSelector,
-    first_start: bool,
+    (is_first, recovery): (bool, RecoveryOverride),
     again: bool,
 ) -> Result<PublicationCoverage<'a>, PostgresError> {
     let name = &config.publication;
     let mut coverage = PublicationCoverage::read(control, config, selector).await?;
+    let first_start = is_first || recovery != RecoveryOverride::Nothing;
+    // `--accept-gap` must be able to release a renamed outbox, whose old name then matches no table.
+    let may_lack_table = !is_first && recovery == RecoveryOverride::AcceptGap && coverage.publication.is_some();
     // A temporary slot means `tailpost tail`, which only watches and so cannot lose events.
-    if first_start && !again && !config.slot_kind.is_temporary() {
+    if first_start && !may_lack_table && !again && !config.slot_kind.is_temporary() {
         for gap in coverage.find_uncaptured_tables() {
             if let CaptureGap::Fault(error) = gap {
                 return Err(error);

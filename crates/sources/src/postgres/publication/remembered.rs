@@ -8,7 +8,7 @@ use tailpost_base::model::scope::Scope;
 
 use crate::postgres::connection::control::{ControlConnection, column_value};
 use crate::postgres::error::PostgresError;
-use crate::table_coverage::warn_former_outbox_is_not_published;
+use crate::renamed_outboxes::warn_former_outbox_is_not_published;
 
 const ACTION: &str = "list the former outboxes";
 /// Gives one row for each table, followed by one row for each of its ancestors.
@@ -72,6 +72,8 @@ pub(crate) struct WatchedOutboxes {
     pub(crate) ids: BTreeSet<u32>,
     /// The names of the former outboxes that the operator was told of, by their OIDs.
     reported: BTreeMap<u32, String>,
+    /// The checkpoint's `renamed_outboxes` that are still the names of these tables.
+    pub(crate) renamed: BTreeMap<String, String>,
     /// The names of the former outboxes whose rows cannot be noticed.
     pub(crate) unpublished: Vec<String>,
 }
@@ -92,6 +94,9 @@ impl WatchedOutboxes {
         }
         let ids = Vec::from_iter(earlier.history.outbox_ids.iter().copied());
         for table in RememberedOutbox::query_by_ids(control, &ids, publication).await? {
+            if let Some(old_name) = earlier.history.renamed_outboxes.get(&table.name) {
+                watched.renamed.insert(table.name.clone(), old_name.clone());
+            }
             if table.is_selected_by(patterns) {
                 watched.ids.insert(table.id);
             } else if !table.is_selected_by(&removed) {

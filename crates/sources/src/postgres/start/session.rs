@@ -359,12 +359,11 @@ impl StreamOpener<'_> {
     ) -> Result<(PublicationCoverage<'w>, Option<String>), PostgresError> {
         let control = &reached.control;
         let again = self.source.options.again;
-        let may_create = is_first || admission.approved_start.recovery != RecoveryOverride::Nothing;
         let ensuring = Box::pin(publication::ensure_publication(
             control,
             self.config,
             self.selector,
-            may_create,
+            (is_first, admission.approved_start.recovery),
             again,
         ));
         let mut coverage = self
@@ -445,6 +444,7 @@ impl StreamOpener<'_> {
         position.read_by = read_by;
         if let Some(read_by) = position.read_by.as_mut().map(Arc::make_mut) {
             read_by.history.outbox_ids = outbox_ids_to_remember(&watched.ids, &outbox_ids);
+            read_by.history.renamed_outboxes = watched.renamed;
         }
         (left_out, earlier_outboxes)
     }

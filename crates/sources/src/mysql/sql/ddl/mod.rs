@@ -41,8 +41,11 @@ pub(crate) enum Ddl {
     CopyTrigger {
         table: String,
     },
-    /// The table was dropped, or changed by a statement that could not be parsed.
+    /// The table was created or changed by a statement that could not be parsed.
     Forget {
+        table: String,
+    },
+    Drop {
         table: String,
     },
     DropSchema {
@@ -136,6 +139,7 @@ impl Ddl {
             Self::Create { table, .. }
             | Self::Alter { table, .. }
             | Self::Forget { table }
+            | Self::Drop { table }
             | Self::CopyTrigger { table } => vec![table],
             Self::CreateLike { table, source } => vec![table, source],
             Self::Rename { from, to } => vec![from, to],
@@ -216,7 +220,7 @@ impl DdlParser<'_> {
             return at
                 .split_at_commas()
                 .map(|mut name| {
-                    Some(Ddl::Forget {
+                    Some(Ddl::Drop {
                         table: self.parse_table_name(&mut name)?,
                     })
                 })
