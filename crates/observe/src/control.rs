@@ -3,9 +3,10 @@
 //! Anyone who can reach the address may read. If `run` was given a token, a change requires that token and may come
 //! from anywhere. Without a token, a change must come from this machine, and not from a web page in a local browser. A
 //! custom header is required, which forms and cross-origin scripts cannot set, and the `Host` header reveals DNS
-//! rebinding. Requests with proxy headers are refused, because a local proxy hides the real sender.
+//! rebinding. A local proxy hides the real sender, so requests with its headers are refused. So is a loopback address other
+//! than 127.0.0.1 and ::1, from which a service mesh's sidecar connects.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use axum::http::{HeaderMap, StatusCode, Uri, header};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -15,7 +16,8 @@ use sha2::{Digest, Sha256};
 /// A header that requests must carry, with any value, if no token is configured.
 pub const REQUEST_HEADER: &str = "tailpost-request";
 
-const FORWARDED: [&str; 4] = ["forwarded", "x-forwarded-for", "x-real-ip", "via"];
+/// The beginnings of the headers that proxies and service meshes add.
+const PROXY_HEADERS: [&str; 6] = ["forwarded", "x-forwarded-", "x-real-ip", "via", "x-envoy-", "l5d-"];
 
 /// Decides who may change a pipeline over HTTP.
 #[derive(Debug, Clone, Default)]
@@ -80,9 +82,13 @@ impl ControlAccess {
                 )),
             };
         }
-        let is_passed_on = FORWARDED.iter().any(|name| headers.contains_key(*name));
+        let is_passed_on = headers
+            .keys()
+            .any(|name| PROXY_HEADERS.iter().any(|start| name.as_str().starts_with(start)));
+        let is_local =
+            [Ipv4Addr::LOCALHOST.into(), IpAddr::from(Ipv6Addr::LOCALHOST)].contains(&peer.ip().to_canonical());
         // A configured token is required even locally, because a proxy that adds no header looks like a local client.
-        if self.token.is_some() || !peer.ip().to_canonical().is_loopback() || is_passed_on {
+        if self.token.is_some() || !is_local || is_passed_on {
             return Err(match self.token {
                 Some(_) => unauthorized(
                     "this request needs the header `Authorization: Bearer TOKEN`: give the token to `tailpost \
@@ -188,7 +194,15 @@ mod tests {
         assert_eq!(admit(None, remote, &HERE), 403);
         assert_eq!(admit(Some("secret"), remote, &HERE), 401);
         let [host, request] = HERE;
-        for header in FORWARDED {
+        assert_eq!(admit(None, "127.0.0.6:5000", &HERE), 403, "Istio's sidecar");
+        for header in [
+            "forwarded",
+            "x-forwarded-for",
+            "x-forwarded-proto",
+            "x-real-ip",
+            "via",
+            "l5d-client-id",
+        ] {
             let passed_on = [host, request, (header, "10.0.0.7")];
             assert_eq!(admit(None, "127.0.0.1:5000", &passed_on), 403, "{header}");
         }
