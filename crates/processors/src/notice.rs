@@ -72,6 +72,10 @@ impl AnyProcessor {
                      document in quotes. Remedy: write it as `${json:FIELD}`, without quotes";
                 let columns = outbox.take_misquoted_fields();
                 report(&outbox.id, Notice::UnknownColumns(effect, columns));
+                let effect = "a message is not valid JSON, so it is sent whole, without its key, type and id. Remedy: \
+                     fix the application. In PostgreSQL, a cast of the message to `json` refuses such a message";
+                let columns = outbox.broken_messages.take_unreported();
+                report(&outbox.id, Notice::UnknownColumns(effect, columns));
                 for name in outbox.take_outboxes_with_duplicate_ids() {
                     report(&outbox.id, Notice::DuplicateIds(name));
                 }

@@ -12,6 +12,7 @@
 //! - In an envelope, a payload of unknown type (a text or binary column, or a message that is not an object) is
 //!   embedded as JSON if it parses as JSON. Otherwise it becomes a JSON string.
 
+mod broken_messages;
 mod connect_json;
 mod debezium;
 mod duplicate_ids;
@@ -30,6 +31,7 @@ mod stored_headers;
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use broken_messages::BrokenMessages;
 use connect_json::SchemaEnvelope;
 use debezium::{DebeziumColumnReader, DebeziumValueWrapper, build_fixed_headers};
 use duplicate_ids::DuplicateIdDetector;
@@ -96,6 +98,7 @@ pub(crate) struct OutboxProcessor {
     /// `None` unless the sink encodes this processor's records.
     schema_fields: Option<SchemaSelectorFields>,
     missing_keys: KeylessEventTracker,
+    pub(super) broken_messages: BrokenMessages,
     /// `None` with a library's layout: a library may send one message to several destinations under one id.
     duplicate_ids: Option<DuplicateIdDetector>,
     /// The outboxes that gave a null value; `None` if the pipeline file asks for tombstones.
@@ -380,6 +383,7 @@ impl OutboxProcessor {
             envelope,
             schema_fields,
             missing_keys: KeylessEventTracker::default(),
+            broken_messages: BrokenMessages::default(),
             duplicate_ids: config.layout.is_none().then(DuplicateIdDetector::default),
             null_values: (!config.tombstone_on_empty).then(NotedOutboxes::default),
             library: config.layout,
@@ -535,6 +539,9 @@ impl OutboxProcessor {
         let key = self.mapping.build_key(&fields, facts, aggregate_id)?;
         if key.is_none() {
             self.missing_keys.note_event_without_key(change, &self.mapping, &fields);
+        }
+        if let (EventFields::None, OutboxChange::Message(message)) = (&fields, change) {
+            self.broken_messages.note_if_broken_json(message);
         }
         if let (None, Some(outboxes)) = (&value, &mut self.null_values) {
             outboxes.note(change);
