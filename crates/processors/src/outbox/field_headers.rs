@@ -226,6 +226,18 @@ mod tests {
     }
 
     #[test]
+    fn the_last_value_also_wins_among_very_many_members() {
+        let names = (0..100_000).chain([0, 99_999]);
+        let object = Vec::from_iter(names.enumerate().map(|(at, name)| format!(r#""{name}": {at}"#)));
+        let headers = members(&format!("{{{}}}", object.join(",")), false).unwrap();
+        let value = |at: usize| headers[at].1.as_deref();
+        assert_eq!(
+            (headers.len(), value(0), value(99_999)),
+            (100_000, Some("100000"), Some("100001"))
+        );
+    }
+
+    #[test]
     fn pairs_of_an_hstore_are_headers() {
         let text = r#""a"=>"1", "b \"q\" \\"=>"", "n"=>NULL, "id"=>"own""#;
         let expected = pairs(&[("a", Some("1")), ("b \"q\" \\", Some(""))]);

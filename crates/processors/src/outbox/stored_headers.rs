@@ -1,6 +1,7 @@
 //! Reads the ways in which applications store an event's headers: a JSON object, a list of pairs, an hstore, or two arrays.
 
 use std::borrow::Cow;
+use std::collections::HashMap;
 
 use bytes::Bytes;
 use tailpost_base::json::{self, JsonReader, JsonToken};
@@ -79,13 +80,22 @@ pub(super) fn read_stored_headers<'a>(
 
 /// If the object has a name twice, the last value wins.
 fn read_object<'a>(text: &'a str, event: &'a Bytes) -> Option<StoredHeaders<'a>> {
+    /// Up to this number of members, a search is faster than an index.
+    const MAX_SEARCHED: usize = 32;
     let mut members = StoredHeaders::new();
+    let mut later = HashMap::new();
     let read = json::for_each_member(text, |name, value| {
         let Some(name) = name.decoded_text() else { return };
         let value = StoredValue::Json(FieldValue::from_json(value, event));
-        match members.iter_mut().find(|(known, _)| *known == name) {
-            Some((_, known)) => *known = value,
-            None => members.push((name, value)),
+        let searched = members.iter().take(MAX_SEARCHED).position(|(known, _)| *known == name);
+        match searched.or_else(|| later.get(&name).copied()) {
+            Some(at) => members[at].1 = value,
+            None => {
+                if members.len() >= MAX_SEARCHED {
+                    later.insert(name.clone(), members.len());
+                }
+                members.push((name, value));
+            }
         }
     });
     read.ok().map(|()| members)
