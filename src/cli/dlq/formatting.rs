@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use serde::Serialize;
+use serde::{Serialize, Serializer as _};
 use serde_json::{Map, Value, json};
 use tailpost_io::stores::dead_letters::{ListedDeadLetter, StoredDeadLetter};
 
@@ -195,11 +195,12 @@ fn write_hex_dump(out: &mut String, bytes: &[u8]) {
 
 /// The output of `tailpost dlq list --json`: one JSON array.
 pub(super) fn to_json_array(letters: &[ListedDeadLetter]) -> Result<Vec<u8>, DlqError> {
-    let all: Vec<Value> = letters
-        .iter()
-        .map(|listed| Value::Object(metadata_json_fields(listed)))
-        .collect();
-    serde_json::to_vec_pretty(&all).map_err(DlqError::Json)
+    let mut text = Vec::new();
+    let mut serializer = serde_json::Serializer::pretty(&mut text);
+    serializer
+        .collect_seq(letters.iter().map(metadata_json_fields))
+        .map_err(DlqError::Json)?;
+    Ok(text)
 }
 
 /// Formats a whole dead letter as one line of JSON.

@@ -10,6 +10,13 @@ use super::DlqStoreArguments;
 use super::error::DlqError;
 use super::filter::DlqFilterArguments;
 
+/// Whether a command needs the records, or only what a listing shows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum LetterContent {
+    Kept,
+    Dropped,
+}
+
 /// One pipeline's dead letters. A file or a topic can also hold those of other pipelines.
 pub(super) struct OpenedDeadLetters<'p> {
     /// The name of the pipeline whose dead letters these are.
@@ -33,12 +40,16 @@ impl<'p> OpenedDeadLetters<'p> {
     pub(super) async fn read_matching(
         &mut self,
         filter: &DlqFilterArguments,
+        content: LetterContent,
     ) -> Result<Vec<ListedDeadLetter>, DlqError> {
         let owner = self.owner.clone();
         let wanted = filter.clone();
         // One dead letter of each other pipeline is enough to name it.
         let mut others = BTreeSet::new();
-        let is_wanted = move |_, letter: &StoredDeadLetter| {
+        let is_wanted = move |_, letter: &mut StoredDeadLetter| {
+            if content == LetterContent::Dropped {
+                letter.drop_content();
+            }
             if letter.pipeline == owner {
                 wanted.matches_dead_letter(letter)
             } else {

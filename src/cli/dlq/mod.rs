@@ -21,7 +21,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use error::DlqError;
 use filter::DlqFilterArguments;
-use letter_store::OpenedDeadLetters;
+use letter_store::{LetterContent, OpenedDeadLetters};
 use purge::PurgeArguments;
 use replay::DlqReplayArguments;
 use tailpost_base::config::Pipeline;
@@ -177,7 +177,7 @@ async fn run_subcommand(pipeline: &Pipeline, command: &DlqCommand) -> Result<Exi
     let mut stored = OpenedDeadLetters::open(pipeline, command.store_arguments())?;
     match command {
         DlqCommand::List(arguments) => {
-            let letters = stored.read_matching(&arguments.filter).await?;
+            let letters = stored.read_matching(&arguments.filter, LetterContent::Dropped).await?;
             if arguments.json {
                 print(&[formatting::to_json_array(&letters)?, b"\n".to_vec()].concat())?;
             } else {
@@ -196,7 +196,7 @@ async fn run_subcommand(pipeline: &Pipeline, command: &DlqCommand) -> Result<Exi
         DlqCommand::Replay(arguments) => return replay::run(pipeline, &mut stored, arguments).await,
         DlqCommand::Purge(arguments) => purge::run(&mut stored, arguments).await?,
         DlqCommand::Stats(arguments) => {
-            let letters = stored.read_matching(&arguments.filter).await?;
+            let letters = stored.read_matching(&arguments.filter, LetterContent::Dropped).await?;
             let stats = stats::DeadLetterStats::from_dead_letters(&letters);
             if arguments.json {
                 print(&[stats.to_json()?, b"\n".to_vec()].concat())?;
@@ -205,7 +205,7 @@ async fn run_subcommand(pipeline: &Pipeline, command: &DlqCommand) -> Result<Exi
             }
         }
         DlqCommand::Export(arguments) => {
-            for listed in stored.read_matching(&arguments.filter).await? {
+            for listed in stored.read_matching(&arguments.filter, LetterContent::Kept).await? {
                 print(&[formatting::to_json_line(&listed)?, b"\n".to_vec()].concat())?;
             }
         }

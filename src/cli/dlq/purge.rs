@@ -15,7 +15,7 @@ use tailpost_io::stores::dead_letters::{DeadLetterId, ListedDeadLetter, StoredDe
 
 use super::error::DlqError;
 use super::filter::DlqFilterArguments;
-use super::letter_store::OpenedDeadLetters;
+use super::letter_store::{LetterContent, OpenedDeadLetters};
 use super::{DlqStoreArguments, print};
 
 #[derive(Debug, Args)]
@@ -62,7 +62,7 @@ pub(super) async fn run(stored: &mut OpenedDeadLetters<'_>, arguments: &PurgeArg
         return Err(DlqError::NoTopic);
     }
     let mut letters = if arguments.ids.is_empty() {
-        stored.read_matching(&arguments.filter).await?
+        stored.read_matching(&arguments.filter, LetterContent::Dropped).await?
     } else {
         Vec::new()
     };
@@ -86,7 +86,11 @@ async fn purge_topic(
     if !arguments.filter.filters_only_by_end_time() || !arguments.ids.is_empty() {
         return Err(DlqError::SingleRecords);
     }
-    let held = stored.store.read_dead_letters(|_, _| true).await?;
+    let without_content = |_, letter: &mut StoredDeadLetter| {
+        letter.drop_content();
+        true
+    };
+    let held = stored.store.read_dead_letters(without_content).await?;
     let until = arguments.filter.until.map(format_rfc3339_millis);
     let is_old = |letter: &StoredDeadLetter| until.as_ref().is_none_or(|until| letter.parked_at < *until);
     let is_own = |letter: &StoredDeadLetter| arguments.all_pipelines || letter.pipeline == stored.owner;

@@ -38,7 +38,7 @@ use super::DlqStoreArguments;
 use super::encoder::ReplayEncoder;
 use super::error::DlqError;
 use super::filter::{DlqFilterArguments, YesNo};
-use super::letter_store::OpenedDeadLetters;
+use super::letter_store::{LetterContent, OpenedDeadLetters};
 use super::rebuild::{RebuildOptions, RebuildOutcome, rebuild_record};
 use super::sender::{LARGEST_GROUP, ReplayDelivery, ReplaySender};
 use crate::cli;
@@ -579,7 +579,7 @@ async fn select_dead_letters(
     if !arguments.again && filter.replayed.is_none() {
         filter.replayed = Some(YesNo::No);
     }
-    let mut letters = stored.read_matching(&filter).await?;
+    let mut letters = stored.read_matching(&filter, LetterContent::Kept).await?;
     if !arguments.again {
         letters.retain(|listed| !listed.is_replayed());
     }

@@ -76,16 +76,17 @@ impl<'p> OpenedDeadLetterStore<'p> {
         }
     }
 
-    /// The wanted dead letters, of whichever pipeline.
+    /// The wanted dead letters, of whichever pipeline. All are kept in memory, so `wanted` should drop a content that is not
+    /// needed.
     pub async fn read_dead_letters(
         &mut self,
-        mut wanted: impl FnMut(DeadLetterId, &StoredDeadLetter) -> bool + Send + 'static,
+        mut wanted: impl FnMut(DeadLetterId, &mut StoredDeadLetter) -> bool + Send + 'static,
     ) -> Result<TopicContents, DeadLetterAccessError> {
         match self {
             Self::File { store, .. } => {
                 let mut held = TopicContents::default();
-                store.for_each_dead_letter(|kept| {
-                    if wanted(DeadLetterId::Row(kept.id), &kept.letter) {
+                store.for_each_dead_letter(|mut kept| {
+                    if wanted(DeadLetterId::Row(kept.id), &mut kept.letter) {
                         held.letters.push(kept.into());
                     }
                 })?;
@@ -171,7 +172,7 @@ pub fn read_unreplayed_from_store<'a>(
         }
         let (owner, sink) = (pipeline.name.clone(), sink.to_owned());
         let mut store = OpenedDeadLetterStore::open(pipeline, &owner, state_dir)?;
-        let is_own = move |_, letter: &StoredDeadLetter| {
+        let is_own = move |_, letter: &mut StoredDeadLetter| {
             letter.pipeline == owner && (letter.sink == sink || letter.sink.is_empty())
         };
         let letters = match store.read_dead_letters(is_own).await {
@@ -191,7 +192,10 @@ pub fn delete_all_dead_letters<'a>(
         let owner = pipeline.name.clone();
         let mut store = OpenedDeadLetterStore::open(pipeline, &owner, state_dir)?;
         let own = store
-            .read_dead_letters(move |_, letter| letter.pipeline == owner)
+            .read_dead_letters(move |_, letter| {
+                letter.drop_content();
+                letter.pipeline == owner
+            })
             .await?;
         store.delete_dead_letters(&own.letters).await
     })

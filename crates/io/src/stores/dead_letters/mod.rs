@@ -155,6 +155,13 @@ pub struct StoredDeadLetter {
     pub notes: Vec<(String, String)>,
 }
 
+impl StoredDeadLetter {
+    /// Takes the record out, and leaves what a listing shows.
+    pub fn drop_content(&mut self) {
+        (self.key, self.value, self.headers) = (None, None, HeaderList::new());
+    }
+}
+
 impl From<&DeadLetter> for StoredDeadLetter {
     fn from(new: &DeadLetter) -> Self {
         let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();

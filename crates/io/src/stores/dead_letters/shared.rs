@@ -128,7 +128,7 @@ impl SharedDeadLetters {
     /// The dead letters that are `wanted`, in the order in which they were stored.
     pub(crate) async fn list(
         &mut self,
-        mut wanted: impl FnMut(DeadLetterId, &StoredDeadLetter) -> bool,
+        mut wanted: impl FnMut(DeadLetterId, &mut StoredDeadLetter) -> bool,
     ) -> Result<Vec<ListedDeadLetter>, DeliveryError> {
         let mut replays = BTreeMap::new();
         for collection in [DocumentCollection::FailedReplays, DocumentCollection::Replayed] {
@@ -152,8 +152,8 @@ impl SharedDeadLetters {
             if document.version != VERSION {
                 return Err(self.unreadable_error(id, &format!("it has version {}", document.version)));
             }
-            let (order, letter) = (document.order, StoredDeadLetter::from(document));
-            if !wanted(DeadLetterId::Row(id), &letter) {
+            let (order, mut letter) = (document.order, StoredDeadLetter::from(document));
+            if !wanted(DeadLetterId::Row(id), &mut letter) {
                 continue;
             }
             let replay = match replays.get(&id) {

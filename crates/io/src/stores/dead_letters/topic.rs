@@ -124,7 +124,7 @@ pub(crate) fn read_dead_letters(
     kafka: &config::KafkaConfig,
     topic: &str,
     fields: &EventHeaderNames,
-    mut wanted: impl FnMut(DeadLetterId, &StoredDeadLetter) -> bool,
+    mut wanted: impl FnMut(DeadLetterId, &mut StoredDeadLetter) -> bool,
 ) -> Result<TopicContents, DeadLetterTopicError> {
     let mut held = TopicContents::default();
     let mut replays = HashMap::new();
@@ -133,11 +133,12 @@ pub(crate) fn read_dead_letters(
             held.ends.insert(partition, offset + 1);
         }
         match meaning {
-            TopicRecordKind::DeadLetter(letter) if wanted(id, &letter) => {
-                let (letter, replay) = (*letter, None);
-                held.letters.push(ListedDeadLetter { id, letter, replay });
+            TopicRecordKind::DeadLetter(mut letter) => {
+                if wanted(id, &mut letter) {
+                    let (letter, replay) = (*letter, None);
+                    held.letters.push(ListedDeadLetter { id, letter, replay });
+                }
             }
-            TopicRecordKind::DeadLetter(_) => {}
             TopicRecordKind::Marker { of, replay } => {
                 replays.insert(of, replay);
             }
