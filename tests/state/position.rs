@@ -484,7 +484,13 @@ mod without_servers {
         let offline = Offline::new();
         assert_eq!(offline.run(&document(0x10), "import", "state", &[]).code, 0);
         // Importing the same position again changes nothing, and is allowed.
-        assert_eq!(offline.run(&document(0x10), "import", "state", &[]).code, 0);
+        let again = offline.run(&document(0x10), "import", "state", &[]);
+        assert!(
+            again.code == 0 && again.stderr.contains("nothing has moved"),
+            "{again:?}"
+        );
+        let too_large = " ".repeat((16 << 20) + 1);
+        refused(&offline.run(&too_large, "import", "state", &[]), 1, &["16 MiB"]);
         let other = document(0x20);
         refused(
             &offline.run(&other, "import", "state", &[]),

@@ -192,7 +192,13 @@ impl ImportArguments {
             None => Box::new(io::stdin()),
         };
         let mut text = Vec::new();
-        input.take(MAX_DOCUMENT_BYTES).read_to_end(&mut text)?;
+        input.take(MAX_DOCUMENT_BYTES + 1).read_to_end(&mut text)?;
+        if text.len() as u64 > MAX_DOCUMENT_BYTES {
+            let limit = MAX_DOCUMENT_BYTES >> 20;
+            return Err(io::Error::other(format!(
+                "it is larger than {limit} MiB, expected one checkpoint"
+            )));
+        }
         Ok(text)
     }
 }
@@ -237,6 +243,13 @@ async fn import_checkpoint(stored: &PipelineCheckpoint<'_>, arguments: &ImportAr
     };
     let (saved, position) = stored.replace_position(chosen, CheckpointChange::Import).await?;
     print_checkpoint_change(stored, &saved, &position, arguments.json)?;
+    if matches!(&saved, SavedCheckpoint::Position(before) if **before == position) {
+        complain!(
+            "note: {} had this position already, so nothing has moved. To move it to another store, first name that \
+             store in `spec.checkpoint` of the pipeline file",
+            stored.describe_store()
+        );
+    }
     if let Some(path) = leftover
         .map(FileStore::rename_with_moved_suffix)
         .transpose()
@@ -294,6 +307,6 @@ fn print_checkpoint_change(
         output::print_json(&serde_json::json!({"pipeline": name, "store": place, "before": before, "now": now}));
         return Ok(());
     }
-    let said = format!("pipeline `{name}` in {place}\nbefore: {before}\nnow: {now}\n");
+    let said = format!("saved the checkpoint of pipeline `{name}` in {place}\nbefore: {before}\nnow: {now}\n");
     output::print(said).map_err(PositionError::Output)
 }
