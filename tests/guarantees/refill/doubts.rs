@@ -214,6 +214,24 @@ fn a_counter_that_is_added_in_the_gap_shows_the_order_only_of_later_rows(db: Db)
     relay.checked(0, &["refills this gap by itself", "in the order of seq"]);
 }
 
+over_each!(a_counter_that_becomes_the_primary_key_in_the_gap_is_not_trusted: postgres, #[ignore] mysql, #[ignore] mariadb);
+fn a_counter_that_becomes_the_primary_key_in_the_gap_is_not_trusted(db: Db) {
+    let (bed, _server) = own_bed(db);
+    bed.app().run("ALTER TABLE events DROP seq, ADD PRIMARY KEY (id)");
+    let mut relay = kept_rows::relay(&bed, "", REFILL);
+    deliver_first_rows(&bed, &mut relay, 10);
+    relay.stop();
+    for n in [10, 1010, 2010] {
+        kept_rows::insert(&mut bed.app(), n..n + 1);
+    }
+    bed.app().run(match db {
+        Db::Postgres => "ALTER TABLE events DROP CONSTRAINT events_pkey, ADD seq bigserial PRIMARY KEY",
+        _ => "ALTER TABLE events DROP PRIMARY KEY, ADD seq BIGINT AUTO_INCREMENT PRIMARY KEY",
+    });
+    bed.drop_log();
+    assert_waits_for_operator(&bed, &mut relay, "can come in a wrong order", 10);
+}
+
 #[test]
 fn an_added_counter_does_not_order_the_old_rows_that_a_rewrite_brings_into_the_gap() {
     // The second statement erases the first one's transaction id from the catalog.

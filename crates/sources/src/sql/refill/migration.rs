@@ -82,7 +82,8 @@ pub(crate) async fn has_rows_older_than_counter(
     wanted: &str,
     refill: Option<&RowsBeforeGap>,
 ) -> Result<bool, SourceError> {
-    if !table.is_counter(at) || table.key.contains(&at) {
+    let is_key = table.key.contains(&at);
+    if !table.is_counter(at) || is_key && refill.is_none() {
         return Ok(false);
     }
     let is_older = match (table.dialect, time) {
@@ -97,7 +98,10 @@ pub(crate) async fn has_rows_older_than_counter(
             };
             format!("{} AND ({is_old})", is_column_altered_sql(table, at))
         }
-        (SqlDialect::Mysql, None) => "TRUE".to_owned(),
+        (SqlDialect::Mysql, None) => {
+            let gap_us = refill.and_then(|before| before.time_us).filter(|_| is_key);
+            (gap_us < Some(query_last_build_us(connection, table).await?)).to_string()
+        }
         (SqlDialect::Mysql, Some(time)) => {
             let built_us = query_last_build_us(connection, table).await?;
             let until = Timestamp::from_microsecond(built_us).unwrap_or_default();
