@@ -4,6 +4,7 @@ use std::fs;
 
 use super::remove::second_pipeline;
 use crate::support::beds::managed_admin::ManagedAdmin;
+use crate::support::server::OwnServer;
 use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, eventually};
 
 #[test]
@@ -28,4 +29,21 @@ fn a_slot_left_by_a_deleted_pipeline_file_alerts_across_restarts_until_it_is_dro
     eventually(DEADLINE, "the warning ends", || {
         relay.status()["abandoned_slots"][0].is_null()
     });
+}
+
+#[test]
+fn a_slot_that_is_still_being_created_is_not_left_behind() {
+    let server = OwnServer::postgres("");
+    let bed = Bed::on(Db::Postgres, &server);
+    let count_slots = || bed.admin().text("SELECT count(*)::text FROM pg_replication_slots");
+    let mut open = bed.app();
+    open.run("BEGIN; SELECT pg_current_xact_id()");
+    let mut relay = bed.relay(ANY_OUTBOX);
+    relay.start();
+    eventually(DEADLINE, "the slot's creation waits", || count_slots() == "1");
+    // Another machine sees no process of the pipeline.
+    let removed = bed.relay(ANY_OUTBOX).command(&["remove"], &["--yes", "--force"]);
+    super::assert_ended(&removed, 1, "is still creating slot");
+    relay.sigkill();
+    eventually(DEADLINE, "the server has given the slot up", || count_slots() == "0");
 }

@@ -132,7 +132,13 @@ pub(crate) async fn find_objects_to_remove(
     let mut other_user = None;
     if let Some(slot) = &server.slot {
         other_user = planner.other_user_of_slot(&config.slot, slot);
-        if let Some(pid) = slot.active_pid {
+        if let Some(pid) = slot.active_pid.filter(|_| slot.confirmed.is_none()) {
+            leftovers.reader = Some(format!(
+                "pid {pid} is still creating slot `{}`. If no instance runs, end that with SELECT \
+                 pg_terminate_backend({pid})",
+                config.slot
+            ));
+        } else if let Some(pid) = slot.active_pid {
             match ownership.diagnose_busy_slot(pid, evidence.saved.is_some()).await {
                 PostgresError::Ownership(_) => other_user = Some(format!("another pipeline reads it, as pid {pid}")),
                 PostgresError::SlotBusy { application, .. } if evidence.saved.is_none() => {

@@ -407,8 +407,11 @@ impl ControlConnection {
         const ACTION: &str = "create the replication slot";
         // A slot created on a standby cannot be synchronised to other standbys.
         let failover = failover && self.version >= SLOTS_FOLLOW && !self.is_in_recovery().await?;
+        // Otherwise the server would finish the slot after tailpost has ended. Windows refuses this setting.
+        const END_WITH_CLIENT: &str = "DO $$ BEGIN SET LOCAL client_connection_check_interval = '200ms'; \
+                                       EXCEPTION WHEN OTHERS THEN NULL; END $$";
         let statements = format!(
-            "{}; SELECT lsn::text FROM pg_create_logical_replication_slot({}, 'pgoutput'{})",
+            "{}; {END_WITH_CLIENT}; SELECT lsn::text FROM pg_create_logical_replication_slot({}, 'pgoutput'{})",
             disable_timeouts_sql(SettingScope::Transaction),
             quote_literal(name),
             if failover { ", false, false, true" } else { "" }
