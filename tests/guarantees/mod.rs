@@ -22,6 +22,7 @@ pub(crate) mod resume;
 mod several_sinks;
 mod shutdown;
 mod standby;
+mod stopped_replica;
 mod stuck;
 mod synchronous;
 mod takeover;

@@ -5,12 +5,15 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use tailpost_base::config::{ColumnProblem, NamePattern, Severity};
 use tailpost_base::model::report::finding::Finding;
 use tailpost_base::model::row::NameCase;
 use tailpost_base::status::SourceStatus;
+use tokio::time::Instant;
 
+use crate::dev_catch_up::DevCatchUp;
 use crate::renamed_outboxes::RenamedOutbox;
 
 /// The result of one comparison of the selected tables with the server. Each text names the table and the remedy.
@@ -26,6 +29,8 @@ pub(super) struct TableCoverageResult {
     pub(super) warnings: Vec<String>,
     /// Patterns without a table. The events of a table that is created later will arrive.
     pub(super) unmatched: Vec<(NamePattern, String)>,
+    /// `check` fails for it at once. A running pipeline passes it to [`TableCoverageReport::report_replica`].
+    pub(super) stopped_replica: Option<StoppedReplica>,
 }
 
 impl TableCoverageResult {
@@ -54,7 +59,8 @@ impl TableCoverageResult {
                 Finding::bad("tables", text)
             }
         });
-        faults.chain(unmatched).chain(warnings).collect()
+        let replica = self.stopped_replica.map(StoppedReplica::into_finding);
+        faults.chain(replica).chain(unmatched).chain(warnings).collect()
     }
 }
 
@@ -85,6 +91,20 @@ fn may_start_without_table(pattern: &NamePattern, is_first_start: bool) -> bool 
     is_first_start || !pattern.is_literal()
 }
 
+/// A read-only server's own report that it applies no changes. Its log is idle, although events may wait on the primary.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct StoppedReplica {
+    pub(super) text: String,
+    /// Differs between two reports if the server has applied changes meanwhile, or is another server.
+    pub(super) state: String,
+}
+
+impl StoppedReplica {
+    pub(super) fn into_finding(self) -> Finding {
+        Finding::bad("replica", self.text)
+    }
+}
+
 /// Remembers the findings of one pipeline across its connections.
 #[derive(Debug, Clone, Default)]
 pub struct TableCoverageReport(Arc<Mutex<ReportedFaults>>);
@@ -92,8 +112,8 @@ pub struct TableCoverageReport(Arc<Mutex<ReportedFaults>>);
 #[derive(Debug, Default)]
 struct ReportedFaults {
     is_first_start: bool,
-    /// Under `run --dev`, tables come and go all day.
-    is_dev: bool,
+    /// Set under `run --dev`, where tables come and go all day.
+    dev: Option<DevCatchUp>,
     has_new_reset: bool,
     /// The latest comparison of the tables with the server; `None` before the first.
     last: Option<TableCoverageResult>,
@@ -101,29 +121,38 @@ struct ReportedFaults {
     awaited: BTreeSet<String>,
     /// Losses that no later comparison can see. They stand until the process ends.
     losses: BTreeSet<String>,
+    /// The state of a stopped replica, and since when it has had that state.
+    replica_stopped: Option<(String, Instant)>,
+    /// Set once the replica has been stopped for too long.
+    replica_fault: Option<String>,
     faults: Vec<String>,
     warnings: Vec<String>,
 }
 
 impl TableCoverageReport {
-    pub(super) fn for_dev() -> Self {
+    pub(super) fn for_dev(catch_up: DevCatchUp) -> Self {
         let report = Self::default();
-        report.lock().is_dev = true;
+        report.lock().dev = Some(catch_up);
         report
     }
 
     pub(super) fn is_dev(&self) -> bool {
-        self.lock().is_dev
+        self.lock().dev.is_some()
+    }
+
+    /// `None` unless the reader is `run --dev`.
+    pub(super) fn dev_catch_up(&self) -> Option<DevCatchUp> {
+        self.lock().dev.clone()
     }
 
     /// Under `run --dev`, says in one line that the tables begin anew. Returns false for any other reader.
     pub(super) fn report_reset_if_dev(&self, cause: &str) -> bool {
         let mut reported = self.lock();
-        if reported.is_dev {
+        if reported.dev.is_some() {
             reported.has_new_reset = true;
             tracing::info!("reset: {cause}, so tailpost starts afresh and sends all new rows");
         }
-        reported.is_dev
+        reported.dev.is_some()
     }
 
     /// Whether a reset was reported since the last call.
@@ -137,7 +166,30 @@ impl TableCoverageReport {
     }
 
     pub(super) fn has_faults(&self) -> bool {
-        !self.lock().faults.is_empty()
+        let reported = self.lock();
+        !reported.faults.is_empty() || reported.replica_stopped.is_some()
+    }
+
+    /// A replica may be stopped for `timeout`, as during a restart of its primary.
+    pub(super) fn report_replica(
+        &self,
+        source_status: &SourceStatus,
+        stopped: Option<StoppedReplica>,
+        timeout: Duration,
+    ) {
+        let mut reported = self.lock();
+        let before = reported.replica_stopped.take();
+        let fault = stopped.and_then(|StoppedReplica { text, state }| {
+            let since = before
+                .filter(|(known, _)| *known == state)
+                .map_or_else(Instant::now, |(_, since)| since);
+            reported.replica_stopped = Some((state, since));
+            (since.elapsed() >= timeout).then_some(text)
+        });
+        if reported.replica_fault != fault {
+            reported.replica_fault = fault;
+            reported.publish_to_status(source_status);
+        }
     }
 
     pub(super) fn report_coverage_changes(&self, source_status: &SourceStatus, now: TableCoverageResult) {
@@ -148,7 +200,7 @@ impl TableCoverageReport {
             Some(_) => reported.awaited.contains(pattern.as_str()),
         });
         reported.awaited = awaited.map(NamePattern::to_string).collect();
-        if let Some(before) = reported.last.as_ref().filter(|_| !reported.is_dev) {
+        if let Some(before) = reported.last.as_ref().filter(|_| reported.dev.is_none()) {
             for table in now.tables.difference(&before.tables) {
                 tracing::info!(table, "a new table matches a table pattern in the pipeline file");
             }
@@ -205,18 +257,18 @@ impl ReportedFaults {
         for (pattern, text) in unmatched {
             if self.awaited.contains(pattern.as_str()) {
                 warnings.push(text);
-            } else if !self.is_dev {
+            } else if self.dev.is_none() {
                 faults.push(text);
             }
         }
-        faults.extend(self.losses.iter().cloned());
+        faults.extend(self.losses.iter().chain(&self.replica_fault).cloned());
         for fault in faults.iter().filter(|fault| !self.faults.contains(fault)) {
             tracing::error!("not captured: {fault}");
         }
         for warning in warnings.iter().filter(|warning| !self.warnings.contains(warning)) {
             tracing::warn!("{warning}");
             // A mistyped table looks like one that a migration will create, and `compose up --wait` shows no log.
-            if self.is_dev {
+            if self.dev.is_some() {
                 source_status.set_last_error(warning);
             }
         }

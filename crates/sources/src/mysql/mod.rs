@@ -194,6 +194,7 @@ impl MysqlSource {
             Arc::clone(&options.ddl_seen),
             self.report.clone(),
             log.source_status.clone(),
+            self.options.progress_timeout,
         ));
         let watching = async move {
             tokio::select! {

@@ -138,6 +138,7 @@ impl PostgresSource {
                 .and_then(|read_by| read_by.file.slot.as_ref()?.revision),
             stream,
             horizons,
+            progress_timeout: self.options.progress_timeout,
         };
         let stop_monitor = CancellationToken::new();
         let watching = AbortOnDropHandle::new(tokio::spawn(

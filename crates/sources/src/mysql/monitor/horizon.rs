@@ -6,7 +6,7 @@ use tailpost_io::clients::mysql::MysqlClientError;
 use tailpost_io::clients::mysql::client::MysqlClient;
 
 use crate::horizons::OpenTransactions;
-use crate::mysql::connection::role::{ReplicationRole, query_replication_role};
+use crate::mysql::connection::role::{ReplicationRole, ReplicationStatus};
 use crate::mysql::connection::server::parse_first_row_cell;
 use crate::mysql::error::MysqlError;
 
@@ -29,7 +29,7 @@ pub(in crate::mysql) enum TransactionList {
 
 pub(in crate::mysql) async fn query_open_transactions(client: &mut MysqlClient) -> Result<TransactionList, MysqlError> {
     // A replicated row has the time of its origin, and may arrive much later.
-    if query_replication_role(client).await? != ReplicationRole::Origin {
+    if ReplicationStatus::query(client).await?.role() != ReplicationRole::Origin {
         return Ok(TransactionList::Useless("the server can get rows from another server"));
     }
     let listed = query_in_own_transaction(client).await;

@@ -33,7 +33,7 @@ use super::history::schema::{SchemaConnection, TablePresence, quoted_table_name}
 use super::monitor::coverage::{self, ListedTable};
 use super::monitor::horizon::{self, TransactionList};
 use crate::horizons::HorizonWatch;
-use crate::mysql::connection::role::{ReplicationRole, query_replication_role};
+use crate::mysql::connection::role::{ReplicationRole, ReplicationStatus};
 use crate::select::ChangeSelector;
 use crate::sql::{DeleteOutcome, QueryRow, SqlConnection, SqlDialect, TableDescription, TableError, TimeColumn};
 use crate::{LockWatch, LogEnd, SourceError};
@@ -253,7 +253,7 @@ impl SqlConnection for MysqlTableConnection {
 
     /// A stopped channel counts too, because somebody may start it again.
     async fn may_receive_replicated_rows(&mut self, _tables: &[TableDescription]) -> Result<bool, SourceError> {
-        Ok(query_replication_role(&mut self.client).await? == ReplicationRole::Replica)
+        Ok(ReplicationStatus::query(&mut self.client).await?.role() == ReplicationRole::Replica)
     }
 
     async fn find_cascading_foreign_keys(

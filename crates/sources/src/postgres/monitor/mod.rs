@@ -9,6 +9,7 @@ mod large_transaction;
 pub(super) mod lookup;
 pub(super) mod outbox_size;
 pub(super) mod replay_slot;
+pub(super) mod standby;
 mod table_watch;
 
 use std::collections::BTreeSet;
@@ -100,6 +101,7 @@ pub(super) struct PostgresMonitor {
     pub(super) revision: Option<PublicationRevision>,
     pub(super) stream: watch::Receiver<StreamState>,
     pub(super) horizons: Option<HorizonWatch>,
+    pub(super) progress_timeout: Duration,
 }
 
 impl PostgresMonitor {
@@ -168,6 +170,11 @@ impl PostgresMonitor {
         let mut stream = self.stream.clone();
         stream.mark_changed();
         let mut warned = None;
+        // A primary becomes a standby only by a restart, which ends this connection.
+        let is_standby = match control.is_in_recovery().await {
+            Ok(is_standby) => is_standby,
+            Err(error) => return error,
+        };
         let mut decoding = LargeTransactionWatch::new(&self.source_status);
         loop {
             let result = tokio::select! {
@@ -188,7 +195,7 @@ impl PostgresMonitor {
                         error
                     })
                 }
-                _ = timer.tick() => self.poll_server(&control, observed, tables, &mut decoding).await,
+                _ = timer.tick() => self.poll_server(&control, is_standby, observed, tables, &mut decoding).await,
             };
             if let Err(error) = result {
                 // The statement can fail on a connection that a shutdown has just ended.
@@ -226,6 +233,7 @@ impl PostgresMonitor {
     async fn poll_server(
         &self,
         control: &ControlConnection,
+        is_standby: bool,
         observed: &watch::Sender<PostgresObservation>,
         tables: &mut TableCoverageWatch<'_>,
         decoding: &mut LargeTransactionWatch<'_>,
@@ -258,6 +266,12 @@ impl PostgresMonitor {
                 };
             });
         }
+        let mut stopped = None;
+        if is_standby {
+            stopped = standby::query_stopped_standby(control, &self.starter.endpoint.address()).await?;
+        }
+        self.report
+            .report_replica(&self.source_status, stopped, self.progress_timeout);
         tables.poll_publication_coverage(control).await?;
         observed.send_modify(|observed| {
             observed.revision = tables.revision;

@@ -17,11 +17,12 @@ use super::connection::control::{ControlConnection, check_target_session_attrs};
 use super::connection::server_choice::identify_system;
 use super::connection::{managed, pooler};
 use super::error::PostgresError;
-use super::monitor::replay_slot;
+use super::monitor::{replay_slot, standby};
 use super::start::ownership::SlotOwnershipCheck;
 use super::start::wal_level;
 use super::stream::synchronous;
 use super::{OLDEST_VERSION, publication};
+use crate::table_coverage::StoppedReplica;
 use crate::{PipelineIdentity, PositionOrMarks, RecoveryAction, backfill};
 
 /// Checks the servers, the publication and the slot, without changing them. `beginning` is `None` if the checkpoint could
@@ -90,6 +91,8 @@ async fn check_server(
         return failover::check_standby_slot_copy(&control, config, findings).await;
     }
     findings.push(Finding::good(subject, format!("version {version}")));
+    let stopped = standby::query_stopped_standby(&control, &endpoint.address()).await?;
+    findings.extend(stopped.map(StoppedReplica::into_finding));
     let slot = control.query_slot(&config.slot).await?;
     check_server_settings(&control, in_recovery, findings).await?;
     check_free_slots_and_senders(&control, slot.is_none(), findings).await?;

@@ -20,6 +20,7 @@ use self::filters::ReplicationFilters;
 use crate::TableCoverageReport;
 use crate::mysql::assemble::tables::{SYSTEM_SCHEMAS, TABLE_TYPES};
 use crate::mysql::connection::endpoint::MysqlEndpoint;
+use crate::mysql::connection::role::ReplicationStatus;
 use crate::mysql::connection::server::{ServerVariables, quote_literal, table_patterns_to_sql_condition};
 use crate::mysql::error::MysqlError;
 use crate::mysql::history::schema::{self, TablePresence};
@@ -64,9 +65,14 @@ pub(crate) async fn watch_selected_tables(
     ddl_seen: Arc<Notify>,
     report: TableCoverageReport,
     source_status: SourceStatus,
+    progress_timeout: Duration,
 ) {
     loop {
-        let pace = if report.has_faults() { PACE_WITH_FAULTS } else { PACE };
+        let pace = if report.has_faults() {
+            PACE_WITH_FAULTS
+        } else {
+            progress_timeout.clamp(PACE_WITH_FAULTS, PACE)
+        };
         if timeout(pace, ddl_seen.notified()).await.is_ok() {
             sleep(SETTLE).await;
         }
@@ -78,7 +84,10 @@ pub(crate) async fn watch_selected_tables(
             compared
         };
         match compared.await {
-            Ok((comparison, _)) => report.report_coverage_changes(&source_status, comparison),
+            Ok((mut comparison, _)) => {
+                report.report_replica(&source_status, comparison.stopped_replica.take(), progress_timeout);
+                report.report_coverage_changes(&source_status, comparison);
+            }
             Err(error) => {
                 tracing::debug!(error = %error_chain(&error), "cannot check whether the selected tables are captured");
             }
@@ -95,7 +104,12 @@ pub(crate) async fn check_selected_tables(
     let selector = ChangeSelector::for_mysql(config).with_name_case(variables.name_case());
     let mut tables = list_tables_with_retries(client, &selector).await?;
     let filters = ReplicationFilters::query(client, variables).await?;
-    let mut comparison = TableCoverageResult::default();
+    let replication = ReplicationStatus::query(client).await?;
+    let mut comparison = TableCoverageResult {
+        stopped_replica: replication.find_stopped_replica(variables),
+        warnings: Vec::from_iter(replication.failed_applier_warning(variables)),
+        ..TableCoverageResult::default()
+    };
     for pattern in selector.table_patterns() {
         let matches = |table: &ListedTable| {
             table.selection.is_some() && pattern.matches_with_case(selector.name_case(), &table.schema, &table.name)
