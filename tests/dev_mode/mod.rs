@@ -3,6 +3,7 @@
 mod isolation;
 mod resets;
 mod waits;
+mod wal;
 
 use mongodb::bson::doc;
 

@@ -80,18 +80,35 @@ fn a_restart_of_the_server_repeats_no_row(db: Db) {
 }
 
 #[test]
-fn the_logged_statement_frees_the_database_and_the_slot_returns_if_nothing_is_dropped() {
-    let (database, target) = (DevDatabase(Bed::new(Db::Postgres)), accepting_target());
-    let mut relay = database.relay(&target.pipeline(""), "");
+fn after_the_logged_statement_without_a_drop_the_new_rows_arrive_and_no_older_ones() {
+    // The open transaction would hold up the slots of other tests.
+    let server = OwnServer::postgres("");
+    let (database, target) = (DevDatabase(Bed::on(Db::Postgres, &server)), accepting_target());
+    let mut relay = database.relay(&target.pipeline(""), ", start: {backfill: {where: 'id = 2'}}");
     database.migrate(1);
+    database.write(2, 2);
     start_dev(&mut relay);
     let statement = statement_of_the_guide(&database.0.name);
     relay.wait_log(&statement);
+    assert_payloads(&target, &[2]);
+    let mut open = database.0.admin();
+    open.run("BEGIN; SAVEPOINT s; INSERT INTO events (id, payload) VALUES (4, '4')");
+    // The row of a savepoint has another transaction id than its event.
+    database
+        .0
+        .admin()
+        .run("BEGIN; SAVEPOINT s; INSERT INTO events (id, payload) VALUES (3, '3'); COMMIT");
+    assert_payloads(&target, &[2, 3]);
     database.server().run(&statement);
     database.wait_for_no_slot();
-    relay.wait_log("the database is the same as before");
-    database.write(2, 2);
-    assert_payloads(&target, &[2]);
+    open.run("COMMIT");
+    assert_payloads(&target, &[2, 3, 4]);
+
+    database.server().run(&statement);
+    database.write(5, 5);
+    target.wait(4);
+    database.write(6, 6);
+    assert_payloads(&target, &[2, 3, 4, 5, 6]);
 }
 
 /// One transaction that replaces the publication and the table. The new table's row has the payload 2.

@@ -12,6 +12,7 @@ mod checkpoint_echo;
 pub mod cleanup;
 mod contract;
 pub mod database;
+mod dev_catch_up;
 pub mod discovery;
 mod error;
 mod float_text;

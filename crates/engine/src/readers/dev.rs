@@ -67,8 +67,8 @@ pub async fn run_dev_pipeline(
         let failure = result.as_ref().err().map(|error| {
             let way_out = matches!(error, PipelineError::Source(SourceError::RealPipeline(_))).then(|| {
                 format!(
-                    "if that pipeline was only a trial, stop it, and run `tailpost remove {} --yes --force`. Otherwise \
-                     give --dev a development server, and another --state-dir or `metadata.name`",
+                    "give --dev a development server, and another --state-dir or `metadata.name`. If that pipeline was \
+                     only your own trial, stop it, and run `tailpost remove {} --yes`",
                     pipeline_arguments(&file, &state_dir)
                 )
             });

@@ -8,10 +8,9 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tailpost_base::config::{BackfillConfig, Pipeline};
 use tailpost_base::model::position::Position;
-use tailpost_base::status::SourceStatus;
 use tokio::time::{Instant, sleep_until};
 
-use super::{DevSlot, OwnershipEvidence, SlotOrigin, SourceFactory};
+use super::{DevSlot, OwnershipEvidence, SlotDatabase, SourceFactory};
 use crate::backfill::BackfillPurpose;
 use crate::{LogChannel, PipelineIdentity, RecoveryAction, SourceError, SourceOptions, TableCoverageReport};
 
@@ -28,6 +27,8 @@ pub struct DevSource {
     source: Option<SourceFactory>,
     /// Whether the server's log is no longer the one of the first start.
     has_other_log: bool,
+    /// Whether the file's backfill is unfinished.
+    owes_backfill: bool,
     report: TableCoverageReport,
     next_attempt: Instant,
 }
@@ -35,13 +36,15 @@ pub struct DevSource {
 impl DevSource {
     /// `pipeline` is `real` with the settings of a temporary reader.
     pub fn new(real: &Pipeline, mut pipeline: Pipeline, name: String) -> Self {
+        let slot = super::prepare_dev_reader(&real.source, &mut pipeline.source);
         Self {
-            slot: super::prepare_dev_reader(&real.source, &mut pipeline.source),
+            report: TableCoverageReport::for_dev(slot.as_ref().map(DevSlot::catch_up).unwrap_or_default()),
+            owes_backfill: pipeline.backfill.is_some(),
+            slot,
             pipeline,
             name,
             source: None,
             has_other_log: false,
-            report: TableCoverageReport::for_dev(),
             next_attempt: Instant::now(),
         }
     }
@@ -80,14 +83,15 @@ impl DevSource {
         let (stop, status) = (log.stop.clone(), log.source_status.clone());
         while stop.run_until_cancelled(sleep_until(self.next_attempt)).await.is_some() {
             let Some(source) = &self.source else {
-                let starting = stop.run_until_cancelled(Box::pin(self.start_afresh(&status)));
+                let starting = stop.run_until_cancelled(Box::pin(self.start_afresh(log, options.stall_timeout)));
                 self.source = starting.await.transpose()?;
                 log.batches.last = None;
                 continue;
             };
+            let delivered = log.confirmed.clone();
             let following = async {
-                match &self.slot {
-                    Some(slot) => slot.follow_stream().await,
+                match &mut self.slot {
+                    Some(slot) => slot.follow_stream(delivered, options.stall_timeout).await,
                     None => pending().await,
                 }
             };
@@ -102,7 +106,11 @@ impl DevSource {
             if has_streamed {
                 status.set_starting();
             }
-            if stop.run_until_cancelled(Box::pin(self.recover(&error, log))).await == Some(false) {
+            if stop
+                .run_until_cancelled(Box::pin(self.recover(&error, log, options.stall_timeout)))
+                .await
+                == Some(false)
+            {
                 if has_streamed && error.recovery_action() == RecoveryAction::Halt {
                     self.next_attempt = Instant::now() + PAUSE_AFTER_HALTED_STREAM;
                 }
@@ -113,11 +121,15 @@ impl DevSource {
     }
 
     /// Returns true if the error belongs to a reset, so that the source goes on at once.
-    async fn recover(&mut self, error: &SourceError, log: &mut LogChannel) -> bool {
+    async fn recover(&mut self, error: &SourceError, log: &mut LogChannel, stall_timeout: Duration) -> bool {
         // Taken first, so that a stop in the middle leaves no source without its slot.
         let source = self.source.take();
+        self.owes_backfill &= log
+            .batches
+            .last_sent_position()
+            .is_none_or(|sent| sent.backfill_position().is_some());
         if let Some(slot) = &mut self.slot {
-            if !slot.outlasts(error).await {
+            if !slot.outlasts(error, stall_timeout).await {
                 return true;
             }
         } else if error.fault().gap.is_some() {
@@ -142,12 +154,16 @@ impl DevSource {
     }
 
     /// Prepares a source that begins at the log's end.
-    async fn start_afresh(&mut self, status: &SourceStatus) -> Result<SourceFactory, SourceError> {
+    async fn start_afresh(&mut self, log: &LogChannel, stall_timeout: Duration) -> Result<SourceFactory, SourceError> {
         let mut backfill = self.pipeline.backfill.clone();
         if let Some(slot) = &mut self.slot {
-            if slot.open(status).await? == SlotOrigin::NewDatabase {
-                self.report.report_reset_if_dev("the database is new");
-                backfill = None;
+            match slot.open(log, stall_timeout, self.owes_backfill).await? {
+                SlotDatabase::Known => {}
+                SlotDatabase::Same => backfill = None,
+                SlotDatabase::New => {
+                    self.report.report_reset_if_dev("the database is new");
+                    (backfill, self.owes_backfill) = (None, false);
+                }
             }
             self.pipeline.source = slot.reader();
         } else {

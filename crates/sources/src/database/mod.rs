@@ -26,7 +26,7 @@ pub use crate::contract::{
 };
 use crate::mongodb::discovery::MongodbDiscovery;
 use crate::mysql::discovery::MysqlDiscovery;
-use crate::postgres::dev_slot::{DevSlot, SlotOrigin};
+use crate::postgres::dev_slot::{DevSlot, SlotDatabase};
 use crate::postgres::discovery::PostgresDiscovery;
 pub use crate::postgres::{
     ReplaySlot, Slot, TemporaryPublication, create_temporary_publication, inherit_last_event_end_lsn,

@@ -158,6 +158,7 @@ impl PostgresSource {
         let mut assembler = PgoutputAssembler::new(&database, selector.with_earlier_patterns(&left_out), position)
             .with_database_facts(facts);
         assembler.renamed_row_policy = RenamedRowPolicy::new(&self.identity, is_diverted);
+        assembler.catch_up = self.report.dev_catch_up().filter(|_| !is_diverted);
         let stream = WalStream::new(link, assembler, lookups, state, self.config.max_message_bytes);
         let stream = stream.with_warning_for_events_before(is_against_start.then_some(log_end));
         let result = stream.run(log, observed, &options).await;
@@ -174,6 +175,6 @@ impl PostgresSource {
     pub async fn run(self, log: &mut LogChannel) -> Result<(), SourceError> {
         log.batches
             .reset_checkpoint_echo_filter(!self.config.state_tables.is_empty());
-        self.stream_wal(log).await
+        Box::pin(self.stream_wal(log)).await
     }
 }

@@ -225,7 +225,7 @@ impl Position {
     }
 
     /// Whether both positions are equally far. The facts that they carry, such as horizons, may differ.
-    pub(crate) fn is_at_same_place(&self, other: &Self) -> bool {
+    pub fn is_at_same_place(&self, other: &Self) -> bool {
         self.log_coordinates() == other.log_coordinates()
             && match (self, other) {
                 (Self::Postgres(one), Self::Postgres(other)) => one.partial == other.partial,

@@ -56,6 +56,7 @@ struct HeldChange {
 
 #[derive(Debug)]
 struct CopyInProgress {
+    relation: u32,
     table: Arc<Table>,
     selection: SelectedAs,
     snapshot: CopySnapshot,
@@ -212,6 +213,7 @@ impl PgoutputAssembler {
             AdoptionStep::Copied { columns, snapshot } => {
                 let table = Arc::new(self.build_copied_table(relation, &selected_as, &columns));
                 let mut copy = CopyInProgress {
+                    relation,
                     table,
                     selection,
                     snapshot,
@@ -269,9 +271,11 @@ impl PgoutputAssembler {
         let change = parts
             .decode_change(&copy.table)
             .map_err(|source| PostgresError::Row { lsn, source })?;
-        if let (false, Some(index)) = (copy.try_pair_copied_row_with_held_change(&change), index) {
-            let selection = copy.selection;
-            self.emit_or_skip_change(lsn, index, RowOutcome::Event(selection, change));
+        let (relation, selection) = (copy.relation, copy.selection);
+        let is_duplicate = copy.try_pair_copied_row_with_held_change(&change)
+            || (self.catch_up.as_ref()).is_some_and(|catch_up| catch_up.take_if_sent(relation, &change));
+        if let (false, Some(index)) = (is_duplicate, index) {
+            self.emit_or_skip_row(relation, lsn, index, RowOutcome::Event(selection, change));
         }
         Ok(())
     }
@@ -337,7 +341,7 @@ impl PgoutputAssembler {
              are published before the existing rows, and may be published twice"
         );
         let held = held.take().unwrap_or_default();
-        self.emit_held_changes(lsn, held, None)
+        self.emit_held_changes(relation, lsn, held, None)
     }
 
     /// Emits the held-back changes if the open transaction finishes adding a table. Called before each commit; `end` is
@@ -357,13 +361,14 @@ impl PgoutputAssembler {
         }
         // An ordinary table's copy already shows the result of the changes in its snapshot.
         let copy = mem::take(&mut self.adoptions.copy).filter(|copy| copy.selection == SelectedAs::Table);
-        self.emit_held_changes(unit.commit, held, copy.map(|copy| copy.snapshot))
+        self.emit_held_changes(relation, unit.commit, held, copy.map(|copy| copy.snapshot))
     }
 
     /// Emits held-back changes as part of the open transaction at `lsn`. Drops those that the snapshot `superseded`
     /// already contains.
     fn emit_held_changes(
         &mut self,
+        relation: u32,
         lsn: Lsn,
         changes: Vec<HeldChange>,
         superseded: Option<CopySnapshot>,
@@ -374,7 +379,7 @@ impl PgoutputAssembler {
                 .as_ref()
                 .is_some_and(|snapshot| snapshot.includes_transaction(held.xid));
             if let Some(index) = self.assign_change_index(lsn, "a row")?.filter(|_| is_wanted) {
-                self.emit_or_skip_change(lsn, index, RowOutcome::Event(held.selection, held.change));
+                self.emit_or_skip_row(relation, lsn, index, RowOutcome::Event(held.selection, held.change));
                 if let Some(event) = self.events.last_mut() {
                     event.commit_time_us = held.commit_time_us;
                 }

@@ -45,6 +45,7 @@ use super::pgoutput::{LogicalMessage, decode};
 use super::publication::adoption::is_add_table_message_prefix;
 use super::start::same_log_check::{SameLogCheck, SameLogStatus, log_identity_marker_of_message};
 use super::stream::socket::BACKLOG_LAG;
+use crate::dev_catch_up::DevCatchUp;
 use crate::renamed_outboxes::{RenamedOutbox, RenamedRowPolicy};
 use crate::select::ChangeSelector;
 
@@ -60,6 +61,8 @@ pub(super) struct PgoutputAssembler {
     /// For an outbox that is renamed while this stream runs.
     pub(super) renamed_row_policy: RenamedRowPolicy,
     unreported_outboxes: Vec<RenamedOutbox>,
+    /// `None` unless the reader is `run --dev`.
+    pub(super) catch_up: Option<DevCatchUp>,
     /// `None` if the database is in UTF-8.
     transcoder: Option<Transcoder>,
     adoptions: TableAdoptionTracker,
@@ -129,6 +132,7 @@ impl PgoutputAssembler {
             earlier_outboxes: EarlierOutboxes::default(),
             renamed_row_policy: RenamedRowPolicy::default(),
             unreported_outboxes: Vec::new(),
+            catch_up: None,
             transcoder: None,
             adoptions: TableAdoptionTracker::default(),
             lookup: None,
@@ -567,6 +571,15 @@ impl PgoutputAssembler {
                 );
             }
         }
+    }
+
+    /// Like [`Self::emit_or_skip_change`], for a row that `run --dev` may later copy.
+    #[inline(always)]
+    fn emit_or_skip_row(&mut self, relation: u32, lsn: Lsn, index: u32, outcome: RowOutcome) {
+        if let (Some(catch_up), Some(unit), RowOutcome::Event(_, change)) = (&self.catch_up, &self.unit, &outcome) {
+            catch_up.note_row((unit.commit, lsn, index), unit.xid, relation, change);
+        }
+        self.emit_or_skip_change(lsn, index, outcome);
     }
 
     /// Adds a change of the open transaction to the batch, or counts it as skipped.

@@ -100,7 +100,7 @@ impl PgoutputAssembler {
             (RowOutcome::Event(selection, change), _) if is_held => {
                 self.hold_back_change(lsn, relation, selection, change)?;
             }
-            (made, Some(index)) => self.emit_or_skip_change(lsn, index, made),
+            (made, Some(index)) => self.emit_or_skip_row(relation, lsn, index, made),
             (_, None) => {}
         }
         Ok(())

@@ -10,6 +10,7 @@ use tailpost_base::model::report::error_text::error_chain;
 
 use super::check_can_create_publication;
 use super::coverage::{CaptureGap, PublicationCoverage};
+use super::journal::AdoptionJournal;
 use crate::postgres::connection::control::{ControlConnection, first_cell};
 use crate::postgres::connection::server_choice::UsableServerSearch;
 use crate::postgres::error::PostgresError;
@@ -103,6 +104,22 @@ pub(crate) async fn create_dev_publication(
         coverage.create_publication_sql()?
     };
     control.create_publication_if_absent(name, &statement).await.map(drop)
+}
+
+/// Takes all tables out of the publication of `run --dev`, so that the next stream adds them again, with their rows.
+pub(crate) async fn empty_dev_publication(control: &ControlConnection, name: &str) -> Result<(), PostgresError> {
+    let sql = "SELECT string_agg('ONLY ' || prrelid::regclass, ', ') FROM pg_publication_rel \
+               JOIN pg_publication p ON p.oid = prpubid WHERE pubname = $1";
+    let tables: Option<String> = first_cell(&control.query_rows(ACTION, sql, &[&name]).await?, ACTION)?;
+    let mut journal = AdoptionJournal::read(control, name).await?;
+    journal.pending.clear();
+    let drop_tables = tables.map(|tables| format!("; ALTER PUBLICATION {name} DROP TABLE {tables}"));
+    control
+        .execute(
+            ACTION,
+            &(journal.comment_statement(name) + &drop_tables.unwrap_or_default()),
+        )
+        .await
 }
 
 async fn drop_abandoned_publications(control: &ControlConnection) -> Result<(), PostgresError> {

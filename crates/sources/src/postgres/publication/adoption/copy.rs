@@ -17,10 +17,12 @@ pub(super) struct TableCopy {
     pub(super) statement: String,
 }
 
-/// Begins the transaction that copies a table. Returns `None` if the table was dropped.
+/// Begins the transaction that copies a table. Returns `None` if the table was dropped. With `first_xid`, the rows of
+/// earlier transactions are left out.
 pub(super) async fn begin_table_copy(
     control: &ControlConnection,
     relation: u32,
+    first_xid: Option<u32>,
 ) -> Result<Option<TableCopy>, PostgresError> {
     let table = loop {
         let Some(table) = query_table_name(control, relation).await? else {
@@ -37,6 +39,10 @@ pub(super) async fn begin_table_copy(
             break table;
         }
         control.execute(ACTION, "ROLLBACK").await?;
+    };
+    let wanted = match first_xid {
+        Some(xid) => format!("age(t.xmin) BETWEEN 0 AND age('{xid}'::xid)"),
+        None => "true".to_owned(),
     };
     check_table_size_for_copy(control, relation).await?;
     let LoggedColumns { columns, serial } = query_columns(control, &[relation])
@@ -59,7 +65,7 @@ pub(super) async fn begin_table_copy(
            'I'::bytea || oidsend({relation}::oid) || 'N'::bytea || int2send(cardinality(cells)::int2) || \
            (SELECT string_agg(coalesce('t'::bytea || int4send(octet_length(cell)) || convert_to(cell, getdatabaseencoding()), 'n'), \
              '' ORDER BY n) FROM unnest(cells) WITH ORDINALITY u(cell, n)))) \
-         FROM (SELECT ARRAY[{}]::text[] AS cells FROM {table} t ORDER BY {order} OFFSET 0) sorted",
+         FROM (SELECT ARRAY[{}]::text[] AS cells FROM {table} t WHERE {wanted} ORDER BY {order} OFFSET 0) sorted",
         texts.join(", ")
     );
     let snapshot = query_snapshot(control).await?;

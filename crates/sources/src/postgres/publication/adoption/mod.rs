@@ -271,7 +271,11 @@ impl TableAdopter<'_> {
         const ACTION: &str = "finish adding a table to the publication";
         invalidate_publication_cache(control, self.publication()).await?;
         let copied = async {
-            let Some(copy) = copy::begin_table_copy(control, table.oid).await? else {
+            let first_xid = self
+                .report
+                .dev_catch_up()
+                .and_then(|catch_up| catch_up.first_copied_xid());
+            let Some(copy) = copy::begin_table_copy(control, table.oid, first_xid).await? else {
                 return Ok(None);
             };
             let next = self.record_add_table_step(control, journal, table, copy.step).await?;
