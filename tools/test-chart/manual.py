@@ -200,7 +200,8 @@ def add_volume(cluster, shop):
     """Follows the chart's advice for a release without `persistence`."""
     cluster.run("kubectl --namespace default delete statefulset shop-tailpost")
     cluster.run("deploy --set persistence.enabled=false")
-    expect_delivery(cluster, shop)
+    shop.write()
+    shop.expect_each_event_once()
     advice = cluster.shell(
         f"command helm template shop {CHART} --values values.yaml --set persistence.enabled=false"
         " --set pipelines.orders.spec.checkpoint.type=kafka,pipelines.orders.spec.dead_letter.type=sqlite"
