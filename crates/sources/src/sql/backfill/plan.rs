@@ -191,11 +191,10 @@ impl BackfillPlan {
             _ => None,
         };
         let is_counter_misleading = (refill.is_some() || order_by.is_empty() && time.is_some())
+            && !table.key.contains(&first)
             && has_rows_older_than_counter(connection, &table, first, time.as_ref(), &wanted, refill).await?;
         let has_known_order = !is_counter_misleading && (!order_by.is_empty() || table.is_counter(first));
-        // The counter of a primary key is in doubt after any migration, but it is seldom wrong.
-        let prefers_time = is_counter_misleading && order_by.is_empty() && !table.key.contains(&first);
-        if let Some(time) = time.as_ref().filter(|_| prefers_time) {
+        if let Some(time) = time.as_ref().filter(|_| is_counter_misleading && order_by.is_empty()) {
             order = RowOrder::from_columns(&table, vec![time.at, first])?;
         }
         let processors = match &self.purpose {

@@ -82,8 +82,7 @@ pub(crate) async fn has_rows_older_than_counter(
     wanted: &str,
     refill: Option<&RowsBeforeGap>,
 ) -> Result<bool, SourceError> {
-    let is_key = table.key.contains(&at);
-    if !table.is_counter(at) || is_key && refill.is_none() {
+    if !table.is_counter(at) {
         return Ok(false);
     }
     let is_older = match (table.dialect, time) {
@@ -99,7 +98,9 @@ pub(crate) async fn has_rows_older_than_counter(
             format!("{} AND ({is_old})", is_column_altered_sql(table, at))
         }
         (SqlDialect::Mysql, None) => {
-            let gap_us = refill.and_then(|before| before.time_us).filter(|_| is_key);
+            let gap_us = refill
+                .and_then(|before| before.time_us)
+                .filter(|_| table.key.contains(&at));
             (gap_us < Some(query_last_build_us(connection, table).await?)).to_string()
         }
         (SqlDialect::Mysql, Some(time)) => {

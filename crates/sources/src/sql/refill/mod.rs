@@ -172,7 +172,13 @@ async fn count_rows_to_refill(
     let conditions = conditions.map(|condition| format!("{wanted} AND {condition}"));
     let [count, maybe_left_out, maybe_outdated, marked_sent] =
         connection.count_per_condition(table, conditions).await?;
-    let has_known_order = planned.has_known_order;
+    // A counter in the primary key is as doubtful as any other, unless the log has shown such keys before the gap.
+    let (first, read_keys) = (order.columns[0], past.saved.and_then(Position::horizons));
+    let may_be_new_key = table.key.contains(&first)
+        && read_keys.is_none_or(|read| read.keys.of(|name| table.matches_name_in_log(name)).is_none())
+        && migration::has_rows_older_than_counter(connection, table, first, time.as_ref(), wanted, Some(before))
+            .await?;
+    let has_known_order = planned.has_known_order && !may_be_new_key;
     let key = fields.ordering_key.and_then(|name| find_column(&table.table, name));
     let keys_with_several = match key.map(|at| &table.columns[at]) {
         _ if has_known_order || count < 2 => 0,
