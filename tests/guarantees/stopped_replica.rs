@@ -74,4 +74,16 @@ fn a_postgres_standby_is_not_idle_while_its_replay_is_paused_or_its_receiver_is_
     bed.app().emit(&Event::of("1"));
     assert_objects_until(&mut relay, || follow(&conninfo));
     assert_eq!(bed.values(1), ["1"]);
+
+    // The stream goes on through a promotion, and the next start continues on the new timeline.
+    admin.run("SELECT pg_promote()");
+    admin.emit(&Event::of("2"));
+    relay.wait_published(2);
+    eventually(DEADLINE, "the checkpoint has the new timeline", || {
+        relay.saved().is_some_and(|saved| saved.timeline == 2)
+    });
+    relay.stop();
+    admin.emit(&Event::of("3"));
+    relay.run_once();
+    assert_eq!(bed.values(3).len(), 3);
 }

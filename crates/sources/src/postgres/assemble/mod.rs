@@ -202,6 +202,13 @@ impl PgoutputAssembler {
         }
     }
 
+    /// The server's present timeline contains all that this stream has read from it.
+    pub(super) fn follow_timeline(&mut self, timeline: Option<u32>) {
+        if let Some(timeline) = timeline.filter(|timeline| *timeline > self.position.timeline) {
+            (self.position.timeline, self.moved) = (timeline, true);
+        }
+    }
+
     pub(super) fn is_in_transaction(&self) -> bool {
         self.unit.is_some()
     }

@@ -51,6 +51,8 @@ pub(super) struct PostgresObservation {
     pub(super) wal_status: Option<String>,
     pub(super) active_pid: Option<i32>,
     pub(super) log_end: Lsn,
+    /// `None` unless the server of our walsender is or was a standby.
+    pub(super) timeline: Option<u32>,
     /// The state of the server process that sends our stream.
     pub(super) walsender: Option<WalsenderState>,
     pub(super) shutting_down: bool,
@@ -252,8 +254,13 @@ impl PostgresMonitor {
             decoding
                 .poll_and_report(control, &self.starter.config.slot, &walsender)
                 .await;
+            let mut timeline = None;
+            if is_standby && slot.active_pid == Some(pid) {
+                timeline = standby::query_timeline(control).await?;
+            }
             observed.send_modify(|observed| {
                 *observed = PostgresObservation {
+                    timeline,
                     at: Some(Instant::now()),
                     wal_status: slot.wal_status,
                     active_pid: slot.active_pid,

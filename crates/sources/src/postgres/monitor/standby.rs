@@ -1,6 +1,6 @@
-//! Asks a standby whether it still replicates.
+//! Asks a standby whether it still replicates, and on which timeline.
 
-use crate::postgres::connection::control::{ControlConnection, column_value};
+use crate::postgres::connection::control::{ControlConnection, column_value, first_cell};
 use crate::postgres::error::PostgresError;
 use crate::table_coverage::StoppedReplica;
 
@@ -36,4 +36,18 @@ pub(in crate::postgres) async fn query_stopped_standby(
         ),
         state: format!("{address} {}", column_value::<&str>(row, 2, ACTION)?),
     }))
+}
+
+/// A stream from a standby goes on through a promotion, of that standby or of its primary, and never says so. The answer
+/// can be older than the stream, until the standby's next restartpoint. `None` if the server refuses the question.
+pub(super) async fn query_timeline(control: &ControlConnection) -> Result<Option<u32>, PostgresError> {
+    const ACTION: &str = "ask the standby for its timeline";
+    const TIMELINE: &str = "
+SELECT CASE WHEN pg_is_in_recovery()
+  THEN greatest((pg_control_checkpoint()).timeline_id, (pg_control_recovery()).min_recovery_end_timeline)
+  ELSE ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int END::oid";
+    match control.query_typed_rows(ACTION, TIMELINE, &[]).await {
+        Err(error) if error.as_server_error().is_some() => Ok(None),
+        rows => first_cell(&rows?, ACTION).map(Some),
+    }
 }

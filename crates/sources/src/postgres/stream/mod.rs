@@ -216,6 +216,7 @@ impl WalStream {
                     log.batches.send_new_horizon();
                     let observed = observed.borrow();
                     self.assembler.store_outbox_oids_in_position(&observed.outbox_ids);
+                    self.assembler.follow_timeline(observed.timeline);
                     // Only a new poll has a new log end. The monitor also signals when it merely allows a confirmation.
                     if mem::replace(&mut self.observed_at, observed.at) != observed.at {
                         self.observe_log_end(observed.log_end, log);
