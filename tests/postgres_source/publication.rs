@@ -113,6 +113,7 @@ fn the_suggested_sql_fixes_each_publication_that_lacks_a_partitioned_table() {
         "FOR ALL TABLES",
         "FOR TABLE o WITH (publish_via_partition_root = false)",
         "FOR TABLE other WITH (publish_via_partition_root = true)",
+        "FOR TABLE o_a WITH (publish_via_partition_root = true)",
         "WITH (publish_via_partition_root = false)",
     ] {
         let bed = TestBed::new();

@@ -77,7 +77,7 @@ impl PublicationCoverage<'_> {
                 continue;
             }
             asks_root |= table.partitioned && !publication.via_root;
-            if !publication.all_tables && !self.has_published_partitions(table) {
+            if !publication.all_tables && (publication.via_root || !self.has_published_partitions(table)) {
                 added.push(*table);
             }
         }
