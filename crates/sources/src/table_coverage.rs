@@ -225,8 +225,8 @@ impl TableCoverageReport {
         let text = format!(
             "rows inserted into `{now}` are skipped: the outbox table `{before}` had been renamed to `{now}`, or had \
              that name before, and the pipeline does not select it. Remedy: add `{now}` to `outbox.tables` or stop \
-             writing to it, and restart tailpost. If a run has already skipped events, insert them again. If the rows \
-             are not events, start once with --accept-gap"
+             writing to it, and restart tailpost. Send the skipped rows with `tailpost replay FILE --from rows --since \
+             TIME --before-start`. If the rows are not events, start once with --accept-gap"
         );
         self.report_missed_events(source_status, text);
     }

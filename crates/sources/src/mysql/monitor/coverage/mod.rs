@@ -273,8 +273,9 @@ async fn explain_unmatched_pattern(
         );
     }
     let text = format!(
-        "`{pattern}` matches no table that the DSN's user can see{}. Remedy: correct its name in the pipeline \
-         file, create the table, or run {}",
+        "`{pattern}` matches no table that the DSN's user can see{}. Remedy: if the table was renamed, add its new \
+         name to the pipeline file, and keep the old one until the pipeline has caught up. Otherwise correct the name, \
+         create the table, or run {}",
         pattern.hint_at_similar_table(&names),
         build_grant_select_sql(pattern, dsn)
     );
