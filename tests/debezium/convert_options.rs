@@ -44,6 +44,13 @@ fn assert_told(ended: &Ended, heading: &str, option: &str) {
 }
 
 #[test]
+fn a_table_name_with_capital_letters_gets_only_a_hint() {
+    let ended = with_options(serde_json::json!({"table.include.list": "public.ShopEvents"}));
+    assert_eq!(ended.code, 0, "{}", ended.stderr);
+    assert_told(&ended, "different here", "table.include.list");
+}
+
+#[test]
 fn convert_keeps_ordinary_tables_that_match_an_include_pattern() {
     let cases = [
         (

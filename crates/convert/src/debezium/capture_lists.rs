@@ -399,12 +399,7 @@ fn report_undecoded_messages(conversion: &mut ConversionState) {
 }
 
 /// Reports that tailpost matches names case-sensitively, while Debezium ignores case.
-pub(super) fn report_case_matching_difference(
-    conversion: &mut ConversionState,
-    database: ConnectorDatabase,
-    option: &str,
-    names: &[String],
-) {
+pub(super) fn report_case_matching_difference(conversion: &mut ConversionState, option: &str, names: &[String]) {
     let names: Vec<&str> = names
         .iter()
         .map(String::as_str)
@@ -418,15 +413,6 @@ pub(super) fn report_case_matching_difference(
         option,
         format!("Debezium ignores case in names, but tailpost does not: check the exact spelling of `{shown}`"),
     );
-    if database == ConnectorDatabase::Postgres && shown.contains(char::is_uppercase) {
-        conversion.report_unsupported(
-            option,
-            format!(
-                "`{shown}` has capital letters, which are rare in PostgreSQL names, and tailpost reads nothing if \
-                 the case differs: write the name exactly as it is in the database"
-            ),
-        );
-    }
 }
 
 #[cfg(test)]

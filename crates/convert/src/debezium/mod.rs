@@ -493,8 +493,8 @@ fn split_outboxes_and_tables(
         conversion.report_converted(option, place);
     }
     let named: Vec<String> = outboxes.iter().chain(&ordinary).cloned().collect();
-    capture_lists::report_case_matching_difference(conversion, database, option, &named);
-    capture_lists::report_case_matching_difference(conversion, database, &captured.prefixes_option, &prefixes);
+    capture_lists::report_case_matching_difference(conversion, option, &named);
+    capture_lists::report_case_matching_difference(conversion, &captured.prefixes_option, &prefixes);
     SourceSelection {
         outboxes,
         ordinary,
