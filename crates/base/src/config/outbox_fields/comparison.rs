@@ -244,9 +244,15 @@ impl ProcessorFields {
             "columns.event_id" => ", if it differs for each event",
             _ => "",
         };
+        let publish = if is_unlogged {
+            "add it to the publication's column list. For a stored generated column, that needs PostgreSQL 18, where \
+             `publish_generated_columns = stored` does it too. Or else "
+        } else {
+            ""
+        };
         Some(table.build_column_problem(
             severity,
-            &format!("{found}{effect}. Remedy: name {column} in `{setting}` of {section}{condition}"),
+            &format!("{found}{effect}. Remedy: {publish}name {column} in `{setting}` of {section}{condition}"),
         ))
     }
 }
