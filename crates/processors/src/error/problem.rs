@@ -22,7 +22,7 @@ pub enum EventProblem {
     )]
     NoAdditionalField { place: String, field: String },
     #[error(
-        "`{field}` is not a time after 1970: expected a date and time, or a number of s, ms, us or ns since 1970 \
+        "`{field}` is not a time from 1970 to 9999-12-30: expected a date and time, or a number of s, ms, us or ns since 1970 \
          (`columns.timestamp.unit` sets the unit, and is required for numbers below 10^8)"
     )]
     NoTimestamp { field: String },

@@ -233,7 +233,7 @@ fn the_record_timestamp_comes_from_the_event_field_if_present() {
     ] {
         let (kind, text) = failed(of_message(None, at));
         assert_eq!(kind, ProcessErrorKind::Invalid);
-        assert!(text.contains("`at` is not a time after 1970"), "{text}");
+        assert!(text.contains("`at` is not a time from 1970 to 9999-12-30"), "{text}");
     }
     let cells = [
         ("at", ColumnKind::Text, text("2020-01-02 03:04:05.678901")),
