@@ -13,6 +13,8 @@ use super::outbox::EventIdNamespaces;
 pub(super) struct SinkRecordSettings<'a> {
     /// The source's name in the pipeline file.
     pub(super) source_id: &'a str,
+    /// `None` unless the source is PostgreSQL.
+    pub(super) database_of_messages: Option<&'a str>,
     /// Whether the source reads ordinary tables in addition to outbox events.
     pub(super) has_tables: bool,
     pub(super) target: SinkTarget<'a>,
@@ -85,6 +87,7 @@ impl<'a> SinkRecordSettings<'a> {
             .or(stores_dead_letters.then_some(&pipeline::OrderingConfig::Unordered));
         Self {
             source_id,
+            database_of_messages: None,
             has_tables: false,
             target,
             naming: sink.queue_target().map_or(TopicNaming::KAFKA, TopicNaming::for_queue),
@@ -102,6 +105,7 @@ impl<'a> SinkRecordSettings<'a> {
     /// event.
     pub(super) fn for_pipeline(pipeline: &'a Pipeline, bare_ids: Arc<OnceLock<UnprefixedIdOutbox>>) -> Self {
         let mut sink_settings = Self::new(pipeline.source.id(), &pipeline.sink, pipeline.dead_letter.as_ref());
+        sink_settings.database_of_messages = pipeline.source.database_of_messages();
         sink_settings.has_tables = pipeline.source.selects_non_outbox_tables();
         if let Some(QueueTarget::Nats(_) | QueueTarget::Aws(_)) = pipeline.sink.queue_target() {
             sink_settings.id_scopes = Some(EventIdNamespaces::new(&pipeline.source, bare_ids));

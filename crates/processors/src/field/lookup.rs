@@ -181,7 +181,7 @@ impl<'a> FieldLookup<'a> {
     pub(crate) fn for_message(names: &'a FieldRegistry, source_id: &'a str, message: &'a LogMessage) -> Self {
         let fields = names
             .extract_message_fields(&message.content)
-            .unwrap_or(EventFields::None);
+            .unwrap_or(EventFields::NONE);
         Self {
             facts: ChangeProperties::from_message(source_id, message),
             change: ChangeField::Message { fields },

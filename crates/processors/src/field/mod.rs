@@ -234,17 +234,20 @@ pub(super) struct FieldRegistry {
     aliases: Vec<(&'static str, FieldSlot)>,
     /// The table that `columns` refers to. It is kept alive because tables are compared by address.
     table: Option<Arc<Table>>,
-    /// Whether rows have the [`ROW_ORIGIN_FIELDS`].
-    has_row_origin: bool,
+    /// Whether events have the [`ROW_ORIGIN_FIELDS`].
+    has_origin: bool,
     /// The values of those fields for `table`; `None` unless a path reads one of them.
-    row_origin: Option<[Bytes; 3]>,
+    row_origin: Option<[Option<Bytes>; 3]>,
+    /// Their values for the last message. It has no schema, and its prefix counts as its table.
+    message_origin: [Option<Bytes>; 3],
 }
 
 impl FieldRegistry {
-    /// A registry whose paths can also read the [`ROW_ORIGIN_FIELDS`]. A row's own field wins over them.
-    pub(super) fn with_row_origin() -> Self {
+    /// A registry whose paths can also read the [`ROW_ORIGIN_FIELDS`]. An event's own field wins over them.
+    pub(super) fn with_origin(database_of_messages: Option<&str>) -> Self {
         Self {
-            has_row_origin: true,
+            has_origin: true,
+            message_origin: [database_of_messages.map(|name| name.to_owned().into()), None, None],
             ..Self::default()
         }
     }
@@ -286,7 +289,7 @@ impl FieldRegistry {
         let dotted = path.join(".");
         let origin = ROW_ORIGIN_FIELDS
             .iter()
-            .position(|name| self.has_row_origin && *name == dotted);
+            .position(|name| self.has_origin && *name == dotted);
         if origin.is_some() {
             self.row_origin = Some(Default::default());
         }
@@ -307,7 +310,7 @@ impl FieldRegistry {
     }
 
     /// Extracts the named members from a message; `None` if the message is not a JSON object.
-    pub(super) fn extract_message_fields<'a>(&self, content: &'a Bytes) -> Option<EventFields<'a>> {
+    pub(super) fn extract_message_fields<'a>(&'a self, content: &'a Bytes) -> Option<EventFields<'a>> {
         let text = std::str::from_utf8(content).ok()?;
         let mut members = vec![None; self.names.len()];
         json::for_each_member(text, |written, value| {
@@ -324,7 +327,24 @@ impl FieldRegistry {
             };
             members[slot.0] = members[slot.0].or_else(|| inside(members[path.slot.0]?));
         }
-        Some(EventFields::Members { members, content })
+        Some(EventFields::Members {
+            members,
+            content,
+            names: self,
+        })
+    }
+
+    /// The fields of a message that is not a JSON object.
+    pub(super) fn fields_without_members(&self) -> EventFields<'_> {
+        EventFields::None { names: Some(self) }
+    }
+
+    /// Sets the origin for the fields of the next message.
+    pub(super) fn resolve_prefix(&mut self, prefix: &str) {
+        let [.., table] = &mut self.message_origin;
+        if self.row_origin.is_some() && table.as_deref() != Some(prefix.as_bytes()) {
+            *table = Some(prefix.to_owned().into());
+        }
     }
 
     /// Whether this table was looked up last.
@@ -341,7 +361,7 @@ impl FieldRegistry {
             self.columns
                 .extend(self.names.iter().map(|name| table.column_index(name)));
             if let Some(origin) = &mut self.row_origin {
-                *origin = [&table.database, &table.schema, &table.name].map(|name| name.clone().into());
+                *origin = [&table.database, &table.schema, &table.name].map(|name| Some(name.clone().into()));
             }
             self.table = Some(Arc::clone(table));
         }
@@ -386,11 +406,12 @@ impl FieldPath {
 /// The fields that a processor reads from one event.
 #[derive(Debug)]
 pub(super) enum EventFields<'a> {
-    /// The event is a message that is not a JSON object, so it has no fields.
-    None,
+    /// The event is a message that is not a JSON object, so it has no fields of its own.
+    None { names: Option<&'a FieldRegistry> },
     Members {
         members: Vec<Option<&'a str>>,
         content: &'a Bytes,
+        names: &'a FieldRegistry,
     },
     Cells {
         names: &'a FieldRegistry,
@@ -401,20 +422,34 @@ pub(super) enum EventFields<'a> {
 }
 
 impl<'a> EventFields<'a> {
+    pub(super) const NONE: Self = Self::None { names: None };
+
     // Measurements showed that inlining this function makes its small callers too large to be inlined themselves.
     #[inline(never)]
     pub(super) fn field(&self, slot: FieldSlot) -> FieldValue<'a> {
         match self {
             Self::Cells { names, .. } if !names.dotted.is_empty() => self.field_by_dotted_name(names, slot),
+            Self::Members { names, .. } | Self::None { names: Some(names) } if names.row_origin.is_some() => {
+                self.member_or_origin(names, slot)
+            }
             _ => self.top_level_field(slot),
+        }
+    }
+
+    #[cold]
+    fn member_or_origin(&self, names: &FieldRegistry, slot: FieldSlot) -> FieldValue<'a> {
+        let origin = names.dotted.iter().find(|(dotted, _)| *dotted == slot);
+        match (self.top_level_field(slot), origin.and_then(|(_, path)| path.origin)) {
+            (FieldValue::Missing, Some(index)) => self.origin_field(index).unwrap_or(FieldValue::Missing),
+            (field, _) => field,
         }
     }
 
     #[inline(always)]
     fn top_level_field(&self, slot: FieldSlot) -> FieldValue<'a> {
         let field = match self {
-            Self::None => None,
-            Self::Members { members, content } => members
+            Self::None { .. } => None,
+            Self::Members { members, content, .. } => members
                 .get(slot.0)
                 .copied()
                 .flatten()
@@ -443,15 +478,19 @@ impl<'a> EventFields<'a> {
             (field, _) => field,
         };
         match (start.follow_path(&path.rest), path.origin) {
-            (FieldValue::Missing, Some(index)) => self.row_origin_field(index).unwrap_or(FieldValue::Missing),
+            (FieldValue::Missing, Some(index)) => self.origin_field(index).unwrap_or(FieldValue::Missing),
             (field, _) => field,
         }
     }
 
-    fn row_origin_field(&self, index: usize) -> Option<FieldValue<'a>> {
-        let Self::Cells { names, .. } = self else { return None };
+    fn origin_field(&self, index: usize) -> Option<FieldValue<'a>> {
+        let origin = match self {
+            Self::Cells { names, .. } => names.row_origin.as_ref()?,
+            Self::Members { names, .. } => &names.message_origin,
+            Self::None { names } => &(*names)?.message_origin,
+        };
         Some(FieldValue::Cell {
-            text: names.row_origin.as_ref()?.get(index)?,
+            text: origin.get(index)?.as_ref()?,
             kind: ColumnKind::Text,
         })
     }

@@ -32,7 +32,8 @@ impl KeylessEventTracker {
             OutboxChange::Message(message) => &*message.prefix,
             OutboxChange::Insert(row) => &row.table.name,
         };
-        if matches!(fields, EventFields::None) || self.noted.len() >= MAX_OUTBOXES || self.noted.contains(outbox) {
+        if matches!(fields, EventFields::None { .. }) || self.noted.len() >= MAX_OUTBOXES || self.noted.contains(outbox)
+        {
             return;
         }
         let slot = match &mapping.key {

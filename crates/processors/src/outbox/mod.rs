@@ -300,7 +300,7 @@ impl OutboxProcessor {
         sink: &SinkRecordSettings<'_>,
         envelope: EnvelopeWriter,
     ) -> Self {
-        let mut names = FieldRegistry::with_row_origin();
+        let mut names = FieldRegistry::with_origin(sink.database_of_messages);
         let columns = register_outbox_column_names(config, sink, &mut names);
         for (standard, name) in config.columns.standard_to_custom_names() {
             names.register_alias(standard, name);
@@ -475,9 +475,7 @@ impl OutboxProcessor {
     }
 
     fn build_record(&mut self, event: &ChangeEvent, change: OutboxChange<'_>) -> Result<Record, EventProblem> {
-        if let OutboxChange::Insert(row) = change {
-            self.mapping.names.resolve_columns_if_new_table(&row.table);
-        }
+        self.mapping.resolve_origin(change);
         let (fields, payload) = self.mapping.fields_and_payload(change)?;
         let decoded = self.mapping.decode_payload(payload)?;
         let payload = decoded.as_ref().map_or(payload, FieldValue::Binary);
@@ -540,7 +538,7 @@ impl OutboxProcessor {
         if key.is_none() {
             self.missing_keys.note_event_without_key(change, &self.mapping, &fields);
         }
-        if let (EventFields::None, OutboxChange::Message(message)) = (&fields, change) {
+        if let (EventFields::None { .. }, OutboxChange::Message(message)) = (&fields, change) {
             self.broken_messages.note_if_broken_json(message);
         }
         if let (None, Some(outboxes)) = (&value, &mut self.null_values) {
@@ -579,15 +577,16 @@ impl OutboxProcessor {
     /// take the event.
     pub(super) fn partial_record_if_matching(&mut self, event: &ChangeEvent) -> Option<PartialRecord> {
         let change = self.matching_outbox_change(event)?;
-        if let OutboxChange::Insert(row) = change {
-            self.mapping.names.resolve_columns_if_new_table(&row.table);
-        }
+        self.mapping.resolve_origin(change);
         Some(self.partial_record(event, change))
     }
 
     /// The known parts of a record that could not be built. Fields without usable text are left out.
     fn partial_record(&mut self, event: &ChangeEvent, change: OutboxChange<'_>) -> PartialRecord {
-        let fields = self.mapping.all_fields(change).unwrap_or(EventFields::None);
+        let fields = self
+            .mapping
+            .all_fields(change)
+            .unwrap_or_else(|| self.mapping.names.fields_without_members());
         let facts = change.change_properties(&self.source_id);
         let text = |slot| Ok::<_, Infallible>(self.mapping.field_text(&fields, slot).ok().flatten());
         let Ok(texts) = self.mapping.read_standard_fields(change, &fields, text);

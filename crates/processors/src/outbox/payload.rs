@@ -287,7 +287,7 @@ mod tests {
     }
 
     fn value(form: &PayloadEncoder, payload: FieldValue<'_>) -> Result<Option<String>, EventProblem> {
-        let value = form.build_record_value(payload, "payload", &EventFields::None)?;
+        let value = form.build_record_value(payload, "payload", &EventFields::NONE)?;
         Ok(value.map(|value| String::from_utf8(value.to_vec()).unwrap()))
     }
 
@@ -475,7 +475,7 @@ mod tests {
         for form in [PayloadEncoding::JsonString, PayloadEncoding::Expanded] {
             assert!(written(form, false, field).is_err());
         }
-        let bytes = form(PayloadEncoding::Compact, false).build_record_value(field, "payload", &EventFields::None);
+        let bytes = form(PayloadEncoding::Compact, false).build_record_value(field, "payload", &EventFields::NONE);
         assert_eq!(bytes, Ok(Some(Bytes::from_static(b"\xff"))));
         let lone = Bytes::from_static(br#""\ud800""#);
         let lone = FieldValue::from_json(std::str::from_utf8(&lone).unwrap(), &lone);

@@ -238,7 +238,14 @@ impl RecordMapping {
             .cloned()
     }
 
-    /// Returns the event's fields and its payload. For a row, the table's columns must already have been looked up.
+    pub(super) fn resolve_origin(&mut self, change: OutboxChange<'_>) {
+        match change {
+            OutboxChange::Insert(row) => _ = self.names.resolve_columns_if_new_table(&row.table),
+            OutboxChange::Message(message) => self.names.resolve_prefix(&message.prefix),
+        }
+    }
+
+    /// Returns the event's fields and its payload, after [`Self::resolve_origin`].
     pub(super) fn fields_and_payload<'a>(
         &'a self,
         change: OutboxChange<'a>,
@@ -246,7 +253,10 @@ impl RecordMapping {
         let fields = match (self.all_fields(change), change) {
             (Some(fields), _) => fields,
             (None, OutboxChange::Message(message)) => {
-                return Ok((EventFields::None, FieldValue::Binary(&message.content)));
+                return Ok((
+                    self.names.fields_without_members(),
+                    FieldValue::Binary(&message.content),
+                ));
             }
             (None, OutboxChange::Insert(_)) => return Err(EventProblem::NoNewRow),
         };

@@ -208,7 +208,7 @@ impl TopicResolver {
         let uses_sink = !self.strict && matches!(self.sink, SinkTopic::Template(_));
         match (&self.own, fields) {
             (None, _) if !uses_sink => TopicRemedy::SetRule,
-            (_, EventFields::None) => TopicRemedy::KeepWithoutFields,
+            (_, EventFields::None { .. }) => TopicRemedy::KeepWithoutFields,
             (None, _) => TopicRemedy::CorrectSink(self.sink_key),
             (Some(ProcessorTopic::Template(_)), _) => TopicRemedy::CorrectTemplate,
             (Some(ProcessorTopic::Route { .. }), _) => TopicRemedy::CorrectRoute,

@@ -131,6 +131,7 @@ pub(crate) fn chain_beside_tables(outbox: pipeline::OutboxConfig, sink: &pipelin
 /// A chain for a sink with a URL template.
 pub(crate) fn chain_to_url(processors: &[pipeline::ProcessorConfig], url: &Template) -> ProcessorChain {
     let sink_settings = SinkRecordSettings {
+        database_of_messages: Some("shop"),
         id_scopes: None,
         source_id: "pg1",
         has_tables: true,

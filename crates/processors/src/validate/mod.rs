@@ -237,7 +237,7 @@ impl ValidateProcessor {
                 // A message that is not a JSON object is the payload as a whole, as in the outbox processor.
                 None => self
                     .requirements
-                    .validate_or_request_fresh_schema(&EventFields::None, FieldValue::Binary(&message.content)),
+                    .validate_or_request_fresh_schema(&EventFields::NONE, FieldValue::Binary(&message.content)),
             },
         }
     }

@@ -142,6 +142,19 @@ fn the_origin_of_a_row_gives_topic_key_headers_and_id_unless_the_row_has_such_a_
 }
 
 #[test]
+fn a_message_has_its_prefix_as_its_table_whatever_its_content() {
+    let mut chain = only(Config {
+        topic: Some(rule("${source.table}")),
+        additional_headers: vec![("from".to_owned(), "source.table".to_owned().into())],
+        ..outbox()
+    });
+    for (prefix, content) in [("orders", ORDER), ("bytes", "\u{8}\u{1}"), ("orders", "[]")] {
+        let record = published(chain.process(message_to(prefix, content)));
+        assert_eq!((&*record.topic, header(&record, "from")), (prefix, Some(prefix)));
+    }
+}
+
+#[test]
 fn only_the_first_null_value_is_reported_and_none_if_tombstones_are_meant() {
     for (tombstone_on_empty, expected) in [(false, [0, 1, 0]), (true, [0, 0, 0])] {
         let mut chain = only(Config {

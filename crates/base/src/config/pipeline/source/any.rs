@@ -47,6 +47,14 @@ impl SourceConfig {
         }
     }
 
+    /// `None` for a source whose log has no messages.
+    pub fn database_of_messages(&self) -> Option<&str> {
+        match self {
+            Self::Postgres(postgres) => postgres.dsn.config.get_dbname().or(postgres.dsn.config.get_user()),
+            Self::Mysql(_) | Self::Mongodb(_) => None,
+        }
+    }
+
     /// Whether the source publishes changes of ordinary (non-outbox) tables.
     pub fn selects_non_outbox_tables(&self) -> bool {
         match self {
