@@ -358,10 +358,11 @@ fn read_file(path: &Path) -> io::Result<Vec<u8>> {
 
 pub fn load_text(path: &Path, text: &str, environment: &impl Environment) -> Result<LoadedPipeline, ConfigError> {
     let text = strip_byte_order_mark(text);
-    let root = parse_yaml(path, text)?;
+    let mut root = parse_yaml(path, text)?;
     let mut reader = ConfigReader::new(environment);
     reader.folder = path.parent().unwrap_or(Path::new(""));
-    let pipeline = pipeline::read_pipeline(&mut reader, &root);
+    let pipeline = pipeline::replace_secret_references(&mut reader, &mut root)
+        .and_then(|()| pipeline::read_pipeline(&mut reader, &root));
     let ConfigReader {
         mut violations,
         notes,

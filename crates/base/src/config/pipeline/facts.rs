@@ -19,6 +19,7 @@ pub(in crate::config) struct CrossKeyCheckState {
     /// The number of the YAML node that holds the pipeline's name.
     pub(in crate::config) name_number: usize,
     pub(in crate::config) is_mariadb: bool,
+    pub(super) dsn_credentials: super::deltaforge_secrets::DsnCredentials,
     /// `None` if `spec.schema_registry` is missing or invalid.
     pub(super) schema_registry: Option<Arc<SchemaRegistry>>,
     /// The processor ids that the file sets.

@@ -8,6 +8,7 @@ mod backfill_replay_cleanup;
 mod checkpoint;
 mod connection;
 mod delivery;
+mod deltaforge_secrets;
 mod destination;
 mod envelope;
 mod error_policies;
@@ -35,6 +36,8 @@ pub use connection::http_client::RESERVED_HEADERS;
 pub use connection::login::{AwsIdentity, KafkaAuth, KafkaLogin, OauthClient, PasswordSource};
 pub use connection::tls::{SslMode, TlsSettings};
 pub use delivery::{BackoffConfig, DeliveryConfig};
+use deltaforge_secrets::define_secret_reference_key;
+pub(super) use deltaforge_secrets::replace_secret_references;
 pub use envelope::{ChangeTypeFormat, CloudEvents, CloudEventsMode, DEFAULT_TYPE_PREFIX, DebeziumSchema, Envelope};
 pub use error_policies::{
     DeadLetterConfig, DeadLetterFile, DeadLetterStorage, ErrorPolicies, ErrorPolicy, OversizedDeadLetter, WebhookConfig,

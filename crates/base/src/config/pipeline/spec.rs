@@ -10,11 +10,11 @@ use super::processors::{self, order};
 use super::sink::{ParsedSink, SinkKind, check_and_prune_encodings, check_one_format_per_topic};
 use super::sinks::{self, ParsedSinks};
 use super::{
-    audit, backfill_replay_cleanup, define_ignored_deltaforge_key, delivery, envelope, schema_registry, source,
-    transactions,
+    IGNORED, audit, backfill_replay_cleanup, define_ignored_deltaforge_key, delivery, envelope, schema_registry,
+    source, transactions,
 };
 use crate::config::OutboxFields;
-use crate::config::key::{Section, boolean, keys, mapping};
+use crate::config::key::{ConfigKey, ConfigValueParser, Section, ValueDescription, boolean, keys, mapping};
 use crate::config::pipeline::{
     AdditionalSink, AuditConfig, BackfillConfig, BackoffConfig, CheckpointConfig, CleanupConfig, CommitPolicy,
     DeadLetterConfig, DeadLetterStorage, DeliveryConfig, DispatchOutputConfig, ErrorPolicies, ErrorPolicy,
@@ -69,7 +69,7 @@ const SPEC_WITHOUT_EFFECT: [&str; 6] = [
     "connection_policy",
     "batch",
     "schema_sensing",
-    "journal",
+    "secrets",
     "sink_batch_deadline_secs",
 ];
 
@@ -96,6 +96,19 @@ pub(super) fn spec_section() -> Section<PipelineSpec> {
     SpecKeys::section()
         .and_then(|reader, _, keys| build_spec(reader, keys))
         .with_validation_only_keys(SPEC_WITHOUT_EFFECT.map(define_ignored_deltaforge_key))
+        .with_validation_only_keys([define_journal_key()])
+}
+
+fn define_journal_key() -> ConfigKey<()> {
+    let anything = ConfigValueParser::new(ValueDescription::Anything, |reader, field| {
+        reader.add_warning(
+            field,
+            format!("{IGNORED}. Remedy: to keep the events that fail, set `spec.dead_letter`"),
+        );
+        Ok(())
+    });
+    let key = anything.or_empty().named("journal").only_in_deltaforge_files();
+    key.with_description("Has no effect. Set [`spec.dead_letter`](../operate/dead-letters.md) instead.")
 }
 
 fn build_spec(reader: &mut ConfigReader<'_>, keys: SpecKeys) -> ReadResult<PipelineSpec> {

@@ -59,11 +59,16 @@ fn mapping_schema(keys: &[KeyDescription]) -> Map<String, Value> {
         "properties": property_schemas(keys),
         "additionalProperties": false,
     }));
-    let required: Vec<&str> = keys
+    let mut required: Vec<&str> = keys
         .iter()
         .filter(|key| key.is_required())
         .map(|key| key.name)
         .collect();
+    if keys.iter().any(|key| key.name == "dsn_secret") {
+        required.retain(|name| *name != "dsn");
+        schema_of_mapping.insert("if".to_owned(), json!({"required": ["dsn_secret"]}));
+        schema_of_mapping.insert("else".to_owned(), json!({"required": ["dsn"]}));
+    }
     if !required.is_empty() {
         schema_of_mapping.insert("required".to_owned(), required.into());
     }

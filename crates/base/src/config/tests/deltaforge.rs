@@ -17,7 +17,7 @@ fn their_sink(line: &str) -> String {
 
 #[test]
 fn deltaforge_keys_without_effect_are_accepted_with_one_warning_each() {
-    for name in ["sharding", "connection_policy", "batch", "schema_sensing", "journal"] {
+    for name in ["sharding", "connection_policy", "batch", "schema_sensing", "secrets"] {
         let line = format!("  {name}: {{mode: all, deep: [1, {{x: y}}]}}\n");
         let text = theirs("spec:\n", &format!("spec:\n{line}"));
         assert_eq!(
@@ -171,4 +171,51 @@ fn a_deltaforge_file_gets_the_lines_that_keep_its_partitions_and_its_header_unti
             assert!(note.message.contains(line), "{note}");
         }
     }
+}
+
+#[test]
+fn references_to_variables_and_files_give_the_secrets() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), "p@:/' ${x}\n").unwrap();
+    let in_file = format!(
+        "{{provider: file, location: '{}', purpose: login}}",
+        file.path().display()
+    );
+    let credentials =
+        format!("credentials: {{username: {{provider: env, location: HOOK_TOKEN}}, password: {in_file}}}");
+    for dsn in [
+        "postgres://db/shop?application_name=a@b",
+        "postgres://old@db/shop",
+        "host=db dbname=shop",
+    ] {
+        let loaded = loaded(&their_source(&credentials).replace("${POSTGRES_DSN}", dsn));
+        let dsn = &postgres(&loaded).dsn.config;
+        assert_eq!(
+            (dsn.get_user(), dsn.get_password(), dsn.get_dbname()),
+            (Some("token"), Some(&b"p@:/' ${x}"[..]), Some("shop"))
+        );
+    }
+    let whole = |reference: &str| theirs("dsn: ${POSTGRES_DSN}", &format!("dsn_secret: {reference}"));
+    let of_variable = loaded(&whole("{provider: env, location: POSTGRES_DSN}"));
+    assert_eq!(postgres(&of_variable).dsn.config.get_user(), Some("app"));
+    let refusal = violation(&whole("{provider: vault, location: secret/pg, selector: dsn}"));
+    assert!(
+        refusal.contains("config.dsn_secret: ") && refusal.contains("`${file:/path}`"),
+        "{refusal}"
+    );
+
+    let references = format!("secret_refs: {{sasl.password: {in_file}}}");
+    let sink = loaded(&their_sink(&references));
+    assert!(
+        kafka(&sink)
+            .client_properties()
+            .contains(&("sasl.password", "p@:/' ${x}"))
+    );
+    assert!(violation(&sink_with(&references)).contains("unknown key"));
+}
+
+#[test]
+fn the_journal_points_to_dead_letters() {
+    let noted = notes(&theirs("spec:\n", "spec:\n  journal: {enabled: true}\n"));
+    assert!(noted[0].contains("set `spec.dead_letter`"), "{noted:?}");
 }

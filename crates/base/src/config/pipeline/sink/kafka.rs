@@ -12,7 +12,8 @@ use crate::config::pipeline::connection::login::{client_cache_section, define_ka
 use crate::config::pipeline::connection::tls::tls_files_parser;
 use crate::config::pipeline::template::{remember_topic_if_constant, topic_template_with_metadata_parser};
 use crate::config::pipeline::{
-    Envelope, KafkaAuth, KafkaLogin, SinkConfig, SinkPayloadSource, SslMode, TlsSettings, define_ignored_deltaforge_key,
+    Envelope, KafkaAuth, KafkaLogin, SinkConfig, SinkPayloadSource, SslMode, TlsSettings,
+    define_ignored_deltaforge_key, define_secret_reference_key,
 };
 use crate::config::reader::{ConfigField, ConfigReader};
 use crate::config::syntax::template::Template;
@@ -170,7 +171,13 @@ pub(super) fn kafka_section() -> Section<SinkConfig> {
         .with_cross_key_check(check_direct_producer)
         .with_cross_key_check(warn_of_deltaforge_partitioner)
         .map_to_settings()
-        .with_validation_only_keys([define_ignored_deltaforge_key("send_timeout_secs")])
+        .with_validation_only_keys([
+            define_ignored_deltaforge_key("send_timeout_secs"),
+            define_secret_reference_key(
+                "secret_refs",
+                "References to secrets, by their property of `client_conf`.",
+            ),
+        ])
         .map(SinkConfig::Kafka)
 }
 

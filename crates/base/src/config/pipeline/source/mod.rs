@@ -91,6 +91,7 @@ fn define_dsn_key<D: 'static>(
     let dsn = secret(expected)
         .with_dummy_value(&stand_in.0)
         .and_then(move |reader, field, text| {
+            let text = reader.facts.dsn_credentials.complete(&field.path, text);
             let parsed = parse(&text).or_else(|errors| {
                 let lacks_only_files = errors.iter().all(|error| matches!(error, DsnError::File { .. }));
                 if !lacks_only_files || !reader.environment.allows_dummy_value(&field.path) {
@@ -215,8 +216,8 @@ fn section_rejecting_other_database_key(database: &'static str, name: &'static s
     })
 }
 
-/// DeltaForge's `snapshot` and `on_schema_drift`. They are accepted only if they ask for what tailpost does anyway.
-fn define_deltaforge_only_keys() -> [ConfigKey<()>; 2] {
+/// DeltaForge's `snapshot` and `on_schema_drift` are accepted only if they ask for what tailpost does anyway.
+fn define_deltaforge_only_keys() -> [ConfigKey<()>; 4] {
     let snapshot = ConfigValueParser::new(ValueDescription::Anything, check_deltaforge_snapshot_key)
         .or_empty()
         .named("snapshot")
@@ -225,7 +226,10 @@ fn define_deltaforge_only_keys() -> [ConfigKey<()>; 2] {
         .or_empty()
         .named("on_schema_drift")
         .with_description("Has no effect if the value is `adapt`. Other values are refused.");
-    [snapshot, on_schema_drift].map(ConfigKey::only_in_deltaforge_files)
+    let dsn_secret = super::define_secret_reference_key("dsn_secret", "A reference to a secret, instead of `dsn`.");
+    let credentials =
+        super::define_secret_reference_key("credentials", "References to the `username` and `password` for `dsn`.");
+    [snapshot, on_schema_drift, dsn_secret, credentials].map(ConfigKey::only_in_deltaforge_files)
 }
 
 fn read_schema_drift_policy(reader: &mut ConfigReader<'_>, field: &ConfigField<'_>) -> ReadResult<()> {

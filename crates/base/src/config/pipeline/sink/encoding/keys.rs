@@ -15,7 +15,7 @@ use crate::config::key::{
 };
 use crate::config::pipeline::schema_registry::registry_url_parser;
 use crate::config::pipeline::template::template_with_metadata_parser;
-use crate::config::pipeline::{HttpAuth, SchemaRegistry, define_ignored_deltaforge_key};
+use crate::config::pipeline::{HttpAuth, SchemaRegistry, define_ignored_deltaforge_key, define_secret_reference_key};
 use crate::config::reader::{ConfigField, ConfigReader, ReadResult};
 use crate::config::syntax::schema_version::SchemaVersion;
 use crate::config::syntax::template::Template;
@@ -157,11 +157,15 @@ fn schema_format_section(part: RecordPart, format: SchemaFormat) -> Section<Opti
         RecordPart::Value => ("${topic}-value", "latest".into(), "json"),
     };
     let deltaforge = match (part, format) {
-        (RecordPart::Value, SchemaFormat::Avro) => {
-            DeltaforgeKeys::section().map_to_settings().with_validation_only_keys(
+        (RecordPart::Value, SchemaFormat::Avro) => DeltaforgeKeys::section()
+            .map_to_settings()
+            .with_validation_only_keys(
                 ["unsigned_bigint_mode", "enum_mode", "naive_timestamp_mode"].map(define_ignored_deltaforge_key),
             )
-        }
+            .with_validation_only_keys([define_secret_reference_key(
+                "password_ref",
+                "A reference to a secret, instead of `password`.",
+            )]),
         _ => constant_section(DeltaforgeEncoding::default()),
     };
     EncodingKeys::section(PartDefaults {
