@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Runs a script in a private Python that has Confluent's Kafka client and deserializers. Installs both if needed.
+# Runs a script in a private Python that has Confluent's Kafka client and deserializers, and the libraries for CloudEvents and
+# OpenTelemetry. Installs them if needed.
 #
 #   tools/confluent-python.sh [SCRIPT ARGUMENT...]    without a script, it only installs
 set -euo pipefail

@@ -10,6 +10,7 @@ pub mod kafka;
 mod lines;
 mod queues;
 pub mod read_back;
+mod standard_headers;
 mod writer_thread;
 
 use std::collections::BTreeMap;
@@ -126,7 +127,7 @@ pub fn check_sink_setup<'a>(
                     kafka::check_kafka_sink(kafka, &pipeline, topics, records, kafka.id == leader).await
                 }
                 config::SinkConfig::Http(http) => http::check_http_sink(http).await,
-                config::SinkConfig::Queue(queue) => queues::check_queue_sink(queue, &pipeline, &topics).await,
+                config::SinkConfig::Queue(queue) => queues::check_queue_sink(queue, &pipeline, &topics, &records).await,
                 config::SinkConfig::File(file) => vec![lines::check_output_file(file)],
                 config::SinkConfig::Stdout(_) => Vec::new(),
             });

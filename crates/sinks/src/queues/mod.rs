@@ -17,6 +17,7 @@ pub(super) use nats::build_headers as build_nats_headers;
 pub(super) use redis::{ABSENT as ABSENT_IN_REDIS, RedisExactlyOnceSink, RedisTransactionParts, StreamsToTrim};
 use tailpost_base::config::{AwsService, Pipeline, QueueConfig, QueueTarget};
 use tailpost_base::model::acks::Acks;
+use tailpost_base::model::record::Record;
 use tailpost_base::model::report::finding::{Finding, FindingLevel};
 use tailpost_base::status::PipelineStatus;
 use tokio::time::timeout;
@@ -101,6 +102,7 @@ pub(super) async fn check_queue_sink(
     config: &QueueConfig,
     pipeline: &Pipeline,
     topics: &BTreeSet<String>,
+    sampled: &[Record],
 ) -> Vec<Finding> {
     let looking = async {
         match &config.target {
@@ -109,7 +111,11 @@ pub(super) async fn check_queue_sink(
             QueueTarget::Rabbitmq(rabbitmq) => {
                 rabbitmq::check_rabbitmq_sink(rabbitmq, &pipeline.literal_topics()).await
             }
-            QueueTarget::Aws(aws) => aws::check_aws_sink(aws, pipeline, topics).await,
+            QueueTarget::Aws(aws) => {
+                let mut findings = aws::check_aws_sink(aws, pipeline, topics).await?;
+                findings.extend(aws::moved_headers_warning(aws, pipeline, sampled));
+                Ok(findings)
+            }
             QueueTarget::Pubsub(pubsub) => {
                 pubsub::check_pubsub_sink(pubsub, &config.sending.ordering, pipeline, topics).await
             }
@@ -133,7 +139,7 @@ pub(super) async fn check_risky_settings(config: &QueueConfig, pipeline: &Pipeli
             .collect(),
         // SQS stores every message that it acknowledges.
         QueueTarget::Aws(aws) if aws.service == AwsService::Sqs => Vec::from_iter(reordering_warning(config)),
-        _ => check_queue_sink(config, pipeline, &pipeline.literal_topics()).await,
+        _ => check_queue_sink(config, pipeline, &pipeline.literal_topics(), &[]).await,
     };
     findings.retain(|finding| finding.verdict == FindingLevel::Warning);
     findings

@@ -12,7 +12,7 @@ use futures_util::future::try_join_all;
 use jiff::Timestamp;
 use tailpost_base::config::NatsConfig;
 use tailpost_base::model::delivery::DeliveryError;
-use tailpost_base::model::record::{Header, Record};
+use tailpost_base::model::record::{Header, HeaderList, Record};
 use tailpost_io::clients::nats::{NatsConnection, StreamMessage};
 
 use super::{
@@ -20,6 +20,7 @@ use super::{
     unverifiable_ranges_from_result,
 };
 use crate::queues::build_nats_headers;
+use crate::standard_headers::is_nats_alias;
 
 const PARALLEL_REQUESTS: usize = 24;
 /// The answers to parallel requests share one connection and one timeout.
@@ -49,7 +50,7 @@ impl JetstreamReader {
                 .iter()
                 .filter_map(move |value| stored_header(name.as_ref(), value.as_str()))
         });
-        record.headers = headers.collect();
+        record.headers = without_aliases(headers);
         record.key = None;
         record.value.get_or_insert_default();
     }
@@ -216,6 +217,12 @@ fn stored_header(name: &str, value: &str) -> Option<Header> {
     })
 }
 
+fn without_aliases(headers: impl Iterator<Item = Header>) -> HeaderList {
+    let all = Vec::from_iter(headers);
+    let own = all.iter().filter(|header| !is_nats_alias(&header.name, &all));
+    own.cloned().collect()
+}
+
 fn decode_message(message: &StreamMessage) -> Result<Record, DeliveryError> {
     let decode = |text: &str| {
         STANDARD
@@ -231,7 +238,7 @@ fn decode_message(message: &StreamMessage) -> Result<Record, DeliveryError> {
         partition: None,
         key: None,
         value: Some(decode(&message.data)?.into()),
-        headers: headers.filter_map(|(name, value)| stored_header(name, value)).collect(),
+        headers: without_aliases(headers.filter_map(|(name, value)| stored_header(name, value))),
         timestamp_ms: parse_time_ms(&message.time).unwrap_or(0),
         about: None,
         encoded_from: None,

@@ -10,6 +10,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hmac::{Hmac, KeyInit, Mac};
+use percent_encoding::percent_encode;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use secrecy::{ExposeSecret, SecretString};
 use sha2::Sha256;
@@ -18,6 +19,7 @@ use tailpost_base::model::record::{Header, Record};
 
 use crate::engine::QueuedRecord;
 use crate::json_line;
+use crate::standard_headers::{ENCODED_IN_ATTRIBUTE, is_trace_header, trace_header_text};
 
 /// The settings that are used to build every request.
 #[derive(Debug)]
@@ -64,6 +66,10 @@ impl HttpRequestFactory {
             headers,
             secrets: config.signature.clone(),
         }
+    }
+
+    pub(super) fn configured_headers(&self) -> HeaderMap {
+        self.headers.clone()
     }
 
     /// Builds the request body for these events.
@@ -141,7 +147,7 @@ impl HttpRequestFactory {
             return;
         }
         let id = record.about.as_ref().map_or("", |about| about.event_id.as_str());
-        let id = percent_encode_header(id.as_bytes(), |_| false);
+        let id = percent_encode_header(id.as_bytes());
         let keys = self
             .secrets
             .iter()
@@ -206,9 +212,11 @@ fn add_record_headers(headers: &mut HeaderMap, record: &Record) {
             continue;
         }
         let text = if is_attribute {
-            percent_encode_header(value, |byte| b" \"".contains(&byte))
+            percent_encode(value, ENCODED_IN_ATTRIBUTE).to_string()
+        } else if is_trace_header(name.as_str()) {
+            trace_header_text(value)
         } else {
-            percent_encode_header(value, |_| false)
+            percent_encode_header(value)
         };
         let Ok(value) = HeaderValue::from_str(&text) else {
             continue;
@@ -223,16 +231,15 @@ fn add_record_headers(headers: &mut HeaderMap, record: &Record) {
     }
 }
 
-/// Percent-encodes a header value. Printable ASCII stays unchanged, except for `%`, a leading or trailing space (which
-/// HTTP would drop), and the bytes that `more` selects. CloudEvents also requires spaces and double quotes in
-/// attributes to be encoded (HTTP binding 1.0.2, 3.1.3.2).
-fn percent_encode_header(value: &[u8], more: impl Fn(u8) -> bool) -> String {
+/// Percent-encodes a header value. Printable ASCII stays unchanged, except for `%` and a leading or trailing space, which
+/// HTTP would drop.
+fn percent_encode_header(value: &[u8]) -> String {
     let last = value.len().saturating_sub(1);
     let mut out = String::with_capacity(value.len());
     for (index, &byte) in value.iter().enumerate() {
         let is_edge = byte == b' ' && (index == 0 || index == last);
         match byte {
-            b' '..=b'~' if byte != b'%' && !is_edge && !more(byte) => out.push(char::from(byte)),
+            b' '..=b'~' if byte != b'%' && !is_edge => out.push(char::from(byte)),
             // Writing to a string cannot fail.
             _ => _ = write!(out, "%{byte:02X}"),
         }

@@ -7,21 +7,16 @@ use base64::engine::general_purpose::STANDARD;
 use tailpost_base::config::AwsConfig;
 use tailpost_base::model::record::{OrderingKey, Record};
 
-use crate::queues::message::{dedup_id, event_id, header_text, printable_or_hashed_id};
+use super::attributes::{Attribute, MessageAttributes, as_xml_safe_text};
+use crate::queues::message::{dedup_id, event_id, printable_or_hashed_id};
 
-/// The attribute that says how the body was made of the record's value, if it is not the value itself.
-const ENCODING: &str = "tailpost-encoding";
-/// The attribute with the headers that cannot be attributes of their own, as a JSON array of pairs.
-const FURTHER_HEADERS: &str = "tailpost-headers";
-const MOST_ATTRIBUTES: usize = 10;
 /// The longest group id and deduplication id.
 const LONGEST_ID: usize = 128;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct AwsEntry<'a> {
     pub(super) body: Cow<'a, str>,
-    /// Names and values. All have the type `String`.
-    pub(super) attributes: Vec<(&'a str, Cow<'a, str>)>,
+    pub(super) attributes: MessageAttributes,
     /// `None` for a standard queue or topic.
     pub(super) fifo: Option<FifoIds>,
 }
@@ -45,15 +40,14 @@ impl<'a> AwsEntry<'a> {
         });
         Self {
             body,
-            attributes: build_attributes(record, encoding),
+            attributes: MessageAttributes::new(&record.headers, encoding),
             fifo,
         }
     }
 
     /// The size by which AWS judges the message.
     pub(super) fn byte_len(&self) -> u64 {
-        let attribute = |(name, value): &(&str, Cow<'_, str>)| name.len() + "String".len() + value.len();
-        (self.body.len() + self.attributes.iter().map(attribute).sum::<usize>()) as u64
+        (self.body.len() + self.attributes.all.iter().map(Attribute::byte_len).sum::<usize>()) as u64
     }
 }
 
@@ -61,17 +55,13 @@ impl<'a> AwsEntry<'a> {
 pub(super) fn entry_bytes_upper_bound(record: &Record) -> u64 {
     let value = record.value.as_deref().unwrap_or_default();
     let body = as_xml_safe_text(value).map_or(value.len().div_ceil(3) * 4, str::len);
-    // No byte of a header takes more than a JSON escape.
-    let headers: usize = record.headers.iter().map(|header| 6 * header.byte_len() + 16).sum();
+    // No byte of a header takes more than a JSON escape, and a name can come twice.
+    let headers: usize = record
+        .headers
+        .iter()
+        .map(|header| 6 * (header.byte_len() + header.name.len()) + 48)
+        .sum();
     (body + headers + 64) as u64
-}
-
-/// The value as text, if it has only the characters that XML allows.
-fn as_xml_safe_text(value: &[u8]) -> Option<&str> {
-    let is_allowed = |c: char| matches!(c, '\t' | '\n' | '\r' | ' '..='\u{FFFD}' | '\u{10000}'..);
-    std::str::from_utf8(value)
-        .ok()
-        .filter(|text| text.chars().all(is_allowed))
 }
 
 fn encode_body(value: &[u8]) -> (Cow<'_, str>, Option<&'static str>) {
@@ -93,45 +83,6 @@ fn message_group_id(record: &Record) -> String {
     printable_or_hashed_id(group, LONGEST_ID)
 }
 
-fn build_attributes<'a>(record: &'a Record, encoding: Option<&'static str>) -> Vec<(&'a str, Cow<'a, str>)> {
-    let mut own: Vec<(&str, Cow<'_, str>)> = encoding
-        .map(|encoding| (ENCODING, encoding.into()))
-        .into_iter()
-        .collect();
-    let mut further = Vec::new();
-    for header in &record.headers {
-        let name = &*header.name;
-        let value = header.value.as_deref().map(header_text);
-        let is_free = own.len() < MOST_ATTRIBUTES && own.iter().all(|(taken, _)| *taken != name);
-        match value {
-            Some(value) if is_free && is_valid_attribute_name(name) && !value.trim().is_empty() => {
-                own.push((name, value));
-            }
-            value => further.push((name, value)),
-        }
-    }
-    if !further.is_empty() {
-        if own.len() == MOST_ATTRIBUTES {
-            further.splice(..0, own.pop().map(|(name, value)| (name, Some(value))));
-        }
-        // Texts can always be written as JSON.
-        own.push((
-            FURTHER_HEADERS,
-            serde_json::to_string(&further).unwrap_or_default().into(),
-        ));
-    }
-    own
-}
-
-fn is_valid_attribute_name(name: &str) -> bool {
-    let is_word =
-        |word: &str| !word.is_empty() && word.bytes().all(|b| b.is_ascii_alphanumeric() || b"_-".contains(&b));
-    let is_reserved = name
-        .split_once('.')
-        .is_some_and(|(first, _)| first.eq_ignore_ascii_case("aws") || first.eq_ignore_ascii_case("amazon"));
-    name.len() <= 256 && name.split('.').all(is_word) && !is_reserved && ![ENCODING, FURTHER_HEADERS].contains(&name)
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -144,7 +95,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_record_becomes_a_valid_message_that_keeps_its_value_and_headers(
+        fn any_record_becomes_a_valid_message_that_keeps_its_value(
             value in prop_oneof![prop::collection::vec(any::<u8>(), 0..9), ".{0,9}".prop_map(String::into_bytes)],
             headers in prop::collection::vec(("(AWS\\.)?[a-c. \"]{0,3}", prop::option::of(prop::collection::vec(any::<u8>(), 0..4))), 0..25),
         ) {
@@ -160,21 +111,15 @@ mod tests {
                 encoded_from: None,
             };
             let (body, encoding) = encode_body(&value);
-            let entry = AwsEntry { body, attributes: build_attributes(&record, encoding), fifo: None };
+            let entry = AwsEntry { body, attributes: MessageAttributes::new(&record.headers, encoding), fifo: None };
             prop_assert!(entry.byte_len() <= entry_bytes_upper_bound(&record));
-            prop_assert!(entry.attributes.len() <= MOST_ATTRIBUTES && !entry.body.is_empty());
+            prop_assert!(entry.attributes.all.len() <= 10 && !entry.body.is_empty());
             let read = match encoding {
                 None => entry.body.as_bytes().to_vec(),
                 Some("empty") => Vec::new(),
                 Some(_) => STANDARD.decode(&*entry.body).unwrap(),
             };
             prop_assert_eq!(read, value.clone());
-            let count = |(name, text): &(&str, Cow<'_, str>)| match *name {
-                ENCODING => 0,
-                FURTHER_HEADERS => serde_json::from_str::<Vec<(String, Option<String>)>>(text).unwrap().len(),
-                _ => 1,
-            };
-            prop_assert_eq!(entry.attributes.iter().map(count).sum::<usize>(), record.headers.len());
         }
     }
 }

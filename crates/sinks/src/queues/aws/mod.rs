@@ -1,17 +1,19 @@
 //! Sends records to Amazon SQS and SNS, in batches whose entries are acknowledged one by one.
 
+mod attributes;
 mod entry;
 mod errors;
 mod preflight;
 mod sns;
 mod sqs;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use attributes::describe_moved_headers;
 use entry::AwsEntry;
 use errors::{AwsError, AwsErrorCause, CallError};
-pub(super) use preflight::check_aws_sink;
+pub(super) use preflight::{check_aws_sink, moved_headers_warning};
 use tailpost_base::config::{AwsConfig, AwsService};
 use tailpost_base::model::delivery::{DeliveryError, RecordFault};
 use tailpost_base::model::record::Record;
@@ -23,6 +25,8 @@ use crate::engine::{AttemptFailure, AttemptVerdicts, DeliveryJob, DeliveryVerdic
 
 /// The most queue URLs to remember.
 const MOST_URLS: usize = 10_000;
+/// An application that keeps inventing header names must not fill the memory or the log.
+const MAX_REPORTED_HEADERS: usize = 100;
 
 #[derive(Debug)]
 pub(super) struct AwsSender {
@@ -30,6 +34,7 @@ pub(super) struct AwsSender {
     client: SharedConnection<AwsClient>,
     queue_urls: Mutex<HashMap<Arc<str>, String>>,
     awaited_topics: AwaitedTopics,
+    reported_headers: Mutex<BTreeSet<Arc<str>>>,
 }
 
 /// The ids of the entries in a batch that SQS or SNS accepted, and of those that failed.
@@ -60,6 +65,7 @@ impl TargetClient for AwsSender {
             .records()
             .map(|record| AwsEntry::new(record, &self.config))
             .collect();
+        self.warn_of_moved_headers(&entries);
         let subject = self.describe_destination(topic);
         let count = entries.len();
         let sent = match self.refuse_bad_target_name_or_size(topic, &entries) {
@@ -99,6 +105,19 @@ impl AwsSender {
             client: SharedConnection::default(),
             queue_urls: Mutex::default(),
             awaited_topics: AwaitedTopics::default(),
+            reported_headers: Mutex::default(),
+        }
+    }
+
+    /// Names each header once.
+    fn warn_of_moved_headers(&self, entries: &[AwsEntry<'_>]) {
+        let mut reported = self.reported_headers.lock().unwrap_or_else(PoisonError::into_inner);
+        let moved = entries.iter().flat_map(|entry| &entry.attributes.moved);
+        let new = Vec::from_iter(
+            moved.filter(|name| reported.len() < MAX_REPORTED_HEADERS && reported.insert(Arc::clone(name))),
+        );
+        if !new.is_empty() {
+            tracing::warn!("{}", describe_moved_headers(new.into_iter()));
         }
     }
 

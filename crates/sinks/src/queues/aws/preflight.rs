@@ -4,9 +4,12 @@ use std::collections::BTreeSet;
 
 use tailpost_base::config::{AwsConfig, AwsService, Pipeline};
 use tailpost_base::model::delivery::DeliveryError;
+use tailpost_base::model::record::Record;
 use tailpost_base::model::report::finding::Finding;
 use tailpost_io::clients::aws::AwsClient;
 
+use super::attributes::describe_moved_headers;
+use super::entry::AwsEntry;
 use super::errors::{AwsErrorCause, CallError};
 use super::{AwsSender, connect, entry, sns, sqs};
 
@@ -60,6 +63,19 @@ pub(in crate::queues) async fn check_aws_sink(
         });
     }
     Ok(findings)
+}
+
+pub(in crate::queues) fn moved_headers_warning(
+    config: &AwsConfig,
+    pipeline: &Pipeline,
+    sampled: &[Record],
+) -> Option<Finding> {
+    let moved = sampled
+        .iter()
+        .flat_map(|record| AwsEntry::new(record, config).attributes.moved);
+    let moved = BTreeSet::from_iter(moved);
+    let about = format!("sink {}", pipeline.sink.id());
+    (!moved.is_empty()).then(|| Finding::warning(about, describe_moved_headers(moved.iter())))
 }
 
 async fn destination_has_receiver(client: &AwsClient, config: &AwsConfig, topic: &str) -> Result<bool, CallError> {

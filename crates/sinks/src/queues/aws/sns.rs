@@ -133,10 +133,14 @@ pub(super) async fn publish_batch(
             add("MessageGroupId", &ids.group);
             add("MessageDeduplicationId", &ids.deduplication);
         }
-        for (number, (name, value)) in (1..).zip(&entry.attributes) {
-            add(&format!("MessageAttributes.entry.{number}.Name"), name);
-            add(&format!("MessageAttributes.entry.{number}.Value.DataType"), "String");
-            add(&format!("MessageAttributes.entry.{number}.Value.StringValue"), value);
+        for (number, attribute) in (1..).zip(&entry.attributes.all) {
+            let (data_type, text) = attribute.type_and_text();
+            add(&format!("MessageAttributes.entry.{number}.Name"), &attribute.name);
+            add(&format!("MessageAttributes.entry.{number}.Value.DataType"), data_type);
+            add(
+                &format!("MessageAttributes.entry.{number}.Value.{data_type}Value"),
+                &text,
+            );
         }
     }
     let results = call_api::<PublishBatchResponse>(client, form)

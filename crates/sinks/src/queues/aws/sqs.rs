@@ -23,7 +23,7 @@ struct SqsMessage<'a> {
     id: String,
     message_body: &'a str,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    message_attributes: BTreeMap<&'a str, SqsAttribute<'a>>,
+    message_attributes: BTreeMap<&'a str, SqsAttribute>,
     #[serde(skip_serializing_if = "Option::is_none")]
     message_group_id: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -31,10 +31,10 @@ struct SqsMessage<'a> {
 }
 
 #[derive(Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct SqsAttribute<'a> {
-    data_type: &'a str,
-    string_value: &'a str,
+#[serde(tag = "DataType", rename_all_fields = "PascalCase")]
+enum SqsAttribute {
+    String { string_value: String },
+    Binary { binary_value: String },
 }
 
 #[derive(Debug, Deserialize)]
@@ -94,15 +94,12 @@ pub(super) async fn send_batch(
     entries: &[AwsEntry<'_>],
 ) -> Result<BatchAnswer, CallError> {
     let entries = entries.iter().enumerate().map(|(id, entry)| {
-        let attributes = entry.attributes.iter().map(|(name, string_value)| {
-            let data_type = "String";
-            (
-                *name,
-                SqsAttribute {
-                    data_type,
-                    string_value,
-                },
-            )
+        let attributes = entry.attributes.all.iter().map(|attribute| {
+            let value = match attribute.type_and_text() {
+                ("String", string_value) => SqsAttribute::String { string_value },
+                (_, binary_value) => SqsAttribute::Binary { binary_value },
+            };
+            (&*attribute.name, value)
         });
         SqsMessage {
             id: id.to_string(),

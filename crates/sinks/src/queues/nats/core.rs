@@ -7,6 +7,7 @@ use tailpost_base::model::delivery::DeliveryError;
 use tailpost_base::model::record::Record;
 use tailpost_io::clients::nats::{CoreNatsPublisher, parse_permission_error};
 
+use super::header_order::with_server_headers_first;
 use super::{build_headers, refuse_invalid_subject, too_large_verdict};
 use crate::engine::{AttemptVerdicts, DeliveryJob, DeliveryVerdict, TargetClient};
 
@@ -89,7 +90,7 @@ impl CoreNatsClient {
         }
         if publisher.buffer_message_if_fits(
             &record.topic,
-            &build_headers(&self.config, record),
+            &with_server_headers_first(build_headers(&self.config, record)),
             record.value.as_deref().unwrap_or_default(),
         ) {
             DeliveryVerdict::Accepted

@@ -15,6 +15,7 @@ use tailpost_io::clients::nats::{NatsConnection, encode_headers};
 use tokio::time::{Instant, timeout_at};
 
 use super::answers::{self, StreamAnswer};
+use super::header_order::with_server_headers_first;
 use super::requests::RequestSequencer;
 use super::runs::{KnownStreams, postpone_unstored_records};
 use super::stream_visibility::StreamVisibility;
@@ -226,7 +227,7 @@ impl JetstreamClient {
         if let Some(verdict) = refuse_invalid_subject(&record.topic) {
             return StreamAnswer::Clear(verdict);
         }
-        let request = Request::new().headers(headers).timeout(None);
+        let request = Request::new().headers(with_server_headers_first(headers)).timeout(None);
         let request = request.payload(record.value.clone().unwrap_or_default());
         match connection.client.send_request(record.topic.to_string(), request).await {
             Ok(answer) => {

@@ -2,6 +2,7 @@
 
 mod answers;
 mod core;
+mod header_order;
 mod jetstream;
 mod preflight;
 mod requests;
@@ -19,6 +20,7 @@ use tailpost_base::model::record::Record;
 pub(super) use self::core::CoreNatsClient;
 use super::message::{dedup_id, header_text};
 use crate::engine::DeliveryVerdict;
+use crate::standard_headers::{CloudEventsBinding, headers_for_binding};
 
 /// The server closes a connection whose command line is longer than 4 KiB.
 const LONGEST_SUBJECT: usize = 1024;
@@ -28,7 +30,7 @@ const LONGEST_ID: usize = 1024;
 /// would be commands to the server, such as one that empties the stream.
 pub(crate) fn build_headers(config: &NatsConfig, record: &Record) -> HeaderMap {
     let mut headers = HeaderMap::new();
-    for header in &record.headers {
+    for header in &*headers_for_binding(&record.headers, CloudEventsBinding::Nats) {
         let is_command = header
             .name
             .get(..5)

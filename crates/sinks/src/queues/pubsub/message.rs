@@ -7,9 +7,10 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::Serialize;
 use tailpost_base::config::PubsubConfig;
 use tailpost_base::model::delivery::{DeliveryError, DeliveryErrorKind, RecordFault};
-use tailpost_base::model::record::{OrderingKey, Record};
+use tailpost_base::model::record::{Header, OrderingKey, Record};
 
 use crate::queues::message::header_text;
+use crate::standard_headers::{CloudEventsBinding, alias_headers, with_joined_trace_lists};
 
 const MOST_REQUEST_BYTES: usize = 10_000_000;
 const MOST_ATTRIBUTES: usize = 100;
@@ -28,7 +29,7 @@ struct PublishRequest<'a> {
 #[serde(rename_all = "camelCase")]
 struct PubsubMessage<'a> {
     data: String,
-    attributes: BTreeMap<&'a str, Cow<'a, str>>,
+    attributes: BTreeMap<Cow<'a, str>, Cow<'a, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     ordering_key: Option<Cow<'a, str>>,
 }
@@ -75,15 +76,24 @@ fn build_message(record: &Record) -> Result<PubsubMessage<'_>, DeliveryError> {
 }
 
 /// A null header is left out. The values of a repeated header are joined by commas.
-fn build_attributes(record: &Record) -> BTreeMap<&str, Cow<'_, str>> {
+fn build_attributes(record: &Record) -> BTreeMap<Cow<'_, str>, Cow<'_, str>> {
     let mut attributes = BTreeMap::<_, Cow<'_, str>>::new();
     for header in &record.headers {
         let Some(value) = &header.value else { continue };
         let value = std::str::from_utf8(value).map_or_else(|_| header_text(value), Cow::Borrowed);
         attributes
-            .entry(&*header.name)
+            .entry(Cow::Borrowed(&*header.name))
             .and_modify(|earlier| earlier.to_mut().extend([",", &value]))
             .or_insert(value);
+    }
+    let aliases = alias_headers(&with_joined_trace_lists(&record.headers), CloudEventsBinding::Pubsub);
+    // The service would refuse the whole message for an alias too many.
+    if attributes.len() + aliases.len() <= MOST_ATTRIBUTES {
+        for Header { name, value } in aliases {
+            let value = value.unwrap_or_default();
+            let text = std::str::from_utf8(&value).map_or_else(|_| header_text(&value), Cow::Borrowed);
+            attributes.insert(name.to_string().into(), text.into_owned().into());
+        }
     }
     attributes
 }
@@ -111,7 +121,7 @@ fn find_broken_limit(message: &PubsubMessage<'_>) -> Option<String> {
         return Some("the event has neither a value nor a header, and Pub/Sub needs one of them".to_owned());
     }
     message.attributes.iter().find_map(|(name, value)| {
-        let is_reserved = name.get(..4).is_some_and(|start| start.eq_ignore_ascii_case("goog")) && !TRACE_ATTRIBUTES.contains(name);
+        let is_reserved = name.get(..4).is_some_and(|start| start.eq_ignore_ascii_case("goog")) && !TRACE_ATTRIBUTES.contains(&&**name);
         if is_reserved || !(1..=LONGEST_NAME).contains(&name.len()) {
             return Some(format!(
                 "a header's name is not valid in Pub/Sub: expected 1 to {LONGEST_NAME} bytes that do not begin with `goog`, \

@@ -23,6 +23,7 @@ use tailpost_base::model::record::{Header, Record};
 use super::message::{event_id, printable_or_hashed_id};
 use super::shared_connection::SharedConnection;
 use crate::engine::{AttemptFailure, AttemptVerdicts, DeliveryJob, DeliveryVerdict, TargetClient};
+use crate::standard_headers::{CloudEventsBinding, headers_for_binding};
 
 /// The most bytes of a name, a routing key or a property in AMQP.
 const SHORT: usize = 255;
@@ -214,7 +215,8 @@ impl RabbitmqClient {
             return Some(DeliveryVerdict::refused(RecordFault::UnknownTopic, why));
         }
         // Each header also has a type and two lengths.
-        let bytes: usize = record.headers.iter().map(|header| header.byte_len() + 6).sum();
+        let headers = headers_for_binding(&record.headers, CloudEventsBinding::Rabbitmq);
+        let bytes: usize = headers.iter().map(|header| header.byte_len() + 6).sum();
         let limit = frame_bytes.saturating_sub(PROPERTY_BYTES);
         (bytes > limit).then(|| {
             let why = format!(
@@ -241,7 +243,8 @@ impl RabbitmqClient {
     fn message_properties(&self, record: &Record) -> BasicProperties {
         let mut content_type = self.config.content_type.as_str();
         let mut headers = FieldTable::default();
-        for Header { name, value } in &record.headers {
+        let given = headers_for_binding(&record.headers, CloudEventsBinding::Rabbitmq);
+        for Header { name, value } in &*given {
             let text = value.as_deref().and_then(|value| std::str::from_utf8(value).ok());
             if let Some(own) = text.filter(|text| text.len() <= SHORT && name.eq_ignore_ascii_case("content-type")) {
                 content_type = own;
