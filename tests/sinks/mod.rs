@@ -3,4 +3,7 @@
 mod http;
 mod kafka;
 mod lines;
+mod outages;
 mod queues;
+mod standard_headers;
+mod targets;

@@ -55,6 +55,7 @@ pub struct Target {
 struct Shared {
     behaviour: Mutex<Arc<Behaviour>>,
     requests: Mutex<Vec<Request>>,
+    probe_status: Mutex<Option<u16>>,
     held: Mutex<bool>,
     changed: Condvar,
     closed: AtomicBool,
@@ -73,6 +74,7 @@ impl Target {
         let shared = Arc::new(Shared {
             behaviour: Mutex::new(Arc::new(behaviour)),
             requests: Mutex::default(),
+            probe_status: Mutex::new(Some(405)),
             held: Mutex::new(true),
             changed: Condvar::new(),
             closed: AtomicBool::new(false),
@@ -109,6 +111,11 @@ impl Target {
         *self.shared.behaviour.lock().unwrap() = Arc::new(behaviour);
     }
 
+    /// Sets the answer to OPTIONS requests, which are not recorded. `None` closes the connection.
+    pub fn answer_probes(&self, status: Option<u16>) {
+        *self.shared.probe_status.lock().unwrap() = status;
+    }
+
     /// Answers the held requests with 200.
     pub fn let_go(&self) {
         *self.shared.held.lock().unwrap() = false;
@@ -141,6 +148,10 @@ impl Drop for Target {
 /// Serves one request; `None` if the connection has ended.
 fn serve(mut stream: &TcpStream, shared: &Shared) -> Option<()> {
     let request = read(stream)?;
+    if request.method == "OPTIONS" {
+        let status = (*shared.probe_status.lock().unwrap())?;
+        return write!(stream, "HTTP/1.1 {status} Some Reason\r\ncontent-length: 0\r\n\r\n").ok();
+    }
     let count = {
         let mut requests = shared.requests.lock().unwrap();
         requests.push(request.clone());
@@ -184,7 +195,7 @@ fn read(stream: &TcpStream) -> Option<Request> {
     let mut headers: BTreeMap<String, String> = BTreeMap::new();
     loop {
         let mut line = String::new();
-        reader.read_line(&mut line).ok()?;
+        reader.read_line(&mut line).ok().filter(|_| line.ends_with('\n'))?;
         let Some((name, value)) = line.trim_end().split_once(':') else {
             break;
         };

@@ -155,7 +155,7 @@ fn failed_events_are_dead_lettered_with_their_reason_and_later_events_arrive(db:
         assert_eq!(relay.dead_lettered(reason), count, "{reason}");
     }
     // The events are sent in order, each only after the previous one is settled.
-    assert_eq!(bodies(&target.requests()), ["1", "2", "2", "3", "3", "4", "5"]);
+    assert_eq!(bodies(&target.requests()), ["1", "2", "2", "3", "3", "3", "4", "5"]);
     let listed = relay.command(&["dlq", "list"], &["--event-id", "3"]).stdout;
     let position = relay.letters("dead.sqlite").remove(2).letter.position;
     let words = listed.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -173,7 +173,7 @@ fn failed_events_are_dead_lettered_with_their_reason_and_later_events_arrive(db:
     for (id, reason, attempts, error) in [
         ("1", "permanent_failure", 1, "(no such field)"),
         ("2", "max_retries_exceeded", 2, "answers 500; it was tried 2 times"),
-        ("3", "processing_timeout", 2, "`retry.attempt_timeout`"),
+        ("3", "processing_timeout", 3, "`retry.attempt_timeout`"),
         ("4", "permanent_failure", 1, "(location: http://elsewhere/)"),
     ] {
         let letter = of(id);
@@ -194,7 +194,7 @@ fn failed_events_are_dead_lettered_with_their_reason_and_later_events_arrive(db:
     assert_eq!(relay.wait_exit(DEADLINE), 0);
     relay.start_with(&["--once"]);
     assert_eq!(relay.wait_exit(DEADLINE), 0);
-    assert_eq!(target.requests().len(), 7, "nothing comes again");
+    assert_eq!(target.requests().len(), 8, "nothing comes again");
 }
 
 over_each!(without_a_dead_letter_store_the_pipeline_halts_at_a_refused_event:

@@ -27,6 +27,8 @@ struct State {
     ended: bool,
     muting_text: Option<&'static str>,
     round_trips: usize,
+    /// `Some` while each second connection is closed: whether the next one is.
+    closes_next: Option<bool>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -37,6 +39,7 @@ enum Mode {
     Slow(Duration),
     Limited(usize),
     Clogged(usize),
+    Resetting(&'static str),
 }
 
 /// A client's connection, and the matching connection to the server if there is one.
@@ -46,6 +49,7 @@ struct Link {
     /// The server's side is closed, but the client was not told.
     half: Mutex<bool>,
     has_client_sent_last: AtomicBool,
+    is_forgotten: AtomicBool,
 }
 
 impl Proxy {
@@ -73,6 +77,7 @@ impl Proxy {
                 ended: false,
                 muting_text: None,
                 round_trips: 0,
+                closes_next: None,
             }),
             changed: Condvar::new(),
             latency,
@@ -140,6 +145,23 @@ impl Proxy {
         self.turn(Mode::Clogged(bytes));
     }
 
+    /// Closes each connection in the middle of a request that has this text, until [`Proxy::heal`].
+    pub fn reset_at(&self, text: &str) {
+        self.turn(Mode::Resetting(text.to_owned().leak()));
+    }
+
+    /// Closes each existing connection when its client next uses it, as after an idle timeout that the client has missed.
+    pub fn forget_connections(&self) {
+        for link in &self.shared.state().links {
+            link.is_forgotten.store(true, Ordering::SeqCst);
+        }
+    }
+
+    /// From now on, closes each second new connection, as a load balancer with one of two backends dead.
+    pub fn lose_one_backend(&self) {
+        self.shared.state().closes_next = Some(true);
+    }
+
     /// How often the server has answered a client since the last call.
     pub fn take_round_trips(&self) -> usize {
         std::mem::take(&mut self.shared.state().round_trips)
@@ -181,7 +203,9 @@ impl Shared {
             match (state.mode, state.target) {
                 (Mode::Cut, _) => return None,
                 (Mode::Limited(most), _) if carried > most => return None,
-                (Mode::Open | Mode::Limited(_), Some(target)) => return Some((target, Duration::ZERO)),
+                (Mode::Open | Mode::Limited(_) | Mode::Resetting(_), Some(target)) => {
+                    return Some((target, Duration::ZERO));
+                }
                 (Mode::Clogged(most), Some(target)) if carried <= most => return Some((target, Duration::ZERO)),
                 (Mode::Slow(delay), Some(target)) => return Some((target, delay)),
                 (Mode::Silent | Mode::Clogged(_), _) | (_, None) => {
@@ -218,11 +242,17 @@ fn accept(listener: &TcpListener, shared: &Arc<Shared>) {
             return;
         }
         let Ok(near) = near else { continue };
+        if let Some(closes_next) = &mut shared.state().closes_next
+            && std::mem::replace(closes_next, !*closes_next)
+        {
+            continue;
+        }
         let link = Arc::new(Link {
             near,
             far: Mutex::new(None),
             half: Mutex::new(false),
             has_client_sent_last: AtomicBool::new(false),
+            is_forgotten: AtomicBool::new(false),
         });
         let shared = Arc::clone(shared);
         thread::spawn(move || {
@@ -292,6 +322,17 @@ fn carry(from: TcpStream, mut to: TcpStream, link: &Link, shared: &Shared) {
             let is_in_chunk = |text: &mut &str| String::from_utf8_lossy(&buffer[..count]).contains(*text);
             if shared.state().muting_text.take_if(is_in_chunk).is_some() {
                 let _ = std::io::copy(&mut from, &mut std::io::sink());
+                break;
+            }
+            if is_client && link.is_forgotten.load(Ordering::SeqCst) {
+                break;
+            }
+            let mode = shared.state().mode;
+            if let Mode::Resetting(mut text) = mode
+                && is_client
+                && is_in_chunk(&mut text)
+            {
+                let _ = sender.send((Instant::now(), buffer[..count / 4].to_vec()));
                 break;
             }
             carried += count;

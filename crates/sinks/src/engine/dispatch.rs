@@ -458,15 +458,12 @@ impl<C: TargetClient> Dispatcher<C> {
         let attempts = job.attempts;
         let most = retry.max_attempts;
         let is_batch = job.items.len() > 1;
-        job.reached += u32::from(
-            how.counts_toward_max_attempts(C::CAN_FAIL_ON_AN_EVENT)
-                || (is_batch && how.counts_toward_splitting_batch()),
-        );
+        job.failures.count(how, is_batch);
         // Limit a batch's attempts even if retries are unlimited, so that one bad event cannot block the others for
         // ever.
         let is_enough = most
             .or(is_batch.then_some(BATCH_ATTEMPTS))
-            .is_some_and(|most| job.reached >= most);
+            .is_some_and(|most| job.failures.toward_max_attempts() >= most);
         // Retry settings from the file or the event keep their meaning.
         let is_known_missing =
             how == AttemptFailure::Missing && self.missing.has_all_topics_of(&job) && retry == RetryConfig::default();
@@ -544,9 +541,15 @@ impl<C: TargetClient> Dispatcher<C> {
         self.status.update_totals(|totals| {
             totals.network_errors += u64::from(matches!(
                 how,
-                AttemptFailure::Unreached | AttemptFailure::Cut | AttemptFailure::Certificate
+                AttemptFailure::Unreached
+                    | AttemptFailure::Cut
+                    | AttemptFailure::CutByEvent
+                    | AttemptFailure::Certificate
             ));
-            totals.timeouts += u64::from(how == AttemptFailure::TimedOut);
+            totals.timeouts += u64::from(matches!(
+                how,
+                AttemptFailure::TimedOut | AttemptFailure::TimedOutByEvent
+            ));
         });
     }
 
@@ -566,20 +569,14 @@ impl<C: TargetClient> Dispatcher<C> {
     }
 }
 
-/// Makes one attempt, and gives it up after `limit`.
+/// Also returns the time that the attempt took.
 async fn attempt_with_timeout(
     client: Arc<impl TargetClient>,
     job: DeliveryJob,
     limit: Duration,
 ) -> (DeliveryJob, AttemptVerdicts, Duration) {
     let begun = Instant::now();
-    let verdicts = timeout(limit, client.attempt(&job)).await.unwrap_or_else(|_| {
-        let why = format!(
-            "{} did not answer within {limit:?} (`retry.attempt_timeout`); it may have processed the request anyway",
-            client.target_name(&job)
-        );
-        AttemptVerdicts::All(DeliveryVerdict::retry_later(AttemptFailure::TimedOut, why))
-    });
+    let verdicts = client.attempt_within(&job, limit).await;
     (job, verdicts, begun.elapsed())
 }
 

@@ -9,6 +9,7 @@ mod busy_key;
 mod concurrency;
 mod dispatch;
 mod dropped_duplicates;
+mod failure_counts;
 mod missing_topics;
 mod ordering_queues;
 mod pause;
@@ -21,6 +22,7 @@ mod verdict;
 
 use std::future::Future;
 use std::sync::Arc;
+use std::time::Duration;
 
 pub(super) use concurrency::ConcurrencyLimit;
 use dispatch::{DispatchCommand, Dispatcher};
@@ -33,7 +35,7 @@ use tailpost_base::model::record::outgoing::OutgoingRecord;
 use tailpost_base::status::PipelineStatus;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tracing::Instrument;
 pub(super) use verdict::{AttemptFailure, AttemptVerdicts, DeliveryVerdict};
 
@@ -41,17 +43,21 @@ use super::{ReturnedRecord, Sink, SinkError};
 
 /// The part of a sink that knows its target's protocol.
 pub(super) trait TargetClient: Send + Sync + 'static {
-    /// Whether one event can make the target hang or drop the connection, as it can with an application's web server.
-    /// If not, such failures never use up an event's attempts.
-    const CAN_FAIL_ON_AN_EVENT: bool = false;
-
     /// Connects before the first record, so that a wrong setting shows at the start.
     fn connect(&self) -> impl Future<Output = Result<(), DeliveryError>> + Send {
         std::future::ready(Ok(()))
     }
 
-    /// Sends the job's records once. The engine cancels an attempt after `retry.attempt_timeout`.
+    /// Sends the job's records once. Can be cancelled at any point.
     fn attempt(&self, job: &DeliveryJob) -> impl Future<Output = AttemptVerdicts> + Send;
+
+    /// Makes one attempt, and cancels it after `limit`. A client that sends probes around an attempt replaces this.
+    fn attempt_within(&self, job: &DeliveryJob, limit: Duration) -> impl Future<Output = AttemptVerdicts> + Send {
+        async move {
+            let timed_out = |_| AttemptVerdicts::All(DeliveryVerdict::timed_out(&self.target_name(job), limit));
+            timeout(limit, self.attempt(job)).await.unwrap_or_else(timed_out)
+        }
+    }
 
     /// How many of these records of one key, from the first, the client can keep in order within one attempt. Only
     /// called with [`RecordsPerKey::OneOrRun`].

@@ -11,6 +11,7 @@ use tailpost_base::model::acks::Seq;
 use tailpost_base::model::record::{OrderingKey, Record, RetryOverrides};
 use tokio::time::Instant;
 
+use super::failure_counts::FailureCounts;
 use super::retried::RetriedJob;
 
 /// Fewer events of one key are not worth a request of their own.
@@ -69,8 +70,7 @@ pub(crate) struct DeliveryJob {
     pub(super) queues: Vec<OrderingKey>,
     /// Number of attempts so far.
     pub(super) attempts: u32,
-    /// Number of attempts that count towards `retry.max_attempts`.
-    pub(super) reached: u32,
+    pub(super) failures: FailureCounts,
     /// The last failure; set while the job waits for a retry or is being retried.
     pub(super) trouble: Option<RetriedJob>,
 }
@@ -83,6 +83,11 @@ impl DeliveryJob {
     /// Whether an earlier attempt of this job has failed.
     pub(crate) fn is_retry(&self) -> bool {
         self.trouble.is_some()
+    }
+
+    /// The number of the last attempts that got no complete answer.
+    pub(crate) fn unanswered_in_a_row(&self) -> u32 {
+        self.failures.unanswered_in_a_row
     }
 
     /// Whether some ordering key has more than one event in this job.
@@ -329,7 +334,7 @@ impl OrderingQueues {
             }
             let mut part = DeliveryJob {
                 attempts: job.attempts,
-                reached: job.reached,
+                failures: job.failures,
                 ..DeliveryJob::default()
             };
             self.add_record_to_job(&mut part, item);

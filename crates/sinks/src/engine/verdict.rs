@@ -87,6 +87,14 @@ impl DeliveryVerdict {
         Self::retry_later(AttemptFailure::Cut, why)
     }
 
+    /// `target` did not answer within `limit`.
+    pub(crate) fn timed_out(target: &str, limit: Duration) -> Self {
+        let why = format!(
+            "{target} did not answer within {limit:?} (`retry.attempt_timeout`); it may have processed the request anyway"
+        );
+        Self::retry_later(AttemptFailure::TimedOut, why)
+    }
+
     pub(crate) fn refused(fault: RecordFault, why: String) -> Self {
         Self::Refused {
             why,
@@ -154,6 +162,10 @@ pub(crate) enum AttemptFailure {
     TimedOut,
     /// The connection broke before the answer was complete.
     Cut,
+    /// As `TimedOut`, on a new connection to a target that answered other requests just before and just after.
+    TimedOutByEvent,
+    /// As `Cut`, with the same evidence.
+    CutByEvent,
     /// The target answered with an error that the event may have caused.
     Answered,
     /// The target has no stream, queue or topic for the record.
@@ -171,24 +183,39 @@ pub(crate) enum AttemptFailure {
 }
 
 impl AttemptFailure {
-    /// Whether the event may have caused the failure. Only such attempts count towards `retry.max_attempts`.
-    pub(super) fn counts_toward_max_attempts(self, can_fail_on_an_event: bool) -> bool {
+    /// Whether the target has named the event as the cause. Such attempts count towards `retry.max_attempts`.
+    pub(super) fn counts_toward_max_attempts(self) -> bool {
+        matches!(self, Self::Answered | Self::Missing)
+    }
+
+    /// Whether the event has made a healthy target hang or close the connection. Such attempts count only in a row.
+    pub(super) fn is_hang_up_by_event(self) -> bool {
+        matches!(self, Self::TimedOutByEvent | Self::CutByEvent)
+    }
+
+    /// `None` for a failure that needs no evidence.
+    pub(crate) fn blamed_on_event(self) -> Option<Self> {
         match self {
-            Self::Answered | Self::Missing => true,
-            Self::TimedOut | Self::Cut => can_fail_on_an_event,
-            Self::Unreached | Self::Away | Self::Busy | Self::Overloaded | Self::Denied | Self::Certificate => false,
+            Self::TimedOut => Some(Self::TimedOutByEvent),
+            Self::Cut => Some(Self::CutByEvent),
+            _ => None,
         }
+    }
+
+    /// Whether a request was sent, and got no complete answer.
+    pub(super) fn is_unanswered(self) -> bool {
+        matches!(self, Self::TimedOut | Self::Cut) || self.is_hang_up_by_event()
     }
 
     /// Whether the attempt counts against a batch. Its size may be the cause, and splitting it loses no event.
     pub(super) fn counts_toward_splitting_batch(self) -> bool {
-        self.counts_toward_max_attempts(true) || self == Self::Away
+        self.counts_toward_max_attempts() || self.is_unanswered() || self == Self::Away
     }
 
     /// The fault of a record whose last attempt failed in this way.
     pub(super) fn to_record_fault(self) -> RecordFault {
         match self {
-            Self::TimedOut => RecordFault::TimedOut,
+            Self::TimedOutByEvent => RecordFault::TimedOut,
             Self::Missing => RecordFault::UnknownTopic,
             _ => RecordFault::Exhausted,
         }

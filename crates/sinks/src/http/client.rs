@@ -1,13 +1,15 @@
-//! The sink's HTTP client, which is replaced when its certificate files change.
+//! The sink's HTTP clients. They change when the certificate files do.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use reqwest::Client;
+use rustls::ClientConfig;
 use tailpost_base::config;
 use tailpost_base::model::report::error_text::error_chain;
 use tailpost_io::clients::certificate_renewal::CertificateFileStamps;
 use tailpost_io::clients::http::{self, HttpClientError};
+use tailpost_io::clients::tls;
 
 /// Idle connections are closed after this time, which is shorter than the timeout of most servers and load balancers.
 const IDLE: Duration = Duration::from_secs(30);
@@ -15,39 +17,63 @@ const IDLE: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub(super) struct TlsReloadingHttpClient {
     config: config::HttpSinkConfig,
-    current: Mutex<(CertificateFileStamps, Client)>,
+    current: Mutex<CurrentClient>,
+}
+
+#[derive(Debug)]
+struct CurrentClient {
+    files: CertificateFileStamps,
+    tls: Arc<ClientConfig>,
+    pooled: Client,
+}
+
+impl CurrentClient {
+    fn load(config: &config::HttpSinkConfig) -> Result<Self, HttpClientError> {
+        let files = CertificateFileStamps::from_tls_settings(&config.tls);
+        let tls = tls::client_config(&config.tls, tls::HTTP)?;
+        let pooled = build_client(config, &tls)?;
+        Ok(Self { files, tls, pooled })
+    }
 }
 
 impl TlsReloadingHttpClient {
     pub(super) fn new(config: &config::HttpSinkConfig) -> Result<Self, HttpClientError> {
         Ok(Self {
-            current: Mutex::new((
-                CertificateFileStamps::from_tls_settings(&config.tls),
-                build_client(config)?,
-            )),
+            current: Mutex::new(CurrentClient::load(config)?),
             config: config.clone(),
         })
     }
 
+    pub(super) fn pooled(&self) -> Client {
+        self.current().pooled.clone()
+    }
+
+    /// Returns a client that has no connection yet.
+    pub(super) fn unconnected(&self) -> Result<Client, reqwest::Error> {
+        let tls = Arc::clone(&self.current().tls);
+        build_client(&self.config, &tls)
+    }
+
     /// The last usable client stays while only some of its files are renewed.
-    pub(super) fn client_with_current_tls_files(&self) -> Client {
+    fn current(&self) -> MutexGuard<'_, CurrentClient> {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
-        if current.0.have_changed() {
-            current.0 = CertificateFileStamps::from_tls_settings(&self.config.tls);
-            match build_client(&self.config) {
-                Ok(client) => current.1 = client,
+        if current.files.have_changed() {
+            current.files = CertificateFileStamps::from_tls_settings(&self.config.tls);
+            match CurrentClient::load(&self.config) {
+                Ok(renewed) => *current = renewed,
                 Err(error) => tracing::warn!(error = error_chain(&error), "the sink keeps its earlier certificates"),
             }
         }
-        current.1.clone()
+        current
     }
 }
 
-fn build_client(config: &config::HttpSinkConfig) -> Result<Client, HttpClientError> {
-    let client = http::client_builder_with_tls(&config.tls)?
+fn build_client(config: &config::HttpSinkConfig, tls: &ClientConfig) -> Result<Client, reqwest::Error> {
+    http::client_builder_without_tls()
+        .tls_backend_preconfigured(tls.clone())
         .retry(reqwest::retry::never())
         .connect_timeout(config.connect_timeout)
         .pool_idle_timeout(IDLE)
-        .pool_max_idle_per_host(config.concurrency.unwrap_or(super::MOST_CONCURRENCY));
-    Ok(client.build()?)
+        .pool_max_idle_per_host(config.concurrency.unwrap_or(super::MOST_CONCURRENCY))
+        .build()
 }

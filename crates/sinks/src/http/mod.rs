@@ -5,6 +5,7 @@
 
 mod answer;
 mod client;
+mod evidence;
 mod request;
 mod target;
 
@@ -13,6 +14,7 @@ use std::time::Duration;
 
 use answer::StatusCodeRules;
 use client::TlsReloadingHttpClient;
+use evidence::TargetEvidence;
 use request::HttpRequestFactory;
 use tailpost_base::config;
 use tailpost_base::model::acks::Acks;
@@ -46,6 +48,7 @@ pub(super) fn start(
         method: config.method,
         requests: HttpRequestFactory::new(config),
         rules: StatusCodeRules::new(config),
+        evidence: TargetEvidence::default(),
     };
     let settings = EngineSettings {
         limits: BatchLimits {

@@ -1,18 +1,20 @@
 //! Makes one delivery attempt: builds the HTTP request, sends it and reads the response.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use reqwest::Url;
+use reqwest::{Client, Url};
 use tailpost_base::config::HttpMethod;
 use tailpost_base::model::delivery::RecordFault;
 use tailpost_base::model::record::Record;
 use tailpost_base::model::report::error_text::error_chain;
 use tailpost_io::clients::http::read_body_up_to;
 use tailpost_io::clients::tls;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::answer::{StatusCodeRules, turn_409_refusal_into_retry};
 use super::client::TlsReloadingHttpClient;
+use super::evidence::TargetEvidence;
 use super::request::{HttpRequestFactory, NotBatchable};
 use crate::engine::{
     AttemptFailure, AttemptVerdicts, DeliveryJob, DeliveryVerdict, REFUSED_CERTIFICATE, SLOW_TARGET, TargetClient,
@@ -22,6 +24,8 @@ use crate::engine::{
 const MAX_ANSWER: usize = 64 * 1024;
 /// Records with more headers than this are refused. The limit is higher than what servers accept.
 const MAX_HEADERS: usize = 500;
+/// A task of the client puts a connection back into its pool, a moment after the answer.
+const RETURN_TO_POOL_DELAY: Duration = Duration::from_millis(20);
 
 /// The HTTP client and the settings that all requests share.
 #[derive(Debug)]
@@ -30,6 +34,7 @@ pub(super) struct HttpTarget {
     pub(super) method: HttpMethod,
     pub(super) requests: HttpRequestFactory,
     pub(super) rules: StatusCodeRules,
+    pub(super) evidence: TargetEvidence,
 }
 
 fn refused_verdict(why: String) -> DeliveryVerdict {
@@ -37,10 +42,19 @@ fn refused_verdict(why: String) -> DeliveryVerdict {
 }
 
 impl TargetClient for HttpTarget {
-    const CAN_FAIL_ON_AN_EVENT: bool = true;
-
     async fn attempt(&self, job: &DeliveryJob) -> AttemptVerdicts {
-        AttemptVerdicts::All(self.deliver_job(job).await)
+        AttemptVerdicts::All(self.deliver_job(&self.client.pooled(), job).await)
+    }
+
+    /// The pool can be full of dead connections, so a job that got no answer continues on new ones.
+    async fn attempt_within(&self, job: &DeliveryJob, limit: Duration) -> AttemptVerdicts {
+        if job.unanswered_in_a_row() > 0
+            && let Some(verdict) = Box::pin(self.deliver_between_probes(job, limit)).await
+        {
+            return AttemptVerdicts::All(verdict);
+        }
+        let attempt = timeout(limit, self.attempt(job)).await;
+        attempt.unwrap_or_else(|_| AttemptVerdicts::All(DeliveryVerdict::timed_out(&self.target_name(job), limit)))
     }
 
     fn target_name(&self, job: &DeliveryJob) -> String {
@@ -60,10 +74,19 @@ impl TargetClient for HttpTarget {
             AttemptFailure::Away | AttemptFailure::Busy | AttemptFailure::Overloaded => {
                 "expected a status in `success`: the target is away or overloaded; tailpost waits and retries"
             }
-            AttemptFailure::TimedOut => SLOW_TARGET,
+            AttemptFailure::TimedOut => {
+                "tailpost waits, as in an outage. Remedy: check the target and any proxy before it. If it is only slow, \
+                 lower `concurrency`, or raise `retry.attempt_timeout`. If only this event is at fault, `tailpost \
+                 give-up` makes it a dead letter"
+            }
+            AttemptFailure::Cut => {
+                "tailpost waits, as in an outage. Remedy: check the target and any proxy before it. If only this event \
+                 is at fault, `tailpost give-up` makes it a dead letter"
+            }
+            AttemptFailure::TimedOutByEvent => SLOW_TARGET,
             AttemptFailure::Denied => return None,
             AttemptFailure::Certificate => REFUSED_CERTIFICATE,
-            AttemptFailure::Cut | AttemptFailure::Answered | AttemptFailure::Missing => {
+            AttemptFailure::CutByEvent | AttemptFailure::Answered | AttemptFailure::Missing => {
                 "expected a complete answer with a status in `success`. Remedy: check the target; the request is \
                  retried"
             }
@@ -72,7 +95,37 @@ impl TargetClient for HttpTarget {
 }
 
 impl HttpTarget {
-    async fn deliver_job(&self, job: &DeliveryJob) -> DeliveryVerdict {
+    /// Sends the job on a new connection, and blames a single event for a missing answer if there is
+    /// [evidence](super::evidence). `None` if nothing was sent.
+    async fn deliver_between_probes(&self, job: &DeliveryJob, limit: Duration) -> Option<DeliveryVerdict> {
+        let url = Url::parse(&job.records().next()?.topic).ok()?;
+        let probe = |client: &Client| {
+            let request = client.request(reqwest::Method::OPTIONS, url.clone());
+            request.headers(self.requests.configured_headers())
+        };
+        let mut client = self.client.unconnected().ok()?;
+        let was_healthy = job.items.len() == 1 && self.evidence.is_healthy_before(probe(&client), limit).await;
+        // Attempts take turns. The probe's connection rules out a load balancer's dead backend, and another connection
+        // rules out a server that silently closes each one after its first request.
+        if was_healthy && job.unanswered_in_a_row().is_multiple_of(2) {
+            sleep(RETURN_TO_POOL_DELAY).await;
+        } else {
+            client = self.client.unconnected().ok()?;
+        }
+        let attempt = timeout(limit, self.deliver_job(&client, job)).await;
+        let mut verdict = attempt.unwrap_or_else(|_| DeliveryVerdict::timed_out(&self.target_name(job), limit));
+        if let DeliveryVerdict::Later { why, how, .. } = &mut verdict
+            && let Some(by_event) = how.blamed_on_event().filter(|_| was_healthy)
+            && let Ok(client) = self.client.unconnected()
+            && self.evidence.is_healthy_after(probe(&client), limit).await
+        {
+            *how = by_event;
+            why.push_str("; the target answered other requests just before and after");
+        }
+        Some(verdict)
+    }
+
+    async fn deliver_job(&self, client: &Client, job: &DeliveryJob) -> DeliveryVerdict {
         let Some(url) = job.items.first().map(|item| &item.record.topic) else {
             return DeliveryVerdict::Accepted;
         };
@@ -98,7 +151,7 @@ impl HttpTarget {
                 "the record has {count} headers, expected at most {MAX_HEADERS} for one request"
             ));
         }
-        match self.send_request(job, url, &host, body).await {
+        match self.send_request(client, job, url, &host, body).await {
             Ok(verdict) => verdict,
             // The request could not be built, for example because its URL is too long.
             Err(error) if error.is_builder() => refused_verdict(error_chain(&error.without_url())),
@@ -116,6 +169,7 @@ impl HttpTarget {
 
     async fn send_request(
         &self,
+        client: &Client,
         job: &DeliveryJob,
         url: Url,
         host: &str,
@@ -132,18 +186,13 @@ impl HttpTarget {
             HttpMethod::Put => reqwest::Method::PUT,
             HttpMethod::Patch => reqwest::Method::PATCH,
         };
-        let mut answer = self
-            .client
-            .client_with_current_tls_files()
-            .request(method, url)
-            .headers(headers)
-            .body(body)
-            .send()
-            .await?;
+        let begun = Instant::now();
+        let mut answer = client.request(method, url).headers(headers).body(body).send().await?;
         // An incomplete response counts as a failure whatever its status, because the target may have failed while
         // processing.
         let said = read_body_up_to(&mut answer, MAX_ANSWER).await?.bytes;
         let status = answer.status().as_u16();
+        self.evidence.note_answer(begun, status);
         let headers = answer.headers();
         let verdict = self.rules.classify_response(host, status, headers, &said, now);
         Ok(match (status, may_still_run) {

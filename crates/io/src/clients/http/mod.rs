@@ -78,7 +78,7 @@ pub fn client_builder_with_tls(ssl: &TlsSettings) -> Result<ClientBuilder, HttpC
 }
 
 /// A builder for an HTTP client without TLS settings.
-pub(crate) fn client_builder_without_tls() -> ClientBuilder {
+pub fn client_builder_without_tls() -> ClientBuilder {
     proxy::apply_env_proxies(Client::builder())
         .redirect(Policy::none())
         .user_agent(concat!("tailpost/", env!("CARGO_PKG_VERSION")))
