@@ -1,6 +1,7 @@
 //! The socket to a server: TCP, a unix socket, or TLS over TCP.
 
 use std::io;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -8,11 +9,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use socket2::{SockRef, TcpKeepalive};
 use tailpost_base::model::time::timer::PreciseTimer;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpStream, UnixStream};
-use tokio::time::sleep;
+use tokio::net::{TcpStream, UnixStream, lookup_host};
+use tokio::time::{sleep, timeout};
 use tokio_rustls::client::TlsStream;
 
 /// A connected socket. An enum and not a trait object: it is read in the hot path.
@@ -42,10 +45,24 @@ const GATHER: Duration = Duration::from_millis(1);
 /// The pause that lets data accumulate in a unix socket. It is shorter than for TCP: the small buffer would fill up and
 /// block the server.
 const UNIX_GATHER: Duration = Duration::from_micros(250);
+const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 
 impl Transport {
     pub async fn connect_tcp(host: &str, port: u16, keepalive_idle: Duration) -> io::Result<TcpStream> {
-        let stream = TcpStream::connect((host, port)).await?;
+        Self::connect_tcp_from(0, host, port, keepalive_idle).await
+    }
+
+    /// Begins with the host's address number `first`, and wraps around.
+    pub async fn connect_tcp_from(
+        first: usize,
+        host: &str,
+        port: u16,
+        keepalive_idle: Duration,
+    ) -> io::Result<TcpStream> {
+        let mut addresses = Vec::from_iter(lookup_host((host, port)).await?);
+        let first = first.checked_rem(addresses.len()).unwrap_or(0);
+        addresses.rotate_left(first);
+        let stream = connect_to_any(addresses).await?;
         stream.set_nodelay(true)?;
         // The server's keep-alives reveal a dead server. TCP keep-alives reveal a dead network path even while we do
         // not read.
@@ -72,6 +89,21 @@ impl Transport {
 
     pub fn is_tls(&self) -> bool {
         matches!(self, Self::Tls(_))
+    }
+}
+
+/// An address that drops packets delays the next one only briefly, as in RFC 8305. The first connection wins.
+async fn connect_to_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+    let (mut untried, mut attempts) = (addresses.into_iter(), FuturesUnordered::new());
+    let mut failure = io::Error::new(io::ErrorKind::InvalidInput, "the host has no address");
+    loop {
+        attempts.extend(untried.next().map(TcpStream::connect));
+        match timeout(NEXT_ADDRESS_DELAY, attempts.next()).await {
+            Ok(Some(Ok(stream))) => return Ok(stream),
+            Ok(Some(Err(error))) => failure = error,
+            Ok(None) => return Err(failure),
+            Err(_) => {}
+        }
     }
 }
 
@@ -108,5 +140,30 @@ impl AsyncWrite for Transport {
             Self::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
             Self::Unix(stream, _) => Pin::new(stream).poll_shutdown(cx),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use socket2::{Domain, Socket, Type};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_address_that_drops_packets_or_refuses_does_not_hide_the_next_one() {
+        let bound = || {
+            let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+            socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
+            (socket.local_addr().unwrap().as_socket().unwrap(), socket)
+        };
+        let [(silent, full), (refusing, _closed), (working, open)] = [(); 3].map(|()| bound());
+        // With a full backlog, the system answers no further connection.
+        full.listen(0).unwrap();
+        let _filler = TcpStream::connect(silent).await.unwrap();
+        open.listen(1).unwrap();
+        let stream = connect_to_any(vec![silent, refusing, working]).await.unwrap();
+        assert_eq!(stream.peer_addr().unwrap(), working);
+        let error = connect_to_any(vec![refusing]).await.unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
     }
 }
