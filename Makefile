@@ -88,9 +88,14 @@ test: ## run check, then test each guarantee and main path on real servers, then
 # Tests spend most of their time waiting for servers, so run more tests at once than there are cores.
 TEST_THREADS ?= 9
 
-# The guarantees that depend on the Kafka producer. Those of `make test-direct` take longer.
+# The tests that depend on the Kafka producer, so that they run with each. `test` leaves their ignored tests out, and for
+# `direct` also the slow ones. The skipped tests are about librdkafka's own requests and properties.
 OF_EACH_PRODUCER := guarantees::crash:: guarantees::exactly_once:: guarantees::failpoints:: guarantees::ordering:: \
+	sinks::kafka::tls:: sinks::kafka::lost_brokers:: kafka_login delivery_waits_for_a_broker \
 	--skip ::mysql --skip ::mariadb --skip ::mongodb
+SLOW_OF_EACH_PRODUCER := guarantees::outage:: guarantees::denied_access:: guarantees::takeover:: guarantees::stuck:: \
+	sinks::kafka:: dead_letters::storing:: dead_letters::policies:: operate::logins:: a_broker_that_wants_a_login \
+	--skip spreading::a --skip spreading::the --skip spreading::several --skip broker_requests_stay --skip max_in_flight_in
 
 servers-test:
 	@tools/setup.sh chromium conda nextest
@@ -103,12 +108,9 @@ test-chart: ## validate the Helm chart and its alerts, and run the manual's comm
 	$(if $(TAILPOST),,tools/setup.sh rust build && $(BUILD_TAILPOST))
 	tools/test-chart.sh $(TAILPOST_PATH)
 
-# The skipped tests are about librdkafka's own requests and properties.
 test-direct: ## run the Kafka tests with `producer: direct`
-	TAILPOST_TEST_PRODUCER=direct tools/servers.sh with pg mysql mariadb kafka -- $(TEST) --test main -- --test-threads 4 --include-ignored \
-	  $(OF_EACH_PRODUCER) guarantees::outage:: guarantees::denied_access:: guarantees::takeover:: guarantees::stuck:: \
-	  sinks::kafka:: dead_letters::storing:: dead_letters::policies:: operate::logins:: kafka_logins \
-	  --skip spreading::a --skip spreading::the --skip spreading::several --skip broker_requests_stay --skip max_in_flight_in
+	TAILPOST_TEST_PRODUCER=direct tools/servers.sh with pg mysql mariadb kafka registry -- $(TIMED) --test-threads 4 -- --include-ignored \
+	  $(OF_EACH_PRODUCER) $(SLOW_OF_EACH_PRODUCER)
 
 test-nats: ## run the tests with NATS on a current server; builds it with Go
 	export NATS_VERSION=2.14.10; tools/servers.sh bin nats && tools/servers.sh with pg mysql mariadb mongodb kafka registry -- \

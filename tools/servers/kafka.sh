@@ -13,7 +13,9 @@ kafka_sql() { die "kafka speaks no SQL"; }
 
 kafka_bin() { # the broker's jars, from Maven
   # Versions 4.3.0 to 4.4.0 can commit half of a transaction: see docs/guarantees.md.
-  local version=${KAFKA_VERSION:-4.2.2} jars
+  local version jars
+  version=$(option VERSION)
+  version=${version:-4.2.2}
   jars=$cache/kafka-$version
   if [ ! -d "$jars" ]; then (
     "$tools/setup.sh" kafka >&2 || exit 1

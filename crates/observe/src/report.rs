@@ -133,6 +133,8 @@ pub struct SinkReport {
     /// Set while the target refuses every event in the same way.
     pub(crate) refuses_all: Option<String>,
     pub(crate) busy_key: Option<BusyKey>,
+    /// A risk that does not keep the sink from working.
+    pub(crate) warning: Option<String>,
     pub retry: Option<SinkRetryReport>,
     pub published: u64,
     /// Number of published events that the target says it dropped as repeats.
@@ -157,6 +159,7 @@ impl From<SinkSnapshot> for SinkReport {
             has_failed: sink.has_failed,
             refuses_all: sink.refuses_all,
             busy_key: sink.busy_key,
+            warning: sink.warning,
             retry: sink.retry.map(SinkRetryReport::from),
             published: sink.published,
             dropped_repeats: sink.dropped_repeats,

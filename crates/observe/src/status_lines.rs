@@ -31,6 +31,7 @@ pub(super) enum Fact {
     OldestUnpublished,
     OldestEvent,
     BusyKey,
+    Warning,
     Lag,
     Stalled,
     Delay,
@@ -68,6 +69,7 @@ impl Fact {
             Self::OldestUnpublished => "oldest unpublished",
             Self::OldestEvent => "oldest event",
             Self::BusyKey => "busy key",
+            Self::Warning => "warning",
             Self::Lag => "lag",
             Self::Stalled => "stalled",
             Self::Delay => "delay",
@@ -148,6 +150,7 @@ pub(super) fn status_detail_lines(pipeline: &PipelineReport) -> Vec<StatusLine> 
     p.sinks
         .iter()
         .for_each(|sink| say(Fact::BusyKey, describe_backlogged_key(sink)));
+    p.sinks.iter().for_each(|sink| say(Fact::Warning, sink.warning.clone()));
     let bytes = p.lag_bytes.map_or("not known yet".to_owned(), |bytes| {
         format!("{} of log", format_size(bytes))
     });

@@ -1,9 +1,9 @@
-//! `producer: direct`, beside the default producer. `make test-direct` also runs the other Kafka tests with it.
+//! `producer: direct`, beside the default producer. The Makefile also runs the other Kafka tests with it.
 
 use std::collections::HashMap;
 
 use crate::support::kafka::broker_node::folder_of_jars;
-use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event};
+use crate::support::{ANY_OUTBOX, Bed, DEADLINE, Db, EditText, Event, eventually};
 
 fn pipeline(bed: &Bed, keys: &str) -> String {
     bed.fill(&ANY_OUTBOX.edit("brokers:", &format!("{keys}, brokers:")))
@@ -90,16 +90,56 @@ fn events_without_a_key_reach_each_partition() {
 }
 
 #[test]
-fn validate_names_each_property_that_would_have_no_effect() {
+fn events_without_a_key_reach_added_partitions() {
     let bed = Bed::new(Db::Postgres);
-    let properties = "linger.ms: 1, max.in.flight: 2, compression.type: lz4, compression.level: 9";
-    let relay = bed.relay(&pipeline(
-        &bed,
-        &format!("producer: direct, client_conf: {{{properties}}}"),
-    ));
-    let ended = crate::support::cli::tailpost(["validate", &relay.pipeline_file().to_string_lossy()]);
-    assert!(
-        ended.code != 0 && format!("{ended:?}").contains("not honour `max.in.flight`, `compression.level` in"),
-        "{ended:?}"
-    );
+    bed.kafka.create_topic(&bed.events(), 2, &[]);
+    let keys = "producer: direct, client_conf: {topic.metadata.refresh.interval.ms: 1000}";
+    let mut relay = bed.relay(&pipeline(&bed, keys));
+    relay.start_ready();
+    bed.app().emit(&Event::of("1"));
+    relay.wait_published(1);
+    bed.kafka.grow_topic(&bed.events(), 3);
+    eventually(DEADLINE, "the new partition has a record", || {
+        bed.app().emit(&Event::of("1"));
+        bed.kafka.ends(&bed.events()).get(&2) > Some(&0)
+    });
+}
+
+#[test]
+fn check_suggests_the_direct_producer_only_for_many_partitions() {
+    let bed = Bed::new(Db::Postgres);
+    bed.kafka.create_topic(&bed.events(), 6, &[]);
+    let is_suggested = |keys| {
+        bed.relay(&pipeline(&bed, keys))
+            .checked(0, &[])
+            .contains("ok    producer: ")
+    };
+    assert!(!is_suggested("producer: librdkafka"));
+    bed.kafka.grow_topic(&bed.events(), 32);
+    eventually(DEADLINE, "the suggestion", || is_suggested("producer: librdkafka"));
+    assert!(!is_suggested("producer: direct"));
+}
+
+#[test]
+fn validate_notes_properties_that_only_tune_and_refuses_another_login() {
+    let bed = Bed::new(Db::Postgres);
+    for (properties, code, text) in [
+        (
+            "linger.ms: 1, max.in.flight: 2, compression.type: lz4, compression.level: 9, metadata.max.age.ms: 9",
+            0,
+            "not use `max.in.flight`, `compression.level`, `metadata.max.age.ms`, which",
+        ),
+        (
+            "sasl.mechanism: OAUTHBEARER, ssl.engine.location: e",
+            2,
+            "not honour `sasl.mechanism`, `ssl.engine.location` in",
+        ),
+    ] {
+        let relay = bed.relay(&pipeline(
+            &bed,
+            &format!("producer: direct, client_conf: {{{properties}}}"),
+        ));
+        let ended = crate::support::cli::tailpost(["validate", &relay.pipeline_file().to_string_lossy()]);
+        assert!(ended.code == code && format!("{ended:?}").contains(text), "{ended:?}");
+    }
 }

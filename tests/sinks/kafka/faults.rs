@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use rand::distr::{Alphanumeric, SampleString};
 use rdkafka::producer::Producer;
 
+use crate::support::cli::tailpost;
 use crate::support::kafka::broker_proxy::BrokerProxy;
 use crate::support::kafka::wire::{leave_hanging_transaction, limit_rate};
 use crate::support::server::OwnServer;
@@ -65,6 +66,54 @@ fn a_commit_while_the_checkpoints_partition_has_no_leader_repeats_no_event() {
     bed.app().emit(&Event::of("2"));
     relay.run_once();
     assert_eq!(bed.values(2), ["1", "2"]);
+    assert!(!(relay.log() + &relay.checked(0, &[])).contains(HALF_COMMITS));
+}
+
+const HALF_COMMITS: &str = "KAFKA-20734";
+
+#[test]
+#[ignore = "make test-all"]
+fn a_new_process_names_the_leaderless_partition_for_which_the_last_transaction_waits() {
+    let proxy = BrokerProxy::new();
+    let first = OwnServer::kafka(&format!(
+        "advertised.listeners=PLAINTEXT://{} broker.session.timeout.ms=15000",
+        proxy.address()
+    ));
+    proxy.forward_to(&first.brokers());
+    let bed = Bed::with(Db::Postgres, None, Some(&first));
+    let mut relay = bed.relay(&exactly_once());
+    relay.expect_error("librdkafka");
+    relay.run_once();
+    let second = OwnServer::start("kafka", &[("JOINS", first.name()), ("NODE", "2")]);
+    bed.kafka.create_topic_on(&bed.events(), 1, &[2]);
+    relay.start_ready();
+    let delay = proxy.delay_first_commit(|| bed.app().emit(&Event::of("1")));
+    second.down();
+    drop(delay);
+    relay.sigkill();
+
+    relay.start();
+    relay.wait_not_ready(&format!("partition 0 of topic `{}` has no leader", bed.events()));
+    second.up();
+    relay.wait_ready();
+    assert_eq!(bed.committed_reader(&["events"]).exactly(1).len(), 1);
+}
+
+#[test]
+#[ignore = "make test-all"]
+fn exactly_once_warns_of_a_broker_that_can_commit_half_a_transaction() {
+    let broker = OwnServer::start("kafka", &[("VERSION", "4.4.0")]);
+    let bed = Bed::with(Db::Postgres, None, Some(&broker));
+    assert!(!bed.relay(ANY_OUTBOX).checked(0, &[]).contains(HALF_COMMITS));
+    let mut relay = bed.relay(&exactly_once());
+    relay.checked(0, &["warn  exactly_once", HALF_COMMITS]);
+    relay.start_ready();
+    relay.wait_log(HALF_COMMITS);
+    assert!(
+        tailpost(["status", "--http", &relay.http()])
+            .stdout
+            .contains(HALF_COMMITS)
+    );
 }
 
 #[test]

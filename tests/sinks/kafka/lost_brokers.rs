@@ -70,6 +70,24 @@ fn events_and_checkpoints_flow_after_an_outage_although_the_configured_broker_is
 }
 
 #[test]
+fn a_new_producer_reaches_the_cluster_although_the_configured_broker_is_gone() {
+    let bed = Bed::new(Db::Postgres);
+    let (usual, small) = (bed.fill("<name>.usual"), bed.fill("<name>.small"));
+    bed.kafka.create_topic(&usual, 1, &[]);
+    // A topic with a lower limit makes the sink replace its producer.
+    bed.kafka.create_topic(&small, 1, &[("max.message.bytes", "10000")]);
+    let configured = Proxy::start(&bed.kafka.brokers);
+    let pipeline = ANY_OUTBOX.edit("<brokers>", &configured.address());
+    let mut relay = bed.relay(&pipeline.edit("<topic>", "<name>.${event_type}"));
+    relay.start_ready();
+    bed.app().emit(&Event::of("1").key("a").event_type("usual"));
+    relay.wait_published(1);
+    configured.cut();
+    bed.app().emit(&Event::of("2").key("a").event_type("small"));
+    relay.wait_published(2);
+}
+
+#[test]
 #[ignore = "make test-all"]
 fn the_clients_follow_a_cluster_that_moves_behind_the_configured_address() {
     let moved = Proxy::new();

@@ -11,4 +11,5 @@ mod rights;
 mod round_trips;
 mod spreading;
 mod timestamps;
+mod tls;
 mod unknown_topics;

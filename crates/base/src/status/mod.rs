@@ -106,6 +106,7 @@ pub struct StatusFields {
     retried_events: Vec<Arc<FailedAttempts>>,
     recent_events: Arc<events::RecentEvents>,
     busy_key: Option<BusyKey>,
+    sink_warning: Option<String>,
     /// Why an optional sink or a quorum member is not running at the moment.
     sink_gone: Option<String>,
     /// Whether that sink has ended for good.
@@ -274,6 +275,7 @@ impl PipelineStatus {
                 retried_events: Vec::new(),
                 recent_events: Arc::default(),
                 busy_key: None,
+                sink_warning: None,
                 sink_gone: None,
                 has_sink_failed: false,
                 target_loss: None,

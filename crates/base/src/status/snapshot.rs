@@ -97,6 +97,7 @@ pub struct SinkSnapshot {
     /// Set while the target refuses every event in the same way.
     pub refuses_all: Option<String>,
     pub busy_key: Option<BusyKey>,
+    pub warning: Option<String>,
     /// Summary of the deliveries that the sink is retrying.
     pub retry: Option<SinkRetry>,
     /// Whether the sink has no problem other than retries.
@@ -161,6 +162,7 @@ impl PipelineStatus {
             has_failed: inner.needs_reload(),
             refuses_all: inner.refusals.warning(),
             busy_key: inner.busy_key.clone(),
+            warning: inner.sink_warning.clone(),
             retry: retry.map(|(retry, _)| *retry),
             published: totals.published,
             dead_lettered: totals.dead_lettered.values().sum(),

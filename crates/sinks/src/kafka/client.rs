@@ -14,6 +14,7 @@ use tailpost_base::config;
 use tailpost_base::model::acks::{Acks, Seq};
 use tailpost_base::model::delivery::{DeliveryError, DeliveryErrorKind};
 use tailpost_base::model::record::Record;
+use tailpost_base::model::report::diagnosis::Diagnosis;
 use tailpost_base::status::{PipelineStatus, RequiredAccess};
 use tailpost_io::clients::kafka::bootstrap_state::BootstrapState;
 use tailpost_io::clients::kafka::connection::{ConnectionProblem, client_config};
@@ -211,7 +212,14 @@ impl SinkProducerContext {
     }
 
     /// The record counts as in flight until its failure is visible, so no other thread takes it for written.
-    pub(super) fn report_unwritten(&self, opaque: usize, error: &KafkaError, topic: &str, lacks_key: bool) {
+    pub(super) fn report_unwritten(
+        &self,
+        opaque: usize,
+        error: &KafkaError,
+        topic: &str,
+        lacks_key: bool,
+        brokers_reason: Option<&str>,
+    ) {
         let failure = match error.rdkafka_error_code() {
             // The record failed because its transaction failed. The next commit reports the real cause.
             _ if self.transactional && is_caused_by_other_failure(error) => None,
@@ -223,7 +231,12 @@ impl SinkProducerContext {
             }
             _ => Some(self.delivery_error(error, topic)),
         };
-        if let Some(failure) = failure {
+        if let Some(mut failure) = failure {
+            if let Some(reason) = brokers_reason {
+                let mut diagnosis = Diagnosis::from_message(&failure.text);
+                diagnosis.cause = format!("{}; the broker says: {reason}", diagnosis.cause);
+                failure.text = diagnosis.to_string();
+            }
             self.report_failed_record(opaque, failure);
         }
         self.count_report(opaque);
@@ -492,7 +505,9 @@ impl ProducerContext for SinkProducerContext {
                 self.count_report(opaque);
             }
             Ok(_) => self.report_written(opaque),
-            Err((error, message)) => self.report_unwritten(opaque, error, message.topic(), message.key().is_none()),
+            Err((error, message)) => {
+                self.report_unwritten(opaque, error, message.topic(), message.key().is_none(), None)
+            }
         }
     }
 }

@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::error::RDKafkaErrorCode;
-use rdkafka::metadata::Metadata;
+use rdkafka::metadata::{Metadata, MetadataTopic};
 use rdkafka::producer::BaseProducer;
 use tailpost_base::config;
+use tailpost_base::config::syntax::pattern::PrefixPattern;
 use tailpost_base::model::record::Record;
 use tailpost_base::model::report::finding::Finding;
 use tailpost_base::model::report::plural::count_of;
@@ -33,6 +34,8 @@ use super::topics::risks::check_risky_topic_settings;
 /// Limits how many further topics are checked for missing replicas. Each costs a request, and a cluster that lost a
 /// broker can have thousands of degraded topics.
 const MOST_OTHER_TOPICS: usize = 20;
+/// The benchmark finds librdkafka about as fast as the direct producer with 6 partitions, and much slower with 60.
+const MANY_PARTITIONS: usize = 32;
 
 /// Checks the brokers and the `topics` of the events, without creating anything. The checkpoint topic is
 /// checked only if this sink `leads`, because only that sink's cluster stores the checkpoint.
@@ -52,6 +55,9 @@ pub(crate) async fn check_kafka_sink(
     };
     if kafka.producer == config::pipeline::KafkaProducer::Direct {
         findings.insert(1, super::direct::check_login(kafka).await);
+    }
+    if kafka.exactly_once {
+        findings.extend(Box::pin(super::direct::half_commit_warning(kafka)).await);
     }
     findings
 }
@@ -97,6 +103,7 @@ fn check_cluster(
     if transactional {
         findings.extend(check_transaction_timeout(&admin, kafka, broker));
     }
+    findings.extend(suggest_direct_producer(kafka, pipeline, &metadata, &topics));
     findings.extend(check_topics(
         &admin,
         (&metadata, broker),
@@ -106,6 +113,33 @@ fn check_cluster(
         samples,
     ));
     Ok(findings)
+}
+
+/// `None` unless librdkafka is known to be slow for these topics.
+fn suggest_direct_producer(
+    kafka: &config::KafkaConfig,
+    pipeline: &config::Pipeline,
+    metadata: &Metadata,
+    named: &BTreeSet<String>,
+) -> Option<Finding> {
+    // A pattern without a word of its own would match the topics of other applications too.
+    let patterns = pipeline.dynamic_topic_patterns("*").into_iter();
+    let patterns = patterns.filter(|text| text.contains(char::is_alphanumeric));
+    let patterns = Vec::from_iter(patterns.filter_map(|text| PrefixPattern::parse(&text).ok()));
+    let is_used = |name: &str| named.contains(name) || patterns.iter().any(|pattern| pattern.matches(name));
+    let topics = metadata.topics().iter().filter(|topic| is_used(topic.name()));
+    let partitions = Vec::from_iter(topics.flat_map(MetadataTopic::partitions));
+    let cause = if kafka.exactly_once && partitions.iter().any(|partition| partition.replicas().len() > 1) {
+        "exactly once on replicated topics".to_owned()
+    } else if partitions.len() >= MANY_PARTITIONS {
+        format!("{} partitions, if many are busy at once", partitions.len())
+    } else {
+        return None;
+    };
+    let text = format!("`producer: direct` in the sink is faster than librdkafka for {cause}");
+    kafka
+        .could_use_direct_producer()
+        .then(|| Finding::good("producer", text))
 }
 
 fn check_topics(

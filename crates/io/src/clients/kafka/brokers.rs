@@ -6,6 +6,8 @@ use std::ops::Deref;
 use tailpost_base::config;
 use tailpost_base::model::client_cache::ClientCache;
 
+use super::known_brokers::KnownBrokers;
+
 /// The broker addresses of the pipeline file.
 #[derive(Debug, Clone)]
 pub struct BootstrapBrokers {
@@ -19,6 +21,15 @@ impl BootstrapBrokers {
             addresses: kafka.brokers.clone(),
             memory: kafka.memory.clone(),
         }
+    }
+
+    /// These addresses, followed by those that the cluster has last advertised to any client of the pipeline.
+    pub fn with_advertised(&self) -> Vec<String> {
+        let advertised = KnownBrokers::find_or_start(self).lock_advertised().clone();
+        let further = advertised
+            .split_terminator(',')
+            .filter(|address| !self.split(',').any(|own| own == *address));
+        self.split(',').chain(further).map(str::to_owned).collect()
     }
 }
 

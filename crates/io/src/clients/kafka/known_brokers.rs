@@ -55,7 +55,7 @@ impl KnownBrokers {
         }
     }
 
-    fn lock_advertised(&self) -> MutexGuard<'_, String> {
+    pub(super) fn lock_advertised(&self) -> MutexGuard<'_, String> {
         self.advertised.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -20,6 +20,7 @@ use tailpost_io::clients::kafka::wait_reason::SinkWaitReason;
 use tokio::time::sleep;
 
 use super::client::{DEFAULT_BATCH_SIZE, wanted_batch_size};
+use super::direct::list_topics_of_transaction;
 use super::producer::Producer;
 use super::request_limit;
 
@@ -72,7 +73,8 @@ pub(super) async fn watch_for_stalls(
     let mut looks = 0_u32;
     loop {
         sleep(LOOK).await;
-        let stall = {
+        let (mut stall, is_call_slow);
+        {
             let Some(producer) = producer.upgrade() else { return };
             let context = producer.context();
             context.clear_expired_throttling();
@@ -85,7 +87,8 @@ pub(super) async fn watch_for_stalls(
                 0
             };
             let obstacle = context.wait_reason();
-            let is_stalled = looks > 0 || matches!(obstacle, Some(SinkWaitReason::SlowCall(_)));
+            is_call_slow = matches!(obstacle, Some(SinkWaitReason::SlowCall(_)));
+            let is_stalled = looks > 0 || is_call_slow;
             context.activity.stalled.store(is_stalled, Ordering::Relaxed);
             if !is_stalled && obstacle != Some(SinkWaitReason::NoAnswer) && !context.has_diagnosed_wait_cause() {
                 continue;
@@ -93,7 +96,7 @@ pub(super) async fn watch_for_stalls(
             if producer.certificates.have_changed() {
                 return context.request_sink_restart(RENEWED.to_owned());
             }
-            is_stalled.then(|| Stall {
+            stall = is_stalled.then(|| Stall {
                 destinations: context.lock_destinations().clone(),
                 suspect: Some(context.activity.max_record_bytes_in_old_generation())
                     .filter(|bytes| *bytes > 0 && looks >= SUSPECT_AFTER),
@@ -101,8 +104,14 @@ pub(super) async fn watch_for_stalls(
                 largest_batch: (context.activity.max_record_bytes())
                     .max(DEFAULT_BATCH_SIZE)
                     .max(wanted_batch_size(&config)),
-            })
-        };
+            });
+        }
+        if let Some(stall) = stall.as_mut().filter(|_| is_call_slow && config.exactly_once) {
+            stall
+                .destinations
+                .topics
+                .extend(list_topics_of_transaction(&config).await);
+        }
         let config = Arc::clone(&config);
         let admin = admin.clone();
         let found = tokio::task::spawn_blocking(move || diagnose_wait_cause(&config, &admin, stall.as_ref())).await;

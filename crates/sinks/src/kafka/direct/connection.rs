@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::io;
 use std::ops::RangeInclusive;
+use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
 use bytes::{BufMut, Bytes};
@@ -10,19 +11,19 @@ use futures_util::FutureExt;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::{self, ApiKey, ApiVersionsRequest, MetadataRequest, RequestHeader, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, StrBytes};
-use rustls::pki_types::ServerName;
-use tailpost_base::model::report::error_text::error_chain;
-use tailpost_io::clients::tls;
 use tailpost_io::clients::transport::Transport;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
+use tokio_openssl::SslStream;
+use tokio_util::either::Either;
 
 use super::login::log_in;
 use super::messages::Code;
 use super::settings::DirectSettings;
+use super::tls::start_tls;
 
-/// The time limit for connecting and logging in, and for each request that carries no records.
+/// The time limit for each request that carries no records.
 pub(super) const QUESTION_TIMEOUT: Duration = Duration::from_secs(10);
 const KEEPALIVE: Duration = Duration::from_secs(60);
 /// Enough for the metadata of 100,000 partitions.
@@ -56,6 +57,7 @@ apis! {
     InitProducerId 0..=4, InitProducerIdRequest -> InitProducerIdResponse;
     AddPartitionsToTxn 0..=3, AddPartitionsToTxnRequest -> AddPartitionsToTxnResponse;
     EndTxn 0..=3, EndTxnRequest -> EndTxnResponse;
+    DescribeTransactions 0..=0, DescribeTransactionsRequest -> DescribeTransactionsResponse;
 }
 
 /// Has librdkafka's code for the same fault, so that the sink judges both producers alike.
@@ -81,14 +83,16 @@ impl ConnectionError {
         )
     }
 
-    fn of_certificate(reason: impl Display) -> Self {
+    pub(super) fn of_certificate(reason: impl Display) -> Self {
         Self::new(Code::SSL, format_args!("a certificate is not accepted ({reason})"))
     }
 }
 
 impl From<io::Error> for ConnectionError {
     fn from(error: io::Error) -> Self {
-        if tls::mentions_certificate_refusal(&error.to_string()) {
+        let text = error.to_string();
+        let alert = text.split_once(" alert ").and_then(|(_, rest)| rest.split(':').next());
+        if alert.is_some_and(|alert| alert.contains("certificate") || alert == "unknown ca") {
             Self::of_certificate(error)
         } else if error.kind() == io::ErrorKind::UnexpectedEof {
             Self::new(Code::BrokerTransportFailure, "it has closed the connection")
@@ -108,7 +112,7 @@ pub(super) async fn within<T>(
 
 /// A connection must be dropped after an error or a cancelled call.
 pub(super) struct BrokerConnection {
-    stream: BufReader<Transport>,
+    stream: BufReader<Either<TcpStream, SslStream<TcpStream>>>,
     client_id: StrBytes,
     correlation_id: i32,
     versions: Vec<ApiVersion>,
@@ -119,36 +123,49 @@ pub(super) struct BrokerConnection {
 }
 
 impl BrokerConnection {
-    /// Reads the certificate files each time, so a new connection has the renewed ones.
+    /// After a failure, the next call begins with another address of the broker's name, as librdkafka does.
     pub(super) async fn connect(address: &str, settings: &DirectSettings) -> Result<Self, ConnectionError> {
-        within(QUESTION_TIMEOUT, Box::pin(Self::connect_and_log_in(address, settings))).await
+        let first_addresses = || settings.first_addresses.lock().unwrap_or_else(PoisonError::into_inner);
+        let first = first_addresses().get(address).copied().unwrap_or(0);
+        let connecting = Box::pin(Self::connect_and_log_in(address, first, settings));
+        let connected = within(settings.connect_timeout, connecting).await;
+        connected.inspect_err(|_| _ = first_addresses().insert(address.to_owned(), first + 1))
     }
 
-    async fn connect_and_log_in(address: &str, settings: &DirectSettings) -> Result<Self, ConnectionError> {
+    /// Sends no request yet.
+    pub(super) async fn open(address: &str, first: usize, settings: &DirectSettings) -> Result<Self, ConnectionError> {
         let (host, port) = address.rsplit_once(':').unwrap_or_default();
-        let host = host.trim_matches(['[', ']']);
-        let socket =
-            Transport::connect_tcp(host, port.parse().map_err(ConnectionError::unreadable)?, KEEPALIVE).await?;
-        let transport = match &settings.tls {
-            None => Transport::Tcp(socket),
-            Some(files) => {
-                let config = tls::client_config(files, tls::HTTP)
-                    .map_err(|error| ConnectionError::of_certificate(error_chain(&error)))?;
-                let name = ServerName::try_from(host.to_owned()).map_err(ConnectionError::of_certificate)?;
-                Transport::Tls(Box::new(TlsConnector::from(config).connect(name, socket).await?))
-            }
+        let (host, port) = (
+            host.trim_matches(['[', ']']),
+            port.parse().map_err(ConnectionError::unreadable)?,
+        );
+        let socket = Transport::connect_tcp_from(first, host, port, KEEPALIVE).await?;
+        let stream = match &settings.tls {
+            None => Either::Left(socket),
+            Some(properties) => Either::Right(start_tls(properties, host, socket).await?),
         };
-        let mut connection = Self {
-            stream: BufReader::new(transport),
+        Ok(Self {
+            stream: BufReader::new(stream),
             client_id: StrBytes::from_string(settings.client_id.clone()),
             correlation_id: 0,
-            // Every broker has version 0 of this request.
-            versions: vec![ApiVersion::default().with_api_key(ApiKey::ApiVersions as i16)],
+            versions: Vec::new(),
             cluster_id: None,
             retire_at: None,
             used_at: Instant::now(),
-        };
-        connection.versions = connection.call(&ApiVersionsRequest::default()).await?.api_keys;
+        })
+    }
+
+    async fn connect_and_log_in(
+        address: &str,
+        first: usize,
+        settings: &DirectSettings,
+    ) -> Result<Self, ConnectionError> {
+        let mut connection = Self::open(address, first, settings).await?;
+        // Every broker has version 0 of this request.
+        connection.versions = connection
+            .call_in_version(&ApiVersionsRequest::default(), 0)
+            .await?
+            .api_keys;
         if let Some(login) = &settings.login {
             // The connections retire at different times, because a service may limit new ones.
             let share = rand::random_range(0.75..0.85);
@@ -170,7 +187,14 @@ impl BrokerConnection {
     }
 
     pub(super) async fn call<R: Api>(&mut self, request: &R) -> Result<R::Response, ConnectionError> {
-        let version = self.choose_version::<R>()?;
+        self.call_in_version(request, self.choose_version::<R>()?).await
+    }
+
+    pub(super) async fn call_in_version<R: Api>(
+        &mut self,
+        request: &R,
+        version: i16,
+    ) -> Result<R::Response, ConnectionError> {
         self.correlation_id = self.correlation_id.wrapping_add(1) & i32::MAX;
         let frame = self.encode(request, version)?;
         self.stream.write_all(&frame).await?;
@@ -192,6 +216,18 @@ impl BrokerConnection {
             return Err(ConnectionError::unreadable("the answer is to another request"));
         }
         R::Response::decode(&mut answer, version).map_err(ConnectionError::unreadable)
+    }
+
+    /// Fails if the broker lacks a request that the producer will need.
+    pub(super) fn require_versions(&self, is_transactional: bool) -> Result<(), ConnectionError> {
+        self.choose_version::<messages::ProduceRequest>()?;
+        self.choose_version::<messages::InitProducerIdRequest>()?;
+        if is_transactional {
+            self.choose_version::<messages::FindCoordinatorRequest>()?;
+            self.choose_version::<messages::AddPartitionsToTxnRequest>()?;
+            self.choose_version::<messages::EndTxnRequest>()?;
+        }
+        Ok(())
     }
 
     fn choose_version<R: Api>(&self) -> Result<i16, ConnectionError> {

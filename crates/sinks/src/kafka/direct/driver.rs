@@ -58,6 +58,8 @@ struct Driver<'a> {
     /// The time and the cause of the last failed request.
     setback: Option<(Instant, String)>,
     is_setback_shown: bool,
+    /// The brokers' own words for the errors of the last answer that had any, by topic.
+    reasons: HashMap<Arc<str>, (Code, String)>,
 }
 
 struct Exchange {
@@ -80,6 +82,7 @@ pub(super) async fn drive(
         idle: HashMap::new(),
         setback: None,
         is_setback_shown: false,
+        reasons: HashMap::new(),
     };
     let mut exchanges = FuturesUnordered::new();
     let mut looks = interval(RETRY);
@@ -182,12 +185,14 @@ impl Driver<'_> {
                         "a partition's leader may lack records that were acknowledged, as after an unclean election. Remedy: run `tailpost verify`"
                     );
                 }
+                let reason = self.reasons.get(&topic).filter(|(of, _)| *of == code);
                 for opaque in contents.opaques {
                     self.context.report_unwritten(
                         opaque,
                         &KafkaError::MessageProduction(code),
                         &topic,
                         contents.lacks_a_key,
+                        reason.map(|(_, reason)| reason.as_str()),
                     );
                 }
             }
@@ -217,7 +222,15 @@ impl Driver<'_> {
             Ok(connection) => self.idle.entry(broker.clone()).or_default().push(connection),
             Err(error) => self.report_connection_error(broker, &error),
         }
-        if let Answer::Written { throttle, results } = &answer {
+        if let Answer::Written {
+            throttle,
+            results,
+            reasons,
+        } = &answer
+        {
+            if !reasons.is_empty() {
+                self.reasons.clone_from(reasons);
+            }
             if *throttle > Duration::ZERO {
                 self.context.on_throttled(*throttle);
             }
@@ -243,6 +256,7 @@ impl Driver<'_> {
                     // A firewall that has forgotten one connection has probably forgotten the others too.
                     self.idle.remove(broker);
                 }
+                self.shared.lock().machine.settings.bootstrap = self.settings.known_brokers();
                 self.context.error(KafkaError::Global(code), &error.reason);
                 self.note_setback(text);
             }
@@ -278,6 +292,17 @@ impl Driver<'_> {
             }
             None if std::mem::take(&mut self.is_setback_shown) => self.context.end_slow_call(),
             _ => {}
+        }
+    }
+}
+
+/// Nobody awaits the task, so its panic would otherwise stall the sink.
+impl Drop for Driver<'_> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.context
+                .request_sink_restart("the Kafka producer's task failed; this is a bug in tailpost".to_owned());
+            self.shared.lock().goal = None;
         }
     }
 }

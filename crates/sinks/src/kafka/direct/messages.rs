@@ -51,6 +51,8 @@ pub(super) enum Answer {
     Written {
         results: HashMap<PartitionName, WriteResult>,
         throttle: Duration,
+        /// The broker's own words for a topic's error.
+        reasons: HashMap<Arc<str>, (Code, String)>,
     },
     Coordinator(Address),
     Identity(Identity),

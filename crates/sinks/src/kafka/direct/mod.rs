@@ -8,17 +8,19 @@ mod driver;
 mod login;
 mod machine;
 mod messages;
+mod questions;
 mod settings;
+mod tls;
 mod wire;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use connection::BrokerConnection;
 use driver::{SharedMachine, drive};
-use futures_util::future::select_ok;
 use machine::{Goal, Machine, MachineSettings};
 use messages::Code;
+use questions::connect_to_any_broker;
+pub(super) use questions::{half_commit_warning, list_topics_of_transaction};
 use rdkafka::error::KafkaError;
 use settings::DirectSettings;
 use tailpost_base::config::KafkaConfig;
@@ -62,7 +64,7 @@ impl DirectProducer {
         let settings = Arc::new(DirectSettings::new(&sink.config, sink.transactional));
         let client_limit = RecordSizeChecker::new(&sink.config).client_limit;
         let machine = MachineSettings {
-            bootstrap: settings.bootstrap.clone(),
+            bootstrap: settings.known_brokers(),
             is_transactional: sink.transactional,
             linger: settings.linger.unwrap_or(if sink.transactional {
                 LINGER_IN_TRANSACTION
@@ -154,12 +156,15 @@ fn to_transaction_error(code: Code) -> TransactionError {
 }
 
 /// Records without a key share a batch. The next batch goes to a random partition, if possible to one with a leader.
-fn choose_for_keyless(machine: &Machine, topic: &mut TopicWriter) -> Option<usize> {
+fn choose_for_keyless(machine: &mut Machine, topic: &mut TopicWriter) -> Option<usize> {
     let (before, after) = topic
         .partitions
         .split_at(rand::random_range(0..topic.partitions.len().max(1)));
     let mut all = after.iter().chain(before).flatten().copied();
-    topic.keyless = all.clone().find(|index| machine.has_leader(*index)).or(all.next());
+    topic.keyless = all
+        .clone()
+        .find(|index| machine.has_leader_or_asks_for_it(*index))
+        .or(all.next());
     topic.keyless
 }
 
@@ -246,17 +251,15 @@ impl RecordProducer for DirectProducer {
 pub(super) async fn check_login(kafka: &KafkaConfig) -> Finding {
     const SUBJECT: &str = "producer direct";
     let settings = DirectSettings::new(kafka, false);
-    let attempts = Vec::from_iter(
-        settings
-            .bootstrap
-            .iter()
-            .map(|broker| Box::pin(BrokerConnection::connect(broker, &settings))),
-    );
-    match select_ok(attempts).await {
-        Ok(_) => Finding::good(SUBJECT, "connects and logs in"),
+    let connected = connect_to_any_broker(&settings).await;
+    match connected.and_then(|connection| connection.require_versions(kafka.exactly_once)) {
+        Ok(()) => Finding::good(SUBJECT, "connects and logs in"),
         Err(error) => Finding::bad(
             SUBJECT,
-            format!("cannot connect to {}: {error}. Remedy: {USE_LIBRDKAFKA}", kafka.brokers),
+            format!(
+                "cannot write to Kafka at {}: {error}. Remedy: {USE_LIBRDKAFKA}",
+                kafka.brokers
+            ),
         ),
     }
 }

@@ -1,12 +1,16 @@
-//! Reads the properties that the direct producer honours. The pipeline file's reader refuses all others, and the client
-//! for the look-ups refuses a wrong value.
+//! Reads the properties that the direct producer honours. The pipeline file's reader names all others, and the client
+//! for the lookups refuses a wrong value.
 
-use std::path::PathBuf;
+use std::collections::HashMap;
+use std::sync::Mutex;
 use std::time::Duration;
 
+use rdkafka::ClientConfig;
 use secrecy::SecretString;
-use tailpost_base::config::{KafkaConfig, SslMode, TlsSettings};
+use tailpost_base::config::KafkaConfig;
 use tailpost_base::model::client_cache::ClientCache;
+use tailpost_io::clients::kafka::brokers::BootstrapBrokers;
+use tailpost_io::clients::kafka::connection::client_config;
 use tailpost_io::clients::kafka::login::TokenFeed;
 
 use super::messages::Address;
@@ -17,9 +21,12 @@ use crate::kafka::compression::Codec;
 const LONGEST_IDLE: Duration = Duration::from_secs(230);
 
 pub(super) struct DirectSettings {
-    pub(super) bootstrap: Vec<Address>,
+    brokers: BootstrapBrokers,
+    /// For each broker whose connection has failed, the number of the IP address to begin with.
+    pub(super) first_addresses: Mutex<HashMap<String, usize>>,
     pub(super) client_id: String,
-    pub(super) tls: Option<TlsSettings>,
+    /// The properties that set TLS up; `None` without TLS.
+    pub(super) tls: Option<ClientConfig>,
     pub(super) login: Option<Login>,
     pub(super) codec: Option<Codec>,
     /// `None` unless `client_conf` sets it.
@@ -29,6 +36,8 @@ pub(super) struct DirectSettings {
     pub(super) transaction_timeout: Duration,
     /// How long a leader waits for its replicas.
     pub(super) replication_timeout: Duration,
+    /// The time limit for connecting and logging in.
+    pub(super) connect_timeout: Duration,
     pub(super) answer_timeout: Duration,
     pub(super) longest_idle: Duration,
 }
@@ -53,23 +62,11 @@ impl DirectSettings {
         };
         let time = |name| Duration::try_from_secs_f64(text(name)?.parse::<f64>().ok()? / 1000.0).ok();
         let protocol = text("security.protocol").unwrap_or_default().to_ascii_uppercase();
-        let ignores_host =
-            text("ssl.endpoint.identification.algorithm").is_some_and(|name| name.eq_ignore_ascii_case("none"));
         Self {
-            bootstrap: kafka.brokers.split(',').map(Address::from).collect(),
+            brokers: BootstrapBrokers::from_config(kafka),
+            first_addresses: Mutex::default(),
             client_id: text("client.id").unwrap_or("tailpost").to_owned(),
-            tls: protocol.ends_with("SSL").then(|| TlsSettings {
-                mode: if ignores_host {
-                    SslMode::VerifyCa
-                } else {
-                    SslMode::VerifyFull
-                },
-                root_cert: text("ssl.ca.location")
-                    .filter(|path| *path != "probe")
-                    .map(PathBuf::from),
-                client_cert: text("ssl.certificate.location").map(PathBuf::from),
-                client_key: text("ssl.key.location").map(PathBuf::from),
-            }),
+            tls: protocol.ends_with("SSL").then(|| client_config(kafka)),
             login: protocol.starts_with("SASL").then(|| Login {
                 mechanism: text("sasl.mechanism")
                     .or(text("sasl.mechanisms"))
@@ -85,11 +82,16 @@ impl DirectSettings {
             transactional_id: is_transactional.then(|| kafka.transactional_id.clone()),
             transaction_timeout: transaction_timeout(kafka),
             replication_timeout: time("request.timeout.ms").unwrap_or(Duration::from_secs(30)),
+            connect_timeout: time("socket.connection.setup.timeout.ms").unwrap_or(Duration::from_secs(10)),
             answer_timeout: time("socket.timeout.ms").unwrap_or(Duration::from_secs(60)),
             longest_idle: match time("connections.max.idle.ms") {
                 Some(Duration::ZERO) => Duration::MAX,
                 given => given.unwrap_or(LONGEST_IDLE),
             },
         }
+    }
+
+    pub(super) fn known_brokers(&self) -> Vec<Address> {
+        self.brokers.with_advertised().into_iter().map(Address::from).collect()
     }
 }

@@ -15,6 +15,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use rdkafka::types::RDKafkaRespErr;
+use tailpost_base::model::report::error_text::one_line_excerpt;
 
 use super::batch::compress;
 use super::connection::{BrokerConnection, ConnectionError};
@@ -135,9 +136,20 @@ fn group_by_topic(batches: &[(PartitionName, Bytes)]) -> Vec<TopicProduceData> {
 }
 
 fn read_write_results(response: ProduceResponse) -> Answer {
-    let mut results = HashMap::new();
+    let (mut results, mut reasons) = (HashMap::new(), HashMap::new());
     for answer in response.responses {
         let topic = Arc::<str>::from(answer.name.as_str());
+        reasons.extend(answer.partition_responses.iter().filter_map(|partition| {
+            let of_record = partition
+                .record_errors
+                .first()
+                .and_then(|error| error.batch_index_error_message.as_ref());
+            let reason = of_record.or(partition.error_message.as_ref())?;
+            Some((
+                Arc::clone(&topic),
+                (to_code(partition.error_code), one_line_excerpt(reason.as_bytes())),
+            ))
+        }));
         results.extend(answer.partition_responses.iter().map(|partition| {
             let result = WriteResult {
                 code: to_code(partition.error_code),
@@ -153,7 +165,11 @@ fn read_write_results(response: ProduceResponse) -> Answer {
         }));
     }
     let throttle = Duration::from_millis(response.throttle_time_ms.try_into().unwrap_or(0)).min(LONGEST_THROTTLE);
-    Answer::Written { results, throttle }
+    Answer::Written {
+        results,
+        throttle,
+        reasons,
+    }
 }
 
 fn read_leaders(response: MetadataResponse) -> ClusterView {

@@ -11,11 +11,13 @@ use tailpost_base::config::CheckpointTopic;
 use tailpost_base::model::acks::Seq;
 use tailpost_base::model::delivery::DeliveryError;
 use tailpost_base::model::position::Position;
+use tailpost_base::model::report::finding::Finding;
 use tailpost_io::clients::kafka::checkpoint_topic::ensure_checkpoint_topic;
 use tailpost_io::clients::kafka::metadata::repeat_until_advertised_broker_answers;
 use tokio::time::sleep;
 
 use super::client::transaction_timeout;
+use super::direct::half_commit_warning;
 use super::{KafkaSink, RETRY};
 use crate::{ExactlyOnce, FenceFuture, SinkError};
 
@@ -60,6 +62,12 @@ impl KafkaSink {
         });
         // This step only saves time, so its failure does not matter.
         let _ = self.reports.await_while_handling_reports(connected).await;
+        let warning = half_commit_warning(&self.settings.config);
+        let warning = self.reports.await_while_handling_reports(Box::pin(warning)).await;
+        let text = warning.as_ref().map(|warning| warning.diagnosis.to_string());
+        if self.settings.status.set_sink_warning(text) {
+            warning.iter().for_each(Finding::log);
+        }
         if let Some(transactions) = &mut self.transactions {
             transactions.start_init_transactions(&self.reports);
             let settled = transactions.wait_for_transaction_call(&self.producer, &self.settings.acks);

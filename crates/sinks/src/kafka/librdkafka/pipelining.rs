@@ -31,6 +31,9 @@ pub(in crate::kafka) fn in_flight_limit_overrides(
 }
 
 pub(crate) fn in_flight_limit_warning(kafka: &config::KafkaConfig) -> Option<Finding> {
+    if kafka.producer == config::pipeline::KafkaProducer::Direct {
+        return None;
+    }
     let text = format!(
         "`{}` limits each broker to at most five partitions in each round trip, which is slow with many partitions. \
          Remedy: remove that property; the order of a key does not need it",

@@ -67,7 +67,7 @@ const TRANSACTION_TIMEOUT: &str = "transaction.timeout.ms";
 
 pub(super) const PARTITIONER: &str = "partitioner";
 
-/// The properties that have their effect with `producer: direct`, whatever their value.
+/// The properties that have their effect with `producer: direct`, beside those of TLS and SASL.
 const DIRECT: &[&str] = &[
     "allow.auto.create.topics",
     "batch.size",
@@ -75,24 +75,35 @@ const DIRECT: &[&str] = &[
     "compression.codec",
     "compression.type",
     "connections.max.idle.ms",
+    "enable.ssl.certificate.verification",
     "linger.ms",
     "message.max.bytes",
     PARTITIONER,
     "queue.buffering.max.ms",
     "request.timeout.ms",
-    "sasl.password",
-    "sasl.username",
     "security.protocol",
+    "socket.connection.setup.timeout.ms",
     "socket.timeout.ms",
-    "ssl.ca.location",
-    "ssl.certificate.location",
-    "ssl.endpoint.identification.algorithm",
-    "ssl.key.location",
+    "topic.blacklist",
     "topic.metadata.refresh.interval.ms",
     TRANSACTION_TIMEOUT,
 ];
 
-pub(super) fn unhonoured_by_direct_producer(properties: &[(String, SecretString)]) -> Vec<&str> {
+/// What becomes of a property with `producer: direct`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum WithDirectProducer {
+    Honoured,
+    /// It only tunes librdkafka, which still makes the lookups.
+    Ignored,
+    /// Its loss would change the records or the login.
+    Refused,
+}
+
+/// The names of the properties that share this outcome.
+pub(super) fn select_for_direct_producer(
+    properties: &[(String, SecretString)],
+    wanted: WithDirectProducer,
+) -> Vec<&str> {
     let has = |prefix, values: [&str; 2]| {
         let mut given = properties.iter().filter(|(name, _)| name.starts_with(prefix));
         given.any(|(_, given)| {
@@ -101,12 +112,19 @@ pub(super) fn unhonoured_by_direct_producer(properties: &[(String, SecretString)
                 .any(|value| given.expose_secret().eq_ignore_ascii_case(value))
         })
     };
+    let outcome = |name: &str| match name {
+        "sasl.mechanism" | "sasl.mechanisms" if has("sasl.mechanism", ["GSSAPI", "OAUTHBEARER"]) => {
+            WithDirectProducer::Refused
+        }
+        "plugin.library.paths" | "ssl.engine.location" => WithDirectProducer::Refused,
+        "compression.level" if !has("compression.", ["lz4", "snappy"]) => WithDirectProducer::Honoured,
+        _ if DIRECT.contains(&name) || name.starts_with("ssl.") || name.starts_with("sasl.") => {
+            WithDirectProducer::Honoured
+        }
+        _ => WithDirectProducer::Ignored,
+    };
     let names = properties.iter().map(|(name, _)| name.as_str());
-    Vec::from_iter(names.filter(|name| match *name {
-        "sasl.mechanism" | "sasl.mechanisms" => has("sasl.mechanism", ["GSSAPI", "OAUTHBEARER"]),
-        "compression.level" => has("compression.", ["lz4", "snappy"]),
-        name => !DIRECT.contains(&name),
-    }))
+    Vec::from_iter(names.filter(|name| outcome(name) == wanted))
 }
 
 /// The hash by which a key chooses its partition.

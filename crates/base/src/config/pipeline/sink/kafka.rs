@@ -2,7 +2,7 @@
 
 use secrecy::{ExposeSecret, SecretString};
 
-use super::client_conf::{KeyHash, PARTITIONER, client_conf_parser, unhonoured_by_direct_producer};
+use super::client_conf::{KeyHash, PARTITIONER, WithDirectProducer, client_conf_parser, select_for_direct_producer};
 use super::encoding::{EncodableParts, SinkEncoding, encoding_section};
 use crate::config::key::{
     ConfigKey, ConfigValueParser, Section, boolean, describe_text_format, integer, is_mapping, keys, keyword_enum,
@@ -96,6 +96,12 @@ impl KafkaConfig {
     pub fn has_same_connection_settings(&self, other: &Self) -> bool {
         (&self.brokers, self.token_login()) == (&other.brokers, other.token_login())
             && self.client_properties() == other.client_properties()
+    }
+
+    /// Whether the sink uses librdkafka, and `producer: direct` would be valid.
+    pub fn could_use_direct_producer(&self) -> bool {
+        self.producer == KafkaProducer::Librdkafka
+            && select_for_direct_producer(&self.client_conf, WithDirectProducer::Refused).is_empty()
     }
 
     pub fn key_hash(&self) -> KeyHash {
@@ -210,7 +216,13 @@ fn check_direct_producer(reader: &mut ConfigReader<'_>, _: &ConfigField<'_>, key
     let (Ok(KafkaProducer::Direct), Ok(properties)) = (&keys.producer.value, &keys.client_conf.value) else {
         return;
     };
-    let names = unhonoured_by_direct_producer(properties);
+    let ignored = select_for_direct_producer(properties, WithDirectProducer::Ignored).join("`, `");
+    if let Some(at) = keys.client_conf.location().filter(|_| !ignored.is_empty()) {
+        let note =
+            format!("`producer: direct` does not use `{ignored}`, which only tunes tailpost's other Kafka clients");
+        reader.add_warning(at, note);
+    }
+    let names = select_for_direct_producer(properties, WithDirectProducer::Refused);
     let message = format!(
         "`direct` would not honour `{}` in `client_conf`: remove it there, or use `librdkafka`",
         names.join("`, `")

@@ -19,6 +19,8 @@ pub(super) struct LeaderSearch {
     advertised: Vec<Address>,
     /// The broker that gave that answer; `None` once a question to it may have failed.
     pub(super) answering: Option<Address>,
+    /// Whether a partition was passed over since the last question, because its leader is not known.
+    pub(super) lacks_idle_leader: bool,
     questions: usize,
     asked_at: Option<Instant>,
     pause: RetryPause,
@@ -43,7 +45,10 @@ impl Machine {
                 None => partition.pause.until,
             })
         });
-        if (is_in_doubt || turn.needs_any_broker)
+        let is_refresh_due = self.search.lacks_idle_leader
+            && !self.busy.is_empty()
+            && self.search.asked_at.is_none_or(|at| turn.now >= at + SILENCE);
+        if (is_in_doubt || is_refresh_due || turn.needs_any_broker)
             && turn.has_reached(self.search.pause.until)
             && let Some(broker) = self.broker_for_question()
         {
@@ -52,6 +57,7 @@ impl Machine {
                     .map(|partition| Arc::clone(&partition.name.topic)),
             );
             self.search.questions += 1;
+            self.search.lacks_idle_leader = false;
             self.search.asked_at = Some(turn.now);
             self.search.pause.until = Some(turn.now + SILENCE);
             turn.has_reached(self.search.pause.until);

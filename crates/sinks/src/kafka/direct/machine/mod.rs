@@ -34,6 +34,7 @@ use super::messages::{Address, Answer, Code, PartitionName, Request, RequestBody
 
 #[derive(Debug, Clone)]
 pub(super) struct MachineSettings {
+    /// The brokers of the pipeline file, and those that other clients have learned.
     pub(super) bootstrap: Vec<Address>,
     pub(super) is_transactional: bool,
     /// How long a batch waits for further records, unless it is flushed.
@@ -131,8 +132,11 @@ impl Machine {
         self.partitions[index].push_to_open_batch(record, opaque, self.settings.batch_bytes)
     }
 
-    pub(super) fn has_leader(&self, index: usize) -> bool {
-        self.partitions[index].leader.broker.is_some()
+    /// A partition without batches would otherwise never learn its leader.
+    pub(super) fn has_leader_or_asks_for_it(&mut self, index: usize) -> bool {
+        let has_leader = self.partitions[index].leader.broker.is_some();
+        self.search.lacks_idle_leader |= !has_leader;
+        has_leader
     }
 
     /// When the oldest batch that is not settled was begun.

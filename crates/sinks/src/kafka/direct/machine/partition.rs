@@ -83,6 +83,12 @@ impl Partition {
         }
     }
 
+    pub(super) fn is_sealed(&self, batch: &Bytes) -> bool {
+        self.sealed
+            .as_ref()
+            .is_some_and(|(sealed, _)| sealed.as_ptr() == batch.as_ptr())
+    }
+
     pub(super) fn can_oldest_batch_grow(&self) -> bool {
         self.sealed.is_none() && self.open.len() == 1
     }

@@ -106,6 +106,7 @@ impl ModelCluster {
                 Answer::Written {
                     results: results.collect(),
                     throttle: Duration::from_millis(self.fault(5).into()) * 300,
+                    reasons: HashMap::new(),
                 }
             }
             _ if self.fault(15) => Answer::Error(

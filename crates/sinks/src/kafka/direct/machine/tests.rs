@@ -32,6 +32,7 @@ fn answer(request: &RequestBody) -> Answer {
             )]
             .into(),
             throttle: THROTTLE,
+            reasons: [].into(),
         },
         RequestBody::FindCoordinator => Answer::Coordinator("live".into()),
         RequestBody::InitProducerId => Answer::Identity(Identity { id: 1, epoch: 0 }),
@@ -73,4 +74,31 @@ fn a_silent_broker_does_not_hold_up_the_start_and_a_commit_waits_for_a_quota() {
     machine.append(index, &record(0), 0, || now);
     machine.begin(Goal::Commit);
     assert!(run_until_idle(&mut machine, now) >= now + THROTTLE);
+}
+
+#[test]
+fn the_success_of_a_former_leader_settles_its_batch_and_no_later_one() {
+    let mut machine = Machine::new(MachineSettings {
+        bootstrap: vec!["live".into()],
+        is_transactional: false,
+        linger: Duration::ZERO,
+        batch_bytes: 1000,
+        request_bytes: 1000,
+    });
+    let now = Instant::now();
+    let index = machine.index_of(&name(0).topic, 0);
+    machine.coordination.identity = Some(Identity { id: 1, epoch: 0 });
+    let write_to = |machine: &mut Machine, leader: &str| {
+        machine.partitions[index].attempt = None;
+        machine.partitions[index].leader.broker = Some(leader.into());
+        machine.poll(now).0.remove(0)
+    };
+    machine.append(index, &record(0), 0, || now);
+    let (first, second) = (write_to(&mut machine, "old"), write_to(&mut machine, "new"));
+    machine.append(index, &record(1), 1, || now);
+    machine.take_answer(&first, answer(&first.body), now);
+    assert_eq!(machine.take_reports().len(), 1);
+    write_to(&mut machine, "third");
+    machine.take_answer(&second, answer(&second.body), now);
+    assert!(machine.take_reports().is_empty());
 }

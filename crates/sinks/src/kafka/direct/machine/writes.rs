@@ -143,21 +143,23 @@ impl Machine {
         let load = self.brokers.entry(request.broker.clone()).or_default();
         load.requests -= 1;
         let results = match answer {
-            Answer::Written { results, throttle } => {
+            Answer::Written { results, throttle, .. } => {
                 load.throttled_until = load.throttled_until.max(Some(now + *throttle));
                 Some(results)
             }
             _ => None,
         };
         self.coordination.has_lost_a_write |= matches!(answer, Answer::Lost);
-        for (name, _) in batches {
+        for (name, batch) in batches {
             let index = self.indexes[name];
             let partition = &mut self.partitions[index];
-            // The batch may have gone to a new leader meanwhile, and this answer says nothing about the next batch.
-            if partition.attempt.take_if(|id| *id == request.id).is_none() {
+            let verdict = results.map(|results| judge(results.get(name).copied()));
+            // The batch may have gone to a new leader meanwhile. Only a success counts then, and only for that batch.
+            let is_late_success = verdict == Some(WriteVerdict::Written) && partition.is_sealed(batch);
+            if partition.attempt.take_if(|id| *id == request.id).is_none() && !is_late_success {
                 continue;
             }
-            match results.map(|results| judge(results.get(name).copied())) {
+            match verdict {
                 Some(WriteVerdict::Written) => self.settle(index, Ok(())),
                 Some(WriteVerdict::End(code)) => self.settle(index, Err(code)),
                 Some(WriteVerdict::UnknownPartition) if !partition.may_still_appear(now) => {

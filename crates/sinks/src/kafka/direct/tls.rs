@@ -1,0 +1,131 @@
+//! Sets TLS up with OpenSSL and librdkafka's properties, so that both producers accept the same brokers.
+
+use std::error::Error;
+use std::net::IpAddr;
+use std::path::Path;
+use std::pin::Pin;
+
+use openssl::error::ErrorStack;
+use openssl::pkcs12::Pkcs12;
+use openssl::pkey::PKey;
+use openssl::ssl::{Ssl, SslContext, SslContextBuilder, SslMethod, SslVerifyMode};
+use openssl::x509::verify::X509VerifyFlags;
+use openssl::x509::{X509, X509VerifyResult};
+use rdkafka::ClientConfig;
+use tokio::net::TcpStream;
+use tokio_openssl::SslStream;
+
+use super::connection::ConnectionError;
+
+type SetupError = Box<dyn Error + Send + Sync>;
+
+/// Reads the certificate files each time, so a new connection has the renewed ones.
+pub(super) async fn start_tls(
+    properties: &ClientConfig,
+    host: &str,
+    socket: TcpStream,
+) -> Result<SslStream<TcpStream>, ConnectionError> {
+    let (properties, host) = (properties.clone(), host.to_owned());
+    let is_verified = !is_off(&properties, "enable.ssl.certificate.verification");
+    let session = tokio::task::spawn_blocking(move || build_session(&properties, &host, is_verified)).await;
+    let session = session
+        .map_err(std::io::Error::from)?
+        .map_err(ConnectionError::of_certificate)?;
+    let mut stream = SslStream::new(session, socket).map_err(ConnectionError::of_certificate)?;
+    match Pin::new(&mut stream).connect().await {
+        Ok(()) => Ok(stream),
+        Err(_) if is_verified && stream.ssl().verify_result() != X509VerifyResult::OK => {
+            Err(ConnectionError::of_certificate(stream.ssl().verify_result()))
+        }
+        Err(error) => Err(error.into_io_error().unwrap_or_else(std::io::Error::other).into()),
+    }
+}
+
+fn is_off(properties: &ClientConfig, name: &str) -> bool {
+    (properties.get(name)).is_some_and(|value| ["false", "f", "0", "none"].contains(&&*value.to_ascii_lowercase()))
+}
+
+fn build_session(properties: &ClientConfig, host: &str, is_verified: bool) -> Result<Ssl, SetupError> {
+    let mut context = SslContext::builder(SslMethod::tls_client())?;
+    if is_verified {
+        context.set_verify(SslVerifyMode::PEER);
+    }
+    type Setter = fn(&mut SslContextBuilder, &str) -> Result<(), ErrorStack>;
+    let lists: [(_, Setter); 3] = [
+        ("ssl.cipher.suites", SslContextBuilder::set_cipher_list),
+        ("ssl.curves.list", SslContextBuilder::set_groups_list),
+        ("ssl.sigalgs.list", SslContextBuilder::set_sigalgs_list),
+    ];
+    for (name, set) in lists {
+        properties.get(name).map_or(Ok(()), |list| set(&mut context, list))?;
+    }
+    load_trusted_certificates(&mut context, properties)?;
+    load_client_certificate(&mut context, properties)?;
+    let mut session = Ssl::new(&context.build())?;
+    let host = host.trim_end_matches('.');
+    let address = host.parse::<IpAddr>();
+    if address.is_err() {
+        session.set_hostname(host)?;
+    }
+    if !is_off(properties, "ssl.endpoint.identification.algorithm") {
+        match address {
+            Ok(address) => session.param_mut().set_ip(address)?,
+            Err(_) => session.param_mut().set_host(host)?,
+        }
+    }
+    Ok(session)
+}
+
+fn load_trusted_certificates(context: &mut SslContextBuilder, properties: &ClientConfig) -> Result<(), SetupError> {
+    let pem = properties.get("ssl.ca.pem");
+    match properties.get("ssl.ca.location") {
+        None | Some("probe") if pem.is_some() => {}
+        None => context.set_default_verify_paths()?,
+        Some("probe") => {
+            let found = openssl_probe::probe();
+            for path in found.cert_file.iter().chain(&found.cert_dir) {
+                load_file_or_directory(context, path)?;
+            }
+        }
+        Some(path) => load_file_or_directory(context, path.as_ref())?,
+    }
+    for certificate in X509::stack_from_pem(pem.unwrap_or_default().as_bytes())? {
+        context.cert_store_mut().add_cert(certificate)?;
+    }
+    if let Some(path) = properties.get("ssl.crl.location") {
+        context.set_ca_file(path)?;
+        context.cert_store_mut().set_flags(X509VerifyFlags::CRL_CHECK)?;
+    }
+    Ok(())
+}
+
+fn load_file_or_directory(context: &mut SslContextBuilder, path: &Path) -> Result<(), ErrorStack> {
+    let is_directory = path.is_dir();
+    context.load_verify_locations((!is_directory).then_some(path), is_directory.then_some(path))
+}
+
+/// If several properties give one, the keystore wins, and a text wins over a file.
+fn load_client_certificate(context: &mut SslContextBuilder, properties: &ClientConfig) -> Result<(), SetupError> {
+    let read = |path: &str| std::fs::read(path).map_err(|error| format!("cannot read `{path}`: {error}"));
+    let read_pem = |kind: &str| match properties.get(&format!("ssl.{kind}.pem")) {
+        Some(text) => Ok(Some(text.into())),
+        None => properties.get(&format!("ssl.{kind}.location")).map(read).transpose(),
+    };
+    let password = |kind: &str| properties.get(&format!("ssl.{kind}.password")).unwrap_or_default();
+    let (chain, key): (Vec<X509>, _) = if let Some(path) = properties.get("ssl.keystore.location") {
+        let store = Pkcs12::from_der(&read(path)?)?.parse2(password("keystore"))?;
+        let issuers = store.ca.into_iter().flatten();
+        (store.cert.into_iter().chain(issuers).collect(), store.pkey)
+    } else {
+        let parse_key = |pem: Vec<u8>| PKey::private_key_from_pem_passphrase(&pem, password("key").as_bytes());
+        let chain = X509::stack_from_pem(&read_pem("certificate")?.unwrap_or_default())?;
+        (chain, read_pem("key")?.map(parse_key).transpose()?)
+    };
+    let mut chain = chain.into_iter();
+    if let (Some(certificate), Some(key)) = (chain.next(), key) {
+        context.set_certificate(&certificate)?;
+        chain.try_for_each(|issuer| context.add_extra_chain_cert(issuer))?;
+        context.set_private_key(&key)?;
+    }
+    Ok(())
+}
