@@ -39,7 +39,10 @@ impl HeaderMapSettings {
             read_stored_headers(names, field).ok_or_else(|| EventProblem::NoHeaders { field: name.to_owned() })?;
         let existing = headers.len();
         for (member, value) in stored {
-            if member.is_empty() || headers[..existing].iter().any(|header| *header.name == *member) {
+            // Consumers look for the content type in any case of letters, so a second spelling would replace it.
+            let is_content_type = member.eq_ignore_ascii_case("content-type");
+            let is_same = |name: &str| *name == *member || is_content_type && name.eq_ignore_ascii_case(&member);
+            if member.is_empty() || headers[..existing].iter().any(|header| is_same(&header.name)) {
                 continue;
             }
             let value = if self.is_binary_array {

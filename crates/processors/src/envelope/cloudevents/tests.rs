@@ -320,7 +320,7 @@ fn processor_headers_come_first_and_event_headers_cannot_duplicate_ce_headers() 
             ..quiet(true)
         }
     };
-    let content = r#"{"id":"7f","payload":1,"tenant":"a","meta":{"ce_id":"x","content-type":"y","ce_extra":"z"}}"#;
+    let content = r#"{"id":"7f","payload":1,"tenant":"a","meta":{"ce_id":"x","content-type":"y","Content-Type":"y","ce_extra":"z"}}"#;
     let record = process_by(outbox, binary(), message(content));
     let names: Vec<&str> = record.headers.iter().map(|header| &*header.name).collect();
     assert_eq!(

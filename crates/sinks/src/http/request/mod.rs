@@ -221,12 +221,13 @@ fn add_record_headers(headers: &mut HeaderMap, record: &Record) {
         let Ok(value) = HeaderValue::from_str(&text) else {
             continue;
         };
-        // The event's header replaces a default header of the same name. Repeats within the event are appended.
-        if seen.contains(&name) {
-            headers.append(name, value);
-        } else {
+        // The event's header replaces a default header of the same name. Repeats within the event are appended, but
+        // servers refuse a request with two content types.
+        if !seen.contains(&name) {
             headers.insert(name.clone(), value);
             seen.push(name);
+        } else if name != CONTENT_TYPE {
+            headers.append(name, value);
         }
     }
 }

@@ -90,6 +90,7 @@ fn event_headers_become_request_headers_where_http_allows() {
         &[
             ("df-event-id", Some(b"7f")),
             ("content-type", Some(b"application/xml")),
+            ("Content-Type", Some(b"text/plain")),
             ("X-Twice", Some(b"1")),
             ("x-twice", Some(b"2")),
             ("x-fixed", Some(b"event")),
