@@ -77,8 +77,9 @@ impl MessageAttributes {
         }));
         let room = MAX_ATTRIBUTES - all.len();
         if own.len() < headers.len() || own.len() > room {
-            // The event's id is the record's first header. It stays an attribute, and so does the trace context.
-            own.sort_by_key(|at| !(*at == 0 || *headers[*at].name == *"ce_id" || is_trace_header(&headers[*at].name)));
+            // The event's id is the record's first header.
+            let stays = |name: &str| matches!(name, "ce_id" | "ce_type") || is_trace_header(name);
+            own.sort_by_key(|at| !(*at == 0 || stays(&headers[*at].name)));
             own.truncate(room - 1);
         }
         let (mut further, mut moved) = (Vec::new(), Vec::new());
@@ -171,12 +172,12 @@ mod tests {
 
     #[test]
     fn the_event_id_and_the_trace_context_displace_earlier_headers() {
-        let names = "id a b c d e f g ce_id traceparent tracestate baggage".split(' ');
+        let names = "id a b c d e f ce_type ce_id traceparent tracestate baggage".split(' ');
         let headers = Vec::from_iter(names.map(|name| header(name, Some(b"1".to_vec()))));
         let moved = |headers, encoding| MessageAttributes::new(headers, encoding).moved.join(" ");
-        assert_eq!(moved(&headers, None), "e f g");
+        assert_eq!(moved(&headers, None), "d e f");
         assert_eq!(moved(&headers[2..], None), "");
-        assert_eq!(moved(&headers[2..], Some("base64")), "f g");
+        assert_eq!(moved(&headers[2..], Some("base64")), "e f");
     }
 
     proptest! {
