@@ -68,7 +68,7 @@ fn outlast_each_outage(kind: &'static str) {
             Outage::ResetsInMidRequest => proxy.reset_at("orders"),
             Outage::ClosesIdleConnections => proxy.forget_connections(),
             Outage::OneOfTwoBackendsIsDead => {
-                proxy.lose_one_backend();
+                proxy.lose_one_backend_of(2);
                 proxy.forget_connections();
             }
         }
@@ -83,6 +83,23 @@ fn outlast_each_outage(kind: &'static str) {
         assert_eq!(relay.letters("dead.sqlite"), [], "{outage:?}");
     }
     load.finish().account(&target.read(&topic)).assert_sound();
+}
+
+#[test]
+fn retries_do_not_fall_into_step_with_a_dead_backend() {
+    let bed = Bed::new(Db::Postgres);
+    let target = Target::new(|_, count| if count == 0 { Answer::Cut } else { Answer::Status(200) });
+    target.switch_off_keep_alive();
+    let address = target.address().to_string();
+    let proxy = Proxy::start(&address);
+    let pipeline = target.pipeline(ONE_QUICK_ATTEMPT).edit(&address, &proxy.address());
+    let mut relay = bed.relay(&(pipeline + DEAD_LETTERS));
+    relay.start_ready();
+    // A probe, the event and another probe take three connections.
+    proxy.lose_one_backend_of(3);
+    bed.app().emit(&Event::of("1").key("a"));
+    relay.wait_settled(1);
+    assert_eq!(relay.letters("dead.sqlite"), []);
 }
 
 fn hangs_up_on_the_first_event() -> Target {

@@ -56,6 +56,8 @@ struct Shared {
     behaviour: Mutex<Arc<Behaviour>>,
     requests: Mutex<Vec<Request>>,
     probe_status: Mutex<Option<u16>>,
+    /// A header line for each response.
+    connection_header: Mutex<&'static str>,
     held: Mutex<bool>,
     changed: Condvar,
     closed: AtomicBool,
@@ -77,6 +79,7 @@ impl Target {
             probe_status: Mutex::new(Some(405)),
             held: Mutex::new(true),
             changed: Condvar::new(),
+            connection_header: Mutex::new(""),
             closed: AtomicBool::new(false),
         });
         let accepting = Arc::clone(&shared);
@@ -109,6 +112,10 @@ impl Target {
     /// Replaces the behaviour for later requests.
     pub fn behave(&self, behaviour: impl Fn(&Request, usize) -> Answer + Send + Sync + 'static) {
         *self.shared.behaviour.lock().unwrap() = Arc::new(behaviour);
+    }
+
+    pub fn switch_off_keep_alive(&self) {
+        *self.shared.connection_header.lock().unwrap() = "connection: close\r\n";
     }
 
     /// Sets the answer to OPTIONS requests, which are not recorded. `None` closes the connection.
@@ -148,9 +155,14 @@ impl Drop for Target {
 /// Serves one request; `None` if the connection has ended.
 fn serve(mut stream: &TcpStream, shared: &Shared) -> Option<()> {
     let request = read(stream)?;
+    let connection = *shared.connection_header.lock().unwrap();
     if request.method == "OPTIONS" {
         let status = (*shared.probe_status.lock().unwrap())?;
-        return write!(stream, "HTTP/1.1 {status} Some Reason\r\ncontent-length: 0\r\n\r\n").ok();
+        return write!(
+            stream,
+            "HTTP/1.1 {status} Some Reason\r\n{connection}content-length: 0\r\n\r\n"
+        )
+        .ok();
     }
     let count = {
         let mut requests = shared.requests.lock().unwrap();
@@ -176,7 +188,7 @@ fn serve(mut stream: &TcpStream, shared: &Shared) -> Option<()> {
             return None;
         }
     };
-    let head = format!("HTTP/1.1 {code} Some Reason\r\ncontent-length: {promised}\r\n{headers}\r\n{body}");
+    let head = format!("HTTP/1.1 {code} Some Reason\r\n{connection}content-length: {promised}\r\n{headers}\r\n{body}");
     stream.write_all(head.as_bytes()).ok()?;
     if promised > body.len() {
         let _ = stream.shutdown(Shutdown::Both);

@@ -27,8 +27,8 @@ struct State {
     ended: bool,
     muting_text: Option<&'static str>,
     round_trips: usize,
-    /// `Some` while each second connection is closed: whether the next one is.
-    closes_next: Option<bool>,
+    /// `Some` while one backend is dead: the number of backends, and of connections since then.
+    round_robin: Option<(usize, usize)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -77,7 +77,7 @@ impl Proxy {
                 ended: false,
                 muting_text: None,
                 round_trips: 0,
-                closes_next: None,
+                round_robin: None,
             }),
             changed: Condvar::new(),
             latency,
@@ -157,9 +157,9 @@ impl Proxy {
         }
     }
 
-    /// From now on, closes each second new connection, as a load balancer with one of two backends dead.
-    pub fn lose_one_backend(&self) {
-        self.shared.state().closes_next = Some(true);
+    /// From now on, acts as a load balancer whose last backend is dead, and closes the connections that it would get.
+    pub fn lose_one_backend_of(&self, backends: usize) {
+        self.shared.state().round_robin = Some((backends, 0));
     }
 
     /// How often the server has answered a client since the last call.
@@ -242,10 +242,11 @@ fn accept(listener: &TcpListener, shared: &Arc<Shared>) {
             return;
         }
         let Ok(near) = near else { continue };
-        if let Some(closes_next) = &mut shared.state().closes_next
-            && std::mem::replace(closes_next, !*closes_next)
-        {
-            continue;
+        if let Some((backends, connections)) = &mut shared.state().round_robin {
+            *connections += 1;
+            if connections.is_multiple_of(*backends) {
+                continue;
+            }
         }
         let link = Arc::new(Link {
             near,

@@ -39,15 +39,25 @@ impl TargetEvidence {
         self.send_probe(probe, limit).await.unwrap_or(is_recent)
     }
 
-    pub(super) async fn is_healthy_after(&self, probe: RequestBuilder, limit: Duration) -> bool {
+    /// The target must answer all `probes`. An item is `None` if the probe could not be built.
+    pub(super) async fn is_healthy_after(
+        &self,
+        probes: impl Iterator<Item = Option<RequestBuilder>>,
+        limit: Duration,
+    ) -> bool {
         let (failed_at, mut answers) = (Instant::now(), self.last_answered.subscribe());
-        match self.send_probe(probe, limit).await {
-            Some(is_answered) => is_answered,
-            None => {
-                let later_answer = answers.wait_for(|begun| *begun > Some(failed_at));
-                timeout(EVIDENCE_WINDOW, later_answer).await.is_ok()
+        for probe in probes {
+            let Some(probe) = probe else { return false };
+            match self.send_probe(probe, limit).await {
+                Some(true) => {}
+                Some(false) => return false,
+                None => {
+                    let later_answer = answers.wait_for(|begun| *begun > Some(failed_at));
+                    return timeout(EVIDENCE_WINDOW, later_answer).await.is_ok();
+                }
             }
         }
+        true
     }
 
     /// Returns whether the target answers. `None` if it has never answered a probe.

@@ -24,6 +24,7 @@ use crate::engine::{
 const MAX_ANSWER: usize = 64 * 1024;
 /// Records with more headers than this are refused. The limit is higher than what servers accept.
 const MAX_HEADERS: usize = 500;
+const MAX_PROBES_AFTER: u32 = 4;
 /// A task of the client puts a connection back into its pool, a moment after the answer.
 const RETURN_TO_POOL_DELAY: Duration = Duration::from_millis(20);
 
@@ -71,8 +72,12 @@ impl TargetClient for HttpTarget {
             AttemptFailure::Unreached => {
                 "expected a connection. Remedy: start the target, or correct `url` of the sink"
             }
-            AttemptFailure::Away | AttemptFailure::Busy | AttemptFailure::Overloaded => {
-                "expected a status in `success`: the target is away or overloaded; tailpost waits and retries"
+            AttemptFailure::Away => {
+                "tailpost waits, as in an outage. Remedy: check the target behind the proxy. If only this event is at \
+                 fault, `tailpost give-up` makes it a dead letter"
+            }
+            AttemptFailure::Busy | AttemptFailure::Overloaded => {
+                "expected a status in `success`: the target is unavailable or overloaded; tailpost waits and retries"
             }
             AttemptFailure::TimedOut => {
                 "tailpost waits, as in an outage. Remedy: check the target and any proxy before it. If it is only slow, \
@@ -116,11 +121,14 @@ impl HttpTarget {
         let mut verdict = attempt.unwrap_or_else(|_| DeliveryVerdict::timed_out(&self.target_name(job), limit));
         if let DeliveryVerdict::Later { why, how, .. } = &mut verdict
             && let Some(by_event) = how.blamed_on_event().filter(|_| was_healthy)
-            && let Ok(client) = self.client.unconnected()
-            && self.evidence.is_healthy_after(probe(&client), limit).await
         {
-            *how = by_event;
-            why.push_str("; the target answered other requests just before and after");
+            // With a fixed number of probes, a round-robin balancer could give each attempt to the same dead backend.
+            let probes = 1 + job.unanswered_in_a_row() % MAX_PROBES_AFTER;
+            let probes = (0..probes).map(|_| self.client.unconnected().ok().map(|client| probe(&client)));
+            if self.evidence.is_healthy_after(probes, limit).await {
+                *how = by_event;
+                why.push_str("; the target answered other requests just before and after");
+            }
         }
         Some(verdict)
     }
