@@ -48,7 +48,7 @@ const UNIX_GATHER: Duration = Duration::from_micros(250);
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 
 impl Transport {
-    pub async fn connect_tcp(host: &str, port: u16, keepalive_idle: Duration) -> io::Result<TcpStream> {
+    pub(crate) async fn connect_tcp(host: &str, port: u16, keepalive_idle: Duration) -> io::Result<TcpStream> {
         Self::connect_tcp_from(0, host, port, keepalive_idle).await
     }
 
