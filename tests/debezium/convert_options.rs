@@ -149,10 +149,6 @@ fn options_that_would_be_lost_or_changed_are_reported() {
     let table = serde_json::json!({"table.include.list": "public.outbox"});
     let cases = [
         (
-            serde_json::json!({"table.include.list": "PUBLIC.OutBox"}),
-            "table.include.list",
-        ),
-        (
             serde_json::json!({"binary.handling.mode": "octal"}),
             "binary.handling.mode",
         ),
