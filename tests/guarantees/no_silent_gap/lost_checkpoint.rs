@@ -247,8 +247,9 @@ fn a_start_without_state_warns_that_the_owner_of_the_slot_is_unknown() {
     let bed = Bed::new(Db::Postgres);
     as_admin(&bed, "CREATE PUBLICATION <publication>");
     let mut relay = bed.relay(ANY_OUTBOX);
-    for warning in ["this is a first start", "Nothing shows whose slot that is"] {
-        relay.checked(0, &[warning]);
+    let unknown_owner = "Nothing shows whose slot that is";
+    for (finding, warning) in [("looks like a first start", FIRST_START), (unknown_owner, unknown_owner)] {
+        relay.checked(0, &[finding]);
         relay.run_once();
         assert!(relay.wait_log(warning).contains("WARN"));
         lose_state(&relay);
