@@ -21,9 +21,10 @@ pub const NAME: &str = "Debezium";
 pub const HEADERS: &str = "aggregate_type:header,aggregate_id:header,event_type:header";
 const BUFFER_BYTES: usize = 256 << 20;
 
-/// A careful user tunes a connector for one of these goals.
+/// The goal for which a careful user tunes a connector.
 #[derive(Debug, Clone, Copy)]
 pub enum Tuning {
+    Defaults,
     Throughput,
     Latency,
 }
@@ -49,6 +50,26 @@ pub struct Output<'a> {
     pub tuning: Tuning,
 }
 
+impl Output<'_> {
+    fn tuned_options(&self) -> Value {
+        let (poll_ms, linger_ms) = match self.tuning {
+            Tuning::Defaults => return Value::Null,
+            Tuning::Throughput => ("50", "5"),
+            Tuning::Latency => ("1", "0"),
+        };
+        // Each open batch takes its full size from the buffer. Leave room for four batches of each partition.
+        let batch_bytes = (BUFFER_BYTES / 4 / self.partitions).min(256 << 10);
+        json!({
+            "max.batch.size": "8192",
+            "max.queue.size": "32768",
+            "poll.interval.ms": poll_ms,
+            "producer.override.linger.ms": linger_ms,
+            "producer.override.batch.size": batch_bytes.to_string(),
+            "producer.override.buffer.memory": BUFFER_BYTES.to_string(),
+        })
+    }
+}
+
 pub struct Debezium {
     worker: Running,
     url: String,
@@ -59,11 +80,12 @@ impl Debezium {
     pub fn start(bench: &Bench, jars: &str) -> Result<Self, BenchError> {
         let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
         let url = format!("http://{}", free.tried("find a free port")?);
+        let name = bench.unique_name();
         let settings = format!(
             "bootstrap.servers={}\n\
              key.converter=org.apache.kafka.connect.storage.StringConverter\n\
              value.converter=org.apache.kafka.connect.storage.StringConverter\n\
-             offset.storage.file.filename=offsets\n\
+             offset.storage.file.filename={name}.offsets\n\
              offset.flush.interval.ms=1000\n\
              listeners={url}\n",
             bench.broker.address
@@ -73,7 +95,10 @@ impl Debezium {
         // The heap is Kafka Connect's own default.
         command.args(["-Xms256m", "-Xmx2g", "-XX:+UseG1GC", "-cp", &format!("{jars}/*")]);
         command.args(["org.apache.kafka.connect.cli.ConnectStandalone", "worker.properties"]);
-        let worker = Running::start(command.current_dir(bench.folder.path()), &bench.log("debezium"))?;
+        let worker = Running::start(
+            command.current_dir(bench.folder.path()),
+            &bench.log(&format!("debezium-{name}")),
+        )?;
         let mut debezium = Self { worker, url };
         wait_until("an answer of Kafka Connect", || {
             debezium.usage()?;
@@ -115,27 +140,19 @@ impl Debezium {
 
     /// `own` has the options of the database and its router.
     pub fn add_of_any_database(&self, output: Output<'_>, own: Value) -> Result<(), BenchError> {
-        let (poll_ms, linger_ms) = match output.tuning {
-            Tuning::Throughput => ("50", "5"),
-            Tuning::Latency => ("1", "0"),
-        };
-        // Each open batch takes its full size from the buffer. Leave room for four batches of each partition.
-        let batch_bytes = (BUFFER_BYTES / 4 / output.partitions).min(256 << 10);
         let mut config = json!({
             "topic.prefix": output.name,
             "snapshot.mode": "no_data",
-            "max.batch.size": "8192",
-            "max.queue.size": "32768",
-            "poll.interval.ms": poll_ms,
-            "producer.override.linger.ms": linger_ms,
-            "producer.override.batch.size": batch_bytes.to_string(),
-            "producer.override.buffer.memory": BUFFER_BYTES.to_string(),
             "producer.override.bootstrap.servers": output.brokers,
             "transforms": "outbox",
             "transforms.outbox.route.by.field": "aggregate_type",
             "transforms.outbox.route.topic.replacement": output.topic.replace("${aggregate_type}", "${routedByValue}"),
         });
-        for (name, value) in own.as_object().into_iter().flatten() {
+        for (name, value) in [output.tuned_options(), own]
+            .iter()
+            .filter_map(Value::as_object)
+            .flatten()
+        {
             config[name] = value.clone();
         }
         self.request(Method::POST, "", Some(json!({"name": output.name, "config": config})))

@@ -2,7 +2,7 @@
 
 use crate::process::Usage;
 use crate::results::{Comparison, Latency, Quantiles, Results, Side, Verdict, median};
-use crate::shapes::{BASELINE, DIRECT, MEASURED};
+use crate::shapes::{BASELINE, DEFAULT_DEBEZIUM, DIRECT, MEASURED};
 
 /// The rows that `ONLY=targets` selects.
 pub const ROWS: [&str; 15] = [
@@ -122,6 +122,7 @@ fn of_direct_latency(of: &Latency) -> Vec<Verdict> {
         "peers-zones-latency" | "peers-loopback-latency" | "peers-partitions-latency" => vec![
             median_latency(of, [DIRECT, BASELINE], 0.8),
             p99_latency(of, [DIRECT, BASELINE], 1.0),
+            median_latency(of, [MEASURED, DEFAULT_DEBEZIUM], 1.0),
         ],
         "zones-exactly-once-latency" if of.per_second == 400 => vec![median_latency(of, [DIRECT, MEASURED], 0.25)],
         _ => Vec::new(),

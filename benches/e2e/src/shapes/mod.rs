@@ -17,7 +17,7 @@ mod pubsub;
 mod scenarios;
 mod topic_set;
 
-pub use network::{BASELINE, DIRECT, MEASURED};
+pub use network::{BASELINE, DEFAULT_DEBEZIUM, DIRECT, MEASURED};
 
 use crate::bench::Bench;
 use crate::error::BenchError;
@@ -29,11 +29,11 @@ use crate::report::Report;
 const LONG_CAP: u32 = 3;
 
 pub fn measure(bench: &Bench, report: &mut Report, postgres: &Postgres, mysql: &Mysql) -> Result<(), BenchError> {
-    let peer = peer::Peer::new(bench);
+    let peers = [true, false].map(|is_tuned| peer::Peer::new(bench, is_tuned));
     for scenario in &scenarios::ALL {
-        report.group(|results| network::measure(bench, results, postgres, &peer, scenario))?;
+        report.group(|results| network::measure(bench, results, postgres, &peers, scenario))?;
     }
-    drop(peer);
+    drop(peers);
     for kind in bad_events::KINDS.iter().filter(|kind| bench.settings.wants(kind.row)) {
         report.group(|results| bad_events::measure(bench, results, postgres, kind))?;
     }

@@ -4,7 +4,7 @@ use super::LONG_CAP;
 use super::cluster::Cluster;
 use super::drain::{self, Arrivals};
 use super::outbox::{Cells, Outbox};
-use super::peer::{Peer, RunningConnector};
+use super::peer::Peer;
 use super::scenarios::{Baseline, Scenario};
 use super::topic_set::{Layout, ONE_TOPIC, TopicSet};
 use crate::bench::Bench;
@@ -23,7 +23,7 @@ pub fn measure(
     bench: &Bench,
     results: &mut Results,
     server: &Postgres,
-    peer: &Peer<'_>,
+    peers: &[Peer<'_>; 2],
     scenario: &Scenario,
 ) -> Result<(), BenchError> {
     let settings = &bench.settings;
@@ -44,11 +44,18 @@ pub fn measure(
     let (names, their_layout) = match scenario.baseline {
         Baseline::OneTopic => ([layout, ONE_TOPIC].map(describe), ONE_TOPIC),
         Baseline::AtLeastOnce => (["exactly once", "at least once"].map(str::to_owned), layout),
-        Baseline::Debezium => (["tailpost", debezium::NAME].map(str::to_owned), layout),
+        Baseline::Debezium => (["tailpost".to_owned(), format!("{}, tuned", debezium::NAME)], layout),
     };
     let direct = format!("{}, `direct`", names[MEASURED]);
     let others = bench.other_builds.iter();
-    let names = Vec::from_iter(names.into_iter().chain([direct]).chain(others.map(Tailpost::name)));
+    let untuned = (scenario.baseline == Baseline::Debezium).then(|| debezium::NAME.to_owned());
+    let names = Vec::from_iter(
+        names
+            .into_iter()
+            .chain([direct])
+            .chain(untuned)
+            .chain(others.map(Tailpost::name)),
+    );
     let topics = (0..names.len())
         .map(|side| {
             TopicSet::create(
@@ -62,7 +69,7 @@ pub fn measure(
     let sides = Sides {
         bench,
         server,
-        peer,
+        peers,
         scenario,
         names,
         topics,
@@ -90,13 +97,16 @@ fn describe(Layout { topics, partitions }: Layout) -> String {
 pub const MEASURED: usize = 0;
 pub const BASELINE: usize = 1;
 pub const DIRECT: usize = 2;
-const FIRST_OTHER_BUILD: usize = 3;
+/// Only if the baseline is the tuned Debezium.
+pub const DEFAULT_DEBEZIUM: usize = 3;
 
-/// The measured side, the baseline, the measured side with `producer: direct`, and any other builds, in this order.
+/// The measured side, the baseline, the measured side with `producer: direct`, Debezium with its defaults, and any other
+/// builds, in this order.
 struct Sides<'a> {
     bench: &'a Bench,
     server: &'a Postgres,
-    peer: &'a Peer<'a>,
+    /// The tuned one first.
+    peers: &'a [Peer<'a>; 2],
     scenario: &'a Scenario,
     names: Vec<String>,
     topics: Vec<TopicSet<'a>>,
@@ -108,13 +118,17 @@ impl Sides<'_> {
         Outbox::fill(self.bench, self.server, &cells, events)
     }
 
-    /// The binary that a side runs; `None` for Debezium.
-    fn build(&self, side: usize) -> Option<&Tailpost> {
-        match side {
-            BASELINE if self.scenario.baseline == Baseline::Debezium => None,
-            MEASURED | BASELINE | DIRECT => Some(&self.bench.tailpost),
-            _ => self.bench.other_builds.get(side - FIRST_OTHER_BUILD),
-        }
+    /// `None` for a side of tailpost.
+    fn peer(&self, side: usize) -> Option<&Peer<'_>> {
+        let at = [BASELINE, DEFAULT_DEBEZIUM].iter().position(|of| *of == side);
+        at.filter(|_| self.scenario.baseline == Baseline::Debezium)
+            .map(|at| &self.peers[at])
+    }
+
+    fn build(&self, side: usize) -> &Tailpost {
+        let others = &self.bench.other_builds;
+        let other = (side + others.len()).checked_sub(self.names.len());
+        other.map_or(&self.bench.tailpost, |at| &others[at])
     }
 
     fn pipeline(&self, name: &str, outbox: &Outbox<'_>, side: usize) -> Result<[Pipeline; 1], BenchError> {
@@ -132,9 +146,9 @@ impl Sides<'_> {
     }
 
     fn drain(&self, name: &str, outbox: &Outbox<'_>, side: usize) -> Result<Usage, BenchError> {
-        let Some(build) = self.build(side) else {
-            return self.peer.drain(name, outbox, &self.topics[side]);
-        };
+        if let Some(peer) = self.peer(side) {
+            return peer.drain(name, outbox, &self.topics[side]);
+        }
         let cap = self.bench.settings.cap * self.scenario.own_brokers.map_or(1, |_| LONG_CAP);
         let (topics, pipeline) = (&self.topics[side], self.pipeline(name, outbox, side)?);
         let broker_cpu = topics.cluster.processes.start_cpu_clock();
@@ -145,7 +159,7 @@ impl Sides<'_> {
             };
             Arrivals::new(topics, &outbox.expected).verify(usage)
         };
-        let usage = drain::verified(build, &pipeline, cap, verify)?;
+        let usage = drain::verified(self.build(side), &pipeline, cap, verify)?;
         outbox.drop_slot(name).map(|()| usage)
     }
 
@@ -158,8 +172,8 @@ impl Sides<'_> {
 
     /// Drains until the JIT compilers of Debezium and of new brokers have done their work.
     fn warm_up(&self, outbox: &Outbox<'_>) -> Result<(), BenchError> {
-        if self.scenario.baseline == Baseline::Debezium {
-            self.peer.warm_up(outbox, &self.topics[BASELINE])?;
+        for (side, topics) in self.topics.iter().enumerate() {
+            self.peer(side).map_or(Ok(()), |peer| peer.warm_up(outbox, topics))?;
         }
         let mut settling = Settling::new();
         let mut is_cold = self.topics[MEASURED].cluster.replicas > 1 && !self.bench.settings.quick;
@@ -181,11 +195,11 @@ impl Sides<'_> {
         } = self;
         let mut outboxes = names.iter().map(|_| self.outbox(0)).collect::<Result<Vec<_>, _>>()?;
         let slots = Vec::from_iter(names.iter().map(|_| bench.unique_name()));
-        let (mut processes, mut connector) = (Vec::new(), None);
+        let (mut processes, mut connectors) = (Vec::new(), Vec::new());
         for (side, (outbox, slot)) in outboxes.iter().zip(&slots).enumerate() {
-            match self.build(side) {
-                Some(build) => processes.push(build.start(&self.pipeline(slot, outbox, side)?)?),
-                None => connector = Some(self.peer.add(slot, outbox, &topics[side], Tuning::Latency)?),
+            match self.peer(side) {
+                None => processes.push(self.build(side).start(&self.pipeline(slot, outbox, side)?)?),
+                Some(peer) => connectors.push((side, peer.add(slot, outbox, &topics[side], Tuning::Latency)?)),
             }
         }
         let mut commits = Vec::from_iter(
@@ -197,10 +211,12 @@ impl Sides<'_> {
         for ((name, topics), commit) in names.iter().zip(topics).zip(&mut commits) {
             contenders.push(Contender::new(name, topics.consumer()?, commit)?);
         }
-        contenders[BASELINE].polling_process = connector.as_ref().map(RunningConnector::worker_pid);
+        for (side, connector) in &connectors {
+            contenders[*side].polling_process = Some(connector.worker_pid());
+        }
         let brokers = &topics[0].cluster.processes;
         let latencies = latency::in_turn(bench, row, scenario.title, scenario.rates, brokers, &mut contenders)?;
-        drop((contenders, connector));
+        drop((contenders, connectors));
         for process in processes {
             process.stop()?;
         }

@@ -16,8 +16,10 @@ use crate::wait::wait_until;
 /// Debezium's drains do not count until it has sent this many events, because its JVM still compiles the hot code.
 const WARM_UP_EVENTS: u64 = 2_000_000;
 
-/// One worker for all rows, which starts at its first use.
+/// One worker for all rows, which starts at its first use. The tuned connectors have a worker of their own, so that it can
+/// be frozen alone.
 pub struct Peer<'a> {
+    is_tuned: bool,
     bench: &'a Bench,
     worker: OnceCell<RefCell<Debezium>>,
     sent: Cell<u64>,
@@ -44,8 +46,9 @@ impl Drop for RunningConnector<'_> {
 }
 
 impl<'a> Peer<'a> {
-    pub fn new(bench: &'a Bench) -> Self {
+    pub fn new(bench: &'a Bench, is_tuned: bool) -> Self {
         Self {
+            is_tuned,
             bench,
             worker: OnceCell::new(),
             sent: Cell::new(0),
@@ -66,7 +69,7 @@ impl<'a> Peer<'a> {
         name: &str,
         outbox: &Outbox<'_>,
         topics: &TopicSet<'_>,
-        tuning: Tuning,
+        goal: Tuning,
     ) -> Result<RunningConnector<'_>, BenchError> {
         let (worker, slot) = (self.worker()?, outbox.copy_slot(name)?);
         let backlog = outbox.database.borrow();
@@ -80,7 +83,7 @@ impl<'a> Peer<'a> {
                 brokers: topics.cluster.address(),
                 topic: &topics.template(),
                 partitions: topics.partitions(),
-                tuning,
+                tuning: if self.is_tuned { goal } else { Tuning::Defaults },
             },
         })?;
         Ok(RunningConnector {
