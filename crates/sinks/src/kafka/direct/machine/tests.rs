@@ -102,3 +102,45 @@ fn the_success_of_a_former_leader_settles_its_batch_and_no_later_one() {
     machine.take_answer(&second, answer(&second.body), now);
     assert!(machine.take_reports().is_empty());
 }
+
+#[test]
+fn a_further_request_waits_longer_only_while_many_of_the_brokers_partitions_are_busy() {
+    let mut machine = Machine::new(MachineSettings {
+        bootstrap: vec!["live".into()],
+        is_transactional: false,
+        linger: Duration::ZERO,
+        batch_bytes: 1000,
+        request_bytes: 100_000,
+    });
+    machine.coordination.identity = Some(Identity { id: 1, epoch: 0 });
+    let start = Instant::now();
+    let at = |milliseconds| start + Duration::from_millis(milliseconds);
+    let write = |machine: &mut Machine, partitions: std::ops::Range<i32>, now| {
+        for partition in partitions {
+            let index = machine.index_of(&name(0).topic, partition);
+            machine.partitions[index].leader.broker = Some("live".into());
+            machine.append(index, &record(0), 0, || now);
+        }
+        machine.poll(now)
+    };
+    let (many, _) = write(&mut machine, 0..8, at(0));
+    assert_eq!(many.len(), 1);
+    let (requests, wake_at) = write(&mut machine, 8..9, at(3));
+    assert_eq!((requests.len(), wake_at), (0, Some(at(20))));
+    assert_eq!(machine.poll(at(20)).0.len(), 1);
+
+    let written = WriteResult {
+        code: Code::NoError,
+        offset: 0,
+    };
+    let RequestBody::Produce(batches) = &many[0].body else {
+        panic!("the first request is no write");
+    };
+    let answer = Answer::Written {
+        results: batches.iter().map(|(name, _)| (name.clone(), written)).collect(),
+        throttle: Duration::ZERO,
+        reasons: [].into(),
+    };
+    machine.take_answer(&many[0], answer, at(21));
+    assert_eq!(write(&mut machine, 9..10, at(22)).0.len(), 1);
+}

@@ -17,12 +17,26 @@ use crate::kafka::direct::messages::{
 const MOST_REQUESTS: usize = 4;
 /// A further request waits this long for the answer to the last one. So a quick broker gets few, large requests.
 const STAGGER: Duration = Duration::from_millis(2);
+/// With this many partitions waiting or in flight, a broker loses more time to small requests than they save.
+const BUSY_PARTITIONS: usize = 6;
+/// Near replicas answer within this time, so they get one request at a time. A distant broker still gets several.
+const BUSY_STAGGER: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
 pub(super) struct BrokerLoad {
     requests: usize,
-    next_request_at: Option<Instant>,
+    partitions_in_flight: usize,
+    last_request_at: Option<Instant>,
     throttled_until: Option<Instant>,
+}
+
+impl BrokerLoad {
+    /// `None` if no request is in flight.
+    fn next_request_at(&self, waiting_partitions: usize) -> Option<Instant> {
+        let is_busy = self.partitions_in_flight + waiting_partitions >= BUSY_PARTITIONS;
+        let last = self.last_request_at.filter(|_| self.requests > 0)?;
+        Some(last + if is_busy { BUSY_STAGGER } else { STAGGER })
+    }
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -91,7 +105,7 @@ impl Machine {
         }
         let mut partitions = indexes.iter().map(|index| &self.partitions[*index]);
         partitions.clone().map(Partition::bytes_in_request).sum::<usize>() >= self.settings.request_bytes
-            || (load.requests == 0 || turn.has_reached(load.next_request_at))
+            || turn.has_reached(load.next_request_at(indexes.len()))
                 && partitions.any(|partition| self.has_lingered(partition, turn))
     }
 
@@ -120,7 +134,8 @@ impl Machine {
         batches.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
         let load = self.brokers.entry(broker.clone()).or_default();
         load.requests += 1;
-        load.next_request_at = Some(turn.now + STAGGER);
+        load.partitions_in_flight += batches.len();
+        load.last_request_at = Some(turn.now);
         turn.send(broker.clone(), RequestBody::Produce(batches));
     }
 
@@ -142,6 +157,7 @@ impl Machine {
     ) {
         let load = self.brokers.entry(request.broker.clone()).or_default();
         load.requests -= 1;
+        load.partitions_in_flight -= batches.len();
         let results = match answer {
             Answer::Written { results, throttle, .. } => {
                 load.throttled_until = load.throttled_until.max(Some(now + *throttle));
