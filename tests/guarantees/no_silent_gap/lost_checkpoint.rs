@@ -248,7 +248,10 @@ fn a_start_without_state_warns_that_the_owner_of_the_slot_is_unknown() {
     as_admin(&bed, "CREATE PUBLICATION <publication>");
     let mut relay = bed.relay(ANY_OUTBOX);
     let unknown_owner = "Nothing shows whose slot that is";
-    for (finding, warning) in [("looks like a first start", FIRST_START), (unknown_owner, unknown_owner)] {
+    for (finding, warning) in [
+        ("looks like a first start", FIRST_START),
+        (unknown_owner, unknown_owner),
+    ] {
         relay.checked(0, &[finding]);
         relay.run_once();
         assert!(relay.wait_log(warning).contains("WARN"));
